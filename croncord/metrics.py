@@ -102,5 +102,5 @@ def _number(value: float) -> str:
 
 def _escaped(text: str) -> str:
     """Escape a label value and replace lone surrogates."""
-    sound = text.encode(errors="replace").decode()
-    return sound.replace("\\", r"\\").replace('"', r"\"").replace("\n", r"\n")
+    valid = text.encode(errors="replace").decode()
+    return valid.replace("\\", r"\\").replace('"', r"\"").replace("\n", r"\n")

@@ -27,10 +27,10 @@ from stage import (
     Fleet,
     Start,
     each_at_once,
+    echo,
     fleet,
     heading,
     machine,
-    say,
     spawn,
     starts,
     tell,
@@ -148,7 +148,7 @@ def main() -> None:
         late = [start.late_ms for start in begun]
         tell(what, late, f"last start {max(late) / least:.2f} times the bare one")
         if len(late) != wanted.count:
-            say(f"{what}: {len(late)} starts instead of {wanted.count}")
+            echo(f"{what}: {len(late)} starts instead of {wanted.count}")
     if pages:
         since = ours[0].nominal - AHEAD_SECONDS
         tell("a page of jobs just before", [ms for at, ms in pages.items() if -5 < at - since < 0])

@@ -19,11 +19,11 @@ from stage import (
     Client,
     Fleet,
     each_at_once,
+    echo,
     fleet,
     footprint,
     heading,
     machine,
-    say,
     starts,
     tell,
 )
@@ -93,8 +93,8 @@ def main() -> None:
         tell("late", [start.late_ms for start in begun])
         tell("a page of jobs meanwhile", visitor.milliseconds)
         ticks = Counter((start.job, start.nominal) for start in begun)
-        say(f"not started: {60 * count - len(ticks)}; started twice: {len(begun) - len(ticks)}")
-        say(f"memory of a daemon: {before:.0f} MiB before, {visitor.most_mib:.0f} at most")
+        echo(f"not started: {60 * count - len(ticks)}; started twice: {len(begun) - len(ticks)}")
+        echo(f"memory of a daemon: {before:.0f} MiB before, {visitor.most_mib:.0f} at most")
 
 
 if __name__ == "__main__":

@@ -29,7 +29,18 @@ import psutil
 from dkron import Dkron
 from failover import WATCHED_SECONDS, kill_leader
 from lateness import spawn_each_second
-from stage import Client, Fleet, Start, fleet, machine, one_tick_a_second, say, share, spawn, starts
+from stage import (
+    Client,
+    Fleet,
+    Start,
+    echo,
+    fleet,
+    machine,
+    one_tick_a_second,
+    share,
+    spawn,
+    starts,
+)
 from system_cron import can_run
 
 PAUSE_SECONDS = 0.2
@@ -156,7 +167,7 @@ class Table:
         if who not in self._who:
             self._who.append(who)
         self._rows.setdefault(row, {})[who] = text
-        say(f"{who}: {row}: {text}")
+        echo(f"{who}: {row}: {text}")
 
     def _fresh(self) -> Path:
         """Return a new directory: its name is in those of the jobs."""
@@ -233,7 +244,7 @@ def _wait_until_calm() -> None:
     for _ in range(CALM_SECONDS_MAX):
         if psutil.cpu_percent(1) < CALM_PERCENT:
             return
-    say("the host is not idle, so the next ratio will be too low")
+    echo("the host is not idle, so the next ratio will be too low")
 
 
 def _last(found: Sequence[Start]) -> float:
@@ -290,8 +301,8 @@ def main() -> None:
         if can_run():
             table.bursts("System cron", at_once.cron)
         table.bare()
-    say(f"\n{machine()}, {wanted.rounds} rounds\n")
-    say(table.text())
+    echo(f"\n{machine()}, {wanted.rounds} rounds\n")
+    echo(table.text())
 
 
 if __name__ == "__main__":

@@ -18,7 +18,7 @@ import time
 from datetime import datetime
 from pathlib import Path
 
-from stage import Fleet, fleet, heading, machine, one_tick_a_second, say, starts, tell
+from stage import Fleet, echo, fleet, heading, machine, one_tick_a_second, starts, tell
 
 WATCHED_SECONDS = 6.0
 """How long ticks after a kill count."""
@@ -62,7 +62,7 @@ def main() -> None:
     tell("kill to start of the next due tick", nexts)
     tell("kill to start of the first tick by the new leader", newly)
     tell(f"latest start of a tick due within {WATCHED_SECONDS:g} s", late)
-    say(f"ticks that did not start: {sum(missing)} of about {int(kills * WATCHED_SECONDS)}")
+    echo(f"ticks that did not start: {sum(missing)} of about {int(kills * WATCHED_SECONDS)}")
 
 
 if __name__ == "__main__":

@@ -24,12 +24,12 @@ from stage import (
     cpu_percent,
     daily_job,
     each_at_once,
+    echo,
     fleet,
     footprint,
     heading,
     machine,
     one_tick_a_second,
-    say,
     tell,
 )
 
@@ -98,7 +98,7 @@ def idle(nodes: Fleet) -> None:
     """Print what daemons take when nothing is due."""
     time.sleep(10)
     taken = cpu_percent(nodes.nodes, IDLE_SECONDS)
-    say(" " * 13 + "processor when idle: " + ", ".join(f"{one:.2f} %" for one in taken))
+    echo(" " * 13 + "processor when idle: " + ", ".join(f"{one:.2f} %" for one in taken))
 
 
 def main() -> None:
@@ -107,10 +107,10 @@ def main() -> None:
     parser.add_argument("jobs", nargs="*", type=int, default=[1000, 10_000])
     sizes = parser.parse_args().jobs
     with fleet() as nodes:
-        say(f"three nodes ({machine()})")
+        echo(f"three nodes ({machine()})")
         time.sleep(5)
         (own, mapped), before = memory(nodes), 0
-        say(f"{0:>7} jobs: {own:.0f} MiB a daemon and {mapped:.0f} MiB of files")
+        echo(f"{0:>7} jobs: {own:.0f} MiB a daemon and {mapped:.0f} MiB of files")
         idle(nodes)
         kills = {0: first_decisions(nodes, KILLS)}
         times = {}
@@ -121,7 +121,7 @@ def main() -> None:
             times[size] = one_by_one(nodes, size)
             time.sleep(5)
             own, mapped = memory(nodes)
-            say(
+            echo(
                 f"{size:>7} jobs: {rate:.0f} created a second in bulk; {own:.0f} MiB a daemon,"
                 f" {(own - empty) * 2**20 / size:.0f} bytes a job, and {mapped:.0f} MiB of files"
             )

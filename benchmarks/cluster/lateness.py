@@ -24,11 +24,11 @@ from pathlib import Path
 from stage import (
     WITNESS,
     cpu_percent,
+    echo,
     fleet,
     heading,
     machine,
     one_tick_a_second,
-    say,
     spawn,
     starts,
     tell,
@@ -118,7 +118,7 @@ def main() -> None:
             ("bare posix_spawn", bare_witness),
         ):
             tell(name, [each.late_ms for each in starts(witness) if each.nominal > settled])
-        say("processor meanwhile: " + ", ".join(f"{each:.1f} %" for each in taken) + " per daemon")
+        echo("processor meanwhile: " + ", ".join(f"{each:.1f} %" for each in taken) + " per daemon")
 
 
 if __name__ == "__main__":

@@ -22,9 +22,9 @@ from stage import (
     FleetNode,
     GrowingFleet,
     cpu_percent,
+    echo,
     footprint,
     machine,
-    say,
     starts,
     wait_for,
 )
@@ -98,7 +98,7 @@ def look(nodes: ObservedFleet, joined: list[float]) -> None:
     own = statistics.mean(footprint(node.process.pid).own_mib for node in nodes.nodes)
     took = f"{statistics.median(joined):.1f} s (longest {max(joined):.1f})" if joined else "-"
     told = ", ".join(f"{role} {percent:.2f} %" for role, percent in by_role.items())
-    say(
+    echo(
         f"{len(nodes.nodes):>3} nodes: join {took}; idle {told}, all {total:.0f} %;"
         f" {each:.2f} ms per run; last start after {last:.0f} ms; {own:.0f} MiB"
     )
@@ -112,7 +112,7 @@ def main() -> None:
     wanted = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="croncord-bench-") as place:
         Path(place).chmod(0o755)
-        say(f"observers ({machine()})")
+        echo(f"observers ({machine()})")
         with ObservedFleet(Path(place)) as nodes:
             for name in ("n2", "n3"):
                 nodes.grow(name)

@@ -23,11 +23,11 @@ from stage import (
     Fleet,
     FleetNode,
     cpu_percent,
+    echo,
     fleet,
     footprint,
     heading,
     machine,
-    say,
     table_of_jobs,
     tell,
 )
@@ -126,7 +126,7 @@ def main() -> None:
             tell(f"{name}, calm", times)
         for name, times in busy.items():
             tell(f"{name}, in a burst", times)
-        say(f"runs meanwhile: about {sum(done)}")
+        echo(f"runs meanwhile: about {sum(done)}")
 
 
 if __name__ == "__main__":

@@ -190,22 +190,22 @@ def cpu_percent(nodes: Sequence[FleetNode], seconds: float) -> list[float]:
     ]
 
 
-def say(text: str = "") -> None:
+def echo(text: str = "") -> None:
     print(text, flush=True)
 
 
 def heading(what: str, unit: str = "ms") -> None:
     """Print the columns of `tell`."""
-    say(f"{what:<52} {'n':>6} {'p50':>9} {'p90':>9} {'p99':>9} {'longest':>9}  {unit}")
+    echo(f"{what:<52} {'n':>6} {'p50':>9} {'p90':>9} {'p99':>9} {'longest':>9}  {unit}")
 
 
 def tell(what: str, values: Sequence[float], note: str = "") -> None:
     """Print one line: how many, the middle, the spread."""
     if not values:
-        say(f"{what:<52} {0:>6}  none")
+        echo(f"{what:<52} {0:>6}  none")
         return
     told = [statistics.median(values), share(values, 0.9), share(values, 0.99), max(values)]
-    say(
+    echo(
         f"{what:<52} {len(values):>6} " + " ".join(f"{value:>9.2f}" for value in told) + f"  {note}"
     )
 

@@ -29,10 +29,10 @@ from stage import (
     FleetNode,
     Start,
     cpu_percent,
+    echo,
     footprint,
     free_ports,
     machine,
-    say,
     starts,
     wait_for,
 )
@@ -169,14 +169,14 @@ def tell_taken(nodes: WorkedFleet, alone: dict[str, Taken]) -> dict[str, Taken]:
     taken = look(nodes)
     after = nodes.traffic()
     count = len(nodes.workers)
-    say(f"{'nothing is due':<16}{'no workers':>20}{count:>12} workers{10 * count:>10}, on paper")
+    echo(f"{'nothing is due':<16}{'no workers':>20}{count:>12} workers{10 * count:>10}, on paper")
     for name, then in alone.items():
         columns = (then, taken[name], taken[name].at_ten_times(then))
         told = (f"{each.cpu_percent:.1f} %, {each.own_mib:.0f} MiB" for each in columns)
-        say(f"{name:<16}" + "".join(f"{each:>20}" for each in told))
+        echo(f"{name:<16}" + "".join(f"{each:>20}" for each in told))
     passed = after.told_since(before, IDLE_SECONDS, nodes.relayed)
     worker = taken["a worker"]
-    say(f"a worker: {worker.cpu_percent:.2f} % of a core, {worker.own_mib:.1f} MiB, {passed}")
+    echo(f"a worker: {worker.cpu_percent:.2f} % of a core, {worker.own_mib:.1f} MiB, {passed}")
     return taken
 
 
@@ -212,9 +212,9 @@ class Ticks:
         for kind, of in kinds.items():
             own = _spent(of) - before[kind] - seconds * idle[kind].cpu_percent / 100
             runs = count * (len(self._nodes.nodes) + len(self._nodes.workers))
-            say(f"{kind}: {1000 * own / runs:.2f} ms of its processor for each run")
+            echo(f"{kind}: {1000 * own / runs:.2f} ms of its processor for each run")
         passed = self._nodes.traffic().told_since(traffic, seconds, self._nodes.relayed)
-        say(f"a worker with a run every {PERIOD_SECONDS} s: {passed}")
+        echo(f"a worker with a run every {PERIOD_SECONDS} s: {passed}")
 
     def tell(self, what: str) -> None:
         """Print of the instants since this was asked last when the last script of each began."""
@@ -226,7 +226,7 @@ class Ticks:
         lasts = sorted(max(start.late_ms for start in each) for each in by_instant.values())
         everybody = len(self._nodes.nodes) + len(self._nodes.workers)
         whole = sum(len(each) == everybody for each in by_instant.values())
-        say(
+        echo(
             f"{what}: {len(by_instant)} instants, at {whole} all {everybody} nodes began; the last "
             f"one after {statistics.median(lasts):.0f} ms at the median, {lasts[-1]:.0f} at the longest"
         )
@@ -238,7 +238,7 @@ class Ticks:
             nominal, claimed = _epoch(row["nominal_time"]), _epoch(row["claimed_at"])
             claims.setdefault(row["nominal_time"], []).append(1000 * (claimed - nominal))
         lasts = [max(each) for each in claims.values()]
-        say(
+        echo(
             f"the last run of an instant was claimed {statistics.median(lasts):.0f} ms after it at the "
             f"median, {max(lasts):.0f} at the longest (below 0: before it)"
         )
@@ -259,13 +259,13 @@ class Ticks:
         told = ", ".join(f"{count} {end}" for end, count in ends.most_common())
         times = {_epoch(row["nominal_time"]) for row in rows}
         left_out = round((max(times) - min(times)) / PERIOD_SECONDS) + 1 - len(times)
-        say(f"{len(rows)} rows of {len(times)} instants: {told}")
-        say(
+        echo(f"{len(rows)} rows of {len(times)} instants: {told}")
+        echo(
             f"rows that are not true: {len(wrong)}; begun twice: {twice}; two rows for one node and "
             f"instant: {doubled}; scripts without a row: {without}; instants without rows: {left_out}"
         )
         for row in wrong[:5]:
-            say(
+            echo(
                 f"  {noted[row['id']]} notes of {row['id']}: {row['state']} {row['reason']} {row['node']}"
             )
         return len(wrong) + twice + doubled + without + left_out
@@ -297,7 +297,7 @@ def lose(nodes: WorkedFleet, member: FleetNode, what: str) -> None:
     time.sleep(max(0.0, AWAY_SECONDS - others))
     member.start()
     whole = nodes.seconds_until_whole()
-    say(f"{what}: all others heard after {others:.1f} s, it {whole:.1f} s after its start")
+    echo(f"{what}: all others heard after {others:.1f} s, it {whole:.1f} s after its start")
 
 
 def cut_off(nodes: WorkedFleet, seconds: float) -> None:
@@ -307,7 +307,7 @@ def cut_off(nodes: WorkedFleet, seconds: float) -> None:
     gone = len(nodes.missing())
     nodes.relay.send_signal(signal.SIGCONT)
     whole = nodes.seconds_until_whole()
-    say(f"cut off for {seconds:.0f} s: {gone} nodes are down; all back after {whole:.1f} s")
+    echo(f"cut off for {seconds:.0f} s: {gone} nodes are down; all back after {whole:.1f} s")
 
 
 def main() -> int:
@@ -319,12 +319,12 @@ def main() -> int:
     wanted = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="croncord-bench-") as place:
         Path(place).chmod(0o755)
-        say(f"workers ({machine()})")
+        echo(f"workers ({machine()})")
         with WorkedFleet(Path(place)) as nodes:
             alone = look(nodes)
             begun = time.monotonic()
             nodes.hire(wanted.workers)
-            say(f"{wanted.workers} workers joined within {time.monotonic() - begun:.0f} s")
+            echo(f"{wanted.workers} workers joined within {time.monotonic() - begun:.0f} s")
             time.sleep(SETTLE_SECONDS)
             idle = tell_taken(nodes, alone)
             ticks = Ticks(nodes)
@@ -333,7 +333,7 @@ def main() -> int:
             ticks.tell_claims()
             spawned = bare(nodes.directory, len(nodes.nodes) + len(nodes.workers))
             last = max(start.late_ms for start in spawned)
-            say(f"as many such scripts spawned bare at once: the last one after {last:.0f} ms")
+            echo(f"as many such scripts spawned bare at once: the last one after {last:.0f} ms")
             lose(nodes, nodes.leader(), "leader killed")
             lose(nodes, nodes.followers()[0], "another member killed")
             cut_off(nodes, wanted.cut_off)

@@ -25,7 +25,7 @@ from typing import Any
 
 from etcd import Etcd, is_available
 
-from croncord.tls.directory import Directory, NodeWish
+from croncord.tls.directory import Directory, NodeCertRequest
 
 IN_FLIGHT = (1, 32, 512)
 HERE = Path(__file__).resolve().parents[2]
@@ -92,7 +92,7 @@ class OursUnderTls(Ours):
 
     def __init__(self, directory: Path, ports: list[int]) -> None:
         tls = directory / "tls"
-        wishes = [NodeWish(f"n{number}") for number in range(3)]
+        wishes = [NodeCertRequest(f"n{number}") for number in range(3)]
         Directory(tls, datetime.now(UTC)).provide(wishes, days=1)
         super().__init__(directory, ports, str(tls))
 

@@ -118,7 +118,7 @@ async def watched() -> AsyncIterator[Watch]:
         task.cancel()
 
 
-def say(text: str) -> None:
+def echo(text: str) -> None:
     print(text, flush=True)
 
 
@@ -127,7 +127,7 @@ def told(what: str, times: list[float], note: str = "") -> None:
     spread = sorted(1000 * seconds for seconds in times)
     p95 = spread[min(len(spread) - 1, int(0.95 * len(spread)))]
     middle = statistics.median(spread)
-    say(f"{what:<44} {len(spread):>4} {middle:>9.2f} {p95:>9.2f} {spread[-1]:>9.2f}  {note}")
+    echo(f"{what:<44} {len(spread):>4} {middle:>9.2f} {p95:>9.2f} {spread[-1]:>9.2f}  {note}")
 
 
 def timed(deed: Callable[[], object], times: int) -> list[float]:
@@ -159,7 +159,7 @@ async def write(ledger: RunLedger, count: int) -> None:
                 rates.append(count // 10 / (now - last))
                 last = now
     seconds = time.perf_counter() - begun
-    say(
+    echo(
         f"{count:,} rows in {seconds:.0f} s: {count / seconds:,.0f} a second;"
         f" tenths from {min(rates):,.0f} to {max(rates):,.0f}; loop {1000 * watch.longest:.0f} ms"
     )
@@ -272,24 +272,24 @@ async def delete(ledger: RunLedger, logs: LogStore, count: int) -> None:
 
 async def run(count: int, directory: Path) -> None:
     """Measure everything."""
-    say(f"load average {os.getloadavg()[0]:.1f} on {os.cpu_count()} processors")
+    echo(f"load average {os.getloadavg()[0]:.1f} on {os.cpu_count()} processors")
     ledger = await RunLedger.start(directory / "ledger")
     logs = await LogStore.start(directory / "logs")
     before = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
     await write(ledger, count)
     size = (directory / "ledger" / "data.mdb").stat().st_size
     peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
-    say(
+    echo(
         f"file {size / 2**20:,.0f} MiB, {size / count:.0f} bytes a row;"
         f" memory peak {peak:,.0f} MiB, {before:,.0f} before (the file's pages count)"
     )
-    say(f"{'milliseconds':<44} {'n':>4} {'median':>9} {'p95':>9} {'longest':>9}")
+    echo(f"{'milliseconds':<44} {'n':>4} {'median':>9} {'p95':>9} {'longest':>9}")
     pages(ledger)
     why(ledger)
     await compare(ledger)
     await delete(ledger, logs, count)
     size = (directory / "ledger" / "data.mdb").stat().st_size
-    say(f"file {size / 2**20:,.0f} MiB after deleting (it does not shrink, pages are used again)")
+    echo(f"file {size / 2**20:,.0f} MiB after deleting (it does not shrink, pages are used again)")
     await ledger.stop()
     begun = time.perf_counter()
     ledger = await RunLedger.start(directory / "ledger")

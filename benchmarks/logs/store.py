@@ -27,7 +27,7 @@ from croncord.domain.runs.record import Run, run_id  # noqa: E402
 from croncord.logs.history.run_history import RunLedger  # noqa: E402
 from croncord.logs.log_store import LogStore  # noqa: E402
 from croncord.protocol.log_frames import END, STDOUT, encode_frame  # noqa: E402
-from croncord.protocol.ports import LogKey, RunFilter, SearchOrder  # noqa: E402
+from croncord.protocol.ports import LogKey, LogSearchRequest, RunFilter  # noqa: E402
 
 NOMINAL = datetime(2026, 5, 1, tzinfo=UTC)
 LINE = b"2026-05-01 03:00:00 INFO worker %d: copied object number %d of the nightly set\n"
@@ -167,7 +167,7 @@ async def reads(root: Path, frames: list[bytes]) -> tuple[float, float, float, f
     found = {}
     for regex, pattern in ((False, "no such text"), (True, r"object number \d+ of no")):
         begun = time.perf_counter()
-        await store.search(SearchOrder((key("big"),), pattern, regex, "", 100))
+        await store.search(LogSearchRequest((key("big"),), pattern, regex, "", 100))
         found[regex] = time.perf_counter() - begun
     await store.stop()
     return statistics.median(tails), reading, found[False], found[True]

@@ -58,7 +58,7 @@ SCHEDULES = ("{m} * * * *", "{m} {h} * * *", "*/15 * * * *", "{m} {h} * * 1-5", 
 ZONES = ("UTC", "Europe/Berlin", "America/New_York", "Asia/Kolkata")
 
 
-def say(text: str) -> None:
+def echo(text: str) -> None:
     print(text, flush=True)
 
 
@@ -89,7 +89,7 @@ class House:
                 "description": "Copies what changed since yesterday.",
             }
             await self.services.jobs.create(ADMIN, fields)
-        say(f"{jobs:,} jobs in {time.perf_counter() - begun:.0f} s")
+        echo(f"{jobs:,} jobs in {time.perf_counter() - begun:.0f} s")
         begun = time.perf_counter()
         batch: list[Run] = []
         newest: deque[Run] = deque(maxlen=OUTPUTS)
@@ -106,7 +106,7 @@ class House:
                 batch = []
         self.ledger.put(batch)
         await self.ledger.flush()
-        say(f"{rows:,} rows in {time.perf_counter() - begun:.0f} s")
+        echo(f"{rows:,} rows in {time.perf_counter() - begun:.0f} s")
         for row in newest:
             key = LogKey(row.id, 1)
             text = b"".join(b"line %d of %s\n" % (n, row.id.encode()) for n in range(LINES))
@@ -265,7 +265,7 @@ async def measure(parts: House, times: int) -> bool:
         aiohttp.ClientSession(base, cookie_jar=aiohttp.CookieJar(unsafe=True)) as client,
     ):
         await client.post("/login", data={"token": TOKEN}, allow_redirects=False)
-        say(
+        echo(
             f"{'milliseconds':<24} {'first':>8} {'median':>8} {'longest':>8} {'cpu':>6} {'kB':>8} {'gzip':>6}"
         )
         for what, path in addresses(parts).items():
@@ -276,7 +276,7 @@ async def measure(parts: House, times: int) -> bool:
             size = len(body) / 1000
             keeps = size < KB_MAX and 1000 * spread[-1] < MS_MAX
             is_well &= keeps
-            say(
+            echo(
                 f"{what:<24} {1000 * first:>8.0f} {1000 * statistics.median(spread):>8.0f}"
                 f" {1000 * spread[-1]:>8.0f} {1000 * worked:>6.0f} {size:>8.1f} {len(gzip.compress(body)) / 1000:>6.1f}"
                 f"{'' if keeps else '  over the limit'}"
@@ -286,7 +286,7 @@ async def measure(parts: House, times: int) -> bool:
 
 async def run(options: argparse.Namespace, directory: Path) -> bool:
     """Fill a node and measure its pages."""
-    say(f"load average {os.getloadavg()[0]:.1f} on {os.cpu_count()} processors")
+    echo(f"load average {os.getloadavg()[0]:.1f} on {os.cpu_count()} processors")
     async with house(directory) as parts:
         await parts.fill(options.jobs, options.rows)
         return await measure(parts, options.times)

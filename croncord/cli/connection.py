@@ -15,7 +15,7 @@ from pathlib import Path
 from yarl import URL
 
 from croncord.config.settings import default_data_dir, read_key_file
-from croncord.domain.public_url import path_before_ours
+from croncord.domain.public_url import prefix_of_path
 from croncord.errors import ConfigError
 from croncord.net.addresses import HTTP_PORT, address_towards, is_loopback
 from croncord.net.proxies import Proxy, proxy_for
@@ -56,9 +56,9 @@ def find_connection(
     """
     data_dir = local_data_dir(environment)
     local_ca = data_dir / "ca.pem"
-    local_url = _left(data_dir / "address")
+    local_url = _read_local_file(data_dir / "address")
     given = url or environment.get("CRONCORD_URL") or local_url or DEFAULT_URL
-    urls = tuple(_address(part.strip()) for part in given.split(",") if part.strip())
+    urls = tuple(_parse_url(part.strip()) for part in given.split(",") if part.strip())
     if not urls:
         raise ConfigError(
             f"{given!r} contains no URL", hint=f"Specify a node URL, such as {DEFAULT_URL}."
@@ -66,12 +66,12 @@ def find_connection(
     chosen = token or environment.get("CRONCORD_TOKEN") or ""
     if not chosen and (file := environment.get("CRONCORD_TOKEN_FILE")):
         chosen = _read_token(Path(file))
-    local = "" if chosen else _left(data_dir / "admin.token")
+    local = "" if chosen else _read_local_file(data_dir / "admin.token")
     tls = None
     if any(url.scheme == "https" for url in urls):
         given_ca = ca or environment.get("CRONCORD_CA_FILE")
         tls = _trust(Path(given_ca), alone=True) if given_ca else None
-        if tls is None and _is_there(local_ca):
+        if tls is None and _exists(local_ca):
             tls = _trust(local_ca, alone=False)
     remote = [it.origin() for it in urls if not _is_local_node(it, local_url)]
     return Connection(
@@ -101,7 +101,7 @@ def _is_local_node(url: URL, local_url: str) -> bool:
         return False
 
 
-def _is_there(path: Path) -> bool:
+def _exists(path: Path) -> bool:
     try:
         return path.exists()
     except OSError:
@@ -127,7 +127,7 @@ def local_data_dir(environment: Mapping[str, str]) -> Path:
     return Path(environment.get("CRONCORD_DATA_DIR") or default_data_dir(environment))
 
 
-def _address(text: str) -> URL:
+def _parse_url(text: str) -> URL:
     try:
         url = URL(text)
         usable = url.scheme in {"http", "https"} and bool(url.host)
@@ -138,14 +138,14 @@ def _address(text: str) -> URL:
             f"{text!r} is not a valid node URL",
             hint=f"Include the scheme, for example {DEFAULT_URL}.",
         )
-    return url.origin().with_path(path_before_ours(url.path))
+    return url.origin().with_path(prefix_of_path(url.path))
 
 
 def _read_token(path: Path) -> str:
     return read_key_file(path, "CRONCORD_TOKEN_FILE")
 
 
-def _left(path: Path) -> str:
+def _read_local_file(path: Path) -> str:
     """Read a file of the local node; empty if it is missing or unreadable."""
     try:
         return path.read_text("utf-8").strip()

@@ -2,7 +2,7 @@
 
 import sys
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.output import note, paint
 from croncord.errors import CronCordError, Invalid
 
@@ -19,10 +19,10 @@ def report(error: CronCordError) -> int:
     label = paint("error:", "red", sys.stderr)
     if isinstance(error, Invalid) and len(error.errors) > 1:
         note(f"{label} {len(error.errors)} values are invalid")
-        for wrong in error.errors:
-            note(f"  {words.printable(wrong.field)}: {words.printable(wrong.message)}")
+        for field_error in error.errors:
+            note(f"  {fmt.printable(field_error.field)}: {fmt.printable(field_error.message)}")
     else:
-        note(f"{label} {words.printable(error.message)}")
+        note(f"{label} {fmt.printable(error.message)}")
     if error.hint:
-        note(f"hint: {words.printable(error.hint)}")
+        note(f"hint: {fmt.printable(error.hint)}")
     return error.exit_code

@@ -103,10 +103,10 @@ def run_command(arguments: Sequence[str], nouns: Nouns) -> int:
         return report(e)
     except UnicodeEncodeError:
         # Arguments in another encoding contain surrogates, which cannot be sent.
-        strange = next((a for a in arguments if not a.isprintable()), "")
+        bad_argument = next((a for a in arguments if not a.isprintable()), "")
         return report(
             ConfigError(
-                f"{strange!r} is not UTF-8" if strange else "the input is not UTF-8",
+                f"{bad_argument!r} is not UTF-8" if bad_argument else "the input is not UTF-8",
                 hint="Save the script that contains this command as UTF-8, and set LC_ALL to a UTF-8 locale.",
             )
         )

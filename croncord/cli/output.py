@@ -14,7 +14,7 @@ from typing import Any, Literal, TextIO
 
 import msgspec
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 
 _COLOURS = {"red": "31", "green": "32", "yellow": "33", "blue": "34", "grey": "90", "bold": "1"}
 _STATE_COLOURS = {
@@ -35,12 +35,12 @@ _GAP = 2
 _NARROWEST = 8
 
 
-def say(line: str = "") -> None:
+def echo(line: str = "") -> None:
     """Print a line to standard output."""
     sys.stdout.write(line + "\n")
 
 
-def say_bytes(data: bytes) -> None:
+def print_bytes(data: bytes) -> None:
     """Write raw bytes to standard output and flush."""
     sys.stdout.flush()
     sys.stdout.buffer.write(data)
@@ -52,10 +52,10 @@ def note(line: str) -> None:
     sys.stderr.write(line + "\n")
 
 
-def say_json(value: Any) -> None:
+def print_json(value: Any) -> None:
     """Print indented JSON, escaped to ASCII if a character is unencodable or unprintable."""
     text = msgspec.json.format(msgspec.json.encode(value), indent=2).decode()
-    say(text if _is_safe_to_print(text) else json.dumps(json.loads(text), indent=2))
+    echo(text if _is_safe_to_print(text) else json.dumps(json.loads(text), indent=2))
 
 
 def _is_safe_to_print(text: str) -> bool:
@@ -92,7 +92,7 @@ class Column:
     colour: Callable[[str], str] | None = None
 
 
-def say_table(columns: Sequence[Column], rows: Sequence[dict[str, Any]], empty: str) -> None:
+def print_table(columns: Sequence[Column], rows: Sequence[dict[str, Any]], empty: str) -> None:
     """Print an aligned table, or `empty` to standard error if there are no rows.
 
     On a terminal, the widest columns are truncated until a row fits on one line.
@@ -102,14 +102,14 @@ def say_table(columns: Sequence[Column], rows: Sequence[dict[str, Any]], empty: 
         return
     table = [[c.text(row) for c in columns] for row in rows]
     widths = [
-        max(words.width(line[i]) for line in [[c.heading for c in columns], *table])
+        max(fmt.width(line[i]) for line in [[c.heading for c in columns], *table])
         for i in range(len(columns))
     ]
     if sys.stdout.isatty():
         widths = _fit(widths, shutil.get_terminal_size().columns)
-    say(paint(_line(columns, [c.heading for c in columns], widths), "bold"))
+    echo(paint(_line(columns, [c.heading for c in columns], widths), "bold"))
     for texts in table:
-        say(_line(columns, texts, widths, coloured=True))
+        echo(_line(columns, texts, widths, coloured=True))
 
 
 def _fit(widths: list[int], available: int) -> list[int]:
@@ -132,24 +132,24 @@ def _line(
     coloured: bool = False,
 ) -> str:
     cells = []
-    for column, text, room in zip(columns, texts, widths, strict=True):
-        shown = words.clip(text, room)
-        fill = " " * (room - words.width(shown))
+    for column, text, column_width in zip(columns, texts, widths, strict=True):
+        shown = fmt.clip(text, column_width)
+        fill = " " * (column_width - fmt.width(shown))
         if coloured and column.colour:
             shown = paint(shown, column.colour(text))
         cells.append(fill + shown if column.align == "right" else shown + fill)
     return (" " * _GAP).join(cells).rstrip()
 
 
-def say_facts(facts: Sequence[tuple[str, str]]) -> None:
+def print_fields(facts: Sequence[tuple[str, str]]) -> None:
     """Print aligned name-value pairs, omitting those whose value is `-`."""
     shown = [(name, value) for name, value in facts if value != "-"]
-    room = max((len(name) for name, _ in shown), default=0)
+    column_width = max((len(name) for name, _ in shown), default=0)
     for name, value in shown:
         first, *more = value.splitlines() or [""]
-        say(f"{name:<{room}}  {first}")
+        echo(f"{name:<{column_width}}  {first}")
         for line in more:
-            say(f"{'':<{room}}  {line}")
+            echo(f"{'':<{column_width}}  {line}")
 
 
 def can_ask() -> bool:

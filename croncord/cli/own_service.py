@@ -9,7 +9,7 @@ from croncord.domain.health import HealthCheck
 
 _UNIT: Final = "croncord.service"
 _WAIT_SECONDS: Final = 5
-_SAID: Final = re.compile(r"^error: (?P<message>.+)(?:\nhint: (?P<hint>.+))?", re.MULTILINE)
+_ERROR_LINES: Final = re.compile(r"^error: (?P<message>.+)(?:\nhint: (?P<hint>.+))?", re.MULTILINE)
 _LOG: Final = f"For details, run: journalctl -u {_UNIT.removesuffix('.service')} -n 20"
 
 
@@ -44,19 +44,21 @@ def own_service() -> HealthCheck | None:
 
 def unit_properties(*names: str) -> dict[str, str]:
     """Return properties of croncord.service; none on a host without systemd."""
-    shown = _asked("systemctl", "show", _UNIT, f"--property={','.join(names)}")
+    shown = _output_of("systemctl", "show", _UNIT, f"--property={','.join(names)}")
     return dict(line.partition("=")[::2] for line in shown.splitlines())
 
 
 def _last_error(matches: Sequence[str]) -> HealthCheck | None:
     """Return the last error that the daemon printed when it exited."""
-    found = list(_SAID.finditer(_asked("journalctl", "--output=cat", "--lines=50", *matches)))
+    found = list(
+        _ERROR_LINES.finditer(_output_of("journalctl", "--output=cat", "--lines=50", *matches))
+    )
     return _failure(found[-1]["message"], found[-1]["hint"] or _LOG) if found else None
 
 
 def _first_error(matches: Sequence[str]) -> str:
     """Return the first log line with error priority. Later ones are its consequences."""
-    errors = _asked("journalctl", "--output=cat", "--priority=err", "--lines=50", *matches)
+    errors = _output_of("journalctl", "--output=cat", "--priority=err", "--lines=50", *matches)
     return next(iter(errors.strip().splitlines()), "")
 
 
@@ -64,10 +66,10 @@ def _failure(message: str, hint: str) -> HealthCheck:
     return HealthCheck("service", "bad", f"{_UNIT} failed to start: {message}", hint)
 
 
-def _asked(*command: str) -> str:
+def _output_of(*command: str) -> str:
     """Return the output of a systemd tool; empty if it is missing or times out."""
     try:
-        asked = subprocess.run(  # noqa: S603  # words of our own
+        completed = subprocess.run(  # noqa: S603  # words of our own
             command,
             capture_output=True,
             text=True,
@@ -77,4 +79,4 @@ def _asked(*command: str) -> str:
         )
     except (OSError, subprocess.TimeoutExpired):
         return ""
-    return asked.stdout
+    return completed.stdout

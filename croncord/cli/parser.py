@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, NoReturn, Protocol, TypeVar
 
 from croncord.cli.connection import DEFAULT_URL
-from croncord.text.parsing import pair_in, seconds_in, words_in
+from croncord.text.parsing import parse_list, parse_pair, parse_seconds
 
 Handler = Callable[[argparse.Namespace], int]
 """A command handler: parsed arguments to exit status. Errors are raised, not returned."""
@@ -68,10 +68,10 @@ class Parser(argparse.ArgumentParser):
                     parser.drop_old_names()
 
     def _nearest(self, message: str) -> str:
-        wrong_choice = re.search(r"invalid choice: '([^']*)'", message)
-        if wrong_choice:
+        invalid_choice = re.search(r"invalid choice: '([^']*)'", message)
+        if invalid_choice:
             choices = [c for a in self._actions for c in a.choices or ()]
-            return did_you_mean(wrong_choice[1], choices, self._old_names())
+            return did_you_mean(invalid_choice[1], choices, self._old_names())
         unknown = re.search(r"unrecognized arguments:.*?(--[\w-]+)", message)
         options = self.long_options()
         if unknown is None or unknown[1] in options:  # an option of another command
@@ -188,11 +188,11 @@ def option_type(read: Callable[[str], T]) -> Callable[[str], T]:
     return read_option
 
 
-duration = option_type(seconds_in)
+duration = option_type(parse_seconds)
 """`90`, `90s`, `5 min` or `1h30m` as whole seconds."""
-pair = option_type(pair_in)
+pair = option_type(parse_pair)
 """`KEY=VALUE`. The value may be empty or contain more equals signs."""
-entries = option_type(words_in)
+entries = option_type(parse_list)
 """A comma-separated list, for repeatable options with `action="extend"`."""
 
 

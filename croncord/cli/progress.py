@@ -6,7 +6,7 @@ import time
 from types import TracebackType
 from typing import Final, Self
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 
 _EVERY_SECONDS: Final = 0.1
 _BAR: Final = 24
@@ -23,8 +23,8 @@ class _Line:
 
     def _show(self, text: str) -> None:
         if self._is_shown:
-            room = shutil.get_terminal_size().columns - 1
-            sys.stderr.write(f"\r\x1b[K{words.clip(words.printable(text), room)}")
+            width = shutil.get_terminal_size().columns - 1
+            sys.stderr.write(f"\r\x1b[K{fmt.clip(fmt.printable(text), width)}")
             sys.stderr.flush()
 
     def __exit__(
@@ -57,14 +57,14 @@ class Progress(_Line):
     def __init__(self, what: str) -> None:
         super().__init__()
         self._what = what
-        self._told_at = 0.0
+        self._shown_at = 0.0
 
     def tell(self, done: float | None, text: str) -> None:
         """Show the completed fraction (None if unknown) and a short text."""
         now = time.monotonic()
-        if now - self._told_at < _EVERY_SECONDS:
+        if now - self._shown_at < _EVERY_SECONDS:
             return
-        self._told_at = now
+        self._shown_at = now
         bar = ""
         if done is not None:
             full = round(min(max(done, 0), 1) * _BAR)

@@ -4,7 +4,7 @@ import argparse
 from datetime import datetime
 from typing import Any
 
-from croncord.cli.output import Column, say, say_json, say_table
+from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import Nouns, add_noun, add_verb, at_least_one, moment
 from croncord.clock import SystemClock
 from croncord.domain.jobs.schedule_preview import Preview, preview
@@ -61,25 +61,25 @@ def _preview(args: argparse.Namespace) -> int:
     after = instant_in(args.after, args.tz, field="after") if args.after else SystemClock().now()
     answer = preview(args.expr, args.tz, after, args.count, args.dst)
     if args.json:
-        say_json(answer)
+        print_json(answer)
     else:
-        _say(answer, args.expr, args.tz)
+        _print_preview(answer, args.expr, args.tz)
     return 0
 
 
-def _say(answer: Preview, expr: str, tz: str) -> None:
-    say(f"{answer['description']}.")
-    say(f"{expr.strip()}   time zone {tz}")
-    say()
+def _print_preview(answer: Preview, expr: str, tz: str) -> None:
+    echo(f"{answer['description']}.")
+    echo(f"{expr.strip()}   time zone {tz}")
+    echo()
     columns = [
         Column(f"in {tz}", lambda row: row["local"]),
         Column("zone", lambda row: row["letters"]),
         Column("offset", lambda row: row["offset"]),
         Column("UTC", lambda row: row["utc"]),
     ]
-    say_table(columns, _rows(answer), "This schedule has no upcoming run times.")
+    print_table(columns, _rows(answer), "This schedule has no upcoming run times.")
     for line in answer["notes"]:
-        say(f"note: {line}")
+        echo(f"note: {line}")
 
 
 def _rows(answer: Preview) -> list[dict[str, Any]]:

@@ -41,7 +41,7 @@ _CHECK_PROXY = (
 )
 
 
-class AnswerLost(Exception):
+class ResponseLost(Exception):
     """The connection was lost after the request was sent."""
 
 
@@ -82,11 +82,11 @@ class Client:
             await self._session.close()
 
     async def get(
-        self, path: str, query: Query | None = None, *, outlast_seconds: float = 0
+        self, path: str, query: Query | None = None, *, retry_unreachable_seconds: float = 0
     ) -> Any:
-        """Return the JSON at `path`. Retry for `outlast_seconds` if no node is reachable."""
+        """Return the JSON at `path`. Retry for `retry_unreachable_seconds` if no node is reachable."""
         request = Request(method="GET", path=path, query=query, repeatable=True)
-        return (await self._call(request, outlast_seconds)).json()
+        return (await self._call(request, retry_unreachable_seconds)).json()
 
     async def post(
         self,
@@ -194,19 +194,19 @@ class Client:
             failures.append(problem)
         raise _summary(failures)
 
-    async def _call(self, request: Request, outlast_seconds: float = 0) -> Answer:
+    async def _call(self, request: Request, retry_unreachable_seconds: float = 0) -> Answer:
         begun = time.monotonic()
         while True:
             failures: list[CronCordError] = []
-            patience = outlast_seconds
+            retry_window = retry_unreachable_seconds
             for url in tuple(self._urls):
                 try:
                     answer = await self._once(url, request)
-                except AnswerLost as e:
+                except ResponseLost as e:
                     if not request.repeatable:
                         raise _unknown(url) from e
                     failures.append(Unreachable(f"{url}: the connection was lost"))
-                    patience = max(outlast_seconds, self._patience_seconds)
+                    retry_window = max(retry_unreachable_seconds, self._patience_seconds)
                     continue
                 except (aiohttp.ClientError, TimeoutError, OSError) as e:
                     failures.append(self._unreachable(url, e))
@@ -224,8 +224,8 @@ class Client:
                 ):
                     raise problem
                 failures.append(problem)
-                patience = max(outlast_seconds, self._patience_seconds)
-            if time.monotonic() - begun + _PAUSE_SECONDS > patience:
+                retry_window = max(retry_unreachable_seconds, self._patience_seconds)
+            if time.monotonic() - begun + _PAUSE_SECONDS > retry_window:
                 raise _summary(failures)
             await asyncio.sleep(_PAUSE_SECONDS)
 
@@ -243,7 +243,7 @@ class Client:
         except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError, ProxyError):
             raise  # nothing was sent
         except (aiohttp.ClientError, TimeoutError, ConnectionError) as e:
-            raise AnswerLost from e
+            raise ResponseLost from e
 
     def _error_of(self, url: URL, request: Request, status: int, body: bytes) -> CronCordError:
         """Return the error of a response. Without TLS, a proxy may have sent it instead of the node."""
@@ -269,7 +269,7 @@ class Client:
         return Unreachable(message)
 
     @property
-    def asks_this_machine(self) -> bool:
+    def is_local_node(self) -> bool:
         """Whether the node that responded last is on this host."""
         return is_this_machine(self._urls[0])
 

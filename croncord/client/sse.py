@@ -14,13 +14,13 @@ class Event(NamedTuple):
 
 async def read_events(pieces: AsyncIterable[bytes]) -> AsyncGenerator[Event, None]:
     """Yield complete events. An incomplete event at the end is dropped."""
-    held = bytearray()
+    buffer = bytearray()
     async for piece in pieces:
-        searched = max(0, len(held) - 1)
-        held += piece
-        while (end := held.find(b"\n\n", searched)) >= 0:
-            event = _event(bytes(held[:end]))
-            del held[: end + 2]
+        searched = max(0, len(buffer) - 1)
+        buffer += piece
+        while (end := buffer.find(b"\n\n", searched)) >= 0:
+            event = _event(bytes(buffer[:end]))
+            del buffer[: end + 2]
             searched = 0
             if event is not None:
                 yield event

@@ -7,7 +7,7 @@ reading of another node's clock remains usable.
 
 After a step of the system clock, the node keeps the previous time until more clocks support the new
 time than the old one. A node whose clock matches no other clock uses the time of the other nodes.
-Without other nodes, it accepts the new time after `LASTS_SECONDS`.
+Without other nodes, it accepts the new time after `UNCONFIRMED_STEP_SECONDS`.
 """
 
 import logging
@@ -25,7 +25,7 @@ log = logging.getLogger(__name__)
 
 TOLERANCE: Final = timedelta(seconds=5)
 """Clocks within this distance match, and a step of at most this size is accepted at once."""
-LASTS_SECONDS: Final = 20.0
+UNCONFIRMED_STEP_SECONDS: Final = 20.0
 """Delay before an unconfirmed time is accepted. Runs due meanwhile only start late."""
 _KEPT_SECONDS: Final = 86_400.0
 _SAMPLES: Final = 5
@@ -69,21 +69,21 @@ class Verdict(msgspec.Struct, frozen=True):
 
 
 def judge(
-    told: datetime, kept: datetime, others: Sequence[datetime], *, is_new: bool = False
+    system_origin: datetime, kept: datetime, others: Sequence[datetime], *, is_new: bool = False
 ) -> Verdict:
     """Choose between the system clock, the previous time and the clocks of other nodes.
 
     All times are origins. Each clock has one vote. The previous time also has one while the step is
     recent (`is_new`), and it wins a tie.
     """
-    for_told, for_kept = 1 + len(_near(told, others)), 0
-    if abs(told - kept) > TOLERANCE:
-        for_kept = is_new + len(_near(kept, others))
+    system_votes, previous_votes = 1 + len(_near(system_origin, others)), 0
+    if abs(system_origin - kept) > TOLERANCE:
+        previous_votes = is_new + len(_near(kept, others))
     elsewhere = max((_near(other, others) for other in others), key=len, default=[])
-    if len(elsewhere) > max(for_told, for_kept):
+    if len(elsewhere) > max(system_votes, previous_votes):
         return Verdict(median_low(elsewhere), is_of_machine=False)
-    if for_told > for_kept:
-        return Verdict(told, is_of_machine=True)
+    if system_votes > previous_votes:
+        return Verdict(system_origin, is_of_machine=True)
     sides = _near(kept, others)
     if is_new or not sides:
         return Verdict(kept, is_of_machine=False, is_settled=bool(sides))
@@ -99,7 +99,7 @@ class ClusterClock:
 
     def __init__(self, machine: MachineClock) -> None:
         self.machine = machine
-        self._origin = self._told_by_machine()
+        self._origin = self._system_origin()
         self._verdict = Verdict(self._origin, is_of_machine=True)
         self._set_at: float | None = None
         """The `boottime` at which a step of the system clock was detected."""
@@ -111,11 +111,11 @@ class ClusterClock:
         """The interval that the last forward step skipped."""
 
     def now(self) -> datetime:
-        told = self._told_by_machine()
-        if not self._verdict.is_of_machine or abs(told - self._origin) > TOLERANCE:
-            self._judge(told)
+        system_origin = self._system_origin()
+        if not self._verdict.is_of_machine or abs(system_origin - self._origin) > TOLERANCE:
+            self._judge(system_origin)
         else:
-            self._origin = told
+            self._origin = system_origin
         return self._as_now(self._origin)
 
     def monotonic(self) -> float:
@@ -158,7 +158,7 @@ class ClusterClock:
         delay_seconds = answered_at - asked_at
         sample = _Sample(reading.machine - middle, reading.now - middle, delay_seconds, answered_at)
         samples = self._samples.setdefault(name, deque(maxlen=_SAMPLES))
-        if samples and not _agree(samples[-1], sample):
+        if samples and not _are_consistent(samples[-1], sample):
             samples.clear()
         samples.append(sample)
 
@@ -166,7 +166,7 @@ class ClusterClock:
         """Re-evaluate the time after a round of queries. Drop samples of nodes not in `names`."""
         self._samples = {name: kept for name, kept in self._samples.items() if name in names}
         self._was_compared = True
-        self._judge(self._told_by_machine())
+        self._judge(self._system_origin())
 
     def time_of(self, name: str) -> datetime | None:
         """Return another node's effective time; None without a recent sample."""
@@ -183,31 +183,31 @@ class ClusterClock:
 
     # Choosing the effective time
 
-    def _told_by_machine(self) -> datetime:
+    def _system_origin(self) -> datetime:
         return self.machine.now() - timedelta(seconds=self.machine.boottime())
 
     def _as_now(self, origin: datetime) -> datetime:
         return to_milliseconds(origin + timedelta(seconds=self.machine.boottime()))
 
-    def _judge(self, told: datetime) -> None:
+    def _judge(self, system_origin: datetime) -> None:
         before, boottime = self._origin, self.machine.boottime()
-        if abs(told - before) <= TOLERANCE:
+        if abs(system_origin - before) <= TOLERANCE:
             self._set_at = None
         elif self._set_at is None:
             self._set_at = boottime
-        is_new = self._set_at is not None and boottime - self._set_at < LASTS_SECONDS
+        is_new = self._set_at is not None and boottime - self._set_at < UNCONFIRMED_STEP_SECONDS
         others = [sample.machine for sample in self._others().values()]
-        verdict = judge(told, before, others, is_new=is_new)
+        verdict = judge(system_origin, before, others, is_new=is_new)
         step = verdict.origin - before
         if step > TOLERANCE:
             self.passed_over = (self._as_now(before), self._as_now(verdict.origin))
         elif step < -TOLERANCE:
             self.times_set_back += 1
             self.passed_over = None
-        self._say(told, verdict, step)
+        self._log_change(system_origin, verdict, step)
         self._origin, self._verdict = verdict.origin, verdict
 
-    def _say(self, told: datetime, verdict: Verdict, step: timedelta) -> None:
+    def _log_change(self, system_origin: datetime, verdict: Verdict, step: timedelta) -> None:
         was_right = self._verdict.is_of_machine
         if was_right and not verdict.is_of_machine:
             sides = (
@@ -215,7 +215,7 @@ class ClusterClock:
                 if verdict.is_settled
                 else "no other node confirms that this clock is correct"
             )
-            ahead = _by(told - verdict.origin, "ahead", "behind")
+            ahead = _by(system_origin - verdict.origin, "ahead", "behind")
             log.warning("ignoring this node's system clock: it is %s, and %s", ahead, sides)
         elif verdict.is_of_machine and not was_right:
             log.warning("using this node's system clock again")
@@ -227,7 +227,9 @@ def _by(step: timedelta, ahead: str, behind: str) -> str:
     return f"{ahead if step > timedelta() else behind} by {timedelta(seconds=round(abs(step).total_seconds()))}"
 
 
-def _agree(one: _Sample, other: _Sample) -> bool:
+def _are_consistent(one: _Sample, other: _Sample) -> bool:
     """Whether two readings are consistent with a clock that was not stepped in between."""
-    doubt = timedelta(seconds=(one.delay_seconds + other.delay_seconds) / 2, milliseconds=2)
-    return abs(one.machine - other.machine) <= doubt and abs(one.now - other.now) <= doubt
+    uncertainty = timedelta(seconds=(one.delay_seconds + other.delay_seconds) / 2, milliseconds=2)
+    return (
+        abs(one.machine - other.machine) <= uncertainty and abs(one.now - other.now) <= uncertainty
+    )

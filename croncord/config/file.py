@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from croncord.errors import ConfigError, Invalid
-from croncord.text.files import pasted_signs, read_text
+from croncord.text.files import pasted_text_hint, read_text
 
 
 def read_config_file(path: Path, known: Sequence[str]) -> dict[str, Any]:
@@ -25,7 +25,7 @@ def read_config_file(path: Path, known: Sequence[str]) -> dict[str, Any]:
                 hint="Keep only its last line. If you appended the settings of a join token twice, "
                 "delete the older ones.",
             ) from None
-        raise ConfigError(f"{path}: {error}", hint=pasted_signs(text, str(error))) from None
+        raise ConfigError(f"{path}: {error}", hint=pasted_text_hint(text, str(error))) from None
     except RecursionError:
         raise ConfigError(f"{path} is nested too deeply") from None
     named = {key.replace("-", "_"): value for key, value in found.items()}

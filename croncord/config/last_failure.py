@@ -23,7 +23,7 @@ class LastFailure(msgspec.Struct, frozen=True):
 
 
 @contextlib.contextmanager
-def noting_failure(data_dir: Path, now: Callable[[], datetime]) -> Iterator[None]:
+def recording_failure(data_dir: Path, now: Callable[[], datetime]) -> Iterator[None]:
     """Clear the previous failure, and record any exception that the block raises."""
     file = data_dir / _FILE
     with contextlib.suppress(OSError):  # startup itself reports an unwritable disk
@@ -34,9 +34,9 @@ def noting_failure(data_dir: Path, now: Callable[[], datetime]) -> Iterator[None
         if isinstance(error, CronCordError):
             failure = LastFailure(now(), error.message, error.hint)
         else:
-            told = f"{type(error).__name__}: {error}"
+            message = f"{type(error).__name__}: {error}"
             failure = LastFailure(
-                now(), told, "See the daemon log for details: journalctl -u croncord -n 50"
+                now(), message, "See the daemon log for details: journalctl -u croncord -n 50"
             )
         with contextlib.suppress(OSError):  # the error is also in the daemon log
             file.touch(mode=0o600)

@@ -16,7 +16,7 @@ class NodeIdentity(msgspec.Struct, frozen=True, kw_only=True):
     advertise_raft: str = ""
 
 
-class KnownPlace(msgspec.Struct, frozen=True):
+class StoredIdentity(msgspec.Struct, frozen=True):
     """The node identity and member URLs stored in a data directory."""
 
     identity: NodeIdentity = NodeIdentity()
@@ -24,5 +24,5 @@ class KnownPlace(msgspec.Struct, frozen=True):
     """URLs of the other members."""
 
 
-def unknown_place(data_dir: Path) -> KnownPlace:  # noqa: ARG001  # as one that looks
-    return KnownPlace()
+def no_stored_identity(data_dir: Path) -> StoredIdentity:  # noqa: ARG001  # as one that looks
+    return StoredIdentity()

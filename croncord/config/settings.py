@@ -9,7 +9,7 @@ from typing import Any, Literal
 import msgspec
 
 from croncord.config.file import read_config_file
-from croncord.config.node_identity import KnownPlace, unknown_place
+from croncord.config.node_identity import StoredIdentity, no_stored_identity
 from croncord.config.security_policy import (
     PING_RATE_LIMIT,
     TOKEN_AGE_DAYS_MAX,
@@ -21,7 +21,7 @@ from croncord.domain.auth.credentials import Role
 from croncord.domain.auth.group_roles import GroupRole, parse_group_role
 from croncord.domain.fields import field_types, wrong_fields
 from croncord.domain.model import LogLevel, Name, NodeRole
-from croncord.domain.public_url import wrong_public_url
+from croncord.domain.public_url import public_url_error
 from croncord.errors import ConfigError, Invalid
 from croncord.net.addresses import (
     HTTP_PORT,
@@ -30,14 +30,14 @@ from croncord.net.addresses import (
     address_towards,
     is_loopback,
     is_own,
-    is_private_way,
+    is_secure_url,
     network_of,
     split_address,
     with_scheme,
 )
 from croncord.storage.file_modes import check_private, chown_hint
 from croncord.text.files import read_text
-from croncord.text.parsing import pairs_in
+from croncord.text.parsing import parse_pairs
 
 SECRET_CHARACTERS_MIN = 16
 _WEB = ("http://", "https://")
@@ -154,7 +154,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
         found: dict[str, str] = {}
         for text in self.label:
             try:
-                found |= pairs_in(text)
+                found |= parse_pairs(text)
             except ValueError as error:
                 raise ConfigError(f"label: {error}", hint="Example: disk=ssd") from None
         if empty := next((name for name, value in found.items() if not value), None):
@@ -236,7 +236,7 @@ def load_settings(
     environment: Mapping[str, str],
     config_file: Path | None,
     *,
-    place_of: Callable[[Path], KnownPlace] = unknown_place,
+    place_of: Callable[[Path], StoredIdentity] = no_stored_identity,
 ) -> Settings:
     """Merge and validate the settings from all sources. Raises ConfigError.
 
@@ -246,7 +246,7 @@ def load_settings(
     given |= _from_environment(environment)
     given |= {key: value for key, value in flags.items() if value is not None}
     given = {key: v.strip() if isinstance(v, str) else v for key, v in given.items()}
-    data_dir = _placed(Path(str(given.get("data_dir", default_data_dir(environment)))))
+    data_dir = _absolute_path(Path(str(given.get("data_dir", default_data_dir(environment)))))
     known = place_of(data_dir)
     _check_owner(given.get("name"), known.identity.name, data_dir)
     merged = {"name": known.identity.name or socket.gethostname(), "data_dir": str(data_dir)}
@@ -254,7 +254,7 @@ def load_settings(
     try:
         settings = msgspec.convert(merged, Settings, strict=False, dec_hook=_path)
     except msgspec.ValidationError as error:
-        raise ConfigError(f"settings: {_told(merged) or error}") from None
+        raise ConfigError(f"settings: {_setting_error(merged) or error}") from None
     check(settings)
     return settings
 
@@ -267,7 +267,7 @@ def _check_owner(given: str | None, owner: str, data_dir: Path) -> None:
         )
 
 
-def _addresses(given: Mapping[str, Any], known: KnownPlace) -> dict[str, str]:
+def _addresses(given: Mapping[str, Any], known: StoredIdentity) -> dict[str, str]:
     """Return default addresses for a node that other nodes must reach.
 
     The addresses of the last start are reused if they are still local. Otherwise the local address
@@ -289,14 +289,14 @@ def _addresses(given: Mapping[str, Any], known: KnownPlace) -> dict[str, str]:
     return found
 
 
-def _told(merged: Mapping[str, Any]) -> str:
+def _setting_error(merged: Mapping[str, Any]) -> str:
     """Describe the first invalid setting; empty if only a path setting is invalid."""
     others = {key: value for key, value in merged.items() if key not in _PATHS}
-    wrong = (e for e in wrong_fields(Settings, others, from_text=True) if e.field in others)
-    return next((f"{error.field}: {error.message}" for error in wrong), "")
+    invalid = (e for e in wrong_fields(Settings, others, from_text=True) if e.field in others)
+    return next((f"{error.field}: {error.message}" for error in invalid), "")
 
 
-def _placed(path: Path) -> Path:
+def _absolute_path(path: Path) -> Path:
     """Return the absolute path. `~` is expanded unless the literal path exists."""
     try:
         return (path if path.exists() else path.expanduser()).absolute()
@@ -306,7 +306,7 @@ def _placed(path: Path) -> Path:
 
 def _path(kind: type, value: Any) -> Any:
     if kind is Path or isinstance(value, Path):
-        return _placed(Path(value))
+        return _absolute_path(Path(value))
     raise NotImplementedError(f"{kind} cannot be read from a setting")
 
 
@@ -360,33 +360,33 @@ def check(settings: Settings) -> None:
         )
     _check_group(settings)
     exposed = sorted(key for key, host in hosts.items() if not is_loopback(host))
-    has_left_it_out = _had_secret_file(settings.data_dir)
-    gets_one = settings.join and not has_left_it_out
-    has_secret = settings.secret_file or gets_one or _has_secret(settings.data_dir)
+    omitted_secret_file = _had_secret_file(settings.data_dir)
+    receives_secret = settings.join and not omitted_secret_file
+    has_secret = settings.secret_file or receives_secret or _has_secret(settings.data_dir)
     if not has_secret and not _is_worker(settings) and (exposed or len(settings.peers) > 1):
-        os_error_text = (
+        cause = (
             f"{exposed[0]} listens on {getattr(settings, exposed[0])}"
             if exposed
             else "peers are configured"
         )
         raise ConfigError(
-            f"a cluster secret is required because {os_error_text}",
+            f"a cluster secret is required because {cause}",
             hint="Start this node with the same --secret-file as before."
-            if has_left_it_out
+            if omitted_secret_file
             else "Create one with `head -c 32 /dev/urandom | base64 > secret; chmod 600 secret`, then start every node "
             "with --secret-file secret.",
         )
     _check_tls(settings)
     _check_oidc(settings)
     _ = settings.labels, settings.proxy_networks
-    if settings.public_url and (message := wrong_public_url(settings.public_url)):
+    if settings.public_url and (message := public_url_error(settings.public_url)):
         raise ConfigError(
             f"public_url: {settings.public_url!r} {message}",
             hint="Examples: https://cron.example.com or https://example.com/cron",
         )
-    if wrong := [path for path in settings.notify_commands.values() if not path.startswith("/")]:
+    if invalid := [path for path in settings.notify_commands.values() if not path.startswith("/")]:
         raise ConfigError(
-            f"notify_command: {wrong[0]!r} is not an absolute path",
+            f"notify_command: {invalid[0]!r} is not an absolute path",
             hint="Example: page=/usr/local/bin/page-oncall",
         )
     _check_counts(settings)
@@ -403,9 +403,9 @@ def _check_security_policy(policy: SecurityPolicy) -> None:
     ):
         if not 0 <= (value := getattr(policy, name)) <= maximum:
             raise ConfigError(f"{name} is {value}, but must be 0 (no limit) to {maximum:,}")
-    if wrong := [it for it in policy.notify_allowed_hosts if not is_host_pattern(it)]:
+    if invalid := [it for it in policy.notify_allowed_hosts if not is_host_pattern(it)]:
         raise ConfigError(
-            f"notify_allowed_hosts: {wrong[0]!r} is not a host name or IP address",
+            f"notify_allowed_hosts: {invalid[0]!r} is not a host name or IP address",
             hint="Omit the scheme, port and path. Examples: hooks.slack.com, *.example.com",
         )
 
@@ -421,9 +421,11 @@ def check_worker(settings: Settings) -> None:
 
 def _check_counts(settings: Settings) -> None:
     half = "run logs may use up to half of the disk's total size"
-    for name, nothing in (("max_runs", "no limit"), ("output_bytes", half)):
+    for name, zero_meaning in (("max_runs", "no limit"), ("output_bytes", half)):
         if (value := getattr(settings, name)) < 0:
-            raise ConfigError(f"{name} is {value}, but must be 0 or greater (0 means {nothing})")
+            raise ConfigError(
+                f"{name} is {value}, but must be 0 or greater (0 means {zero_meaning})"
+            )
 
 
 def _check_group(settings: Settings) -> None:
@@ -435,10 +437,11 @@ def _check_group(settings: Settings) -> None:
             "join and peer cannot be used together",
             hint="Use --peer for the initial members of a cluster, and --join for nodes added later.",
         )
-    wrong = [url for url in settings.join if not url.startswith(("http://", "https://"))]
-    if wrong:
+    invalid = [url for url in settings.join if not url.startswith(("http://", "https://"))]
+    if invalid:
         raise ConfigError(
-            f"join: {wrong[0]!r} is not an HTTP or HTTPS URL", hint="Example: http://10.0.0.1:8470"
+            f"join: {invalid[0]!r} is not an HTTP or HTTPS URL",
+            hint="Example: http://10.0.0.1:8470",
         )
 
 
@@ -482,7 +485,7 @@ def _check_tls(settings: Settings) -> None:
     files = {key: getattr(settings, key) for key in ("tls_cert", "tls_key", "tls_ca")}
     missing = [key for key, path in files.items() if path is None]
     given = [key for key in files if key not in missing]
-    is_told = bool(settings.join) or (settings.data_dir / "cluster-ca.pem").exists()
+    has_cluster_ca = bool(settings.join) or (settings.data_dir / "cluster-ca.pem").exists()
     only_verifies = (settings.role == "worker" or settings.tls_auto) and given == ["tls_ca"]
     if settings.tls_auto and given and not only_verifies:
         raise ConfigError(
@@ -494,7 +497,7 @@ def _check_tls(settings: Settings) -> None:
             "tls_host is set, but tls_auto is not",
             hint="tls_host adds names to automatic certificates. Remove it, or set tls_auto.",
         )
-    if given and missing and not (missing == ["tls_ca"] and is_told) and not only_verifies:
+    if given and missing and not (missing == ["tls_ca"] and has_cluster_ca) and not only_verifies:
         raise ConfigError(
             f"{given[0]} is set, but {' and '.join(missing)} {_is_or_are(missing)} not",
             hint="Set tls_cert, tls_key and tls_ca together. Create the files with `croncord cluster init-tls`.",
@@ -521,7 +524,7 @@ def _check_oidc(settings: Settings) -> None:
             f"{given[0]} is set, but {' and '.join(missing)} {_is_or_are(missing)} not",
             hint="You get the issuer URL and client ID when you register CronCord with your identity provider.",
         )
-    if settings.oidc_issuer and not is_private_way(settings.oidc_issuer):
+    if settings.oidc_issuer and not is_secure_url(settings.oidc_issuer):
         raise ConfigError(
             f"oidc_issuer: {settings.oidc_issuer!r} is not an HTTPS URL",
             hint="Example: https://sso.example.com/realms/staff",

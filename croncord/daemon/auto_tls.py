@@ -43,24 +43,24 @@ _CA_FILE: Final = "ca.encrypted"
 _IMPORTED: Final = ("ca.pem", "ca.key")
 
 
-def store_ca(standing: DataDir, vault: SecretVault, pem: str) -> None:
+def store_ca(node_dir: DataDir, vault: SecretVault, pem: str) -> None:
     """Store the key and the certificate of the CA, encrypted with the cluster secret."""
-    standing.tls_dir.mkdir(mode=0o700, exist_ok=True)
-    write_private(standing.tls_dir / _CA_FILE, vault.seal(CA_SECRET_NAME, pem))
+    node_dir.tls_dir.mkdir(mode=0o700, exist_ok=True)
+    write_private(node_dir.tls_dir / _CA_FILE, vault.seal(CA_SECRET_NAME, pem))
 
 
-def has_ca(standing: DataDir) -> bool:
+def has_ca(node_dir: DataDir) -> bool:
     """Whether the data directory holds the key of a CA."""
-    return (standing.tls_dir / _CA_FILE).exists()
+    return (node_dir.tls_dir / _CA_FILE).exists()
 
 
-def load_ca(settings: Settings, standing: DataDir, vault: SecretVault) -> Authority | None:
+def load_ca(settings: Settings, node_dir: DataDir, vault: SecretVault) -> Authority | None:
     """Return the cluster's CA, or None if this node may create one. Raises ConfigError."""
-    directory = standing.tls_dir
+    directory = node_dir.tls_dir
     try:
         if (directory / "ca.key").exists():
             return read_authority(*((directory / name).read_bytes() for name in _IMPORTED))
-        if has_ca(standing):
+        if has_ca(node_dir):
             pem = vault.open(CA_SECRET_NAME, (directory / _CA_FILE).read_bytes()).encode()
             return read_authority(pem, pem)
     except StoreError:
@@ -79,7 +79,7 @@ def load_ca(settings: Settings, standing: DataDir, vault: SecretVault) -> Author
             f"tls_auto: cannot import the CA in {directory}: {error}",
             hint="Use the ca.pem and ca.key that `croncord cluster init-tls` created.",
         ) from None
-    if len(settings.peers) > 1 or standing.record().members:
+    if len(settings.peers) > 1 or node_dir.record().members:
         raise ConfigError(
             f"tls_auto is set, but {directory} has no CA, and all members must use the same one",
             hint=f"Copy {_CA_FILE} from that directory on another member. If no member has it, copy "
@@ -112,20 +112,20 @@ class AutoTls:
     """The CA and the certificate of a member with the setting `tls_auto`."""
 
     def __init__(
-        self, settings: Settings, standing: DataDir, vault: SecretVault, at: datetime
+        self, settings: Settings, node_dir: DataDir, vault: SecretVault, at: datetime
     ) -> None:
         """Load or create the CA, and issue a certificate if necessary. Raises ConfigError, OSError."""
         self._name = settings.name
         self._hosts = certificate_hosts(settings)
-        self._ca = load_ca(settings, standing, vault) or new_authority(at)
+        self._ca = load_ca(settings, node_dir, vault) or new_authority(at)
         self.ca_pem = (self._ca.key_pem + self._ca.pem).decode()
         """Key and certificate of the CA, for new members and backups."""
-        store_ca(standing, vault, self.ca_pem)  # also re-encrypts it after a secret rotation
+        store_ca(node_dir, vault, self.ca_pem)  # also re-encrypts it after a secret rotation
         for name in reversed(_IMPORTED):
-            (standing.tls_dir / name).unlink(missing_ok=True)
-        standing.keep_authority(self._ca.pem.decode())
-        own = standing.tls_dir / "node.pem"
-        self.files = TlsFiles(cert=own, key=own, ca=settings.tls_ca or standing.authority_file)
+            (node_dir.tls_dir / name).unlink(missing_ok=True)
+        node_dir.store_ca_certificate(self._ca.pem.decode())
+        own = node_dir.tls_dir / "node.pem"
+        self.files = TlsFiles(cert=own, key=own, ca=settings.tls_ca or node_dir.authority_file)
         if ends_at(self._ca.certificate) <= at:
             raise ConfigError(
                 f"tls_auto: the cluster's CA expired on {ends_at(self._ca.certificate):%Y-%m-%d}",

@@ -9,7 +9,7 @@ from typing import Any
 log = logging.getLogger(__name__)
 
 
-class BackgroundParts:
+class BackgroundTasks:
     """Base class for owners of background tasks. The exit stack stops all started tasks."""
 
     def __init__(self, stack: contextlib.AsyncExitStack) -> None:

@@ -69,8 +69,8 @@ def prepare_data_dir(path: Path) -> TextIO:
             hint="Stop that node (`systemctl stop croncord`, if it is the service). A second node needs a "
             "different --data-dir, --http and --raft.",
         ) from None
-    _close_to_others(path)
-    DataDir(path).drop_what_members_keep()
+    _restrict_permissions(path)
+    DataDir(path).delete_member_stores()
     return lock
 
 
@@ -86,13 +86,13 @@ async def check_addresses(settings: Settings) -> None:
     for setting, address in addresses:
         host, port = split_address(address, setting)
         try:
-            door = await asyncio.get_running_loop().create_server(asyncio.Protocol, host, port)
+            server = await asyncio.get_running_loop().create_server(asyncio.Protocol, host, port)
         except OSError as error:
             raise cannot_listen(setting, address, error) from None
-        door.close()
+        server.close()
 
 
-def _close_to_others(data_dir: Path) -> None:
+def _restrict_permissions(data_dir: Path) -> None:
     """Remove other users' access that earlier releases left. Only warn about the directory."""
     directory = data_dir.stat()
     mode = directory.st_mode & 0o777
@@ -127,7 +127,7 @@ def admin_token(data_dir: Path) -> str:
     return token
 
 
-def leave_address(data_dir: Path, url: str) -> None:
+def write_address_file(data_dir: Path, url: str) -> None:
     """Write the node's URL to DATA_DIR/address for the local CLI."""
     path = data_dir / "address"
     path.touch(mode=0o600)
@@ -150,7 +150,7 @@ def sha256(token: str) -> str:
     return hashlib.sha256(token.encode()).hexdigest()
 
 
-class Introduction:
+class NodeRegistration:
     """Registers this node in the replicated state as soon as the cluster has a quorum."""
 
     def __init__(
@@ -236,7 +236,7 @@ class Introduction:
         ]
         node = self._node()
         known = state.nodes.get(node.name)
-        if known is None or not says_the_same(node, known, state.level):
+        if known is None or not matches_stored_node(node, known, state.level):
             found.append(PutNode(at=now, by=by, node=node))
         return found
 
@@ -261,7 +261,7 @@ class Introduction:
         )
 
 
-async def tell_public_url(settings: Settings, replica: Replica, clock: Clock) -> None:
+async def publish_public_url(settings: Settings, replica: Replica, clock: Clock) -> None:
     """Commit the public URL as soon as the cluster's feature level supports it."""
     url = settings.public_url
     while url and url != replica.state.notify_rule.public_url:
@@ -273,14 +273,14 @@ async def tell_public_url(settings: Settings, replica: Replica, clock: Clock) ->
         await clock.sleep(RETRY_SECONDS)
 
 
-_NOT_ITS_OWN = ("up", "draining", "log_level", "log_level_until", "joined_at", "changed_at")
+_SET_BY_CLUSTER = ("up", "draining", "log_level", "log_level_until", "joined_at", "changed_at")
 """Fields that the cluster sets, rather than the node itself."""
 
 
-def says_the_same(node: Node, known: Node, level: int) -> bool:
+def matches_stored_node(node: Node, known: Node, level: int) -> bool:
     """Whether the stored node record matches what the node reports."""
-    agreed = {name: getattr(known, name) for name in _NOT_ITS_OWN}
+    state = {name: getattr(known, name) for name in _SET_BY_CLUSTER}
     if known.joining:
         return False
     reported = as_admitted(known, node) if level >= 4 else node
-    return msgspec.structs.replace(reported, **agreed) == known
+    return msgspec.structs.replace(reported, **state) == known

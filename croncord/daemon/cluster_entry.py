@@ -42,26 +42,26 @@ class Place(msgspec.Struct, frozen=True, kw_only=True):
     """Whether it joined an existing cluster. A founding node sets up the initial credentials."""
 
 
-async def find_place(settings: Settings, standing: DataDir, clock: Clock) -> Place:
+async def resolve_membership(settings: Settings, node_dir: DataDir, clock: Clock) -> Place:
     """Return this node's membership, joining the cluster first if necessary.
 
     Raises ConfigError if the node was removed or is not admitted.
     """
-    standing.check_not_removed()
+    node_dir.check_not_removed()
     founders = {peer.name: peer.raft for peer in settings.peers}
-    secret = cluster_secret(settings, standing)
+    secret = cluster_secret(settings, node_dir)
     accepted = settings.read_accepted_secrets()
-    record = standing.record()
+    record = node_dir.record()
     if record.joins_anew:
         founders = {}
     others = {name: raft for name, raft in record.members.items() if name != settings.name}
     if record.awaits_first_start:
-        standing.keep_record(msgspec.structs.replace(record, awaits_first_start=False))
-    elif not founders and not standing.has_journal and (settings.join or others):
-        answer = await join(settings, standing, clock)
-        secret, others, record = answer.secret, answer.members, standing.record()
+        node_dir.store_cluster_record(msgspec.structs.replace(record, awaits_first_start=False))
+    elif not founders and not node_dir.has_journal and (settings.join or others):
+        answer = await join(settings, node_dir, clock)
+        secret, others, record = answer.secret, answer.members, node_dir.record()
     elif settings.join and not others and record.role is None:
-        await _check_token_is_usable(settings, standing)
+        await _check_token_is_usable(settings, node_dir)
         await _check_same_cluster(settings, record, clock, secret)
         # Not an error: a node that was recovered as a single node may keep its command line.
         log.warning(
@@ -75,7 +75,7 @@ async def find_place(settings: Settings, standing: DataDir, clock: Clock) -> Pla
             hint="Start the node with the same --secret-file as before.",
         )
     if secret is None:
-        secret = standing.make_secret()
+        secret = node_dir.make_secret()
     alone = {settings.name: settings.raft_address}
     return Place(
         secret=secret,
@@ -86,18 +86,18 @@ async def find_place(settings: Settings, standing: DataDir, clock: Clock) -> Pla
     )
 
 
-async def _check_token_is_usable(settings: Settings, standing: DataDir) -> None:
+async def _check_token_is_usable(settings: Settings, node_dir: DataDir) -> None:
     """Raise ConfigError if a node that has its own cluster was given a token for another one."""
     if not settings.join_token and settings.join_token_file is None:
         return
-    last_raft = standing.place().identity.raft
+    last_raft = node_dir.place().identity.raft
     ran_alone = bool(last_raft) and is_loopback(split_address(last_raft, "raft")[0])
     is_other = ran_alone and not any(
         is_loopback(urlsplit(url).hostname or "") for url in settings.join
     )
     if not is_other:
         with suppress(Unreachable):  # a recovered or restored node may keep its settings
-            is_other = await cluster_id_at(settings.join) not in ("", standing.record().cluster_id)
+            is_other = await cluster_id_at(settings.join) not in ("", node_dir.record().cluster_id)
     if is_other:
         raise ConfigError(
             f"this node cannot join {settings.join[0]}: it has already run as a cluster of its own "
@@ -132,18 +132,18 @@ async def _check_same_cluster(
         await peers.stop()
 
 
-async def join(settings: Settings, standing: DataDir, clock: Clock) -> JoinAnswer:
+async def join(settings: Settings, node_dir: DataDir, clock: Clock) -> JoinAnswer:
     """Join the cluster and store its response in the data directory. Raises ConfigError."""
     answer = await ask_to_join(
-        settings, standing.record(), clock, cluster_secret(settings, standing)
+        settings, node_dir.record(), clock, cluster_secret(settings, node_dir)
     )
-    store_answer(settings, standing, answer)
+    store_answer(settings, node_dir, answer)
     return answer
 
 
 def store_answer(
     settings: Settings,
-    standing: DataDir,
+    node_dir: DataDir,
     answer: JoinAnswer,
     *,
     token_id: str = "",
@@ -151,13 +151,13 @@ def store_answer(
 ) -> None:
     """Store the credentials and the membership that the cluster sent."""
     if answer.ca_with_key:
-        store_ca(standing, SecretVault(answer.secret), answer.ca_with_key)
+        store_ca(node_dir, SecretVault(answer.secret), answer.ca_with_key)
     if answer.secret and settings.secret_file is None:
-        standing.keep_secret(answer.secret)
-    standing.keep_worker_key(answer.worker_key)
+        node_dir.store_cluster_secret(answer.secret)
+    node_dir.store_worker_key(answer.worker_key)
     if answer.certificate_authority:
-        standing.keep_authority(answer.certificate_authority)
-    standing.keep_record(
+        node_dir.store_ca_certificate(answer.certificate_authority)
+    node_dir.store_cluster_record(
         ClusterRecord(
             cluster_id=answer.cluster_id,
             role=answer.role,
@@ -252,30 +252,30 @@ class MembershipWatch:
         *,
         name: str,
         replica: RaftReplica,
-        standing: DataDir,
+        node_dir: DataDir,
         clock: Clock,
         on_removed: Callable[[], None],
     ) -> None:
         """`on_removed` is called once, after the data directory is marked as removed."""
         self._name = name
         self._replica = replica
-        self._standing = standing
+        self._standing = node_dir
         self._clock = clock
         self._on_removed = on_removed
         self._is_removed = False
-        self._told: tuple[int, tuple[str, ...]] = (0, ())
+        self._stored: tuple[int, tuple[str, ...]] = (0, ())
 
     def start(self) -> None:
         """Subscribe to changes and check the current state."""
-        self._replica.on_status_change(lambda _status: self._look())
+        self._replica.on_status_change(lambda _status: self._check())
         self._replica.subscribe(self._on_applied)
-        self._look()
+        self._check()
 
     def _on_applied(self, *_applied: object) -> None:
-        if self._replica.state.nodes.digest != self._told[0]:
-            self._look()
+        if self._replica.state.nodes.digest != self._stored[0]:
+            self._check()
 
-    def _look(self) -> None:
+    def _check(self) -> None:
         if self._is_removed:
             return
         status, state = self._replica.status(), self._replica.state
@@ -284,12 +284,12 @@ class MembershipWatch:
             self._standing.leave(name=self._name, at=self._clock.now())
             self._on_removed()
             return
-        told = (state.nodes.digest, status.members)
-        if told == self._told or not state.cluster_id:
+        current = (state.nodes.digest, status.members)
+        if current == self._stored or not state.cluster_id:
             return
-        self._told = told
+        self._stored = current
         others = [state.nodes[name] for name in members_of(state) if name != self._name]
-        self._standing.keep_record(
+        self._standing.store_cluster_record(
             msgspec.structs.replace(
                 self._standing.record(),
                 cluster_id=state.cluster_id,

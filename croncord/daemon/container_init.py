@@ -11,7 +11,7 @@ from typing import Final
 
 from croncord.cli.errors import report
 from croncord.cli.output import note
-from croncord.daemon.setup.service_unit import WRONG_SETTINGS
+from croncord.daemon.setup.service_unit import EXIT_INVALID_SETTINGS
 from croncord.errors import ConfigError, NodeRemoved
 
 PASSED_ON: Final = {signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1}
@@ -26,7 +26,7 @@ def start_as_child(run_node: Callable[[], int]) -> int:
         delay = _exit_delay(os.environ)
     except ConfigError as error:
         report(error)
-        return WRONG_SETTINGS
+        return EXIT_INVALID_SETTINGS
     signal.pthread_sigmask(signal.SIG_BLOCK, PASSED_ON)
     node = os.fork()
     if not node:
@@ -40,7 +40,7 @@ def start_as_child(run_node: Callable[[], int]) -> int:
         ended, status = os.wait()
     signal.pthread_sigmask(signal.SIG_BLOCK, PASSED_ON)
     code = os.waitstatus_to_exitcode(status)
-    if delay and code in (WRONG_SETTINGS, NodeRemoved.exit_code):
+    if delay and code in (EXIT_INVALID_SETTINGS, NodeRemoved.exit_code):
         # A container's restart policy cannot exclude an exit status, and Podman restarts at once.
         note(f"The node has stopped. The container exits with status {code} in {delay} seconds.")
         signal.sigtimedwait(PASSED_ON, delay)

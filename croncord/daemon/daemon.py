@@ -17,32 +17,37 @@ from typing import Any, Final
 from croncord import __version__
 from croncord.clock import SystemClock
 from croncord.clock.cluster import ClusterClock
-from croncord.config.last_failure import noting_failure
+from croncord.config.last_failure import recording_failure
 from croncord.config.settings import Settings
 from croncord.daemon.audit_writer import AuditWriter
 from croncord.daemon.auto_tls import AutoTls
-from croncord.daemon.background import BackgroundParts
+from croncord.daemon.background import BackgroundTasks
 from croncord.daemon.bootstrap import (
-    Introduction,
+    NodeRegistration,
     admin_token,
     bootstrap_token,
     check_addresses,
-    leave_address,
     prepare_data_dir,
+    publish_public_url,
     sha256,
-    tell_public_url,
+    write_address_file,
 )
-from croncord.daemon.cluster_entry import MembershipWatch, find_place, identity_of, make_replica
+from croncord.daemon.cluster_entry import (
+    MembershipWatch,
+    identity_of,
+    make_replica,
+    resolve_membership,
+)
 from croncord.daemon.daemon_log import configure_log
-from croncord.daemon.data_dir import DataDir, removal_of
-from croncord.daemon.disk_space import DiskRoom, explained
+from croncord.daemon.data_dir import DataDir, removal_message
+from croncord.daemon.disk_space import DiskSpace, explaining_file_errors
 from croncord.daemon.history_writer import HistoryWriter
-from croncord.daemon.log_level import LevelInForce
-from croncord.daemon.log_tasks import OutputParts
+from croncord.daemon.log_level import LogLevelControl
+from croncord.daemon.log_tasks import LogMaintenance
 from croncord.daemon.renewal import Renewal, load_tls, node_tls
 from croncord.daemon.role_change import become_worker
 from croncord.daemon.sd_notify import ServiceManager
-from croncord.daemon.sole_copies import OnlyHere
+from croncord.daemon.sole_copies import SoleCopyCheck
 from croncord.daemon.watchdog import STUCK_SECONDS, Watchdog
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, NoLeader
 from croncord.features.notifications.tasks import notify_parts
@@ -79,7 +84,7 @@ from croncord.raft.invitation import Invitations
 from croncord.scheduler.dispatcher import Dispatcher
 from croncord.scheduler.level_keeper import LevelKeeper
 from croncord.service import Services
-from croncord.service.cluster.worker_sessions import WorkerDesk
+from croncord.service.cluster.worker_sessions import WorkerSessions
 from croncord.state.worker_orders import members_of
 from croncord.tls.node_certificate import NodeTls
 from croncord.web.api.metrics import MEASURES
@@ -87,7 +92,7 @@ from croncord.web.app import create_app
 from croncord.web.listen import listen
 from croncord.web.pages import render_error, setup_pages
 from croncord.web.peer_routes import cluster_id_route, join_route, peer_routes
-from croncord.web.worker_routes import WorkerDoor
+from croncord.web.worker_routes import WorkerEndpoint
 
 log = logging.getLogger(__name__)
 
@@ -98,7 +103,7 @@ HANDOVER_SECONDS: Final = 3.0
 async def serve(
     settings: Settings,
     *,
-    say: Callable[[str], None] = print,
+    echo: Callable[[str], None] = print,
     reread: Callable[[], Settings] | None = None,
 ) -> int:
     """Run a node until SIGTERM or SIGINT, and return the exit status.
@@ -109,22 +114,25 @@ async def serve(
     configure_log(settings.log_level, settings.log_format)
     log.info("starting CronCord %s as node %s", __version__, settings.name)
     manager = ServiceManager.from_environment(os.environ, os.getpid())
-    with prepare_data_dir(settings.data_dir), noting_failure(settings.data_dir, SystemClock().now):
+    with (
+        prepare_data_dir(settings.data_dir),
+        recording_failure(settings.data_dir, SystemClock().now),
+    ):
         await check_addresses(settings)
-        room = DiskRoom(settings.data_dir)
+        room = DiskSpace(settings.data_dir)
         await room.wait_for_start(manager)
         async with contextlib.AsyncExitStack() as stack:
-            with explained(settings.data_dir):
-                daemon = Daemon(settings, stack, say, manager, room=room, reread=reread)
+            with explaining_file_errors(settings.data_dir):
+                daemon = Daemon(settings, stack, echo, manager, room=room, reread=reread)
             try:
-                with explained(settings.data_dir):
-                    await _start_unless_over(daemon)
+                with explaining_file_errors(settings.data_dir):
+                    await _start_unless_stopped(daemon)
                 return await daemon.over
             finally:
-                daemon.liveness.ending(changes_role=DataDir(settings.data_dir).is_workers)
+                daemon.liveness.ending(changes_role=DataDir(settings.data_dir).is_worker_dir)
 
 
-async def _start_unless_over(daemon: "Daemon") -> None:
+async def _start_unless_stopped(daemon: "Daemon") -> None:
     """Start the daemon; a signal cancels a blocked start, such as one that is waiting to join."""
     starting = asyncio.create_task(daemon.start())
     either: set[asyncio.Future[Any]] = {starting, daemon.over}
@@ -136,37 +144,37 @@ async def _start_unless_over(daemon: "Daemon") -> None:
         starting.result()
 
 
-class Daemon(BackgroundParts):
+class Daemon(BackgroundTasks):
     """The components of a member node."""
 
     def __init__(
         self,
         settings: Settings,
         stack: contextlib.AsyncExitStack,
-        say: Callable[[str], None],
+        echo: Callable[[str], None],
         manager: ServiceManager,
         *,
-        room: DiskRoom,
+        room: DiskSpace,
         reread: Callable[[], Settings] | None = None,
     ) -> None:
         super().__init__(stack)
         self._settings = settings
         self._room = room
-        self._say = say
+        self._say = echo
         self._clock = ClusterClock(SystemClock())
-        self._book = NodeReports(self._clock)
+        self._node_reports = NodeReports(self._clock)
         self._measures: list[Measure] = []
         self._admin_token = admin_token(settings.data_dir)
-        self._standing = DataDir(settings.data_dir)
+        self._node_dir = DataDir(settings.data_dir)
         self._tls = self._find_certificate()
         self._auto_tls: AutoTls | None = None
-        self._log_level = LevelInForce(settings.log_level, self._clock)
+        self._log_level = LogLevelControl(settings.log_level, self._clock)
         self._renewal = Renewal(
             data_dir=settings.data_dir,
             reread=reread,
             clock=self._clock,
             manager=manager,
-            on_log_level=self._log_level.settings_say,
+            on_log_level=self._log_level.set_configured_level,
         )
         self.liveness = Watchdog(manager, self._clock)
         first = settings.bootstrap_token_file
@@ -181,22 +189,22 @@ class Daemon(BackgroundParts):
         self._in_background("liveness", self.liveness.run(), endless=False)
         self._in_background("disk-room", self._room.keep())
         with self.liveness.waiting("waiting to join the cluster"):
-            self._place = await find_place(self._settings, self._standing, self._clock)
+            self._place = await resolve_membership(self._settings, self._node_dir, self._clock)
         self._vault = SecretVault(self._place.secret, accepted=self._place.accepted)
         self._start_tls()
         await self._open_stores()
         await self._join_group()
-        self._start_machines(self._keep_outputs())
-        await self._open_doors()
+        self._start_background_tasks(self._start_log_maintenance())
+        await self._start_http_server()
         self._replica.watch_event_loop()
-        self.liveness.serving(self._services.cluster.in_a_line)
+        self.liveness.serving(self._services.cluster.status_summary)
         self._in_background("introduction", self._introduce(), endless=False)
 
     def _start_tls(self) -> None:
         """Load the certificate, now that the cluster has provided its CA."""
         settings = self._settings
         if settings.tls_auto:
-            self._auto_tls = AutoTls(settings, self._standing, self._vault, self._clock.now())
+            self._auto_tls = AutoTls(settings, self._node_dir, self._vault, self._clock.now())
             self._tls = load_tls(settings, self._auto_tls.files, self._clock)
         self._tls = self._tls or self._find_certificate()
         if self._tls is None and settings.tls_cert is not None:
@@ -204,17 +212,17 @@ class Daemon(BackgroundParts):
                 "tls_ca is not set, and the cluster did not provide a CA certificate",
                 hint="Specify the CA certificate with --tls-ca.",
             )
-        self._renewal.keep_new(self._tls, self._auto_tls)
+        self._renewal.track_certificate(self._tls, self._auto_tls)
 
     def _find_certificate(self) -> NodeTls | None:
-        told = self._standing.authority_file
-        return node_tls(self._settings, self._clock, told_authority=told)
+        ca_file = self._node_dir.authority_file
+        return node_tls(self._settings, self._clock, received_ca_file=ca_file)
 
     async def _open_stores(self) -> None:
         data_dir, name = self._settings.data_dir, self._settings.name
         if self._tls is not None:
             self._measures.append(self._renewal.figures)
-            self._in_background("certificate", self._renewal.watch_age())
+            self._in_background("certificate", self._renewal.watch_expiry())
         self._peers = HttpPeers(self._place.secret, clock=self._clock, tls=self._tls)
         self._on_stop(self._peers.stop)
         self._logs = await LogStore.start(
@@ -247,14 +255,14 @@ class Daemon(BackgroundParts):
         prints = self._settings.log_audit_entries
         self._replica.subscribe(AuditWriter(self._audit, self._settings.name, prints=prints))
         await self._replica.start()
-        self._standing.keep_identity(identity_of(self._settings))
+        self._node_dir.store_identity(identity_of(self._settings))
         self.liveness.watch(lambda: self._replica.is_working(STUCK_SECONDS))
         self._on_stop(self._replica.stop)
         self._in_background("log-level", self._log_level.follow(self._settings.name, self._replica))
         MembershipWatch(
             name=self._settings.name,
             replica=self._replica,
-            standing=self._standing,
+            node_dir=self._node_dir,
             clock=self._clock,
             on_removed=self._leave,
         ).start()
@@ -264,8 +272,8 @@ class Daemon(BackgroundParts):
         await self._history.flush()
         await self._audit.flush()
 
-    def _keep_outputs(self) -> OutputParts:
-        outputs = OutputParts(
+    def _start_log_maintenance(self) -> LogMaintenance:
+        outputs = LogMaintenance(
             name=self._settings.name,
             replica=self._replica,
             store=self._logs,
@@ -290,13 +298,17 @@ class Daemon(BackgroundParts):
         self._in_background("audit-fill", audit_filler.run())
         return outputs
 
-    def _start_machines(self, outputs: OutputParts) -> None:
+    def _start_background_tasks(self, outputs: LogMaintenance) -> None:
         settings, clock, replica = self._settings, self._clock, self._replica
         clock_watch = ClockWatch(
-            name=settings.name, replica=replica, clock=clock, book=self._book, ask=self._peers.clock
+            name=settings.name,
+            replica=replica,
+            clock=clock,
+            book=self._node_reports,
+            ask=self._peers.clock,
         )
         self._in_background("clock-watch", clock_watch.run())
-        self._workers = WorkerDesk(
+        self._workers = WorkerSessions(
             name=settings.name,
             replica=replica,
             logs=self._logs,
@@ -358,7 +370,7 @@ class Daemon(BackgroundParts):
         self._in_background("agent", agent.run())
         self._agent, self._probe = agent, probe
         self._dispatcher = Dispatcher(
-            name=settings.name, replica=replica, clock=clock, node_reports=self._book
+            name=settings.name, replica=replica, clock=clock, node_reports=self._node_reports
         )
         self._in_background("dispatcher", self._dispatcher.run())
         levels = LevelKeeper(name=settings.name, replica=replica, clock=clock, boot=boot_id())
@@ -367,7 +379,7 @@ class Daemon(BackgroundParts):
             name=settings.name,
             replica=replica,
             clock=clock,
-            book=self._book,
+            book=self._node_reports,
             peers=self._peers,
             measure=self._workers.added_to(probe.measure),
             is_caught_up=agent.is_caught_up,
@@ -387,7 +399,7 @@ class Daemon(BackgroundParts):
         self._on_stop(self._hand_over)
         self._on_stop(lambda: agent.drain(timeout_seconds=DRAIN_SECONDS))
 
-    async def _open_doors(self) -> None:
+    async def _start_http_server(self) -> None:
         settings = self._settings
         freezer = Freezer()
         self._services = Services(
@@ -397,7 +409,7 @@ class Daemon(BackgroundParts):
             ledger=self._ledger,
             logs=self._logs,
             peers=self._peers,
-            node_reports=self._book.table,
+            node_reports=self._node_reports.table,
             admin_token_sha256=sha256(self._admin_token),
             check_syntax=SyntaxChecker().check,
             invitations=Invitations(self._place.secret),
@@ -410,7 +422,7 @@ class Daemon(BackgroundParts):
             peer_answers=self._peer_check.answers,
             policy=settings.security_policy,
         )
-        self._book.on_progress(self._services.tell_progress)
+        self._node_reports.on_progress(self._services.publish_progress)
         self._in_background("token-usage", self._services.access.token_usage.run())
         self._in_background("calendar-feeds", self._services.calendar_feeds.run())
         self._in_background("worker-keys", self._services.secrets.keep_worker_keys_current())
@@ -435,7 +447,7 @@ class Daemon(BackgroundParts):
                 verify_audit=self._services.audit_verifier.verify_for_peer,
                 wants_certificate=self._requires_tls,
                 status=partial(self._services.cluster.peer_status, settings.raft_address),
-                workers=WorkerDoor(self._workers),
+                workers=WorkerEndpoint(self._workers),
             ),
             extra_routes=[join_route(), cluster_id_route()],
             error_page=render_error,
@@ -443,7 +455,7 @@ class Daemon(BackgroundParts):
         app[MEASURES] = self._measures
         setup_pages(app, self._services, self._logs)
         self._on_stop(await listen(app, *split_address(settings.http, "http"), tls=self._tls))
-        leave_address(settings.data_dir, settings.local_url)
+        write_address_file(settings.data_dir, settings.local_url)
         self._say(f"CronCord is running at {settings.http_url}")
 
     @property
@@ -454,17 +466,17 @@ class Daemon(BackgroundParts):
         return self._tls.authority if self._tls is not None and self._tls.required else ""
 
     async def _introduce(self) -> None:
-        introduction = Introduction(
+        introduction = NodeRegistration(
             settings=self._settings,
             replica=self._replica,
             clock=self._clock,
             first_token=None if self._place.was_let_in else self._first_token,
             role=self._place.role,
-            lost=self._standing.record().lost,
+            lost=self._node_dir.record().lost,
             boot=boot_id(),
         )
         is_first_time = await introduction.run()
-        self._standing.settle(self._replica.state.nodes.get(self._settings.name))
+        self._node_dir.settle(self._replica.state.nodes.get(self._settings.name))
         needs_access = not self._place.was_let_in and self._first_token is None
         needs_user = self._settings.password_sign_in and not self._replica.state.users
         if is_first_time and needs_access and needs_user:
@@ -474,7 +486,7 @@ class Daemon(BackgroundParts):
                 f"Create the first admin user: {site}/setup?token={secret}   (single use, valid "
                 "for 15 minutes; run `croncord setup-link` for a new link)"
             )
-        await tell_public_url(self._settings, self._replica, self._clock)
+        await publish_public_url(self._settings, self._replica, self._clock)
         if not self._settings.run_jobs:
             await introduction.report_no_jobs()
         if self._settings.role == "worker":
@@ -486,17 +498,17 @@ class Daemon(BackgroundParts):
             replica=self._replica,
             membership=self._services.membership,
             keys=self._workers.keys,
-            only_here=OnlyHere(self._replica, *stores, other_addresses=self._other_addresses),
+            only_here=SoleCopyCheck(self._replica, *stores, other_addresses=self._other_addresses),
             agent=self._agent,
             probe=self._probe,
-            standing=self._standing,
+            node_dir=self._node_dir,
             clock=self._clock,
         )
 
     def _receive_vitals(self, vitals: Vitals) -> tuple[NodeReport, ...]:
         if self._replica.status().role != "leader":
             raise NoLeader(f"{self._settings.name} is not the leader")
-        table = self._book.record(vitals)
+        table = self._node_reports.record(vitals)
         self._dispatcher.report_arrived()
         return table
 
@@ -520,8 +532,8 @@ class Daemon(BackgroundParts):
             self.over.set_result(status)
 
     def _leave(self) -> None:
-        name, is_worker = self._settings.name, self._standing.is_workers
-        self._say(f"{name} is now a worker" if is_worker else removal_of(name))
+        name, is_worker = self._settings.name, self._node_dir.is_worker_dir
+        self._say(f"{name} is now a worker" if is_worker else removal_message(name))
         self._end(0 if is_worker else NodeRemoved.exit_code)
 
     def _fail(self, error: CronCordError) -> None:

@@ -72,7 +72,7 @@ def is_journal(descriptor: int, environment: Mapping[str, str]) -> bool:
     return environment.get("JOURNAL_STREAM") == f"{found.st_dev}:{found.st_ino}"
 
 
-def _without_foreign_trace(record: logging.LogRecord) -> bool:
+def _shorten_bad_request_record(record: logging.LogRecord) -> bool:
     """Log a malformed HTTP request without a traceback, so that garbage cannot flood the log."""
     error = record.exc_info[1] if record.exc_info else None
     if type(error).__module__ == "aiohttp.http_exceptions":
@@ -94,6 +94,6 @@ def configure_log(level: str, form: Literal["text", "json"]) -> None:
     lines = _JsonLines() if form == "json" else _TextLines(stamped=not to_journal)
     handler.setFormatter(_JournalLines(lines) if to_journal else lines)
     logging.basicConfig(level=level.upper(), handlers=[handler], force=True)
-    logging.getLogger("aiohttp.server").addFilter(_without_foreign_trace)
+    logging.getLogger("aiohttp.server").addFilter(_shorten_bad_request_record)
     logging.getLogger("aiohttp.access").setLevel(logging.WARNING)
     logging.getLogger("asyncio").setLevel(logging.WARNING)

@@ -23,7 +23,7 @@ from typing import Final, NoReturn
 
 import msgspec
 
-from croncord.config.node_identity import KnownPlace, NodeIdentity, unknown_place
+from croncord.config.node_identity import NodeIdentity, StoredIdentity, no_stored_identity
 from croncord.config.settings import Settings, read_secret
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Instant, Node, NodeRole
@@ -34,7 +34,7 @@ from croncord.text.os_errors import os_error_text
 log = logging.getLogger(__name__)
 
 RESTORING: Final = "restoring"
-_OF_MEMBERS: Final = (
+_MEMBER_FILES: Final = (
     "raft",
     "reserve",
     "logs",
@@ -92,7 +92,7 @@ class RemovalNote(msgspec.Struct, frozen=True, kw_only=True):
     at: Instant
 
 
-def removal_of(name: str) -> str:
+def removal_message(name: str) -> str:
     """Return the message that a removed node prints."""
     return (
         f"{name} was removed from the cluster. It has deleted its credentials and is shutting down. "
@@ -150,10 +150,10 @@ class DataDir:
         known = self.secret()
         if known is None:
             known = secrets.token_urlsafe(32).encode()
-            self.keep_secret(known)
+            self.store_cluster_secret(known)
         return known
 
-    def keep_secret(self, secret: bytes) -> None:
+    def store_cluster_secret(self, secret: bytes) -> None:
         """Store the cluster secret durably, with mode 0600."""
         write_private(self.secret_file, secret + b"\n")
 
@@ -169,14 +169,14 @@ class DataDir:
                 hint=f"If the file is damaged, move {self._data_dir} away and join with a new join token.",
             ) from None
 
-    def keep_worker_key(self, key: OwnKey | None) -> None:
+    def store_worker_key(self, key: OwnKey | None) -> None:
         """Store the worker's own key durably, or delete it."""
         if key is None:
             self._key_file.unlink(missing_ok=True)
         else:
             write_private(self._key_file, msgspec.json.encode(key))
 
-    def keep_authority(self, pem: str) -> None:
+    def store_ca_certificate(self, pem: str) -> None:
         """Store the CA certificate that the cluster provided."""
         write_private(self.authority_file, pem.encode())
 
@@ -189,12 +189,12 @@ class DataDir:
         except msgspec.MsgspecError as error:
             raise ConfigError(f"{self._record_file}: {error}") from None
 
-    def keep_record(self, record: ClusterRecord) -> None:
+    def store_cluster_record(self, record: ClusterRecord) -> None:
         """Store the membership if it has changed."""
         if record != self.record():
             write_private(self._record_file, msgspec.json.format(msgspec.json.encode(record)))
 
-    def place(self) -> KnownPlace:
+    def place(self) -> StoredIdentity:
         """Return the stored node identity and cluster URLs.
 
         Older releases wrote no node.json, so the name then comes from the replicated state.
@@ -202,9 +202,9 @@ class DataDir:
         try:
             identity = msgspec.json.decode(self._identity_file.read_bytes(), type=NodeIdentity)
         except FileNotFoundError:
-            identity = NodeIdentity(name=self._agreed_name())
+            identity = NodeIdentity(name=self._name_from_state())
         except NotADirectoryError:  # startup reports this error for the directory itself
-            return unknown_place(self._data_dir)
+            return no_stored_identity(self._data_dir)
         except OSError as error:
             raise ConfigError(
                 f"{self._identity_file}: {os_error_text(error)}",
@@ -212,9 +212,9 @@ class DataDir:
             ) from None
         except msgspec.MsgspecError as error:
             raise ConfigError(f"{self._identity_file}: {error}") from None
-        return KnownPlace(identity, self.record().urls)
+        return StoredIdentity(identity, self.record().urls)
 
-    def _agreed_name(self) -> str:
+    def _name_from_state(self) -> str:
         if not self.has_journal:
             return ""
         from croncord.raft.membership import owner_of  # noqa: PLC0415  # a worker has no use for it
@@ -227,7 +227,7 @@ class DataDir:
             log.debug("cannot read the node name from %s: %s", self._data_dir, error)
             return ""
 
-    def keep_identity(self, identity: NodeIdentity) -> None:
+    def store_identity(self, identity: NodeIdentity) -> None:
         """Store the node identity if it has changed."""
         content = msgspec.json.format(msgspec.json.encode(identity))
         if not self._identity_file.exists() or self._identity_file.read_bytes() != content:
@@ -236,24 +236,24 @@ class DataDir:
     def settle(self, node: Node | None) -> None:
         """Clear pending membership changes once the node is registered as `node`."""
         record = self.record()
-        is_told = node is not None and node.role == "worker"  # not yet removed from Raft
-        disk = record.disk if is_told else ""
-        self.keep_record(msgspec.structs.replace(record, lost=(), disk=disk))
+        is_worker = node is not None and node.role == "worker"  # not yet removed from Raft
+        disk = record.disk if is_worker else ""
+        self.store_cluster_record(msgspec.structs.replace(record, lost=(), disk=disk))
 
-    def become_members(self) -> None:
+    def prepare_join_as_member(self) -> None:
         """Mark a worker's directory so that the next start joins as a member."""
         record = self.record()
-        self.keep_record(
+        self.store_cluster_record(
             msgspec.structs.replace(
                 record, role=None, disk="", joins_anew=True, worker_disk=record.disk
             )
         )
 
     def stay_worker(self) -> None:
-        """Undo `become_members`, if the cluster has not admitted the node as a member since."""
+        """Undo `prepare_join_as_member`, if the cluster has not admitted the node as a member since."""
         record = self.record()
         if record.joins_anew and record.worker_disk and self._key_file.exists():
-            self.keep_record(
+            self.store_cluster_record(
                 msgspec.structs.replace(
                     record, role="worker", disk=record.worker_disk, joins_anew=False, worker_disk=""
                 )
@@ -262,20 +262,20 @@ class DataDir:
     def deregister(self) -> None:
         """Delete the identity of an ephemeral worker, so that its next start joins again."""
         record = self.record()
-        self.keep_record(
+        self.store_cluster_record(
             ClusterRecord(cluster_id=record.cluster_id, urls=record.urls, joins_anew=True)
         )
-        self.keep_worker_key(None)
+        self.store_worker_key(None)
 
     @property
-    def is_workers(self) -> bool:
+    def is_worker_dir(self) -> bool:
         return self.record().role == "worker"
 
-    def drop_what_members_keep(self) -> None:
+    def delete_member_stores(self) -> None:
         """Delete the stores of a former member that has become a worker."""
-        if not self.is_workers:
+        if not self.is_worker_dir:
             return
-        for path in (self._data_dir / name for name in _OF_MEMBERS):
+        for path in (self._data_dir / name for name in _MEMBER_FILES):
             if path.is_dir():
                 shutil.rmtree(path)
             else:
@@ -291,7 +291,7 @@ class DataDir:
         target = self._data_dir / f"replaced-{at:%Y%m%dT%H%M%S.%fZ}"
         target.mkdir(mode=0o700)
         # In this order the directory still counts as used if the move is interrupted.
-        others = [name for name in (*_OF_MEMBERS, *_OTHER_FILES) if name not in _SIGNS_OF_USE]
+        others = [name for name in (*_MEMBER_FILES, *_OTHER_FILES) if name not in _SIGNS_OF_USE]
         for name in (*others, *_SIGNS_OF_USE):
             with contextlib.suppress(FileNotFoundError):
                 (self._data_dir / name).rename(target / name)
@@ -301,7 +301,7 @@ class DataDir:
         """Record the node's removal and delete its credentials, or record its change to a worker."""
         record = self.record()
         if record.disk and record.role != "worker":
-            self.keep_record(msgspec.structs.replace(record, role="worker"))
+            self.store_cluster_record(msgspec.structs.replace(record, role="worker"))
             return
         note = RemovalNote(name=name, cluster_id=record.cluster_id, at=at)
         write_private(self._removed_file, msgspec.json.encode(note))
@@ -312,17 +312,17 @@ class DataDir:
             shutil.rmtree(self.tls_dir)
 
 
-def cluster_secret(settings: Settings, standing: DataDir) -> bytes | None:
+def cluster_secret(settings: Settings, node_dir: DataDir) -> bytes | None:
     """Return the configured cluster secret, or else the stored one. Raises ConfigError."""
-    return read_secret(settings.secret_file) if settings.secret_file else standing.secret()
+    return read_secret(settings.secret_file) if settings.secret_file else node_dir.secret()
 
 
-def place_of(data_dir: Path) -> KnownPlace:
+def place_of(data_dir: Path) -> StoredIdentity:
     """Return the stored node identity and cluster URLs, for `load_settings`."""
     return DataDir(data_dir).place()
 
 
-def start_anew(environment: Mapping[str, str]) -> NoReturn:
+def reexec_process(environment: Mapping[str, str]) -> NoReturn:
     """Re-execute this process, so that it starts in the role stored in the data directory."""
     command = [sys.executable, *sys.orig_argv[1:]]
     os.execve(sys.executable, command, environment)  # noqa: S606  # itself
@@ -335,10 +335,10 @@ def write_private(
 
     `owner` is a user ID and a group ID, and applies only if root writes the file.
     """
-    aside = path.with_name(f".{path.name}.new")
+    temporary = path.with_name(f".{path.name}.new")
     with contextlib.suppress(FileNotFoundError):
-        aside.unlink()
-    descriptor = os.open(aside, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+        temporary.unlink()
+    descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     with os.fdopen(descriptor, "wb") as file:
         if owner is not None and os.geteuid() == 0:
             os.fchown(descriptor, *owner)
@@ -347,7 +347,7 @@ def write_private(
         file.write(content)
         file.flush()
         os.fsync(file.fileno())
-    aside.replace(path)
+    temporary.replace(path)
     directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(directory)

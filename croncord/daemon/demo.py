@@ -174,20 +174,20 @@ class _DemoCluster:
             except TimeoutError:
                 raise NotReady(
                     f"the demo nodes did not start within {START_SECONDS:g} s",
-                    hint=f"End of their daemon logs: {self._last_words()}",
+                    hint=f"End of their daemon logs: {self._log_tails()}",
                 ) from None
 
     async def _all_joined(self, client: Client) -> bool:
         dead = [process for process in self._processes if process.returncode is not None]
         if dead:
-            raise NotReady("a demo node exited during startup", hint=self._last_words())
+            raise NotReady("a demo node exited during startup", hint=self._log_tails())
         try:
             nodes = (await client.get("/api/v1/nodes"))["items"]
         except CronCordError:
             return False
         return len(nodes) == len(self._processes)
 
-    def _last_words(self) -> str:
+    def _log_tails(self) -> str:
         logs = sorted(self._directory.glob("*.log"))
         return " | ".join(log.read_text(errors="replace").strip()[-300:] for log in logs)
 

@@ -21,7 +21,7 @@ from croncord.storage.disk_reserve import NODE_BYTES, Reserve, free_bytes
 from croncord.storage.lmdb_env import is_full, next_step
 from croncord.text.os_errors import os_error_text
 
-LOOK_SECONDS: Final = 5.0
+CHECK_SECONDS: Final = 5.0
 START_BYTES: Final = 8 * 1024 * 1024
 START_SHARE: Final = 1 / 32
 """Fraction of the disk that suffices if it is less than `START_BYTES`."""
@@ -29,7 +29,7 @@ START_SHARE: Final = 1 / 32
 log = logging.getLogger(__name__)
 
 
-class DiskRoom:
+class DiskSpace:
     """Manages free space on the disk of a data directory."""
 
     def __init__(self, data_dir: Path) -> None:
@@ -48,22 +48,22 @@ class DiskRoom:
 
     async def wait_for_start(self, manager: ServiceManager) -> None:
         """Wait for enough space to start. Without a service manager, raise StoreError instead."""
-        is_told = False
-        while refusal := self._refusal():
+        is_logged = False
+        while start_error := self._start_error():
             if not manager.is_there:
-                raise refusal
-            if not is_told:
+                raise start_error
+            if not is_logged:
                 log.error(
                     "%s. %s The node will start when there is enough space.",
-                    refusal.message,
-                    refusal.hint,
+                    start_error.message,
+                    start_error.hint,
                 )
-                is_told = True
-            manager.starting(10 * LOOK_SECONDS)
-            manager.status(f"waiting: {refusal.message}")
-            await asyncio.sleep(LOOK_SECONDS)
+                is_logged = True
+            manager.starting(10 * CHECK_SECONDS)
+            manager.status(f"waiting: {start_error.message}")
+            await asyncio.sleep(CHECK_SECONDS)
 
-    def _refusal(self) -> StoreError | None:
+    def _start_error(self) -> StoreError | None:
         room = os.statvfs(self._data_dir)
         needed = int(min(START_BYTES, START_SHARE * room.f_frsize * room.f_blocks))
         if free_bytes(self._data_dir) >= needed:
@@ -81,7 +81,7 @@ class DiskRoom:
         while True:
             await asyncio.to_thread(self._place_temporary_files)
             await asyncio.to_thread(self._reserve.take)
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(CHECK_SECONDS)
 
     def _place_temporary_files(self) -> None:
         """Point `tempfile`, used by uploads and command channels, at a directory with space.
@@ -99,7 +99,7 @@ class DiskRoom:
 
 
 @contextlib.contextmanager
-def explained(data_dir: Path) -> Iterator[None]:
+def explaining_file_errors(data_dir: Path) -> Iterator[None]:
     """Convert a file error during startup into a StoreError with the path and a hint."""
     try:
         yield

@@ -26,7 +26,7 @@ CONFLICT_SECONDS: Final = 20.0
 ANSWER_SECONDS: Final = 20.0
 PROBE_SECONDS: Final = 5.0
 ANSWER_BYTES_MAX: Final = 1024 * 1024
-_LATER = frozenset({500, 502, 503, 504})
+_SERVER_ERRORS = frozenset({500, 502, 503, 504})
 _UNAUTHORIZED = 401
 _CONFLICT = 409
 _TEMPORARY = frozenset({408, _CONFLICT, 429})
@@ -58,7 +58,7 @@ class Joiner:
         self._urls = urls
         self._clock = clock
         self._call = JoinCall(request, now_ms=milliseconds(clock.now()), token=token, secret=secret)
-        self._told = ""
+        self._last_warning = ""
 
     async def run(self) -> JoinAnswer:
         """Return the join response, retrying while no node responds or there is no leader.
@@ -72,7 +72,7 @@ class Joiner:
             while True:
                 for url in self._urls:
                     try:
-                        return self._call.read(await self._ask(session, url))
+                        return self._call.read(await self._post(session, url))
                     except _Refused as refusal:
                         is_early = self._clock.monotonic() < give_up_at
                         if refusal.status != _CONFLICT or not is_early:
@@ -81,14 +81,14 @@ class Joiner:
                                 f"the cluster rejected this node's join request: {refusal.message}",
                                 hint=refusal.hint,
                             ) from None
-                        self._tell(f"{url}: {refusal.message}; retrying")
+                        self._warn_once(f"{url}: {refusal.message}; retrying")
                     except (aiohttp.ClientError, OSError) as error:
-                        self._tell(f"{url} {_complaint(error)}; retrying")
+                        self._warn_once(f"{url} {_describe_error(error)}; retrying")
                     except CronCordError as error:
                         raise ConfigError(f"{url}: {error.message}", hint=error.hint) from None
                 await self._clock.sleep(RETRY_SECONDS)
 
-    async def _ask(self, session: aiohttp.ClientSession, url: str) -> bytes:
+    async def _post(self, session: aiohttp.ClientSession, url: str) -> bytes:
         async with session.post(
             URL(url) / PATH, data=self._call.body, allow_redirects=False
         ) as response:
@@ -96,13 +96,13 @@ class Joiner:
             if response.status == 200:
                 return body
             message, hint = _problem(body, response.status)
-            if response.status in _LATER:
+            if response.status in _SERVER_ERRORS:
                 raise OSError(message)
             raise _Refused(message, hint=hint, status=response.status)
 
-    def _tell(self, message: str) -> None:
-        if message != self._told:
-            self._told = message
+    def _warn_once(self, message: str) -> None:
+        if message != self._last_warning:
+            self._last_warning = message
             log.warning("%s", message)
 
 
@@ -137,7 +137,7 @@ async def cluster_id_at(urls: Sequence[str]) -> str:
             except aiohttp.ClientSSLError:
                 failures.append(f"{url} does not use TLS (try http://)")
             except (aiohttp.ClientError, OSError, ValueError, msgspec.MsgspecError) as error:
-                failures.append(f"{url} {_complaint(error)}")
+                failures.append(f"{url} {_describe_error(error)}")
     raise Unreachable(
         "; ".join(failures),
         hint="Use the URL that `croncord cluster join-token` printed. Check that the member is running, "
@@ -145,7 +145,7 @@ async def cluster_id_at(urls: Sequence[str]) -> str:
     )
 
 
-def _complaint(error: Exception) -> str:
+def _describe_error(error: Exception) -> str:
     is_tls_error = any(isinstance(it, ssl.SSLError) for it in (error, error.__cause__))
     if isinstance(error, OSError) and not is_tls_error:
         return f"is not responding: {os_error_text(error)}"
@@ -160,10 +160,10 @@ class _Problem(msgspec.Struct):
 def _problem(body: bytes, status: int) -> tuple[str, str]:
     """Return the message and hint of an error response."""
     try:
-        told = msgspec.json.decode(body, type=_Problem)
+        problem = msgspec.json.decode(body, type=_Problem)
     except msgspec.MsgspecError:
-        told = _Problem()
-    if told.detail:
-        return told.detail, told.hint
-    wrong = f"the server responded with HTTP status {status}"
-    return wrong, "Check that --join points to a node that runs this version of CronCord."
+        problem = _Problem()
+    if problem.detail:
+        return problem.detail, problem.hint
+    message = f"the server responded with HTTP status {status}"
+    return message, "Check that --join points to a node that runs this version of CronCord."

@@ -28,7 +28,7 @@ from croncord.state.port import Replica
 RETRY_SECONDS: Final = 1.0
 
 
-class OutputParts:
+class LogMaintenance:
     """The components that replicate, recover, expire and scrub run logs and run records."""
 
     def __init__(

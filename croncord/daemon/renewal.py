@@ -29,15 +29,15 @@ CHECK_SECONDS: Final = 3600.0
 _DAY_SECONDS: Final = 86400
 
 
-def node_tls(settings: Settings, clock: Clock, *, told_authority: Path) -> NodeTls | None:
+def node_tls(settings: Settings, clock: Clock, *, received_ca_file: Path) -> NodeTls | None:
     """Load the configured certificate; None if there is none or its CA is not known yet.
 
-    `told_authority` is the file in which a node stores the CA that it received on joining. Raises
+    `received_ca_file` is the file in which a node stores the CA that it received on joining. Raises
     ConfigError.
     """
     if settings.tls_cert is None or settings.tls_key is None:
         return None
-    authority = settings.tls_ca or (told_authority if told_authority.exists() else None)
+    authority = settings.tls_ca or (received_ca_file if received_ca_file.exists() else None)
     if authority is None:
         check_pair(settings.tls_cert, settings.tls_key, _identity(settings), clock.now())
         return None
@@ -56,16 +56,16 @@ def _identity(settings: Settings) -> Identity:
     return Identity(name=settings.name, host=host)
 
 
-def leave_authority(data_dir: Path, tls: NodeTls | None) -> None:
+def write_cli_ca(data_dir: Path, tls: NodeTls | None) -> None:
     """Write ca.pem for the CLI on this host, or delete it if TLS is not required."""
     path = data_dir / "ca.pem"
     if tls is None or not tls.required:
         path.unlink(missing_ok=True)
         return
-    aside = path.with_name("ca.pem.new")
-    aside.touch(mode=0o600)
-    aside.write_text(tls.authority, encoding="ascii")
-    aside.replace(path)
+    temporary = path.with_name("ca.pem.new")
+    temporary.touch(mode=0o600)
+    temporary.write_text(tls.authority, encoding="ascii")
+    temporary.replace(path)
 
 
 class Renewal:
@@ -93,10 +93,10 @@ class Renewal:
         self._reread = reread
         self._clock = clock
 
-    def keep_new(self, tls: NodeTls | None, auto: AutoTls | None = None) -> None:
+    def track_certificate(self, tls: NodeTls | None, auto: AutoTls | None = None) -> None:
         """Reload this certificate from now on, and renew it if it is automatic."""
         self._tls, self._auto = tls, auto
-        leave_authority(self._data_dir, tls)
+        write_cli_ca(self._data_dir, tls)
 
     def listen(self) -> None:
         """Install the SIGHUP handler."""
@@ -118,7 +118,7 @@ class Renewal:
                 log.info("the log level is %s", settings.log_level)
                 self._on_log_level(settings.log_level)
             except CronCordError as error:
-                log.error("could not reload the configuration: %s", _told(error))  # noqa: TRY400
+                log.error("could not reload the configuration: %s", _error_text(error))  # noqa: TRY400
 
     def _issue_certificate(self) -> bool:
         """Renew an automatic certificate that is due, and return whether it was renewed."""
@@ -133,13 +133,15 @@ class Renewal:
             return
         try:
             self._tls.reload(self._clock.now())
-            leave_authority(self._data_dir, self._tls)
+            write_cli_ca(self._data_dir, self._tls)
             log.info(
                 "reloaded the TLS certificate for new connections; it expires at %s",
                 self._tls.expires_at,
             )
         except ConfigError as error:
-            log.error("could not reload the TLS certificate; keeping the old one: %s", _told(error))  # noqa: TRY400
+            log.error(  # noqa: TRY400
+                "could not reload the TLS certificate; keeping the old one: %s", _error_text(error)
+            )
 
     def figures(self) -> Iterable[Family]:
         """Return the certificate expiry metric; empty without a certificate."""
@@ -149,16 +151,16 @@ class Renewal:
         about = "Seconds until this node's TLS certificate expires"
         return [gauge("croncord_certificate_expires_seconds", about, left)]
 
-    async def watch_age(self) -> None:
+    async def watch_expiry(self) -> None:
         """Renew an automatic certificate when due, and warn daily near expiry; cancel to stop."""
         for hour in count():
             if self._issue_certificate():
                 self._read_certificate()
             if hour % 24 == 0:
-                self._complain()
+                self._warn_about_expiry()
             await self._clock.sleep(CHECK_SECONDS)
 
-    def _complain(self) -> None:
+    def _warn_about_expiry(self) -> None:
         left = self._tls.seconds_left(self._clock.now()) if self._tls else WARN_SECONDS
         if self._tls is not None and left < WARN_SECONDS:
             log.warning(
@@ -171,5 +173,5 @@ class Renewal:
             )
 
 
-def _told(error: CronCordError) -> str:
+def _error_text(error: CronCordError) -> str:
     return f"{error.message}. {error.hint}" if error.hint else error.message

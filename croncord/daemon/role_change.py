@@ -14,7 +14,7 @@ import msgspec
 
 from croncord.clock import Clock
 from croncord.daemon.data_dir import DataDir
-from croncord.daemon.sole_copies import OnlyHere
+from croncord.daemon.sole_copies import SoleCopyCheck
 from croncord.errors import CronCordError
 from croncord.node.agent.agent import Agent
 from croncord.node.host.vitals import VitalsProbe
@@ -32,10 +32,10 @@ async def become_worker(
     replica: Replica,
     membership: MembershipService,
     keys: WorkerKeys,
-    only_here: OnlyHere,
+    only_here: SoleCopyCheck,
     agent: Agent,
     probe: VitalsProbe,
-    standing: DataDir,
+    node_dir: DataDir,
     clock: Clock,
 ) -> None:
     """Return once the role change is committed. Until then, log what blocks it."""
@@ -47,11 +47,11 @@ async def become_worker(
     async def change() -> None:
         await check()
         await replica.transfer_leadership()
-        record = standing.record()
+        record = node_dir.record()
         disk = record.disk or secrets.token_hex(8)
-        standing.keep_record(msgspec.structs.replace(record, disk=disk))
+        node_dir.store_cluster_record(msgspec.structs.replace(record, disk=disk))
         if replica.state.level >= 4:  # the cluster may not accept its secret from a worker
-            standing.keep_worker_key(await keys.next_key(replica.status().name, replaces=""))
+            node_dir.store_worker_key(await keys.next_key(replica.status().name, replaces=""))
         await membership.become_worker(disk)
 
     await _repeat(check, clock)
@@ -65,13 +65,13 @@ async def become_worker(
 
 async def _repeat(step: Callable[[], Awaitable[None]], clock: Clock) -> None:
     """Retry until the step succeeds."""
-    told = ""
+    last_message = ""
     while True:
         try:
             await step()
         except CronCordError as error:
-            if error.message != told:
-                told = error.message
+            if error.message != last_message:
+                last_message = error.message
                 log.warning(
                     "this node cannot become a worker yet: %s. %s", error.message, error.hint
                 )

@@ -23,11 +23,11 @@ class ServiceManager:
         self._address = f"\0{address[1:]}" if address.startswith("@") else address
         self.watchdog_seconds = watchdog_seconds
         """Maximum interval between calls of `alive`; 0 if the watchdog is off."""
-        self.was_told_ready = False
-        self._owes_ready = False
+        self.has_reported_ready = False
+        self._is_ready_pending = False
         self._status = ""
-        self._told_status = ""
-        self._cannot_be_told = False
+        self._sent_status = ""
+        self._send_failed = False
 
     @classmethod
     def from_environment(cls, environment: MutableMapping[str, str], pid: int) -> Self:
@@ -47,44 +47,44 @@ class ServiceManager:
 
     def ready(self) -> None:
         """Report that startup or a reload has finished."""
-        self.was_told_ready = True
-        self._owes_ready = True
+        self.has_reported_ready = True
+        self._is_ready_pending = True
         self.settle()
 
     def settle(self) -> None:
         """Send any pending ready or status message."""
-        if self._owes_ready and self._tell("READY=1"):
-            self._owes_ready = False
-        if self._told_status != self._status and self._tell(f"STATUS={self._status}"):
-            self._told_status = self._status
+        if self._is_ready_pending and self._send("READY=1"):
+            self._is_ready_pending = False
+        if self._sent_status != self._status and self._send(f"STATUS={self._status}"):
+            self._sent_status = self._status
 
     def reloading(self, monotonic_seconds: float) -> None:
         """Report that a reload has started; `reloaded` ends it."""
-        if self.was_told_ready:
+        if self.has_reported_ready:
             stamp = int(monotonic_seconds * MICROSECONDS)
-            self._tell("RELOADING=1", f"MONOTONIC_USEC={stamp}")
+            self._send("RELOADING=1", f"MONOTONIC_USEC={stamp}")
 
     def reloaded(self) -> None:
-        if self.was_told_ready:
+        if self.has_reported_ready:
             self.ready()
 
     def stopping(self) -> None:
-        self._tell("STOPPING=1")
+        self._send("STOPPING=1")
 
     def alive(self) -> None:
         """Send a watchdog keep-alive. It must be repeated within `watchdog_seconds`."""
-        self._tell("WATCHDOG=1")
+        self._send("WATCHDOG=1")
 
     def starting(self, seconds: float) -> None:
         """Extend the startup timeout to `seconds` from now."""
-        self._tell(f"EXTEND_TIMEOUT_USEC={int(seconds * MICROSECONDS)}")
+        self._send(f"EXTEND_TIMEOUT_USEC={int(seconds * MICROSECONDS)}")
 
     def status(self, sentence: str) -> None:
         """Set the line that `systemctl status` shows. It is sent only when it changes."""
         self._status = " ".join(sentence.split())[:_STATUS_CHARACTERS_MAX]
         self.settle()
 
-    def _tell(self, *lines: str) -> bool:
+    def _send(self, *lines: str) -> bool:
         if not self._address:
             return True
         message = "\n".join(lines).encode(errors="replace")
@@ -93,9 +93,9 @@ class ServiceManager:
                 unix.setblocking(False)
                 unix.sendto(message, self._address)
         except OSError as error:
-            if not self._cannot_be_told:
-                self._cannot_be_told = True
+            if not self._send_failed:
+                self._send_failed = True
                 log.warning("cannot send %s to the service manager: %s", lines[0], error)
             return False
-        self._cannot_be_told = False
+        self._send_failed = False
         return True

@@ -12,13 +12,13 @@ from pathlib import Path
 from typing import Any, get_args
 
 from croncord.cli.errors import report
-from croncord.cli.output import note, say, say_json
+from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import Nouns
 from croncord.config.security_policy import PING_RATE_LIMIT, WEBHOOK_RATE_LIMIT
 from croncord.config.settings import Settings, check_worker, load_settings
 from croncord.daemon.container_init import start_as_child
 from croncord.daemon.daemon_log import configure_log, is_journal
-from croncord.daemon.data_dir import DataDir, start_anew
+from croncord.daemon.data_dir import DataDir, reexec_process
 from croncord.daemon.sd_notify import ServiceManager
 from croncord.daemon.setup import service_unit
 from croncord.daemon.setup.ownership import check_not_started_by_root, checked_place_of
@@ -322,7 +322,7 @@ def read_settings(args: argparse.Namespace) -> Settings:
 def _serve(args: argparse.Namespace) -> int:
     if args.print_unit:
         read_settings(args)
-        say(service_unit.unit_of(sys.argv[1:], os.environ))
+        echo(service_unit.unit_of(sys.argv[1:], os.environ))
         if warning := service_unit.omitted_variables_warning(os.environ):
             note(f"warning: {warning}")
         return 0
@@ -338,39 +338,39 @@ def _run_node(args: argparse.Namespace) -> int:
         settings = read_settings(args)
         check_not_started_by_root(settings.data_dir, sys.argv[1:])
     except ConfigError as error:
-        return _tell(error)
+        return _report_fatal(error)
     configure_log(settings.log_level, settings.log_format)
     raise_open_files()
-    at_once = partial(print, flush=True)  # even if stdout is a file or the journal
-    standing = DataDir(settings.data_dir)
+    print_flushed = partial(print, flush=True)  # even if stdout is a file or the journal
+    node_dir = DataDir(settings.data_dir)
     environment = dict(os.environ)
     try:
-        was_worker = _starts_as_worker(settings, standing)
-        run = _node_of(settings, standing)
+        was_worker = _starts_as_worker(settings, node_dir)
+        run = _entry_point(settings, node_dir)
         gc.freeze()  # these objects are permanent, and scanning them delays requests
         gc.set_threshold(_OBJECTS_BETWEEN_COLLECTIONS)
-        status = asyncio.run(run(settings, say=at_once, reread=partial(read_settings, args)))
-        if standing.is_workers and not was_worker:
-            start_anew(environment)  # in its new role
+        status = asyncio.run(run(settings, echo=print_flushed, reread=partial(read_settings, args)))
+        if node_dir.is_worker_dir and not was_worker:
+            reexec_process(environment)  # in its new role
     except CronCordError as error:
-        status = _tell(error)
+        status = _report_fatal(error)
     if status == NodeRemoved.exit_code:
         # systemd treats an exit before READY=1 as a failed start, even with a success status.
         ServiceManager.from_environment(environment, os.getpid()).ready()
     return status
 
 
-def _starts_as_worker(settings: Settings, standing: DataDir) -> bool:
-    return standing.is_workers or (settings.role == "worker" and not standing.has_journal)
+def _starts_as_worker(settings: Settings, node_dir: DataDir) -> bool:
+    return node_dir.is_worker_dir or (settings.role == "worker" and not node_dir.has_journal)
 
 
-def _node_of(settings: Settings, standing: DataDir) -> Callable[..., Coroutine[Any, Any, int]]:
+def _entry_point(settings: Settings, node_dir: DataDir) -> Callable[..., Coroutine[Any, Any, int]]:
     """Return the entry point for a member or a worker, importing only what it needs.
 
     A node that is configured with the other role starts in its current one, and switches when it
     can.
     """
-    if _starts_as_worker(settings, standing):
+    if _starts_as_worker(settings, node_dir):
         from croncord.daemon.worker import serve_worker  # noqa: PLC0415  # see above
 
         check_worker(settings)
@@ -381,28 +381,28 @@ def _node_of(settings: Settings, standing: DataDir) -> Callable[..., Coroutine[A
 
 
 def _check_config(args: argparse.Namespace) -> int:
-    from croncord.daemon.setup.config_check import obstacles  # noqa: PLC0415  # not for workers
+    from croncord.daemon.setup.config_check import startup_errors  # noqa: PLC0415  # not for workers
 
     try:
-        found = obstacles(read_settings(args))
+        found = startup_errors(read_settings(args))
     except ConfigError as error:
         found = [error]
     if args.json:
-        told = [{"message": each.message, "hint": each.hint} for each in found]
-        say_json({"can_start": not found, "errors": told})
+        errors = [{"message": each.message, "hint": each.hint} for each in found]
+        print_json({"can_start": not found, "errors": errors})
     elif not found:
-        say("The configuration is valid. A node can start with these settings.")
+        echo("The configuration is valid. A node can start with these settings.")
     else:
         for each in found:
             report(each)
-    return service_unit.WRONG_SETTINGS if found else 0
+    return service_unit.EXIT_INVALID_SETTINGS if found else 0
 
 
-def _tell(error: CronCordError) -> int:
+def _report_fatal(error: CronCordError) -> int:
     """Report a fatal error, with error priority in the journal, and return the exit status."""
     if is_journal(2, os.environ):
         sys.stderr.write("<3>")
     status = report(error)
     if isinstance(error, StartBlocked):
         return os.EX_TEMPFAIL
-    return service_unit.WRONG_SETTINGS if status == ConfigError.exit_code else status
+    return service_unit.EXIT_INVALID_SETTINGS if status == ConfigError.exit_code else status

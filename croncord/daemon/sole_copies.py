@@ -19,7 +19,7 @@ _Days = Mapping[str, tuple[int, int]]
 """Record count and checksum for each day."""
 
 
-class OnlyHere:
+class SoleCopyCheck:
     """Compares this node's stores with those of the other members."""
 
     def __init__(

@@ -15,7 +15,7 @@ from croncord.daemon.sd_notify import ServiceManager
 
 log = logging.getLogger(__name__)
 
-LOOK_SECONDS: Final = 5.0
+CHECK_SECONDS: Final = 5.0
 EXTEND_SECONDS: Final = 60.0
 PATIENCE_SECONDS: Final = 5.0
 """How long startup may wait for other nodes before it is reported as complete."""
@@ -41,7 +41,7 @@ class Watchdog:
     def serving(self, describe: Callable[[], str]) -> None:
         """Report that startup is complete. From now on, `describe` provides the status line."""
         self._describe = describe
-        if not self._manager.was_told_ready:
+        if not self._manager.has_reported_ready:
             self._manager.ready()
         self._manager.status(describe())
 
@@ -72,14 +72,14 @@ class Watchdog:
 
     async def run(self) -> None:
         """Send keep-alives and status updates; cancel to stop."""
-        period_seconds = LOOK_SECONDS
+        period_seconds = CHECK_SECONDS
         if self._manager.watchdog_seconds:
-            period_seconds = min(LOOK_SECONDS, self._manager.watchdog_seconds / 4)
+            period_seconds = min(CHECK_SECONDS, self._manager.watchdog_seconds / 4)
         while self._manager.is_there:
-            self._look()
+            self._send_update()
             await self._clock.sleep(period_seconds)
 
-    def _look(self) -> None:
+    def _send_update(self) -> None:
         self._manager.settle()
         is_working = self._is_working()
         if is_working:
@@ -89,7 +89,7 @@ class Watchdog:
                 "the Raft consensus thread is stuck or has exited; no longer sending keep-alives to the systemd watchdog"
             )
         self._was_working = is_working
-        if self._manager.was_told_ready:
+        if self._manager.has_reported_ready:
             self._manager.status(self._waits_for or self._describe())
         elif self._waits_for and self._clock.monotonic() - self._waits_since >= PATIENCE_SECONDS:
             self._manager.ready()

@@ -19,13 +19,13 @@ import msgspec
 
 from croncord import __version__
 from croncord.clock import SystemClock, to_milliseconds
-from croncord.config.last_failure import noting_failure
+from croncord.config.last_failure import recording_failure
 from croncord.config.node_identity import NodeIdentity
 from croncord.config.settings import Settings
-from croncord.daemon.bootstrap import RETRY_SECONDS, prepare_data_dir, says_the_same
+from croncord.daemon.bootstrap import RETRY_SECONDS, matches_stored_node, prepare_data_dir
 from croncord.daemon.daemon_log import configure_log
-from croncord.daemon.data_dir import DataDir, cluster_secret, removal_of, start_anew
-from croncord.daemon.log_level import LevelInForce
+from croncord.daemon.data_dir import DataDir, cluster_secret, reexec_process, removal_message
+from croncord.daemon.log_level import LogLevelControl
 from croncord.daemon.sd_notify import ServiceManager
 from croncord.daemon.watchdog import Watchdog
 from croncord.domain.feature_level import LEVEL
@@ -57,61 +57,64 @@ _MEMBER_ROLES: Final = ("voter", "observer")
 
 
 async def serve_worker(
-    settings: Settings, *, say: Callable[[str], None], reread: Callable[[], Settings]
+    settings: Settings, *, echo: Callable[[str], None], reread: Callable[[], Settings]
 ) -> int:
     """Run a worker until SIGTERM or SIGINT, and return the exit status.
 
     `reread` reloads the settings on SIGHUP. Raises ConfigError, StoreError.
     """
     configure_log(settings.log_level, settings.log_format)
-    with prepare_data_dir(settings.data_dir), noting_failure(settings.data_dir, SystemClock().now):
-        standing = DataDir(settings.data_dir)
-        standing.check_not_removed()
-        standing.stay_worker()
-        if not standing.is_workers or _has_only_token(settings, standing):
-            await _join(settings, standing)
-        _note_who_it_is(settings, standing)
+    with (
+        prepare_data_dir(settings.data_dir),
+        recording_failure(settings.data_dir, SystemClock().now),
+    ):
+        node_dir = DataDir(settings.data_dir)
+        node_dir.check_not_removed()
+        node_dir.stay_worker()
+        if not node_dir.is_worker_dir or _has_only_token(settings, node_dir):
+            await _join(settings, node_dir)
+        _store_identity(settings, node_dir)
         log.info("starting CronCord %s as worker %s", __version__, settings.name)
-        environment, worker = dict(os.environ), Worker(settings, standing, say, reread)
+        environment, worker = dict(os.environ), Worker(settings, node_dir, echo, reread)
         status = await worker.run()
     if worker.starts_again:
-        start_anew(environment)
+        reexec_process(environment)
     return status
 
 
-def _has_only_token(settings: Settings, standing: DataDir) -> bool:
+def _has_only_token(settings: Settings, node_dir: DataDir) -> bool:
     """Return whether a worker has lost its key and has a join token to get a new one."""
-    has_credential = standing.worker_key() or cluster_secret(settings, standing)
+    has_credential = node_dir.worker_key() or cluster_secret(settings, node_dir)
     return not has_credential and bool(settings.read_join_token())
 
 
-async def _join(settings: Settings, standing: DataDir) -> NoReturn:
+async def _join(settings: Settings, node_dir: DataDir) -> NoReturn:
     """Join the cluster, then re-execute to drop the modules that only joining needs."""
     from croncord.daemon.cluster_entry import join  # noqa: PLC0415  # see above
     from croncord.daemon.renewal import node_tls  # noqa: PLC0415  # likewise
 
-    if not settings.join and not standing.record().joins_anew:
+    if not settings.join and not node_dir.record().joins_anew:
         raise ConfigError(
             "a worker must join an existing cluster",
             hint="Specify a member of the cluster: --join http://HOST:8470",
         )
     clock = SystemClock()
-    node_tls(settings, clock, told_authority=standing.authority_file)  # fail early on bad files
-    await join(settings, standing, clock)
+    node_tls(settings, clock, received_ca_file=node_dir.authority_file)  # fail early on bad files
+    await join(settings, node_dir, clock)
     log.info("%s joined the cluster", settings.name)
-    start_anew(os.environ)
+    reexec_process(os.environ)
 
 
-def _note_who_it_is(settings: Settings, standing: DataDir) -> None:
+def _store_identity(settings: Settings, node_dir: DataDir) -> None:
     """Store the node name and disk ID, which an interrupted start may not have written."""
-    record = standing.record()
+    record = node_dir.record()
     if not record.disk:
-        standing.keep_record(msgspec.structs.replace(record, disk=secrets.token_hex(8)))
-    if standing.place().identity.name != settings.name:  # a former member keeps its addresses
-        standing.keep_identity(NodeIdentity(name=settings.name))
+        node_dir.store_cluster_record(msgspec.structs.replace(record, disk=secrets.token_hex(8)))
+    if node_dir.place().identity.name != settings.name:  # a former member keeps its addresses
+        node_dir.store_identity(NodeIdentity(name=settings.name))
 
 
-class _LateVault:
+class _LazyVault:
     """A vault that defers its imports until the first job with secrets."""
 
     def __init__(self, secret: bytes, accepted: Sequence[bytes]) -> None:
@@ -146,16 +149,16 @@ class Worker:
     def __init__(
         self,
         settings: Settings,
-        standing: DataDir,
-        say: Callable[[str], None],
+        node_dir: DataDir,
+        echo: Callable[[str], None],
         reread: Callable[[], Settings],
     ) -> None:
         self._settings = settings
-        self._standing = standing
-        self._say = say
+        self._node_dir = node_dir
+        self._say = echo
         self._reread = reread
         self._clock = SystemClock()
-        self._record = standing.record()
+        self._record = node_dir.record()
         self._credentials = self._read_credentials()
         accepted = settings.read_accepted_secrets()
         # A member of a release before 0.4 sends secrets encrypted with the cluster secret.
@@ -164,7 +167,7 @@ class Worker:
         self._tls_without_key: ssl.SSLContext | None = None
         self._load_tls()
         instance = instance_id(settings.data_dir)
-        self._log_level = LevelInForce(settings.log_level, self._clock)
+        self._log_level = LogLevelControl(settings.log_level, self._clock)
         self._attachment = Attachment(
             greeting=Attach(
                 name=settings.name,
@@ -177,7 +180,7 @@ class Worker:
             urls=(*self._record.urls, *settings.join),
             tls=self._context_for,
             in_hand=lambda: {*self._runner.in_hand(), *self._journal.keys()},
-            on_members=self._keep_members,
+            on_members=self._store_member_urls,
             on_dismissed=self._leave,
         )
         self._outputs = OutputsAtMembers(self._attachment)
@@ -203,7 +206,7 @@ class Worker:
             journal=self._journal,
             offset=self._attachment.ahead_of_leader_ms,
             pressure=lambda: self._probe.pressure,
-            vault=_LateVault(self._credentials.session_key, cluster_secrets),
+            vault=_LazyVault(self._credentials.session_key, cluster_secrets),
             instance=instance,
             ended_run=self._attachment.ended_run,
             runs_jobs=settings.run_jobs,
@@ -211,12 +214,12 @@ class Worker:
         self._is_dismissed = asyncio.Event()
         self.starts_again = False
         """Whether the process is to start again and join, as a member or as a new worker."""
-        self._over: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+        self._exit_status: asyncio.Future[int] = asyncio.get_running_loop().create_future()
 
     def _read_credentials(self) -> WorkerCredentials:
         """Return the credentials. Raises ConfigError if they do not suffice for the node's role."""
-        settings, standing = self._settings, self._standing
-        key, secret = standing.worker_key(), cluster_secret(settings, standing)
+        settings, node_dir = self._settings, self._node_dir
+        key, secret = node_dir.worker_key(), cluster_secret(settings, node_dir)
         if key is None and secret is None:
             raise ConfigError(
                 "this worker has no key of its own, and was started without the cluster secret",
@@ -234,12 +237,12 @@ class Worker:
         return WorkerCredentials(
             key=key,
             cluster_secret=secret,
-            store_key=standing.keep_worker_key,
+            store_key=node_dir.store_worker_key,
             delete_secret=self._delete_secret,
         )
 
     def _delete_secret(self) -> bool:
-        given, stored = self._settings.secret_file, self._standing.secret_file
+        given, stored = self._settings.secret_file, self._node_dir.secret_file
         if given is None or given.resolve() != stored.resolve():
             stored.unlink(missing_ok=True)
         return given is None
@@ -261,15 +264,15 @@ class Worker:
         agent = asyncio.create_task(self._agent.run(), name="agent")
         parts = [agent, *map(asyncio.create_task, self._parts())]
         watching = asyncio.create_task(liveness.run())
-        liveness.serving(self._in_a_line)
+        liveness.serving(self._status_line)
         self._say(f"CronCord is running as a worker of cluster {self._record.cluster_id}")
         try:
-            either: set[asyncio.Future[Any]] = {self._over, *parts}
+            either: set[asyncio.Future[Any]] = {self._exit_status, *parts}
             await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
             for part in parts:
                 if part.done():
                     part.result()  # raises, because these tasks end only on failure
-            return await self._over
+            return await self._exit_status
         finally:
             liveness.ending(changes_role=self.starts_again)
             await self._agent.drain(timeout_seconds=DRAIN_SECONDS)
@@ -297,7 +300,7 @@ class Worker:
             "this worker has stopped accepting runs and will become a Raft member when its active runs finish"
         )
         await self._agent.finish()
-        self._standing.become_members()
+        self._node_dir.prepare_join_as_member()
         self.starts_again = True
         self._end()
 
@@ -322,7 +325,7 @@ class Worker:
                     joined_at=now,
                     changed_at=now,
                 )
-                if not says_the_same(node, known, self._attachment.state.level):
+                if not matches_stored_node(node, known, self._attachment.state.level):
                     try:
                         by = f"node:{settings.name}"
                         await self._attachment.propose(PutNode(at=now, by=by, node=node))
@@ -332,7 +335,7 @@ class Worker:
                         )
             await self._clock.sleep(RETRY_SECONDS)
 
-    def _in_a_line(self) -> str:
+    def _status_line(self) -> str:
         link = self._attachment.link
         runs = len(self._runner.in_hand())
         # The Ansible role matches on "connected to ".
@@ -344,7 +347,7 @@ class Worker:
 
     def _load_tls(self) -> None:
         """Load the CA, and the certificate if the worker has no key yet. Raises ConfigError."""
-        settings, stored = self._settings, self._standing.authority_file
+        settings, stored = self._settings, self._node_dir.authority_file
         authority = settings.tls_ca or (stored if stored.exists() else None)
         if authority is None:
             return
@@ -378,7 +381,7 @@ class Worker:
         try:
             settings = self._reread()
             configure_log(settings.log_level, settings.log_format)
-            self._log_level.settings_say(settings.log_level)
+            self._log_level.set_configured_level(settings.log_level)
             self._load_tls()
         except CronCordError as error:
             log.error("could not reload the configuration: %s", error.message)  # noqa: TRY400
@@ -387,15 +390,17 @@ class Worker:
 
     # Membership and shutdown
 
-    def _keep_members(self, members: Mapping[str, str]) -> None:
+    def _store_member_urls(self, members: Mapping[str, str]) -> None:
         urls = tuple(members.values())
-        self._standing.keep_record(msgspec.structs.replace(self._standing.record(), urls=urls))
+        self._node_dir.store_cluster_record(
+            msgspec.structs.replace(self._node_dir.record(), urls=urls)
+        )
 
     async def _deregister(self) -> None:
         """Remove an ephemeral worker on shutdown, unless active runs suggest a restart."""
         name = self._settings.name
         node = self._attachment.state.nodes.get(name)
-        if node is None or not node.ephemeral_seconds or not self._standing.is_workers:
+        if node is None or not node.ephemeral_seconds or not self._node_dir.is_worker_dir:
             return
         if self._agent.is_busy():
             log.warning("this ephemeral worker stays registered, because it has active runs")
@@ -417,15 +422,15 @@ class Worker:
             return
         self._is_dismissed.set()
         if notice.may_rejoin:
-            self._standing.deregister()
+            self._node_dir.deregister()
             self._say(f"{name} has deregistered from the cluster")
-            self.starts_again = not self._over.done()
+            self.starts_again = not self._exit_status.done()
             self._end()
         else:
-            self._standing.leave(name=name, at=self._clock.now())
-            self._say(removal_of(name))
+            self._node_dir.leave(name=name, at=self._clock.now())
+            self._say(removal_message(name))
             self._end(NodeRemoved.exit_code)
 
     def _end(self, status: int = 0) -> None:
-        if not self._over.done():
-            self._over.set_result(status)
+        if not self._exit_status.done():
+            self._exit_status.set_result(status)

@@ -152,7 +152,7 @@ class BackupReader:
         self._buffer += data
         if self._position == 0:
             if not MAGIC.startswith(bytes(self._buffer[: len(MAGIC)])):
-                raise self._refused(
+                raise self._error(
                     "is not a CronCord backup",
                     "Specify a file written by `croncord cluster backup`.",
                 )
@@ -165,7 +165,7 @@ class BackupReader:
     def finish(self) -> End:
         """Return the end frame after all data was fed. Raises StoreError if it was truncated."""
         if self.end is None:
-            raise self._refused(
+            raise self._error(
                 f"is truncated: it stops after {self._position + len(self._buffer)} bytes "
                 f"({self.frames} data blocks), and the end marker is missing",
                 "Take the backup again, or use another one.",
@@ -242,15 +242,15 @@ class BackupReader:
 
     def _newer(self, found: int, version: str) -> StoreError:
         by = f" by CronCord {version}" if version else ""
-        return self._refused(
+        return self._error(
             f"was written{by} in format {found}; this program reads formats up to {FORMAT}",
             "Restore it with that version of CronCord, or a later one.",
         )
 
     def _damaged(self, what: str) -> StoreError:
-        return self._refused(f"is corrupted: {what}", "Take the backup again, or use another one.")
+        return self._error(f"is corrupted: {what}", "Take the backup again, or use another one.")
 
-    def _refused(self, what: str, hint: str) -> StoreError:
+    def _error(self, what: str, hint: str) -> StoreError:
         return StoreError(f"{self._name} {what}", hint=hint)
 
 

@@ -48,10 +48,10 @@ def names(spec: CalendarSpec, instant: datetime) -> bool:
         return True
     local = instant.astimezone(zone_info(spec.timezone))
     if not spec.times:
-        return _names_day(spec, local.date())
+        return _covers_day(spec, local.date())
     any_day = not spec.dates and not spec.weekdays
     days = (_day_of(text, local) for text in spec.times)
-    return any(day is not None and (any_day or _names_day(spec, day)) for day in days)
+    return any(day is not None and (any_day or _covers_day(spec, day)) for day in days)
 
 
 def closed_until(spec: CalendarSpec, instant: datetime) -> datetime:
@@ -91,7 +91,7 @@ def named_hours(spec: CalendarSpec, first: date, days: int) -> Iterator[tuple[da
         [at.astimezone(zone).replace(tzinfo=None) for at in (period.start, period.end)]
         for period in spec.periods
     )
-    near = _joined(
+    near = _merge_ranges(
         (start, end) for start, end in walls if start < begin + days * _DAY and end > begin
     )
     for number in range(days):
@@ -101,20 +101,20 @@ def named_hours(spec: CalendarSpec, first: date, days: int) -> Iterator[tuple[da
             for start, end in (*near, *_weekly_hours(spec, midnight))
             if start < midnight + _DAY and end > midnight
         ]
-        yield midnight.date(), [Hours(start, end) for start, end in _joined(found)]
+        yield midnight.date(), [Hours(start, end) for start, end in _merge_ranges(found)]
 
 
 def _weekly_hours(spec: CalendarSpec, midnight: datetime) -> Iterator[tuple[datetime, datetime]]:
     """Yield the ranges that the day and time rules cover on this day and the day before."""
     any_day = bool(spec.times) and not spec.dates and not spec.weekdays
     for begin in (midnight - _DAY, midnight):
-        if any_day or _names_day(spec, begin.date()):
+        if any_day or _covers_day(spec, begin.date()):
             for text in spec.times or ("00:00-24:00",):
                 start, end = (datetime.combine(begin, _time(it)) for it in text.split("-"))
                 yield start, end if start < end else end + _DAY
 
 
-def _joined(spans: Iterable[tuple[datetime, datetime]]) -> list[tuple[datetime, datetime]]:
+def _merge_ranges(spans: Iterable[tuple[datetime, datetime]]) -> list[tuple[datetime, datetime]]:
     joined: list[tuple[datetime, datetime]] = []
     for start, end in sorted(spans):
         if joined and start <= joined[-1][1]:
@@ -140,7 +140,7 @@ def _time(text: str) -> time:
     return time(0) if text == "24:00" else time.fromisoformat(text)
 
 
-def _names_day(spec: CalendarSpec, day: date) -> bool:
+def _covers_day(spec: CalendarSpec, day: date) -> bool:
     if WEEKDAYS[day.weekday()] in spec.weekdays:
         return True
     full, yearly = day.isoformat(), f"{day:%m-%d}"
@@ -160,7 +160,7 @@ def read_calendar(fields: Mapping[str, Any], *, may_be_empty: bool = False) -> C
     errors = []
     if spec.timezone not in zone_names():
         errors.append(FieldError("timezone", f"{spec.timezone!r} is not a valid time zone"))
-    errors += [FieldError("dates", f"{d!r}: {why}") for d in spec.dates if (why := _wrong_date(d))]
+    errors += [FieldError("dates", f"{d!r}: {why}") for d in spec.dates if (why := _date_error(d))]
     for text in spec.times:
         start, end = text.split("-")
         if start == end:
@@ -193,7 +193,7 @@ def read_calendar(fields: Mapping[str, Any], *, may_be_empty: bool = False) -> C
     )
 
 
-def _wrong_date(text: str) -> str:
+def _date_error(text: str) -> str:
     first, slash, last = text.partition("/")
     try:
         # 2028 is a leap year, so 02-29 is a valid yearly date.

@@ -109,7 +109,7 @@ def wrong_fields(
             yield FieldError(f"{path}{str(name)[:64]}", _unknown(str(name), list(annotations)))
     for name, annotation in annotations.items():
         if name in data:
-            yield from _wrong(annotation, data[name], f"{path}{name}", from_text=from_text)
+            yield from _value_errors(annotation, data[name], f"{path}{name}", from_text=from_text)
         elif name in required:
             yield FieldError(f"{path}{name}", "is required")
 
@@ -140,16 +140,16 @@ def _unknown(name: str, known: Sequence[str]) -> str:
     return "unknown field" + (f"; did you mean {close[0]}?" if close else "")
 
 
-def _wrong(
+def _value_errors(
     annotation: Any, value: object, path: str, *, from_text: bool = False
 ) -> Iterator[FieldError]:
-    plain, kind, arguments = _taken_apart(annotation)
+    plain, kind, arguments = _unwrap(annotation)
     if kind in (typing.Union, types.UnionType) and types.NoneType in arguments:
         if value is None:
             return
         others = tuple(argument for argument in arguments if argument is not types.NoneType)
         annotation = typing.Union[others]  # noqa: UP007  made of what the annotation has
-        plain, kind, arguments = _taken_apart(annotation)
+        plain, kind, arguments = _unwrap(annotation)
     if isinstance(plain, type) and issubclass(plain, msgspec.Struct):
         if isinstance(value, Mapping):
             yield from wrong_fields(plain, value, f"{path}.")
@@ -159,15 +159,17 @@ def _wrong(
         for key, item in value.items():
             entry = f"{path}.{str(key)[:64]}"
             yield from _leaf(arguments[0], key, entry)
-            yield from _wrong(arguments[1], item, entry)
+            yield from _value_errors(arguments[1], item, entry)
     elif kind is tuple and isinstance(value, list | tuple):
-        wrong = next(((item, e) for item in value for e in _wrong(arguments[0], item, path)), None)
-        yield from [_of_entry(*wrong, path)] if wrong else _leaf(annotation, value, path)
+        invalid = next(
+            ((item, e) for item in value for e in _value_errors(arguments[0], item, path)), None
+        )
+        yield from [_item_error(*invalid, path)] if invalid else _leaf(annotation, value, path)
     else:
         yield from _leaf(annotation, value, path, from_text=from_text)
 
 
-def _of_entry(item: object, error: FieldError, path: str) -> FieldError:
+def _item_error(item: object, error: FieldError, path: str) -> FieldError:
     """Add the invalid list item to the message, if it is a string."""
     if not isinstance(item, str) or not item or error.field != path:
         return error
@@ -178,7 +180,7 @@ def _of_entry(item: object, error: FieldError, path: str) -> FieldError:
 
 
 @cache
-def _taken_apart(annotation: Any) -> tuple[Any, Any, tuple[Any, ...]]:
+def _unwrap(annotation: Any) -> tuple[Any, Any, tuple[Any, ...]]:
     """Return the annotation without its constraints, and its origin and type arguments."""
     while typing.get_origin(annotation) is typing.Annotated:
         annotation = typing.get_args(annotation)[0]
@@ -191,7 +193,7 @@ def _leaf(
     try:
         converted = msgspec.convert(value, annotation, strict=not from_text)
     except msgspec.ValidationError:
-        yield FieldError(path, _sentence(_info(annotation), value, annotation))
+        yield FieldError(path, _error_message(_info(annotation), value, annotation))
         return
     if isinstance(converted, str) and converted.endswith("\n"):
         info = _info(annotation)
@@ -210,23 +212,23 @@ def _info(annotation: Any) -> inspect.Type:
     return inspect.type_info(annotation)
 
 
-def _sentence(info: inspect.Type, value: object, annotation: Any) -> str:
+def _error_message(info: inspect.Type, value: object, annotation: Any) -> str:
     if isinstance(info, inspect.UnionType):
         info = next(kind for kind in info.types if not isinstance(kind, inspect.NoneType))
     if isinstance(info, inspect.StrType):
-        return _about_text(info, value)
+        return _text_error(info, value)
     if isinstance(info, inspect.IntType | inspect.FloatType):
-        return _about_number(info)
+        return _number_error(info)
     if isinstance(info, inspect.LiteralType):
         return f"{str(value)[:64]!r} is not one of {', '.join(_choices(annotation))}"
     if isinstance(info, inspect.VarTupleType) and isinstance(value, list | tuple):
         return f"has {len(value)} entries; at most {info.max_length} are allowed"
     if isinstance(info, inspect.VarTupleType) and isinstance(value, str):
         return f'must be a list, such as ["{value[:64]}"]'
-    return _SENTENCES.get(type(info), "has the wrong type")
+    return _TYPE_MESSAGES.get(type(info), "has the wrong type")
 
 
-_SENTENCES = types.MappingProxyType(
+_TYPE_MESSAGES = types.MappingProxyType(
     {
         inspect.BoolType: "must be true or false",
         inspect.DateTimeType: "must be a time such as 2027-01-01T00:00:00Z",
@@ -236,7 +238,7 @@ _SENTENCES = types.MappingProxyType(
 )
 
 
-def _about_text(info: inspect.StrType, value: object) -> str:
+def _text_error(info: inspect.StrType, value: object) -> str:
     if isinstance(value, int | float | Decimal):
         return "must be text; put the value in quotes"
     if not isinstance(value, str):
@@ -249,7 +251,7 @@ def _about_text(info: inspect.StrType, value: object) -> str:
     return _PATTERNS.get(info.pattern or "", "has an invalid format")
 
 
-def _about_number(info: inspect.IntType | inspect.FloatType) -> str:
+def _number_error(info: inspect.IntType | inspect.FloatType) -> str:
     kind = "a whole number" if isinstance(info, inspect.IntType) else "a number"
     if info.ge is None or info.le is None:
         return f"must be {kind}" + ("" if info.ge is None else f", at least {info.ge}")

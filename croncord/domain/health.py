@@ -98,8 +98,8 @@ def _summary(cluster: Mapping[str, Any], checks: Sequence[HealthCheck]) -> tuple
     down = [str(node["name"]) for node in nodes if node["state"] == "down"]
     up = f"{len(nodes) - len(down)} of {_count(len(nodes), 'node')} up"
     if not has_leader(cluster):
-        told = next(check.message for check in checks if check.check == "quorum")
-        return _without_a_leader(cluster, told, up)
+        summary = next(check.message for check in checks if check.check == "quorum")
+        return _without_a_leader(cluster, summary, up)
     leads = f"{cluster['leader']} is the leader, {up}"
     if cluster["paused"]:
         return "Paused", f"{leads}; no scheduled runs start while the cluster is paused"
@@ -126,12 +126,12 @@ def _summary(cluster: Mapping[str, Any], checks: Sequence[HealthCheck]) -> tuple
     return title, f"{worst.message}{more}; {leads}, {tolerates}"
 
 
-def _without_a_leader(cluster: Mapping[str, Any], told: str, up: str) -> tuple[str, str]:
+def _without_a_leader(cluster: Mapping[str, Any], summary: str, up: str) -> tuple[str, str]:
     if cluster.get("refusal"):
-        return f"{cluster['node']} cannot write to its disk", told
+        return f"{cluster['node']} cannot write to its disk", summary
     if cluster.get("elsewhere"):
-        return f"{cluster['node']} is cut off from the cluster", told
-    return "No leader", f"{told}; {up}"
+        return f"{cluster['node']} is cut off from the cluster", summary
+    return "No leader", f"{summary}; {up}"
 
 
 def named(names: Sequence[str]) -> str:
@@ -157,9 +157,9 @@ def _checks(cluster: Mapping[str, Any]) -> Iterator[HealthCheck]:
     yield _quorum(cluster)
     yield _spare(cluster)
     if cluster["paused"]:
-        told = "the cluster is paused: scheduled runs are skipped"
-        yield HealthCheck("pause", "warning", told, "croncord cluster resume")
-    for check, look, well in (
+        summary = "the cluster is paused: scheduled runs are skipped"
+        yield HealthCheck("pause", "warning", summary, "croncord cluster resume")
+    for check, run_check, ok_message in (
         (
             "nodes",
             partial(_up, can_remove=has_leader(cluster)),
@@ -171,15 +171,15 @@ def _checks(cluster: Mapping[str, Any]) -> Iterator[HealthCheck]:
         ("disks", _disks, f"no disk is more than {DISK_WARNING_PERCENT} % full"),
         ("copies of the state", _lag, "every node is up to date with the replicated state"),
     ):
-        found = look(nodes if check == "nodes" else present)
-        yield from found or [HealthCheck(check, "ok", well)]
+        found = run_check(nodes if check == "nodes" else present)
+        yield from found or [HealthCheck(check, "ok", ok_message)]
     yield from _ticks(cluster)
     yield from _stranded(cluster)
     yield from _delay(cluster)
     yield from _jobs(cluster)
     for node in present:
-        for told in node.get("checks") or ():
-            found_there = msgspec.convert(told, HealthCheck)
+        for summary in node.get("checks") or ():
+            found_there = msgspec.convert(summary, HealthCheck)
             message = f"{node['name']}: {found_there.message}"
             yield msgspec.structs.replace(found_there, message=message)
 
@@ -193,21 +193,21 @@ def _quorum(cluster: Mapping[str, Any]) -> HealthCheck:
     if elsewhere := cluster.get("elsewhere"):
         return _cut_off(cluster, elsewhere)
     voters = voters_in(cluster)
-    silent = [node for node in voters if _is_missed(node)]
-    told = "without a leader, no runs start and no changes are accepted"
+    unreachable = [node for node in voters if _is_unreachable(node)]
+    summary = "without a leader, no runs start and no changes are accepted"
     majority = cluster["majority"]
-    if len(voters) - len(silent) >= majority:
+    if len(voters) - len(unreachable) >= majority:
         advice = (
             "A leader election takes a second or two. If this persists, check the daemon log on each "
             "node: journalctl -u croncord -n 50"
         )
-        return HealthCheck("quorum", "bad", told, advice)
+        return HealthCheck("quorum", "bad", summary, advice)
     advice = (
         f"Start nodes until {majority} of the {cluster['voters']} voters are running and can reach each other's "
         "Raft port. If all nodes have new addresses, start one node with --join and the URL of another node. "
         "Use `cluster recover` only if most voters have permanently lost their disks. See: croncord cluster recover --help"
     )
-    return HealthCheck("quorum", "bad", f"{told}; {_reasons(silent)}", advice)
+    return HealthCheck("quorum", "bad", f"{summary}; {_reasons(unreachable)}", advice)
 
 
 def _cut_off(cluster: Mapping[str, Any], elsewhere: Mapping[str, Any]) -> HealthCheck:
@@ -215,20 +215,20 @@ def _cut_off(cluster: Mapping[str, Any], elsewhere: Mapping[str, Any]) -> Health
     leader = elsewhere["leader"]
     says = f"{elsewhere['node']} reports that {leader or 'another node'} is the leader"
     own = cluster.get("node", "this node")
-    silent = [node for node in cluster["nodes"] if _is_missed(node)]
-    among = [node for node in silent if leader == node["name"]] or silent
-    told = says
+    unreachable = [node for node in cluster["nodes"] if _is_unreachable(node)]
+    among = [node for node in unreachable if leader == node["name"]] or unreachable
+    summary = says
     if among:
-        told += f", but {_reasons(among)}"
+        summary += f", but {_reasons(among)}"
     advice = (
         f"The other nodes are still working. Check that {own} can reach their Raft ports (network, "
         "firewall) and uses the same cluster secret and TLS settings. Do not run `cluster recover`: "
         "it would split the cluster."
     )
-    return HealthCheck("quorum", "bad", told, advice)
+    return HealthCheck("quorum", "bad", summary, advice)
 
 
-def _is_missed(node: Node) -> bool:
+def _is_unreachable(node: Node) -> bool:
     """Return whether the reporting node cannot form a quorum with that node."""
     return node["state"] == "down" or bool(node.get("problem"))
 
@@ -255,19 +255,19 @@ def _spare(cluster: Mapping[str, Any]) -> HealthCheck:
         )
     tolerate = f"{voters} voters tolerate {_count(spare, 'node failure')}"
     if voters % 2 == 0:
-        told = f"{tolerate}; an even number of voters adds no fault tolerance"
+        summary = f"{tolerate}; an even number of voters adds no fault tolerance"
         return HealthCheck(
             "spare",
             "warning",
-            told,
+            summary,
             "Add or remove a node to get an odd number of voters (voting nodes).",
         )
     if not spare_now(cluster):
-        told = (
+        summary = (
             f"{tolerate}; that limit has been reached, so one more failure would stop the cluster"
         )
         advice = "Restart or replace the unavailable nodes before another one fails."
-        return HealthCheck("spare", "warning", told, advice)
+        return HealthCheck("spare", "warning", summary, advice)
     return HealthCheck("spare", "ok", tolerate)
 
 
@@ -281,12 +281,14 @@ def _up(nodes: Sequence[Node], *, can_remove: bool) -> list[HealthCheck]:
                 advice += f" If the node is permanently gone: croncord node remove {name}"
             found.append(HealthCheck("nodes", "bad", _problem(node), advice))
         elif node["state"] == "draining":
-            told = f"{name} is draining: it accepts no new runs"
-            found.append(HealthCheck("nodes", "warning", told, f"croncord node undrain {name}"))
+            summary = f"{name} is draining: it accepts no new runs"
+            found.append(HealthCheck("nodes", "warning", summary, f"croncord node undrain {name}"))
         elif node["state"] == "joining":
-            told = f"{name} is joining: it does not count toward the quorum until it has caught up"
+            summary = (
+                f"{name} is joining: it does not count toward the quorum until it has caught up"
+            )
             advice = "The node catches up automatically. If this persists, check its daemon log."
-            found.append(HealthCheck("nodes", "warning", told, advice))
+            found.append(HealthCheck("nodes", "warning", summary, advice))
     return found
 
 
@@ -296,16 +298,16 @@ def _clocks(nodes: Sequence[Node]) -> list[HealthCheck]:
         offset = node["clock_offset_ms"]
         if offset is None or abs(offset) <= CLOCK_WARNING_MS:
             continue
-        told = f"the clock of {node['name']} is {_apart(offset)} the cluster's time"
+        summary = f"the clock of {node['name']} is {_describe_offset(offset)} the cluster's time"
         if abs(offset) > CLOCK_LIMIT_MS:
-            told += ", so no runs are assigned to it"
+            summary += ", so no runs are assigned to it"
         verdict: Verdict = "bad" if abs(offset) > CLOCK_LIMIT_MS else "warning"
         advice = "Enable time synchronization on that node: timedatectl set-ntp true"
-        found.append(HealthCheck("clocks", verdict, told, advice))
+        found.append(HealthCheck("clocks", verdict, summary, advice))
     return found
 
 
-def _apart(milliseconds: int) -> str:
+def _describe_offset(milliseconds: int) -> str:
     side = "ahead of" if milliseconds > 0 else "behind"
     seconds = abs(milliseconds) / 1000
     for unit, size in (("d", 86400), ("h", 3600), ("min", 60)):
@@ -348,9 +350,9 @@ def _disks(nodes: Sequence[Node]) -> list[HealthCheck]:
         percent = 100 * disk["used_bytes"] / disk["total_bytes"]
         if percent > DISK_WARNING_PERCENT:
             verdict: Verdict = "bad" if percent > DISK_LIMIT_PERCENT else "warning"
-            told = f"the disk of {node['name']} is {percent:.0f} % full"
+            summary = f"the disk of {node['name']} is {percent:.0f} % full"
             advice = "Free up disk space, or lower the retention of the jobs with the largest logs."
-            found.append(HealthCheck("disks", verdict, told, advice))
+            found.append(HealthCheck("disks", verdict, summary, advice))
     return found
 
 
@@ -363,11 +365,11 @@ def _lag(nodes: Sequence[Node]) -> list[HealthCheck]:
         seconds = node.get("behind_seconds") or 0.0
         if entries <= LAG_ENTRIES and seconds <= LAG_WARNING_SECONDS:
             continue
-        told = f"{node['name']} is {entries} Raft log entries behind"
-        told += f", and has been for {seconds:.0f} s" if seconds > LAG_WARNING_SECONDS else ""
+        summary = f"{node['name']} is {entries} Raft log entries behind"
+        summary += f", and has been for {seconds:.0f} s" if seconds > LAG_WARNING_SECONDS else ""
         verdict: Verdict = "bad" if seconds > LAG_LIMIT_SECONDS else "warning"
         advice = "The node catches up automatically. If this persists, check its daemon log, disk and network."
-        found.append(HealthCheck("copies of the state", verdict, told, advice))
+        found.append(HealthCheck("copies of the state", verdict, summary, advice))
     return found
 
 
@@ -392,9 +394,9 @@ def _stranded(cluster: Mapping[str, Any]) -> Iterator[HealthCheck]:
     if not runs:
         return
     first = runs[0]
-    told = f"{first['job']} has been waiting for a node since {_clock_time(first['due_at'])}: {first['reason']}"
-    told += f" (and {len(runs) - 1} more)" if len(runs) > 1 else ""
-    yield HealthCheck("runs", "bad", told, f"croncord job why {first['job']}")
+    summary = f"{first['job']} has been waiting for a node since {_clock_time(first['due_at'])}: {first['reason']}"
+    summary += f" (and {len(runs) - 1} more)" if len(runs) > 1 else ""
+    yield HealthCheck("runs", "bad", summary, f"croncord job why {first['job']}")
 
 
 def _delay(cluster: Mapping[str, Any]) -> Iterator[HealthCheck]:
@@ -422,6 +424,6 @@ def _jobs(cluster: Mapping[str, Any]) -> Iterator[HealthCheck]:
     if not jobs:
         return
     summaries = (job.get("summary") or str(job["state"]).replace("_", " ") for job in jobs)
-    told = named([f"{job['job']} ({text})" for job, text in zip(jobs, summaries, strict=True)])
-    told += f" {'has' if len(jobs) == 1 else 'have'} not recovered yet"
-    yield HealthCheck("jobs", "warning", told, f"croncord job why {jobs[0]['job']}")
+    summary = named([f"{job['job']} ({text})" for job, text in zip(jobs, summaries, strict=True)])
+    summary += f" {'has' if len(jobs) == 1 else 'have'} not recovered yet"
+    yield HealthCheck("jobs", "warning", summary, f"croncord job why {jobs[0]['job']}")

@@ -145,7 +145,7 @@ class Parameter(Value, frozen=True, kw_only=True):
     """Overrides of the default for scheduled runs, by schedule expression."""
 
     @property
-    def usual_value(self) -> str:
+    def default_value(self) -> str:
         """The value that the script gets if none is given."""
         return self.default or ("false" if self.kind == "boolean" else "")
 
@@ -285,10 +285,10 @@ class JobSpec(Value, frozen=True, kw_only=True):
     approve_in_workflow: Annotated[bool, since(4)] = False
     """Whether `approver` applies in every workflow run, even a scheduled or already approved one."""
 
-    def usual_values(self) -> dict[str, str]:
+    def default_parameter_values(self) -> dict[str, str]:
         """Return the default parameter values, except those of secret and file parameters."""
         return {
-            it.name: it.usual_value for it in self.parameters if it.kind not in ("secret", "file")
+            it.name: it.default_value for it in self.parameters if it.kind not in ("secret", "file")
         }
 
 

@@ -73,10 +73,10 @@ def host_and_port(host: str) -> tuple[str, int] | None:
 @lru_cache(maxsize=8)
 def public_address(url: str) -> PublicAddress | None:
     """Parse a public URL; None if it is invalid."""
-    return None if wrong_public_url(url) else _parts(url)
+    return None if public_url_error(url) else _parts(url)
 
 
-def wrong_public_url(url: str) -> str:
+def public_url_error(url: str) -> str:
     """Return the error message for an invalid public URL; empty if it is valid."""
     try:
         parts, host = urlsplit(url), host_and_port(urlsplit(url).netloc)
@@ -105,7 +105,7 @@ def _parts(url: str) -> PublicAddress:
     return PublicAddress(parts.scheme, parts.netloc.lower(), parts.path.rstrip("/"))
 
 
-def path_before_ours(path: str) -> str:
+def prefix_of_path(path: str) -> str:
     """Return the prefix before CronCord's own route, such as `/cron` for `/cron/jobs/backup`."""
     before: list[str] = []
     for part in path.strip("/").split("/"):

@@ -56,7 +56,10 @@ def parse(text: str, kind: str) -> Any:
         if kind == "TOML":
             return tomllib.loads(text, parse_float=exact_number)
         return json.loads(
-            text, object_pairs_hook=_once, parse_float=exact_number, parse_constant=_no_number
+            text,
+            object_pairs_hook=_reject_duplicate_keys,
+            parse_float=exact_number,
+            parse_constant=_no_number,
         )
     except RecursionError:
         raise ValueError("the data is nested too deeply") from None
@@ -85,7 +88,7 @@ def jobs_in(value: Any, name: str) -> Sequence[Mapping[str, Any]]:
     return jobs
 
 
-def _once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def _reject_duplicate_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     """Reject duplicate keys, as for TOML and YAML; otherwise the last one would win."""
     fields = dict(pairs)
     if len(fields) < len(pairs):

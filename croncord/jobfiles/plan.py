@@ -119,14 +119,14 @@ def _fields(spec: JobSpec) -> dict[str, Any]:
 
 
 def merged(
-    spec: JobSpec, said: Sequence[str], job: dict[str, Any]
+    spec: JobSpec, specified: Sequence[str], job: dict[str, Any]
 ) -> tuple[ChangeKind, JobSpec, int]:
     """Merge an imported job into an existing one; return change kind, spec and old version.
 
-    Only the fields in `said` change. Other settings are preserved.
+    Only the fields in `specified` change. Other settings are preserved.
     """
     before = listed_fields(job)
-    after = {**before, **write_fields({name: getattr(spec, name) for name in said})}
+    after = {**before, **write_fields({name: getattr(spec, name) for name in specified})}
     after["script"] = script_sha256(spec.script)
     kind: ChangeKind = "unchanged" if after == before else "update"
     return kind, read_job_without_patterns({**after, "script": spec.script}), job["version"]
@@ -138,8 +138,8 @@ def listed_fields(job: dict[str, Any]) -> dict[str, Any]:
     They are parsed like any job definition, so that both sides of a comparison have the same
     defaults and notation. The script is given as its digest.
     """
-    said = {k: v for k, v in job.items() if k not in READ_ONLY}
-    fields = _fields(read_job_without_patterns({**said, "script": ":"}))
+    specified = {k: v for k, v in job.items() if k not in READ_ONLY}
+    fields = _fields(read_job_without_patterns({**specified, "script": ":"}))
     fields["script"] = job["script_sha256"]
     return fields
 

@@ -20,10 +20,10 @@ def document(jobs: list[dict[str, Any]]) -> str:
 
 def table(fields: Mapping[str, Any], prefix: str = "") -> str:
     """Serialize one table, omitting empty tables and None, which TOML cannot represent."""
-    said = {k: v for k, v in fields.items() if v is not None and v != {}}
-    simple = {k: v for k, v in said.items() if not isinstance(v, Mapping)}
+    present = {k: v for k, v in fields.items() if v is not None and v != {}}
+    simple = {k: v for k, v in present.items() if not isinstance(v, Mapping)}
     lines = [f"{_key(k)} = {_value(v)}\n" for k, v in simple.items()]
-    for name, inner in said.items():
+    for name, inner in present.items():
         if isinstance(inner, Mapping):
             lines.append(f"\n[{prefix}{_key(name)}]\n")
             lines += [f"{_key(k)} = {_value(v)}\n" for k, v in inner.items() if v is not None]

@@ -17,13 +17,13 @@ from croncord.text.parsing import exact_number
 VALUES_MAX: Final = 1_000_000
 """More than 20,000 jobs need."""
 
-_WORDS: Final = {
+_KEYWORDS: Final = {
     **dict.fromkeys(("", "~", "null", "Null", "NULL"), None),
     **dict.fromkeys(("true", "True", "TRUE"), True),
     **dict.fromkeys(("false", "False", "FALSE"), False),
 }
-_WHOLE = re.compile(r"[-+]?(0|[1-9][0-9]*)")
-_BROKEN = re.compile(r"[-+]?(0|[1-9][0-9]*)\.[0-9]+([eE][-+]?[0-9]+)?")
+_INTEGER = re.compile(r"[-+]?(0|[1-9][0-9]*)")
+_DECIMAL = re.compile(r"[-+]?(0|[1-9][0-9]*)\.[0-9]+([eE][-+]?[0-9]+)?")
 _UNQUOTED = re.compile(r"^[^\"'#]*?[:-]\s+[*@%`]")
 _TAGS: Final = {f"tag:yaml.org,2002:{kind}" for kind in ("str", "seq", "map")}
 
@@ -57,12 +57,12 @@ def parse_yaml(text: str) -> Any:
             )
         return _value(root)
     except yaml.MarkedYAMLError as error:
-        raise ValueError(_told(error, text)) from None
+        raise ValueError(_format_error(error, text)) from None
     except yaml.YAMLError as error:
         raise ValueError(" ".join(str(error).split())) from None
 
 
-def _told(error: Any, text: str) -> str:
+def _format_error(error: Any, text: str) -> str:
     """Format a parse error with its line number and a hint for common mistakes."""
     mark = error.problem_mark or error.context_mark
     lines = text.splitlines()
@@ -108,8 +108,8 @@ def _mapping(node: Any) -> dict[str, Any]:
 
 def _plain(text: str) -> Any:
     """Convert an unquoted scalar."""
-    if text in _WORDS:
-        return _WORDS[text]
-    if _WHOLE.fullmatch(text) and len(text) < 20:
+    if text in _KEYWORDS:
+        return _KEYWORDS[text]
+    if _INTEGER.fullmatch(text) and len(text) < 20:
         return _WithPlus(text) if text[0] == "+" else int(text)
-    return exact_number(text) if _BROKEN.fullmatch(text) else text
+    return exact_number(text) if _DECIMAL.fullmatch(text) else text

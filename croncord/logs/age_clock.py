@@ -28,11 +28,11 @@ class AgeClock:
         """`path` is the file that persists the clock's position."""
         self._clock = clock
         self._path = path
-        remembered = self._remembered()
-        self._reached = remembered or clock.now()
+        saved = self._load()
+        self._reached = saved or clock.now()
         self._read_at = self._written_at = clock.machine.boottime()
-        if remembered is None:
-            self._remember()
+        if saved is None:
+            self._save()
 
     def now(self) -> datetime:
         boottime = self._clock.machine.boottime()
@@ -40,7 +40,7 @@ class AgeClock:
         self._reached, self._read_at = min(self._clock.now(), limit), boottime
         if boottime - self._written_at >= WRITE_SECONDS:
             self._written_at = boottime
-            self._remember()
+            self._save()
         return to_milliseconds(self._reached)
 
     def monotonic(self) -> float:
@@ -49,7 +49,7 @@ class AgeClock:
     async def sleep(self, seconds: float) -> None:
         await self._clock.sleep(seconds)
 
-    def _remembered(self) -> datetime | None:
+    def _load(self) -> datetime | None:
         try:
             return datetime.fromisoformat(self._path.read_text(encoding="ascii").strip())
         except FileNotFoundError:
@@ -58,11 +58,11 @@ class AgeClock:
             log.warning("ignoring %s: %s", self._path, error)
             return None
 
-    def _remember(self) -> None:
-        aside = self._path.with_name(f"{self._path.name}.new")
+    def _save(self) -> None:
+        temporary = self._path.with_name(f"{self._path.name}.new")
         try:
-            aside.touch(mode=0o600)
-            aside.write_text(f"{self._reached.isoformat()}\n", encoding="ascii")
-            aside.replace(self._path)
+            temporary.touch(mode=0o600)
+            temporary.write_text(f"{self._reached.isoformat()}\n", encoding="ascii")
+            temporary.replace(self._path)
         except OSError as error:  # retried later; the in-memory value stays valid
             log.warning("cannot write %s: %s", self._path, os_error_text(error))

@@ -39,7 +39,7 @@ from croncord.logs.output.disk import (
 )
 from croncord.logs.output.keys import KEY_BYTES, LogRow, block_offset, day_of, day_start, unpack_row
 from croncord.logs.store import Store
-from croncord.storage.lmdb_env import is_shortage
+from croncord.storage.lmdb_env import is_resource_error
 
 BYTES_PER_SECOND: Final = 16 * 1024 * 1024
 """Read rate of a scrub in compressed bytes. It costs about 5% of a core."""
@@ -60,7 +60,7 @@ def main(arguments: list[str]) -> int:
             for raw_key in check_content(Path(root), rest[0]):
                 print(OUTPUT, raw_key.hex(), flush=True)  # noqa: T201 - this is a program
     except Exception as error:  # a corrupted page can raise anything
-        if not is_shortage(error.__cause__ or error):
+        if not is_resource_error(error.__cause__ or error):
             print(DAMAGED, flush=True)  # noqa: T201 - this is a program
         raise
     print(SOUND, flush=True)  # noqa: T201 - this is a program
@@ -86,14 +86,14 @@ def check_content(root: Path, day: str) -> Iterator[bytes]:
     """Yield the keys of a day's corrupted logs, including inline ones."""
     index = Store(root / "index", INDEX_TABLES, read_only=True)
     blocks = None
-    pace = _Pace()
+    limiter = _Pace()
     first = day_start(day)
     while rows := _rows(index, first, day):
         # Open it after reading the rows: blocks are committed first, so their day exists by now.
         if blocks is None and (root / day).is_dir():
             blocks = Store(root / day, [BLOCKS], read_only=True)
         for raw_key, value in rows:
-            if not _is_sound(blocks, raw_key, value, pace) and _row(index, raw_key) == value:
+            if not _is_intact(blocks, raw_key, value, limiter) and _row(index, raw_key) == value:
                 yield raw_key
         first = rows[-1][0] + b"\0"
     index.close()
@@ -116,12 +116,12 @@ def _row(index: Store, raw_key: bytes) -> bytes | None:
         return row_value(reading, raw_key)
 
 
-def _is_sound(blocks: Store | None, raw_key: bytes, value: bytes, pace: "_Pace") -> bool:
+def _is_intact(blocks: Store | None, raw_key: bytes, value: bytes, limiter: "_Pace") -> bool:
     try:
         row = unpack_row(value)
         if row.inline:
             return len(unpack_inline(row)) == row.size
-        end = 0 if blocks is None else _sound_end(blocks, raw_key, pace)
+        end = 0 if blocks is None else _verify_blocks(blocks, raw_key, limiter)
     except DamagedError:
         return False
     return _covers(row, end)
@@ -132,7 +132,7 @@ def _covers(row: LogRow, end: int) -> bool:
     return end == row.size if row.sealed else True
 
 
-def _sound_end(blocks: Store, raw_key: bytes, pace: "_Pace") -> int:
+def _verify_blocks(blocks: Store, raw_key: bytes, limiter: "_Pace") -> int:
     """Return where a log's blocks end. Raises DamagedError for a corrupted or missing block."""
     end = 0
     key = raw_key
@@ -145,7 +145,7 @@ def _sound_end(blocks: Store, raw_key: bytes, pace: "_Pace") -> int:
             raise DamagedError("a block is missing")
         end += decode_header(found[1]).size
         decode_block(found[1])
-        pace.read(len(found[1]))
+        limiter.read(len(found[1]))
         key = after_block(found[0])
 
 

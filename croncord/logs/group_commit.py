@@ -113,8 +113,8 @@ class GroupWriter(Generic[Batch]):
             # `failure` and continue without the disk.
             _log.exception("%s stopped", self._name)
             self.failure = StoreError(f"{self._name} stopped: {error}", hint="Restart this node.")
-            self._tell(self._waiting, self.failure)
-            self._tell(self._waiting_for_relief, self.failure)
+            self._resolve(self._waiting, self.failure)
+            self._resolve(self._waiting_for_relief, self.failure)
 
     async def _gather(self) -> None:
         loop = asyncio.get_running_loop()
@@ -137,11 +137,11 @@ class GroupWriter(Generic[Batch]):
                 self._waiting += waiting
                 raise
             self._settle(batch)
-        self._tell(waiting, None)
+        self._resolve(waiting, None)
         self._waiting_for_relief = [
             done for done in self._waiting_for_relief if done not in relieved
         ]
-        self._tell(relieved, None)
+        self._resolve(relieved, None)
 
     async def _persist(self, batch: Batch) -> None:
         loop = asyncio.get_running_loop()
@@ -159,7 +159,7 @@ class GroupWriter(Generic[Batch]):
                 if self.failure is None:
                     _log.error("%s cannot write: %s", self._name, error)
                 self.failure = error
-                if not await self._make_room():
+                if not await self._free_space():
                     with suppress(TimeoutError):
                         async with asyncio.timeout(self._retry_seconds):
                             await self._interrupt.wait()
@@ -169,7 +169,7 @@ class GroupWriter(Generic[Batch]):
                 self.failure = None
                 return
 
-    async def _make_room(self) -> bool:
+    async def _free_space(self) -> bool:
         """Run the work that frees disk space; return whether to retry the commit at once."""
         if not self._closing.is_set():
             self._interrupt.clear()
@@ -182,11 +182,11 @@ class GroupWriter(Generic[Batch]):
                 _log.warning("%s cannot free up disk space: %s", self._name, error)
                 self._waiting_for_relief = waiting + self._waiting_for_relief
                 return False
-        self._tell(waiting, None)
+        self._resolve(waiting, None)
         return work is not None and bool(waiting)
 
     @staticmethod
-    def _tell(waiting: list[asyncio.Future[None]], error: StoreError | None) -> None:
+    def _resolve(waiting: list[asyncio.Future[None]], error: StoreError | None) -> None:
         for done in waiting:
             if done.done():
                 continue

@@ -24,16 +24,16 @@ from croncord.protocol.ports import (
     Absence,
     LogChunk,
     LogKey,
+    LogSearchRequest,
     LogStatus,
     Peers,
     SearchAnswer,
-    SearchOrder,
 )
 
 _Source = Callable[[int], AsyncIterator[bytes]]
 
 
-def _nowhere(_node: str) -> str | None:
+def _no_address(_node: str) -> str | None:
     return None
 
 
@@ -46,7 +46,7 @@ class LogStore:
         *,
         node: str = "",
         peers: Peers | None = None,
-        address_of: Callable[[str], str | None] = _nowhere,
+        address_of: Callable[[str], str | None] = _no_address,
     ) -> None:
         """`node` is this node's name; `address_of` resolves the names of other nodes."""
         self.local = local
@@ -63,7 +63,7 @@ class LogStore:
         *,
         node: str = "",
         peers: Peers | None = None,
-        address_of: Callable[[str], str | None] = _nowhere,
+        address_of: Callable[[str], str | None] = _no_address,
         disk_bytes: int = 0,
     ) -> "LogStore":
         """Open the store and run crash recovery; see `LocalLogs.open`."""
@@ -98,7 +98,7 @@ class LogStore:
     def statuses(self, keys: Sequence[LogKey]) -> list[LogStatus | None]:
         return self.local.statuses(keys)
 
-    async def search(self, order: SearchOrder) -> SearchAnswer:
+    async def search(self, order: LogSearchRequest) -> SearchAnswer:
         """Search the logs stored on this node."""
         return await self._search.search(order)
 
@@ -173,8 +173,8 @@ class LogStore:
             raise Invalid([FieldError("offset", "must not be negative")])
         decoder = ChunkDecoder(offset, stream)
         failure: CronCordError = NotFound(f"no node has the logs of run {key.run_id}")
-        is_moving = True
-        while is_moving:
+        has_progressed = True
+        while has_progressed:
             before = decoder.offset
             for source in self._sources(key, holders, follow=follow):
                 try:
@@ -184,10 +184,10 @@ class LogStore:
                                 yield chunk
                 except (NotFound, Unreachable, StoreError) as error:
                     decoder.drop_partial()
-                    failure = _weightier(failure, error)
+                    failure = _more_severe(failure, error)
                 else:
                     return
-            is_moving = decoder.offset > before
+            has_progressed = decoder.offset > before
         async for chunk in self._rest_of_prefix(key, decoder, failure):
             yield chunk
 
@@ -195,7 +195,7 @@ class LogStore:
         self, key: LogKey, decoder: ChunkDecoder, failure: CronCordError
     ) -> AsyncIterator[LogChunk]:
         if self.damaged(key):
-            async for chunk in self._sound_parts(key, decoder):
+            async for chunk in self._intact_parts(key, decoder):
                 yield chunk
             if isinstance(failure, StoreError):
                 raise failure
@@ -207,7 +207,7 @@ class LogStore:
                 for chunk in decoder.feed(data):
                     yield chunk
 
-    async def _sound_parts(self, key: LogKey, decoder: ChunkDecoder) -> AsyncIterator[LogChunk]:
+    async def _intact_parts(self, key: LogKey, decoder: ChunkDecoder) -> AsyncIterator[LogChunk]:
         """Yield the intact parts of a corrupted log, with a marker for each gap."""
         while True:
             try:
@@ -266,13 +266,13 @@ class LogStore:
                 try:
                     return await peers.log_tail_offset(address, key, lines)
                 except (NotFound, Unreachable, StoreError) as error:
-                    failure = _weightier(failure, error)
+                    failure = _more_severe(failure, error)
             if self.status(key) is None:
                 raise failure
         return await local_tail_offset(self.local, key, lines)
 
 
-def _weightier(failure: CronCordError, error: CronCordError) -> CronCordError:
+def _more_severe(failure: CronCordError, error: CronCordError) -> CronCordError:
     """Return the error to report: corruption before unreachable before not found."""
     if isinstance(failure, StoreError) or isinstance(error, NotFound):
         return failure
@@ -281,5 +281,5 @@ def _weightier(failure: CronCordError, error: CronCordError) -> CronCordError:
 
 def _gap(start: int, end: int | None) -> LogChunk:
     size = "the rest" if end is None else f"about {end - start} bytes"
-    said = f"[{size} of the log cannot be read: this part is corrupted on every node that has a copy]\n"
-    return LogChunk("system", said.encode(), start, end or start, 0)
+    message = f"[{size} of the log cannot be read: this part is corrupted on every node that has a copy]\n"
+    return LogChunk("system", message.encode(), start, end or start, 0)

@@ -41,11 +41,11 @@ SOON: Final = timedelta(minutes=15)
 would displace real runs before they are retracted."""
 _AT_ONCE = DELETED_AT_ONCE
 _log = logging.getLogger(__name__)
-Wishes = Mapping[str, model.Retention]
+RetentionOverrides = Mapping[str, model.Retention]
 """Retention overrides by job ID."""
 
 
-def wishes(jobs: Iterable[Job]) -> Wishes:
+def wishes(jobs: Iterable[Job]) -> RetentionOverrides:
     """Return the retention settings of the jobs that have any."""
     default = model.Retention()
     return {job.id: job.spec.retention for job in jobs if job.spec.retention != default}
@@ -60,7 +60,7 @@ class Retention:
         ledger: RunLedger,
         clock: Clock,
         keep: Keep | None = None,
-        wishes: Callable[[], Wishes] = lambda: MappingProxyType({}),
+        wishes: Callable[[], RetentionOverrides] = lambda: MappingProxyType({}),
         *,
         stop_copying: Callable[[LogKey], None] = lambda _: None,
         active_runs: Callable[[], Iterable[Run]] = tuple,
@@ -69,10 +69,10 @@ class Retention:
         self._ledger = ledger
         self._clock = clock
         self._keep = keep or Keep()
-        self._wishes = wishes
+        self._overrides = wishes
         self._stop_copying = stop_copying
         self._active_runs = active_runs
-        self._applied: Wishes | None = None
+        self._applied: RetentionOverrides | None = None
         """The jobs' settings at the last pass; None before the first one."""
         self._unchecked: set[str] = set()
         """Jobs with new records or settings that no pass has handled yet."""
@@ -95,22 +95,22 @@ class Retention:
             async with asyncio.timeout(FLUSH_SECONDS):
                 await self._ledger.flush()
         self._unchecked |= self._ledger.take_changed_jobs()
-        settings = self._wishes()
+        settings = self._overrides()
         oldest = self._oldest(settings)
         await self._by_age(oldest)
         await self._by_age_of_job(settings, oldest)
         try:
             await self._by_job(settings)
         except StoreError:
-            await self._by_room()  # building the counts needs free space
+            await self._by_disk_space()  # building the counts needs free space
             raise
-        await self._by_room()
+        await self._by_disk_space()
 
     def oldest(self) -> datetime:
         """Return the earliest time that any job retains."""
-        return self._oldest(self._wishes())
+        return self._oldest(self._overrides())
 
-    def _oldest(self, settings: Wishes) -> datetime:
+    def _oldest(self, settings: RetentionOverrides) -> datetime:
         longest = max((setting.days or 0 for setting in settings.values()), default=0)
         by_age = oldest_kept(self._clock.now(), max(self._keep.days, longest))
         return min(by_age, self._needed_since())
@@ -134,7 +134,7 @@ class Retention:
         while rows := await self._local.in_thread(lambda: self._ledger.rows(b"", limit, _AT_ONCE)):
             await self._ledger.delete([run_id.decode() for run_id, _ in rows])
 
-    async def _by_age_of_job(self, settings: Wishes, longest: datetime) -> None:
+    async def _by_age_of_job(self, settings: RetentionOverrides, longest: datetime) -> None:
         """Delete the runs that have expired for their own job but not for all jobs."""
         now, needed = self._clock.now(), self._needed_since()
         default = oldest_kept(now, self._keep.days)
@@ -171,7 +171,7 @@ class Retention:
         days |= {day_of(raw_key) for raw_key, _ in rows}
         return sorted(days)
 
-    async def _by_job(self, settings: Wishes) -> None:
+    async def _by_job(self, settings: RetentionOverrides) -> None:
         """Apply the limits on runs and bytes to the jobs whose records or settings changed."""
         if self._applied is None:
             self._unchecked.update(await self._local.in_thread(self._ledger.job_ids))
@@ -206,7 +206,7 @@ class Retention:
         if runs:
             await self._ledger.delete([run.id for run in runs])
 
-    async def _by_room(self) -> None:
+    async def _by_disk_space(self) -> None:
         disk, budget = self._local.disk, self._local.budget
         sizes = await self._local.in_thread(disk.days.disk_bytes)
         used = await self._local.in_thread(disk.file_bytes)
@@ -217,7 +217,7 @@ class Retention:
             self._local.give_up_before(day_start(day, days_later=1))
             count = await self._local.drop_day(day)
             used -= sizes[day]
-            budget.look_again()
+            budget.invalidate_cache()
             _log.warning(
                 "not enough disk space to keep the logs of day %s: deleted %d run logs from this node",
                 day,

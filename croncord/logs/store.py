@@ -13,7 +13,7 @@ from typing import Any, Final
 from croncord.errors import StoreError
 from croncord.logs.file_integrity import DATA_FILE
 from croncord.logs.output.blocks import DamagedFileError
-from croncord.storage.lmdb_env import Environment, LmdbError, MapFull, is_damage, next_step
+from croncord.storage.lmdb_env import Environment, LmdbError, MapFull, is_corruption, next_step
 
 TEBIBYTE: Final = 1 << 40
 READERS_MAX: Final = 512
@@ -110,7 +110,7 @@ class Store:
                 _sync_directory(path.parent)
             self._size_seen = self._file_size()
         except (LmdbError, OSError) as error:
-            raise _explained(error, path) from error
+            raise _store_error(error, path) from error
 
     def _file_size(self) -> int:
         return os.stat(self._file).st_size  # noqa: PTH116  before each look, and a path is slow
@@ -128,7 +128,7 @@ class Store:
                 f"{self.path} is corrupted: {error}", hint=_DAMAGED_HINT
             ) from error
         except OSError as error:
-            raise _explained(error, self.path) from error
+            raise _store_error(error, self.path) from error
         if size < seen:
             raise DamagedFileError(
                 f"{self.path} is corrupted: it was truncated from {seen} to {size} bytes",
@@ -153,7 +153,7 @@ class Store:
             ):
                 yield reading
         except (LmdbError, SystemError, OSError) as error:
-            raise _explained(error, self.path) from error
+            raise _store_error(error, self.path) from error
 
     @contextmanager
     def write(self) -> Iterator[Writing]:
@@ -163,7 +163,7 @@ class Store:
             with self._environment.begin(write=True) as transaction:
                 yield Writing(transaction, self._environment.tables)
         except (LmdbError, SystemError, OSError) as error:
-            raise _explained(error, self.path) from error
+            raise _store_error(error, self.path) from error
         self._check_file()  # record the new file size
 
     def free_dead_readers(self) -> None:
@@ -175,11 +175,11 @@ class Store:
         self._environment.close()
 
 
-def _explained(error: Exception, path: Path) -> StoreError:
-    if is_damage(error):
+def _store_error(error: Exception, path: Path) -> StoreError:
+    if is_corruption(error):
         return DamagedFileError(f"{path} is corrupted: {error}", hint=_DAMAGED_HINT)
-    told = "is full" if isinstance(error, MapFull) else f"cannot be used: {error}"
-    return StoreError(f"{path} {told}", hint=next_step(error, path))
+    problem = "is full" if isinstance(error, MapFull) else f"cannot be used: {error}"
+    return StoreError(f"{path} {problem}", hint=next_step(error, path))
 
 
 def _sync_directory(path: Path) -> None:

@@ -60,7 +60,7 @@ def is_wildcard(host: str) -> bool:
     return host in ("0.0.0.0", "::")  # noqa: S104  # compared, not listened on
 
 
-def is_private_way(url: str) -> bool:
+def is_secure_url(url: str) -> bool:
     """Whether traffic to the URL is safe from eavesdropping: HTTPS, or HTTP to loopback."""
     try:
         parts = urlsplit(url)

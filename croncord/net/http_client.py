@@ -33,14 +33,14 @@ class ProxyError(aiohttp.ClientError):
     """The proxy is unreachable or refused the request, so the server did not receive it."""
 
 
-def wrong_url(url: str) -> str:
+def url_error(url: str) -> str:
     """Return why a URL is invalid; empty if it is valid."""
     try:
         parts = urlsplit(url)
-        is_whole = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0
+        is_valid = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0
     except ValueError:
-        is_whole = False
-    if not is_whole or not url.isprintable() or any(c.isspace() for c in url):
+        is_valid = False
+    if not is_valid or not url.isprintable() or any(c.isspace() for c in url):
         return "must be an HTTP or HTTPS URL such as https://hooks.example.com/abc"
     return "must not contain a fragment (#...)" if parts.fragment else ""
 
@@ -51,7 +51,7 @@ def mail_address_error(address: str) -> str:
     return "must not contain an encoded word (=?...?=)" if is_encoded_word else ""
 
 
-def shown_url(url: str) -> str:
+def redacted_url(url: str) -> str:
     """Return the URL without the parts that may be secret: credentials, path and query."""
     parts = urlsplit(url)
     host = parts.hostname or ""

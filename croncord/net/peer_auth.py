@@ -113,11 +113,11 @@ class PeerVerifier:
         """
         stamp, nonce = headers.get(TIME, ""), headers.get(NONCE, "")
         digest, given = headers.get(DIGEST, ""), headers.get(SIGNATURE, "")
-        places = {self._authority, authority(called)} if called else {self._authority}
+        authorities = {self._authority, authority(called)} if called else {self._authority}
         signatures = [
             _signature(key, method, place, target, digest, stamp, nonce).encode()
             for key in self._keys
-            for place in places
+            for place in authorities
         ]
         sent = given.encode(errors="replace")
         if not any(hmac.compare_digest(each, sent) for each in signatures):

@@ -6,7 +6,7 @@ from typing import Final, TypeVar
 
 T = TypeVar("T")
 
-TASKS_A_ROUND: Final = 2
+TASKS_PER_ITERATION: Final = 2
 THREADS: Final = 2
 HUNG_SECONDS: Final = 0.05
 """A thread that takes longer is assumed to be blocked, e.g. on a user lookup, and frees its
@@ -17,7 +17,7 @@ class Pace:
     """First-in, first-out throttle for tasks and threads."""
 
     def __init__(self) -> None:
-        self._tasks = asyncio.Semaphore(TASKS_A_ROUND)
+        self._tasks = asyncio.Semaphore(TASKS_PER_ITERATION)
         self._threads = asyncio.Semaphore(THREADS)
 
     async def turn(self) -> None:
@@ -37,15 +37,15 @@ class Pace:
         await self._threads.acquire()
         is_counted = True
 
-        def make_way() -> None:
+        def release_slot() -> None:
             nonlocal is_counted
             if is_counted:
                 is_counted = False
                 self._threads.release()
 
-        hung = asyncio.get_running_loop().call_later(HUNG_SECONDS, make_way)
+        hung = asyncio.get_running_loop().call_later(HUNG_SECONDS, release_slot)
         try:
             return await asyncio.to_thread(work)
         finally:
             hung.cancel()
-            make_way()
+            release_slot()

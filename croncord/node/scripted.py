@@ -140,7 +140,7 @@ class ScriptedRunner:
         names = ", ".join(run.job for run in before)
         raise NotFound(f"no node has the artifacts of {names} for run {key.run_id}")
 
-    async def fetch_given(self, key: LogKey, run: Run) -> Path:
+    async def fetch_input_files(self, key: LogKey, run: Run) -> Path:
         """Raise NotFound, because simulated scripts have no input files."""
         raise NotFound(f"no node has the input files of run {run.id} for run {key.run_id}")
 
@@ -148,7 +148,7 @@ class ScriptedRunner:
         """Wait for the simulated script to finish. Raises NotFound."""
         part = self._part(key)
         await part.over.wait()
-        info = await self._hand_over(part)
+        info = await self._store_log(part)
         outcome = part.outcome or "lost"
         was_started = outcome != "start_failed"
         return ProcessEnd(
@@ -192,7 +192,7 @@ class ScriptedRunner:
             raise NotFound(f"attempt {key.attempt} of run {key.run_id} was not found on this node")
         return part
 
-    async def _hand_over(self, part: Part) -> LogInfo:
+    async def _store_log(self, part: Part) -> LogInfo:
         key = part.request.key
         frames = encode_frame(STDOUT, part.play.output, 0) if part.play.output else b""
         held = await self._logs.open(key, started_at=part.started_at)

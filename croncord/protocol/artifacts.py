@@ -123,9 +123,9 @@ class StoredFiles:
         if self._files.stored == LogInfo():  # storing them failed
             return Listing()
         async with aclosing(self._read(self._files.bytes)) as pieces:
-            told = b"".join([piece async for piece in pieces])
+            encoded = b"".join([piece async for piece in pieces])
         try:
-            return msgspec.json.decode(told, type=Listing)
+            return msgspec.json.decode(encoded, type=Listing)
         except msgspec.DecodeError as error:
             raise StoreError(f"the artifact list of run {self._key.run_id} is corrupted") from error
 
@@ -156,11 +156,11 @@ class StoredFiles:
     async def save(self, directory: Path, listing: Listing, paths: Mapping[str, str]) -> None:
         """Write the files in `paths` below a directory without overwriting. Also raises OSError."""
         for name in listing.empty_directories:
-            place_below(directory, name).mkdir(parents=True, exist_ok=True)
+            path_below(directory, name).mkdir(parents=True, exist_ok=True)
         for file, at in listing.places():
             if file.name not in paths:
                 continue
-            place = place_below(directory, paths[file.name])
+            place = path_below(directory, paths[file.name])
             place.parent.mkdir(parents=True, exist_ok=True)
             with place.open("xb") as target:
                 async with aclosing(self.contents(file, at)) as pieces:
@@ -185,7 +185,7 @@ def name_of_directory(run: Run) -> str:
     return run.job if is_plain else run.job_id
 
 
-def place_below(directory: Path, name: str) -> Path:
+def path_below(directory: Path, name: str) -> Path:
     """Return the path of `name` below a directory. Raises Malformed if it would escape."""
     parts = PurePosixPath(name).parts
     if not parts or name.startswith("/") or ".." in parts or "\0" in name:

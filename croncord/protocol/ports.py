@@ -72,7 +72,7 @@ class Absence(StrEnum):
     """No node has a complete copy, and at least one of them should have."""
 
 
-class SearchOrder(msgspec.Struct, frozen=True):
+class LogSearchRequest(msgspec.Struct, frozen=True):
     """A request to one node to search the given logs in order."""
 
     keys: tuple[LogKey, ...]
@@ -197,7 +197,7 @@ class RunLogs(ScriptOutputs, Protocol):
     async def tail_offset(self, key: LogKey, lines: int, *, holders: Sequence[str] = ()) -> int:
         """Return the framed offset at which approximately the last `lines` lines start."""
 
-    async def search(self, order: SearchOrder) -> SearchAnswer:
+    async def search(self, order: LogSearchRequest) -> SearchAnswer:
         """Search this node's copies, for about two seconds."""
 
 
@@ -358,7 +358,7 @@ class LaunchRequest(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the start is refused if `user` is root or the daemon's user."""
     upstream_files: Path | None = None
     given_files: Path | None = None
-    """The results of `Runner.fetch_files` and `fetch_given`. The run takes ownership of them."""
+    """The results of `Runner.fetch_files` and `fetch_input_files`. The run takes ownership of them."""
     upstream_runs: bytes = b""
     """The content of the file `$CRONCORD_UPSTREAM_RUNS`; empty for no file."""
     not_before: float = 0.0
@@ -429,7 +429,7 @@ class Runner(Protocol):
     async def fetch_files(self, key: LogKey, before: Sequence[Run]) -> UpstreamFiles:
         """Download the artifacts of upstream runs for that attempt. Raises CronCordError, OSError."""
 
-    async def fetch_given(self, key: LogKey, run: Run) -> Path:
+    async def fetch_input_files(self, key: LogKey, run: Run) -> Path:
         """Download the run's input files into one directory per parameter."""
 
     async def wait(self, key: LogKey) -> ProcessEnd:
@@ -498,7 +498,7 @@ class Peers(Protocol):
     async def verify_audit(self, node_http: str, anchors: Sequence[Anchor]) -> ChainReport:
         """Have another member verify its audit log. Raises NoLeader, Unreachable."""
 
-    async def log_search(self, node_http: str, order: SearchOrder) -> SearchAnswer:
+    async def log_search(self, node_http: str, order: LogSearchRequest) -> SearchAnswer:
         """Call `RunLogs.search` on another node. Raises Unreachable."""
 
     async def log_tail_offset(self, node_http: str, key: LogKey, lines: int) -> int:

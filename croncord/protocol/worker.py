@@ -280,7 +280,7 @@ class Dismissed(msgspec.Struct, frozen=True, tag=True):
     """Whether it is an ephemeral worker that deregistered and was not removed by an admin."""
 
 
-Told = Answer | Orders | Dismissed
+MemberMessage = Answer | Orders | Dismissed
 
 
 # Error serialization
@@ -320,8 +320,8 @@ class Seal:
 
     def __init__(self, secret: bytes, *, worker_nonce: str, member_nonce: str, of: str) -> None:
         """Derive the key from the credential, both nonces and the sending side (`of`)."""
-        drawn = f"{worker_nonce}\n{member_nonce}\n{of}".encode()
-        self._key = hmac.digest(hmac.digest(secret, _PURPOSE, "sha256"), drawn, "sha256")
+        context = f"{worker_nonce}\n{member_nonce}\n{of}".encode()
+        self._key = hmac.digest(hmac.digest(secret, _PURPOSE, "sha256"), context, "sha256")
         self._count = 0
 
     def wrap(self, body: bytes) -> bytes:

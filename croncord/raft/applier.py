@@ -99,7 +99,7 @@ class Applier:
             ) from error
         if not self._requests.note(request_id):
             self.advance(index)
-            self._answer_again(request_id)
+            self._replay_outcome(request_id)
             return
         try:
             outcome = apply(self.state, command)
@@ -115,7 +115,7 @@ class Applier:
         self.advance(index)
         if index % DIGEST_EVERY == 0:
             self._note_digest(index)
-        self._tell(index, command, audited)
+        self._notify_listeners(index, command, audited)
         future = self._waiting.pop(request_id, None)
         if future is not None and not future.done():
             future.set_result(outcome)
@@ -138,7 +138,7 @@ class Applier:
                 hint="Install the release that the other nodes run, and start this node again.",
             )
 
-    def _answer_again(self, request_id: bytes) -> None:
+    def _replay_outcome(self, request_id: bytes) -> None:
         """Resolve a repeated request with its original outcome."""
         future = self._waiting.pop(request_id, None)
         if future is None or future.done():
@@ -154,7 +154,7 @@ class Applier:
         else:
             future.set_result(decode_outcome(kept))
 
-    def _tell(self, index: int, command: AnyCommand, outcome: Outcome) -> None:
+    def _notify_listeners(self, index: int, command: AnyCommand, outcome: Outcome) -> None:
         for listener in tuple(self._listeners):
             try:
                 listener(index, command, outcome)
@@ -223,7 +223,7 @@ class Applier:
         self._expected = {i: d for i, d in self._expected.items() if i > index}
         self.advance(index)
         for request_id in [r for r in self._waiting if not self._requests.is_new(r)]:
-            self._answer_again(request_id)
+            self._replay_outcome(request_id)
         for listener in tuple(self._restored):
             listener()
 

@@ -18,7 +18,7 @@ TRIES_AT_START: Final = 3
 _log = logging.getLogger(__name__)
 
 
-class DiskPatience:
+class DiskRetryPolicy:
     """Decides whether to retry a failed write. Called on the journal's thread."""
 
     def __init__(self, make_room: Callable[[], bool] = lambda: False) -> None:
@@ -26,17 +26,17 @@ class DiskPatience:
         self.refusal: StoreError | None = None
         """The current write error, or None. Any thread may read it."""
         self._make_room = make_room
-        self._is_endless = False
-        self._is_over = threading.Event()
+        self._retries_forever = False
+        self._stopped = threading.Event()
         self._tries = 0
 
     def begin(self) -> None:
         """Retry indefinitely from now on. Called once the node has started."""
-        self._is_endless = True
+        self._retries_forever = True
 
     def end(self) -> None:
         """Stop retrying, because the node is shutting down."""
-        self._is_over.set()
+        self._stopped.set()
 
     def goes_on(self, refusal: StoreError, *, is_full: bool) -> bool:
         """Return whether to retry.
@@ -49,12 +49,12 @@ class DiskPatience:
         self._tries += 1
         if self._tries == 1:
             return True
-        if not self._is_endless and self._tries >= TRIES_AT_START:
+        if not self._retries_forever and self._tries >= TRIES_AT_START:
             return False
         if self.refusal is None:
             _log.error("%s. %s Retrying.", refusal.message, refusal.hint)
         self.refusal = refusal
-        return not self._is_over.wait(RETRY_SECONDS)
+        return not self._stopped.wait(RETRY_SECONDS)
 
     def succeeded(self) -> None:
         """Record a successful write."""

@@ -15,7 +15,7 @@ from pysyncobj.poller import POLL_EVENT_TYPE as EVENTS
 
 from croncord.errors import CronCordError, DuplicateMember, StoreError
 from croncord.metrics import Family
-from croncord.raft.disk_retry import DiskPatience
+from croncord.raft.disk_retry import DiskRetryPolicy
 from croncord.raft.engine import Engine
 from croncord.raft.engine.membership import founding_entry, voter
 from croncord.raft.engine.proposals import Proposal, Sequel
@@ -23,7 +23,7 @@ from croncord.raft.engine.pysyncobj_base import CANDIDATE, LEADER, NO_OP
 from croncord.raft.engine_settings import EngineSettings
 from croncord.raft.journal import LmdbJournal
 from croncord.raft.loop_watch import LoopWatch
-from croncord.raft.metrics import stall_transfers, storage_figures
+from croncord.raft.metrics import stall_transfers, storage_metrics
 from croncord.raft.snapshotfile import SnapshotFiles
 from croncord.raft.wakeup import Bell
 from croncord.raft.wire.transport import WireTransport
@@ -43,7 +43,7 @@ _ANSWERS_WITHIN: Final = 3
 _watched = attrgetter("role", "leader", "term", "has_quorum", "members", "is_expelled")
 
 
-class Handed(msgspec.Struct, frozen=True):
+class LoopItem(msgspec.Struct, frozen=True):
     """A committed entry or a restored state, passed to the event loop."""
 
     index: int
@@ -51,7 +51,7 @@ class Handed(msgspec.Struct, frozen=True):
     restored: Restored | None = None
 
 
-class _Known(msgspec.Struct, frozen=True):
+class _PublishedStatus(msgspec.Struct, frozen=True):
     """The status that the engine thread last published."""
 
     role: str
@@ -96,9 +96,9 @@ class EngineThread:
             name=name, listen=listen, secret=secret, accepted=accepted, tls=tls, instance=instance
         )
         self._transport.advertised = advertise
-        self._patience = DiskPatience(make_room)
+        self._patience = DiskRetryPolicy(make_room)
         self._transport.hints = self._members.copy()
-        self._handed: deque[Handed] = deque()
+        self._handed: deque[LoopItem] = deque()
         self._posted: deque[Callable[[Engine], object]] = deque()
         self._draining = threading.Lock()
         self._drain_scheduled = False
@@ -114,7 +114,9 @@ class EngineThread:
         leader."""
         self._snapshot_asked_at = 0.0
         self._ticked_at = time.monotonic()
-        self._known = _Known("follower", None, 0, 0, 0.0, False, tuple(sorted(members)), (name,))
+        self._known = _PublishedStatus(
+            "follower", None, 0, 0, 0.0, False, tuple(sorted(members)), (name,)
+        )
         self._engine: Engine | None = None
         self._began_at = 0.0
         self.loop_watch = LoopWatch(self._call_on_loop)
@@ -288,7 +290,7 @@ class EngineThread:
         engine = self._engine
         if engine is None:
             return ()
-        return *storage_figures(engine.log, self._snapshots), stall_transfers(
+        return *storage_metrics(engine.log, self._snapshots), stall_transfers(
             engine.stall_transfers
         )
 
@@ -383,7 +385,7 @@ class EngineThread:
         """Request a snapshot of the state as of `index`."""
         self._post(lambda engine: engine.take_snapshot(index, encode))
 
-    def handed(self) -> Iterator[Handed]:
+    def handed(self) -> Iterator[LoopItem]:
         """Yield and remove the items queued for the event loop."""
         self._drain_scheduled = False
         while self._handed:
@@ -433,19 +435,19 @@ class EngineThread:
 
     def _unreached(self) -> dict[str, Unreached]:
         now = time.monotonic()
-        told = self._transport.unreached()
-        return {name: Unreached(reason, now - since) for name, (reason, since) in told.items()}
+        failures = self._transport.unreached()
+        return {name: Unreached(reason, now - since) for name, (reason, since) in failures.items()}
 
     # The `Machine` interface, called on the engine thread
 
     def committed(self, index: int, term: int, entry: bytes) -> None:  # noqa: ARG002 - Machine
         """Queue a committed entry for the event loop, which is woken at the end of the tick."""
-        self._handed.append(Handed(index, entry))
+        self._handed.append(LoopItem(index, entry))
 
     def restored(self, index: int, state: Restored) -> None:
         """Queue a restored state for the event loop."""
         self.restored_index = index
-        self._handed.append(Handed(index, restored=state))
+        self._handed.append(LoopItem(index, restored=state))
         self._wake_loop()
 
     def _wake_loop(self) -> None:
@@ -494,7 +496,7 @@ class EngineThread:
         role = {LEADER: "leader", CANDIDATE: "candidate"}.get(engine.role, "follower")
         if self._name not in members:
             role = "observer"
-        known = _Known(
+        known = _PublishedStatus(
             role,
             None if engine.leader is None else engine.leader.id,
             engine.term,

@@ -26,10 +26,17 @@ import msgspec
 
 from croncord.domain.feature_level import LEVEL
 from croncord.errors import StoreError
-from croncord.raft.disk_retry import DiskPatience
+from croncord.raft.disk_retry import DiskRetryPolicy
 from croncord.raft.entrylog import Entry, EntryLog
 from croncord.raft.tail import GENERATION_BYTES, DamagedTail, Tail
-from croncord.storage.lmdb_env import Environment, LmdbError, MapFull, is_damage, is_full, next_step
+from croncord.storage.lmdb_env import (
+    Environment,
+    LmdbError,
+    MapFull,
+    is_corruption,
+    is_full,
+    next_step,
+)
 
 MAP_BYTES: Final = 16 * 1024**3
 """Maximum size of the journal. The file is sparse and grows as needed."""
@@ -91,11 +98,15 @@ class LmdbJournal(EntryLog):
     """
 
     def __init__(
-        self, directory: Path, *, map_bytes: int = MAP_BYTES, patience: DiskPatience | None = None
+        self,
+        directory: Path,
+        *,
+        map_bytes: int = MAP_BYTES,
+        patience: DiskRetryPolicy | None = None,
     ) -> None:
         super().__init__()
         self._directory = directory
-        self._patience = patience or DiskPatience()
+        self._patience = patience or DiskRetryPolicy()
         self._writes: list[Write] = []
         self._unfolded: list[Write] = []
         """Durable in the tail, not yet in LMDB."""
@@ -110,18 +121,18 @@ class LmdbJournal(EntryLog):
             )
         except (LmdbError, OSError) as error:
             os.close(self._lock)
-            raise self._unopened(error) from error
+            raise self._open_error(error) from error
         try:
             self._load()
         except BaseException as error:
             self._env.close()
             os.close(self._lock)
             if isinstance(error, (LmdbError, SystemError)):
-                raise self._unopened(error) from error
+                raise self._open_error(error) from error
             raise
 
-    def _unopened(self, error: Exception) -> StoreError:
-        if is_damage(error):
+    def _open_error(self, error: Exception) -> StoreError:
+        if is_corruption(error):
             return self._damaged(str(error))
         return StoreError(
             f"Cannot open the Raft journal in {self._directory}: {error}",
@@ -187,7 +198,7 @@ class LmdbJournal(EntryLog):
         try:
             tail = Tail(path)
         except OSError as error:
-            raise self._unwritable(error) from error
+            raise self._write_error(error) from error
         publish_directory(self._directory)
         return tail
 
@@ -307,9 +318,9 @@ class LmdbJournal(EntryLog):
                     "error.",
                 ) from error
             except (LmdbError, OSError) as error:
-                refusal = self._unwritable(error)
-                if not self._patience.goes_on(refusal, is_full=is_full(error)):
-                    raise refusal from error
+                write_error = self._write_error(error)
+                if not self._patience.goes_on(write_error, is_full=is_full(error)):
+                    raise write_error from error
             else:
                 break
         self._patience.succeeded()
@@ -329,7 +340,7 @@ class LmdbJournal(EntryLog):
             else:
                 transaction.delete(_ROLLED_BACK, db=meta)
 
-    def _unwritable(self, error: Exception) -> StoreError:
+    def _write_error(self, error: Exception) -> StoreError:
         return StoreError(
             f"Cannot write the Raft journal in {self._directory}: {error}",
             hint=next_step(error, self._directory),

@@ -16,7 +16,7 @@ def stall_transfers(count: int) -> Family:
     )
 
 
-def storage_figures(log: EntryLog, snapshots: SnapshotFiles) -> Iterator[Family]:
+def storage_metrics(log: EntryLog, snapshots: SnapshotFiles) -> Iterator[Family]:
     """Yield journal and snapshot metrics. Runs on the event loop while the engine writes."""
     yield log.sync_seconds.family(
         "croncord_journal_sync_duration_seconds",

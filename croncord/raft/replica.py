@@ -36,9 +36,9 @@ from croncord.state.image import decode_image
 from croncord.state.level_apply import check_level
 from croncord.state.port import (
     AppliedListener,
+    FollowUpPlanner,
     ReplicaStatus,
-    WhatFollows,
-    nothing_follows,
+    no_follow_ups,
     nothing_to_wait_for,
 )
 from croncord.state.roster import roster_of
@@ -108,13 +108,13 @@ class RaftReplica:
         self._snapshot_task: asyncio.Task[None] | None = None
         self._failure: CronCordError | None = None
         self._status_listeners: list[StatusListener] = []
-        self._what_follows: WhatFollows = nothing_follows
-        self._looking: set[asyncio.Future[None]] = set()
+        self._what_follows: FollowUpPlanner = no_follow_ups
+        self._barriers: set[asyncio.Future[None]] = set()
         self._snapshot_index = 0
         self._snapshot_bytes = 0
         self._announced: tuple[int, str] | None = None
         self._announced_at = 0.0
-        self._told = (0, 0, 1)
+        self._roster_version = (0, 0, 1)
         self._engine = EngineThread(
             name=name,
             listen=listen,
@@ -202,7 +202,7 @@ class RaftReplica:
             entry,
             self._sequel_of(command),
             term=own_term,
-            drop=lambda: loop.call_soon_threadsafe(self._look_after_dropped, future),
+            drop=lambda: loop.call_soon_threadsafe(self._resolve_dropped, future),
         )
         self._engine.submit(proposal)
         timer = loop.call_later(timeout_seconds, _time_out, future)
@@ -220,19 +220,23 @@ class RaftReplica:
             self._applier.forget(request_id)
             self._engine.forget(proposal)
 
-    def _look_after_dropped(self, future: asyncio.Future[Outcome]) -> None:
+    def _resolve_dropped(self, future: asyncio.Future[Outcome]) -> None:
         """Fail a dropped proposal if it is still unapplied after all entries of earlier terms."""
-        looking = asyncio.ensure_future(self.barrier())
-        self._looking.add(looking)
+        catching_up = asyncio.ensure_future(self.barrier())
+        self._barriers.add(catching_up)
 
-        def tell(_: object) -> None:
-            self._looking.discard(looking)
-            if not looking.cancelled() and looking.exception() is None and not future.done():
+        def on_caught_up(_: object) -> None:
+            self._barriers.discard(catching_up)
+            if (
+                not catching_up.cancelled()
+                and catching_up.exception() is None
+                and not future.done()
+            ):
                 future.set_exception(
                     LeaderChanged("The leader changed while the request was in progress")
                 )
 
-        looking.add_done_callback(tell)
+        catching_up.add_done_callback(on_caught_up)
 
     def applied_variant(self, request_id: bytes) -> bytes | None:
         """Return the request ID or its variant, if one was applied; see `requests.with_content`."""
@@ -273,7 +277,7 @@ class RaftReplica:
         """Call the listener after each snapshot restore. Returns an unsubscribe function."""
         return self._applier.on_restored(listener)
 
-    def agree_along(self, what_follows: WhatFollows) -> None:
+    def set_follow_up_planner(self, what_follows: FollowUpPlanner) -> None:
         """Set the function whose follow-up commands are committed together with a run request."""
         self._what_follows = what_follows
 
@@ -366,14 +370,14 @@ class RaftReplica:
         self._applier.advance(max(self._applier.applied_index, self._engine.quiet_index()))
         self._snapshot_when_due()
         self._announce_digest(time.monotonic())
-        self._tell_who_is_in()
+        self._update_roster()
 
-    def _tell_who_is_in(self) -> None:
+    def _update_roster(self) -> None:
         """Pass membership changes in the replicated state to the engine."""
         nodes, removed = self.state.nodes, self.state.removed
-        told = (nodes.digest, removed.digest, self.state.level)
-        if told != self._told and self.state.cluster_id:
-            self._told = told
+        version = (nodes.digest, removed.digest, self.state.level)
+        if version != self._roster_version and self.state.cluster_id:
+            self._roster_version = version
             self._engine.follow_roster(roster_of(nodes, removed, self.state.level))
 
     def _snapshot_when_due(self) -> None:

@@ -101,21 +101,21 @@ _meta_decoder = msgspec.msgpack.Decoder(SnapshotMeta)
 
 def write_snapshot(path: Path, meta: SnapshotMeta, state: Iterable[bytes]) -> None:
     """Write a snapshot atomically and durably."""
-    aside = path.with_suffix(".new")
+    temporary = path.with_suffix(".new")
     digest = hashlib.sha256()
-    with aside.open("wb") as file:
+    with temporary.open("wb") as file:
         for part in _parts(meta, state):
             digest.update(part)
             file.write(part)
         file.write(digest.digest())
         file.flush()
         os.fsync(file.fileno())
-    publish(aside, path)
+    publish(temporary, path)
 
 
 def _parts(meta: SnapshotMeta, state: Iterable[bytes]) -> Iterator[bytes]:
-    described = msgspec.msgpack.encode(meta)
-    yield MAGIC + _LENGTH.pack(len(described)) + described
+    encoded_meta = msgspec.msgpack.encode(meta)
+    yield MAGIC + _LENGTH.pack(len(encoded_meta)) + encoded_meta
     compressor = zlib.compressobj(1)
     for part in state:
         compressed = compressor.compress(part)
@@ -124,16 +124,16 @@ def _parts(meta: SnapshotMeta, state: Iterable[bytes]) -> Iterator[bytes]:
     yield compressor.flush()
 
 
-def publish(aside: Path, path: Path) -> None:
+def publish(temporary: Path, path: Path) -> None:
     """Rename a synced file into place and sync the directory."""
-    aside.replace(path)
+    temporary.replace(path)
     publish_directory(path.parent)
 
 
 def check_snapshot(path: Path) -> tuple[SnapshotMeta, bytes]:
     """Verify a snapshot and return its metadata and digest. Raises StoreError if corrupted."""
     digest = hashlib.sha256()
-    with path.open("rb") as file, _explained(path):
+    with path.open("rb") as file, _as_store_error(path):
         left = os.fstat(file.fileno()).st_size - _DIGEST_BYTES
         if left < 0:
             raise ValueError("the file is truncated")
@@ -158,7 +158,7 @@ def _read_meta(file: BinaryIO) -> SnapshotMeta:
 def read_snapshot(path: Path, decode: Callable[[Iterable[bytes]], Any]) -> tuple[SnapshotMeta, Any]:
     """Verify a snapshot, then decode it incrementally. Raises StoreError if corrupted."""
     check_snapshot(path)
-    with path.open("rb") as file, _explained(path):
+    with path.open("rb") as file, _as_store_error(path):
         meta = _read_meta(file)
         left = os.fstat(file.fileno()).st_size - file.tell() - _DIGEST_BYTES
         return meta, decode(_inflated(file, left))
@@ -177,7 +177,7 @@ def _inflated(file: BinaryIO, left: int) -> Iterator[bytes]:
 
 
 @contextlib.contextmanager
-def _explained(path: Path) -> Iterator[None]:
+def _as_store_error(path: Path) -> Iterator[None]:
     try:
         yield
     except (ValueError, struct.error, zlib.error) as error:

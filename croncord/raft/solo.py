@@ -22,7 +22,7 @@ from croncord.state.commands import AnyCommand, encode_command
 from croncord.state.envelope import REQUEST_ID_BYTES, seal
 from croncord.state.image import decode_image
 from croncord.state.level_apply import check_level
-from croncord.state.port import AppliedListener, ReplicaStatus, WhatFollows
+from croncord.state.port import AppliedListener, FollowUpPlanner, ReplicaStatus
 from croncord.state.state import ClusterState, Outcome
 
 _log = logging.getLogger(__name__)
@@ -236,7 +236,7 @@ class SoloReplica:
         """Call the listener after each snapshot restore. Returns an unsubscribe function."""
         return self._applier.on_restored(listener)
 
-    def agree_along(self, what_follows: WhatFollows) -> None:
+    def set_follow_up_planner(self, what_follows: FollowUpPlanner) -> None:
         """Do nothing, because an extra commit is cheap without a network."""
 
     def answering(self) -> frozenset[str]:

@@ -4,29 +4,29 @@ import contextlib
 import socket
 from typing import Final
 
-_RINGS_READ: Final = 4096
+_READ_BYTES: Final = 4096
 
 
 class Bell:
     """A wakeup socket pair: the poller watches one end, and other threads write to the other."""
 
     def __init__(self) -> None:
-        self._heard, self._rope = socket.socketpair()
+        self._heard, self._writer = socket.socketpair()
         self._heard.setblocking(False)
-        self._rope.setblocking(False)
-        self._rings = False
+        self._writer.setblocking(False)
+        self._is_pending = False
 
     def fileno(self) -> int:
         return self._heard.fileno()
 
     def ring(self) -> None:
         """Wake the thread after queuing its work. Safe from any thread, even after `close`."""
-        if not self._rings:
-            self._rings = True
+        if not self._is_pending:
+            self._is_pending = True
             with contextlib.suppress(
                 OSError
             ):  # if full, the thread is awake; if closed, it has exited
-                self._rope.send(b"r")
+                self._writer.send(b"r")
 
     def silence(self) -> None:
         """Clear the wakeup. Call this before the thread checks for work.
@@ -35,9 +35,9 @@ class Bell:
         with no byte pending, which would suppress all later wakeups.
         """
         with contextlib.suppress(BlockingIOError):
-            self._heard.recv(_RINGS_READ)
-        self._rings = False
+            self._heard.recv(_READ_BYTES)
+        self._is_pending = False
 
     def close(self) -> None:
         self._heard.close()
-        self._rope.close()
+        self._writer.close()

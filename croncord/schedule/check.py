@@ -8,12 +8,14 @@ from croncord.schedule.cron import LONGEST, DayRule
 from croncord.schedule.dialect import MONTH_NAMES
 from croncord.schedule.kinds import CronSchedule, to_seconds
 
-LOOK_FROM = datetime(2026, 1, 1, tzinfo=UTC)
+SEARCH_START = datetime(2026, 1, 1, tzinfo=UTC)
 """Default start of the 40-year period in which a schedule must fire. Fixed, so that all nodes get
 the same result."""
 
 
-def check_schedule(expr: str, tz: str, dst: str = "cron", *, after: datetime = LOOK_FROM) -> None:
+def check_schedule(
+    expr: str, tz: str, dst: str = "cron", *, after: datetime = SEARCH_START
+) -> None:
     """Raise ScheduleError for an invalid schedule, or one that is not due within 40 years.
 
     The error's field is `schedule`, `timezone` or `dst`. `@manual` and an `@at` in the past are

@@ -23,7 +23,7 @@ from croncord.schedule.kinds import (
 )
 from croncord.schedule.rules import clock_rule
 from croncord.schedule.zones import Zone, zone
-from croncord.text.parsing import plain_signs, short_span
+from croncord.text.parsing import normalize_duration, normalize_pasted_text
 
 MAX_LENGTH = 256
 MAX_PERIOD_SECONDS = 40 * 365 * 86400
@@ -42,7 +42,7 @@ ALIASES = MappingProxyType(
 _WORDS = (*ALIASES, "@every", "@at", "@manual")
 _UNITS = MappingProxyType({"w": 604800, "d": 86400, "h": 3600, "m": 60, "s": 1})
 _DURATION = re.compile(r"(?:(\d+)w)?(?:(\d+)d)?(?:(\d+)h)?(?:(\d+)m)?(?:(\d+)s)?")
-_AROUND = " \t\r\n`'\"\u2018\u2019\u201c\u201d\u201e"
+_STRIP_CHARACTERS = " \t\r\n`'\"\u2018\u2019\u201c\u201d\u201e"
 """Whitespace and quotation marks that can surround a pasted expression."""
 _SPREAD = re.compile(r"(?:^|[\s,])h(?:[(/,\s]|$)", re.IGNORECASE)
 _AT = re.compile(
@@ -63,11 +63,11 @@ def as_typed(expr: str) -> str:
     """
     if len(expr) > MAX_LENGTH:
         return expr
-    text = plain_signs(expr).strip(_AROUND)
+    text = normalize_pasted_text(expr).strip(_STRIP_CHARACTERS)
     word, _, rest = text.partition(" ")
     if word.lower() == "@every" and not _DURATION.fullmatch(rest.lower().replace(" ", "")):
         with contextlib.suppress(ValueError):
-            return f"@every {short_span(rest)}"
+            return f"@every {normalize_duration(rest)}"
     return text
 
 
@@ -101,10 +101,10 @@ def _check_text(expr: str) -> None:
         raise ScheduleError("must be text")
     if len(expr) > MAX_LENGTH:
         raise ScheduleError(f"is {len(expr)} characters long; at most {MAX_LENGTH} are allowed")
-    strange = next((c for c in expr if not (" " <= c <= "~" or c == "\t")), None)
-    if strange is not None:
+    invalid_char = next((c for c in expr if not (" " <= c <= "~" or c == "\t")), None)
+    if invalid_char is not None:
         raise ScheduleError(
-            f"contains the character U+{ord(strange):04X}; only printable ASCII is allowed"
+            f"contains the character U+{ord(invalid_char):04X}; only printable ASCII is allowed"
         )
     if not expr.strip():
         raise ScheduleError("is empty", hint="Write `@manual` for a job without a schedule.")

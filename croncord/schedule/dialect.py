@@ -113,14 +113,14 @@ def _count(n: int) -> str:
 def _column(field: Field, column: str, hash_key: str) -> str:
     if column == "?":
         if field not in (DAY, WEEKDAY):
-            raise _wrong(field, "? is allowed only in the day of month and weekday fields")
+            raise _field_error(field, "? is allowed only in the day of month and weekday fields")
         return "*"
     items = [_item(field, item, hash_key) for item in column.split(",")]
     if field is DAY and len(items) > 1 and any("w" in i for i in items):
-        raise _wrong(field, "W (nearest weekday) cannot be part of a list")
+        raise _field_error(field, "W (nearest weekday) cannot be part of a list")
     marked = ["#" in i or "l" in i for i in items]
     if field is WEEKDAY and any(marked) and not all(marked):
-        raise _wrong(
+        raise _field_error(
             field, "a list cannot mix plain weekdays, such as MON, with weekdays that use # or L"
         )
     return ",".join(items)
@@ -128,7 +128,7 @@ def _column(field: Field, column: str, hash_key: str) -> str:
 
 def _item(field: Field, item: str, hash_key: str) -> str:
     if not item:
-        raise _wrong(field, "an entry between commas is empty")
+        raise _field_error(field, "an entry between commas is empty")
     if m := _SPREAD.fullmatch(item):
         return _spread(field, item, m, hash_key)
     if field is DAY and (special := _special_day(item)):
@@ -136,12 +136,14 @@ def _item(field: Field, item: str, hash_key: str) -> str:
     if field is WEEKDAY and (special := _special_weekday(item)):
         return special
     if not (m := _RANGE.fullmatch(item)):
-        raise _wrong(field, _complaint(field, item))
+        raise _field_error(field, _syntax_message(field, item))
     first, last, step_text = m[1], m[2], m[3]
     step = _step(field, step_text)
     if first == "*":
         if last is not None:
-            raise _wrong(field, f"{item!r}: * cannot start a range; write * alone, or a range a-b")
+            raise _field_error(
+                field, f"{item!r}: * cannot start a range; write * alone, or a range a-b"
+            )
         return "*" if step == 1 else f"*/{step}"
     low = _number(field, first)
     if last is not None:
@@ -183,7 +185,7 @@ def _step(field: Field, text: str | None) -> int:
     if text is None:
         return 1
     if not text.isdigit() or int(text) == 0:
-        raise _wrong(field, f"the step {text!r} is not a whole number above 0")
+        raise _field_error(field, f"the step {text!r} is not a whole number above 0")
     return int(text)
 
 
@@ -191,10 +193,10 @@ def _number(field: Field, text: str) -> int:
     if text in field.names:
         return field.low + field.names.index(text)
     if not text.isdigit():
-        raise _wrong(field, _complaint(field, text))
+        raise _field_error(field, _syntax_message(field, text))
     value = int(text)
     if not field.low <= value <= field.high:
-        raise _wrong(field, f"{value} is not between {field.low} and {field.high}")
+        raise _field_error(field, f"{value} is not between {field.low} and {field.high}")
     return value
 
 
@@ -204,7 +206,9 @@ def _spread(field: Field, item: str, m: re.Match[str], hash_key: str) -> str:
         low, high = int(m[1]), int(m[2])
         if not field.low <= low <= high <= top(field):
             bounds = f"{field.low}-{top(field)}"
-            raise _wrong(field, f"{item!r}: the range of H must be ascending and within {bounds}")
+            raise _field_error(
+                field, f"{item!r}: the range of H must be ascending and within {bounds}"
+            )
     step = _step(field, m[3])
     width = high - low + 1
     seed = f"{field.name}:{hash_key}".encode()
@@ -222,7 +226,9 @@ def _special_day(item: str) -> str | None:
     if m := _NEAREST.fullmatch(item):
         return f"{_number(DAY, m[1] or m[2])}w"
     if item.startswith("l-"):
-        raise _wrong(DAY, f"{item.upper()!r}: counting back from the last day is not supported")
+        raise _field_error(
+            DAY, f"{item.upper()!r}: counting back from the last day is not supported"
+        )
     if m := re.fullmatch(r"(\d+)-l", item):
         return _range(DAY, _number(DAY, m[1]), 31, 1)
     return None
@@ -230,13 +236,15 @@ def _special_day(item: str) -> str | None:
 
 def _special_weekday(item: str) -> str | None:
     if item == "l":
-        raise _wrong(WEEKDAY, "L must follow a weekday, as in 5L for the last Friday of the month")
+        raise _field_error(
+            WEEKDAY, "L must follow a weekday, as in 5L for the last Friday of the month"
+        )
     if m := _NTH.fullmatch(item):
         day = _number(WEEKDAY, m[1]) % 7
         if m[2] == "l":
             return f"l{day}"
         if m[2] not in {"1", "2", "3", "4", "5"}:
-            raise _wrong(
+            raise _field_error(
                 WEEKDAY,
                 f"{item!r}: # must be followed by 1 to 5, as in MON#2 for the second Monday of the month",
             )
@@ -246,7 +254,7 @@ def _special_weekday(item: str) -> str | None:
     return None
 
 
-_SHAPES = (
+_SYNTAX_ERRORS = (
     (
         re.compile(r"r(\(.*\))?(/\d+)?"),
         "R (random) is not supported, because all nodes must compute the same times; use H, which picks a fixed value for each job",
@@ -265,9 +273,9 @@ _SHAPES = (
 )
 
 
-def _complaint(field: Field, text: str) -> str:
+def _syntax_message(field: Field, text: str) -> str:
     """Return the error message for a field item with invalid syntax."""
-    for shape, why in _SHAPES:
+    for shape, why in _SYNTAX_ERRORS:
         if shape.fullmatch(text):
             return f"{text!r}: {why}"
     kind = f"{field.low}-{field.high}"
@@ -276,5 +284,5 @@ def _complaint(field: Field, text: str) -> str:
     return f"{text!r} is not valid; write *, {kind}, a range a-b, a step */n, or a list"
 
 
-def _wrong(field: Field, message: str) -> ScheduleError:
+def _field_error(field: Field, message: str) -> ScheduleError:
     return ScheduleError(f"{field.name}: {message}")

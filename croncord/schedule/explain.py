@@ -38,9 +38,11 @@ def explain(expr: str, hash_key: str = "") -> str:
 
 def explain_all(schedule: Iterable[str], hash_key: str = "", *, on_boot: bool = False) -> str:
     """Describe all expressions of a job, and its on-boot trigger, in one sentence."""
-    told = [explain(expr, hash_key) for expr in schedule if not (on_boot and expr == "@manual")]
-    told += ["When its host boots"] if on_boot else []
-    first, *more = told
+    descriptions = [
+        explain(expr, hash_key) for expr in schedule if not (on_boot and expr == "@manual")
+    ]
+    descriptions += ["When its host boots"] if on_boot else []
+    first, *more = descriptions
     return "; ".join([first, *(text[:1].lower() + text[1:] for text in more)])
 
 
@@ -69,15 +71,15 @@ def _time(seconds: Sequence[int], minutes: Sequence[int], hours: Sequence[int]) 
     """Describe the time of day, and return whether "every day" should follow."""
     all_day = len(hours) == 24
     if len(seconds) > 1 and len(seconds) * len(minutes) * len(hours) > _LISTED:
-        beats = _rhythm(seconds, 60, "second")
-        if beats and all_day and len(minutes) == 60:
-            return beats, False
-        beats = beats or f"At second {_listed([str(s) for s in seconds], seconds)}"
+        seconds_text = _interval_text(seconds, 60, "second")
+        if seconds_text and all_day and len(minutes) == 60:
+            return seconds_text, False
+        seconds_text = seconds_text or f"At second {_listed([str(s) for s in seconds], seconds)}"
         within, each_day = _time((0,), minutes, hours)
-        return f"{beats} within these minutes: {within[0].lower()}{within[1:]}", each_day
+        return f"{seconds_text} within these minutes: {within[0].lower()}{within[1:]}", each_day
     if all_day:
         return _every_hour(seconds[0], minutes), False
-    if len(minutes) == 1 and len(hours) > 3 and (every := _rhythm(hours, 24, "hour")):
+    if len(minutes) == 1 and len(hours) > 3 and (every := _interval_text(hours, 24, "hour")):
         return f"{every} at {_past(seconds[0], minutes)}", False
     count = len(seconds) * len(minutes) * len(hours)
     even = len(_gaps([h * 60 + m for h in hours for m in minutes])) == 1
@@ -87,9 +89,9 @@ def _time(seconds: Sequence[int], minutes: Sequence[int], hours: Sequence[int]) 
 
 
 def _every_hour(second: int, minutes: Sequence[int]) -> str:
-    if every := _rhythm(minutes, 60, "minute"):
+    if every := _interval_text(minutes, 60, "minute"):
         return every + _tail(second)
-    if _unbroken(minutes):
+    if _is_consecutive(minutes):
         return f"Every minute from :{minutes[0]:02} to :{minutes[-1]:02} of every hour" + _tail(
             second
         )
@@ -97,23 +99,23 @@ def _every_hour(second: int, minutes: Sequence[int]) -> str:
 
 
 def _within_hours(second: int, minutes: Sequence[int], hours: Sequence[int]) -> str:
-    every = _rhythm(minutes, 60, "minute")
-    if every and _unbroken(hours):
+    every = _interval_text(minutes, 60, "minute")
+    if every and _is_consecutive(hours):
         return f"{every} from {hours[0]:02}:00 to {hours[-1]:02}:{minutes[-1]:02}" + _tail(second)
-    if _unbroken(minutes) and len(hours) == 1:
+    if _is_consecutive(minutes) and len(hours) == 1:
         span = f"{hours[0]:02}:{minutes[0]:02} to {hours[0]:02}:{minutes[-1]:02}"
         return f"Every minute from {span}" + _tail(second)
     plural = "s" if len(hours) > 1 else ""
     of_hours = f" in the hour{plural} {_listed([f'{h:02}' for h in hours], hours)}"
     if every:
         return every + of_hours + _tail(second)
-    if _unbroken(minutes):
+    if _is_consecutive(minutes):
         span = f":{minutes[0]:02} to :{minutes[-1]:02}"
         return f"Every minute from {span}" + of_hours + _tail(second)
     return f"At {_past(second, minutes)}" + of_hours
 
 
-def _unbroken(values: Sequence[int]) -> bool:
+def _is_consecutive(values: Sequence[int]) -> bool:
     return len(values) > 2 and values[-1] - values[0] == len(values) - 1
 
 
@@ -134,7 +136,7 @@ def _clocks(seconds: Sequence[int], minutes: Sequence[int], hours: Sequence[int]
     return _listed(texts, times)
 
 
-def _rhythm(values: Sequence[int], size: int, unit: str) -> str:
+def _interval_text(values: Sequence[int], size: int, unit: str) -> str:
     """Return a text like "Every 5 minutes" if `values` divide `size` evenly from 0, else ""."""
     step = size // len(values)
     if len(values) < 2 or list(values) != list(range(0, size, step)):

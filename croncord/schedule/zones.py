@@ -19,7 +19,7 @@ from croncord.errors import ScheduleError
 
 DAY = 86400
 _REACH = 400 * DAY
-_ANY_MACHINE_DIFFERS = {"localtime", "posixrules", "factory"}
+_HOST_DEPENDENT = {"localtime", "posixrules", "factory"}
 
 
 @cache
@@ -33,7 +33,7 @@ def tzdata_version() -> str:
 def zone_names() -> tuple[str, ...]:
     """Return the zone names that a job can use, sorted."""
     names = (resources.files("tzdata") / "zones").read_text("ascii").split()
-    return tuple(sorted(n for n in names if n.lower() not in _ANY_MACHINE_DIFFERS))
+    return tuple(sorted(n for n in names if n.lower() not in _HOST_DEPENDENT))
 
 
 @cache
@@ -57,7 +57,7 @@ def _load(name: str) -> ZoneInfo:
 def _unknown(name: object) -> ScheduleError:
     if not isinstance(name, str) or not name:
         return ScheduleError("a time zone is missing", field="timezone", hint=_HINT)
-    if name.lower() in _ANY_MACHINE_DIFFERS:
+    if name.lower() in _HOST_DEPENDENT:
         message = f"{name!r} depends on the host; specify a time zone by name"
         return ScheduleError(message, field="timezone", hint=_HINT)
     if offset := _OFFSET.fullmatch(name.strip()):
@@ -75,7 +75,7 @@ _HINT = "Use an IANA name such as Europe/Berlin, America/New_York or UTC."
 
 
 _OFFSET = re.compile(r"(?:UTC|GMT)? ?([+-])0?(\d{1,2})(?::?00)?", re.IGNORECASE)
-_CLOCKS = MappingProxyType(
+_ABBREVIATIONS = MappingProxyType(
     {
         **dict.fromkeys(("cest", "mez", "mesz"), "Europe/Berlin"),
         "bst": "Europe/London",
@@ -106,8 +106,8 @@ def _closest(name: str) -> list[str]:
     """Return up to three zones with a full name or city similar to `name`."""
     wanted = name.strip().lower().replace(" ", "_")[:64]
     by_name = {n.lower(): n for n in zone_names()}
-    if wanted in by_name or wanted in _CLOCKS:
-        return [by_name.get(wanted) or _CLOCKS[wanted]]
+    if wanted in by_name or wanted in _ABBREVIATIONS:
+        return [by_name.get(wanted) or _ABBREVIATIONS[wanted]]
     by_city: dict[str, list[str]] = {}
     for n in zone_names():
         by_city.setdefault(n.rsplit("/", 1)[-1].lower(), []).append(n)
@@ -167,14 +167,14 @@ class Zone:
         """Return the interval that contains `instant`. It may be truncated, never too long."""
         table = self._table
         if not table.low <= instant < table.high:
-            table = self._table = self._reaching(table, instant)
+            table = self._table = self._extended(table, instant)
         return table.stretches[bisect_right(table.starts, instant) - 1]
 
     def _offset(self, instant: int) -> int:
         offset = datetime.fromtimestamp(instant, self.info).utcoffset()
         return 0 if offset is None else int(offset.total_seconds())
 
-    def _reaching(self, table: _Table, instant: int) -> _Table:
+    def _extended(self, table: _Table, instant: int) -> _Table:
         """Return the table extended to cover `instant`."""
         if table.low == table.high:
             low = (instant - _REACH) // DAY * DAY

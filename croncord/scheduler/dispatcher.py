@@ -32,7 +32,7 @@ from croncord.state.commands import (
     TriggerRun,
 )
 from croncord.state.level_apply import NeedsUpgrade
-from croncord.state.port import Replica, ReplicaStatus, nothing_follows
+from croncord.state.port import Replica, ReplicaStatus, no_follow_ups
 from croncord.state.state import Outcome
 from croncord.state.worker_orders import members_of
 
@@ -67,13 +67,13 @@ class Dispatcher:
         self._clock = clock
         self._node_reports = node_reports
         self._limits = limits or PlannerTimeouts()
-        self._news = asyncio.Event()
+        self._wakeup = asyncio.Event()
         self._term = 0
         """The last term for which the wait for initial node reports has completed."""
         self._elected_at = 0.0
         """Monotonic time."""
         self._elected_boottime = 0.0
-        self._looked_into: tuple[int, int, int] | None = None
+        self._clock_checked_for: tuple[int, int, int] | None = None
         """The (term, feature level, backward jump count) at the last check for a backward clock
         jump."""
         self._set_back_at: datetime | None = None
@@ -85,25 +85,25 @@ class Dispatcher:
     async def run(self) -> None:
         """Run the scheduler loop until cancelled."""
         unsubscribe = self._replica.subscribe(self._on_applied)
-        unwatch = self._replica.on_status_change(lambda _: self._news.set())
-        self._replica.agree_along(self._assign_along)
+        unwatch = self._replica.on_status_change(lambda _: self._wakeup.set())
+        self._replica.set_follow_up_planner(self._assign_along)
         try:
             while True:
                 await self._round()
         finally:
             unsubscribe()
             unwatch()
-            self._replica.agree_along(nothing_follows)
+            self._replica.set_follow_up_planner(no_follow_ups)
 
     def report_arrived(self) -> None:
         """Wake the loop because a node that seemed unreachable has reported."""
-        self._news.set()
+        self._wakeup.set()
 
     async def _round(self) -> None:
-        self._news.clear()
+        self._wakeup.clear()
         status = self._replica.status()
         if status.role != "leader":
-            await self._news.wait()
+            await self._wakeup.wait()
             return
         try:
             wait_seconds = await self._decide(status)
@@ -116,7 +116,7 @@ class Dispatcher:
             # Not wait_for: before Python 3.12 it loses a cancellation that coincides with the
             # event.
             async with asyncio.timeout(max(0.0, wait_seconds)):
-                await self._news.wait()
+                await self._wakeup.wait()
 
     async def _decide(self, status: ReplicaStatus) -> float:
         """Plan and propose all current decisions. Return the seconds until the next round."""
@@ -125,12 +125,12 @@ class Dispatcher:
             self._elected_at = self._clock.monotonic()
             self._elected_boottime = self._clock.machine.boottime()
             await self._replica.barrier()
-            await self._hear_others()
+            await self._wait_for_reports()
             self._term = status.term
         state = self._replica.state
         self._node_reports.forget_others({*state.nodes, *state.nodes_with_runs()})
         occasion = (status.term, state.level, self._clock.times_set_back)
-        if occasion != self._looked_into:
+        if occasion != self._clock_checked_for:
             self._set_back_at = self._set_back_at or self._clock.now()
         if self._clock.monotonic() >= self._postponed_until:
             self._postponed = frozenset()
@@ -138,7 +138,7 @@ class Dispatcher:
         decided = plan(state, facts, self._limits)
         self._node_waits = decided.node_waits
         if facts.knows_time and not any(isinstance(it, RescheduleJobs) for it in decided.commands):
-            self._looked_into, self._set_back_at = occasion, None
+            self._clock_checked_for, self._set_back_at = occasion, None
         self._postpone(decided.failures)
         accepted = [await self._propose_and_claim(command, status) for command in decided.commands]
         if any(accepted) or self._postponed != facts.postponed:
@@ -167,13 +167,13 @@ class Dispatcher:
         try:
             outcome = await self._replica.propose(command)
         except NeedsUpgrade as error:
-            rest = self._without_refused(command, error.message)
+            rest = self._without_unsupported(command, error.message)
             return rest is not None and await self._propose(rest)
         if outcome.refusal is not None and outcome.refusal.code == "stale_term":
             raise NoLeader(outcome.refusal.message)
         return outcome.refusal is None
 
-    def _without_refused(self, command: AnyCommand, cause: str) -> AnyCommand | None:
+    def _without_unsupported(self, command: AnyCommand, cause: str) -> AnyCommand | None:
         """Drop the decisions that need a higher feature level; None if none remain."""
         field, level = _BATCH_FIELDS.get(type(command), ""), self._replica.state.level
         parts = getattr(command, field, ())
@@ -228,13 +228,13 @@ class Dispatcher:
             node_waits=self._node_waits,
         )
 
-    def _assign_along(self, asked: TriggerRun) -> tuple[AnyCommand, ...]:
+    def _assign_along(self, request: TriggerRun) -> tuple[AnyCommand, ...]:
         """Return the commands that assign a manual run in the same commit that creates it."""
         status = self._replica.status()
         if status.role != "leader" or status.term != self._term:
             return ()
         facts = self._facts_for_claims(status)
-        return assign_along(self._replica.state, asked, facts, self._limits)
+        return assign_along(self._replica.state, request, facts, self._limits)
 
     def _facts_for_claims(self, status: ReplicaStatus) -> PlannerInput:
         facts = self._facts(status)
@@ -242,14 +242,14 @@ class Dispatcher:
         ready = self._node_reports.caught_up() - facts.quiet
         return msgspec.structs.replace(facts, answering=self._replica.answering() & ready)
 
-    async def _hear_others(self) -> None:
+    async def _wait_for_reports(self) -> None:
         """Wait briefly for node reports, so that a dead former leader gets no runs."""
         others = {*members_of(self._replica.state)} - {self._name}
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(FIRST_REPORTS_SECONDS):
                 while len(self._quiet(sorted(others))) > len(others) // 2:
-                    self._news.clear()
-                    await self._news.wait()
+                    self._wakeup.clear()
+                    await self._wakeup.wait()
 
     def _quiet(self, names: Sequence[str]) -> frozenset[str]:
         after = self._limits.quiet_after_seconds
@@ -259,4 +259,4 @@ class Dispatcher:
         if isinstance(command, PutNode) and outcome.refusal is None:
             self._node_reports.record_registration(command.node.name)
         if not isinstance(command, LeaderCommand):
-            self._news.set()
+            self._wakeup.set()

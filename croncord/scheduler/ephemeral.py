@@ -19,7 +19,7 @@ RECONNECT_TIME: Final = timedelta(seconds=20)
 """A new leader deregisters no worker before this: workers may still be trying other members."""
 FIRST_CONNECTION_SECONDS: Final = 60
 """Minimum time for a worker to connect after joining, even if its timeout is shorter."""
-_AT_ONCE: Final = 20
+_BATCH_SIZE: Final = 20
 """Deregistrations per plan, so that a large scale-in does not delay scheduled runs."""
 
 
@@ -28,7 +28,7 @@ def deregistrations(state: ClusterState, facts: PlannerInput) -> Iterator[Remove
     if facts.led_since is not None and facts.now - facts.led_since < RECONNECT_TIME:
         return
     expired = (node.name for node in state.nodes.values() if _has_expired(node, facts))
-    for name in islice(expired, _AT_ONCE):
+    for name in islice(expired, _BATCH_SIZE):
         yield RemoveNode(at=facts.now, by=facts.by, name=name, deregisters=True)
 
 

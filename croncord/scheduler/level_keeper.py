@@ -19,7 +19,7 @@ from croncord.state.state import Outcome
 log = logging.getLogger(__name__)
 
 RETRY_SECONDS = 1.0
-_MATTERS = (PutNode, PutView, RaiseLevel, RemoveNode)
+_RELEVANT_COMMANDS = (PutNode, PutView, RaiseLevel, RemoveNode)
 """Commands after which the feature level may rise, or this node may have to update its record."""
 
 
@@ -32,17 +32,17 @@ class LevelKeeper:
         self._boot = boot
         self._replica = replica
         self._clock = clock
-        self._news = asyncio.Event()
+        self._wakeup = asyncio.Event()
 
     async def run(self) -> None:
         """Recheck whenever members, feature level or leader may have changed, until cancelled."""
         unsubscribe = self._replica.subscribe(self._on_applied)
-        unwatch = self._replica.on_status_change(lambda _status: self._news.set())
-        self._news.set()
+        unwatch = self._replica.on_status_change(lambda _status: self._wakeup.set())
+        self._wakeup.set()
         try:
             while True:
-                await self._news.wait()
-                self._news.clear()
+                await self._wakeup.wait()
+                self._wakeup.clear()
                 try:
                     await self._act()
                 except CronCordError as error:
@@ -50,16 +50,16 @@ class LevelKeeper:
                         "could not report or raise the cluster feature level: %s", error.message
                     )
                     await self._clock.sleep(RETRY_SECONDS)
-                    self._news.set()
+                    self._wakeup.set()
         finally:
             unsubscribe()
             unwatch()
 
     def _on_applied(self, _index: int, command: AnyCommand, _outcome: Outcome) -> None:
-        if isinstance(command, _MATTERS):
-            self._news.set()
+        if isinstance(command, _RELEVANT_COMMANDS):
+            self._wakeup.set()
 
-    def _is_untold(self) -> bool:
+    def _is_record_outdated(self) -> bool:
         state = self._replica.state
         me = state.nodes.get(self._name)
         if state.level == 1 or me is None or me.joining:
@@ -70,10 +70,10 @@ class LevelKeeper:
         state, status = self._replica.state, self._replica.status()
         now = to_milliseconds(self._clock.now())
         by = f"node:{self._name}"
-        if self._is_untold():
+        if self._is_record_outdated():
             me = state.nodes[self._name]
-            told = msgspec.structs.replace(me, level=LEVEL, boot=self._boot, changed_at=now)
-            await self._replica.propose(PutNode(at=now, by=by, node=told))
+            updated = msgspec.structs.replace(me, level=LEVEL, boot=self._boot, changed_at=now)
+            await self._replica.propose(PutNode(at=now, by=by, node=updated))
         level = next_level(state)
         are_all_known = state.nodes.keys() >= set(status.members)
         if status.role == "leader" and level > state.level and are_all_known:

@@ -6,7 +6,7 @@ cannot deadlock. Later runs cannot overtake a waiting run.
 
 from collections.abc import Sequence
 
-from croncord.domain.jobs.locks import name_and_places
+from croncord.domain.jobs.locks import parse_lock
 from croncord.state.state import ClusterState
 
 
@@ -20,7 +20,7 @@ class LockQueue:
 
     def blocker(self, run_id: str, locks: Sequence[str]) -> str:
         """Return why the run cannot acquire all its locks; empty if it can."""
-        for name, _ in map(name_and_places, locks):
+        for name, _ in map(parse_lock, locks):
             first = self._awaited.get(name)
             if first is not None:
                 return f"run {first} is already waiting for the lock {name}"
@@ -28,10 +28,10 @@ class LockQueue:
 
     def grant(self, run_id: str, locks: Sequence[str]) -> None:
         """Record that the run is assigned and holds its locks."""
-        for name, places in map(name_and_places, locks):
+        for name, places in map(parse_lock, locks):
             self._granted.setdefault(name, {})[run_id] = places
 
     def wait(self, run_id: str, locks: Sequence[str]) -> None:
         """Record that the run waits for its locks, ahead of later runs."""
-        for name, _ in map(name_and_places, locks):
+        for name, _ in map(parse_lock, locks):
             self._awaited.setdefault(name, run_id)

@@ -14,10 +14,10 @@ from croncord.domain.runs.lifecycle import Reason, Trigger
 from croncord.domain.runs.record import Run
 from croncord.logs.history.job_limits import Keep
 
-_ROWS_MOST: Final = 5000
+_RECORDS_MAX: Final = 5000
 """Maximum run records for missed ticks, regardless of retention: writing them delays the job's next
 runs."""
-_TICKS_SEEN: Final = 10_000
+_TICKS_SCANNED_MAX: Final = 10_000
 """Maximum ticks of one job examined per pass."""
 
 
@@ -42,12 +42,12 @@ class Lateness(msgspec.Struct, frozen=True, kw_only=True):
         if self.passed_over is not None and tick <= self.passed_over[1]:
             since, until = self.passed_over
             if tick > since:
-                told = f"from {since:%Y-%m-%d %H:%M:%S} to {until:%Y-%m-%d %H:%M:%S} UTC"
-                return Reason.LATE, f"the clock jumped {told}, past the scheduled time"
+                interval = f"from {since:%Y-%m-%d %H:%M:%S} to {until:%Y-%m-%d %H:%M:%S} UTC"
+                return Reason.LATE, f"the clock jumped {interval}, past the scheduled time"
             if led_since is not None:
                 led_since -= until - since  # on the clock before the jump
-        unled = led_since is not None and tick < led_since
-        return (Reason.NO_QUORUM if unled else Reason.LATE), ""
+        had_no_leader = led_since is not None and tick < led_since
+        return (Reason.NO_QUORUM if had_no_leader else Reason.LATE), ""
 
 
 def caught_up(
@@ -56,15 +56,15 @@ def caught_up(
     """Return the late ticks of the batch that will run. `newer` are the late ticks after it."""
     window = timedelta(seconds=misfire.window_seconds)
     late = [t for t in batch if lateness.is_late(t) and lateness.now - t <= window]
-    most = _most(misfire)
-    if most is None:
+    limit = _max_catch_ups(misfire)
+    if limit is None:
         return frozenset(late)
-    if most == 0:
+    if limit == 0:
         return frozenset()
-    return frozenset([*late, *islice(newer, most)][-most:]) & frozenset(late)
+    return frozenset([*late, *islice(newer, limit)][-limit:]) & frozenset(late)
 
 
-def _most(misfire: Misfire) -> int | None:
+def _max_catch_ups(misfire: Misfire) -> int | None:
     """Return the maximum number of late ticks to run; None for no limit."""
     return {"skip": 0, "run_once": 1, "run_all": misfire.max_runs}[misfire.policy]
 
@@ -78,20 +78,20 @@ def first_with_row(job: Job, lateness: Lateness, *, has_calendars: bool) -> date
     assert job.next_due is not None, "it has a tick to come"
     if not lateness.is_late(job.next_due):
         return job.next_due
-    most = _most(job.spec.misfire)
-    rows = min(Keep().of(job.spec.retention).runs_per_job, _ROWS_MOST)
+    limit = _max_catch_ups(job.spec.misfire)
+    rows = min(Keep().of(job.spec.retention).runs_per_job, _RECORDS_MAX)
     behind = lateness.after
-    if most is None or has_calendars:  # any tick in the window may run
+    if limit is None or has_calendars:  # any tick in the window may run
         behind = max(behind, timedelta(seconds=job.spec.misfire.window_seconds))
     else:
-        rows = max(rows, most)
+        rows = max(rows, limit)
     first = job.next_due - timedelta(milliseconds=1)
     span = timedelta(seconds=rows)
     while True:
         after = max(first, lateness.now - behind - span)
         ticks = ticks_after(job.spec, job.id, job.anchor, after)
         given_up = takewhile(lambda tick: lateness.now - tick > behind, ticks)
-        newest = deque(islice(given_up, _TICKS_SEEN), maxlen=rows)
+        newest = deque(islice(given_up, _TICKS_SCANNED_MAX), maxlen=rows)
         if after == first and len(newest) < rows:
             return job.next_due
         if len(newest) == rows:

@@ -38,7 +38,7 @@ class BackfillTurns:
 
     def __init__(self, state: ClusterState) -> None:
         self._state = state
-        self._in_hand: dict[tuple[str, str], set[str]] = {}
+        self._active: dict[tuple[str, str], set[str]] = {}
         """Keyed by job and backfill, because two jobs can use the same backfill name."""
 
     def has_turn(self, run: Run) -> bool:
@@ -51,10 +51,10 @@ class BackfillTurns:
 
     def _of(self, run: Run) -> set[str]:
         key = (run.job_id, run.backfill)
-        if key not in self._in_hand:
+        if key not in self._active:
             active = self._state.active_runs(run.job_id)
-            self._in_hand[key] = {other.id for other in active if other.backfill == run.backfill}
-        return self._in_hand[key]
+            self._active[key] = {other.id for other in active if other.backfill == run.backfill}
+        return self._active[key]
 
 
 def _newest_queued(runs: list[Run]) -> str:
@@ -156,9 +156,9 @@ class Waiting:
     def _relieve(self, name: str) -> None:
         """Reassign the unclaimed runs of a node that is under resource pressure."""
         for run in self._state.unclaimed_runs(name):
-            self._give_anew(run)
+            self._reassign(run)
 
-    def _give_anew(self, run: Run) -> None:
+    def _reassign(self, run: Run) -> None:
         if run.id not in self._concluded and run.id not in self._started:
             self._place(run)
 
@@ -170,11 +170,11 @@ class Waiting:
                     run, RunState.MISSED, Reason.LATE, f"node {name} did not accept the run in time"
                 )
             else:
-                self._skip_beside(run)
+                self._skip_overlapping(run)
                 if was_given_to_worker(run, self._state.nodes[name]):
-                    self._give_anew(run)
+                    self._reassign(run)
 
-    def _skip_beside(self, run: Run) -> None:
+    def _skip_overlapping(self, run: Run) -> None:
         """Skip a run that was assigned before a lost run of the same job reconnected."""
         job = self._state.job_version(run.job_id, run.job_version)
         other = running_beside(self._state, run)
@@ -262,7 +262,7 @@ class Waiting:
             return self._backfills.has_turn(run)
         if job.spec.overlap == "allow":
             return True
-        active = self._active_beside(run, job)
+        active = self._overlapping_active(run, job)
         if job.spec.overlap == "replace" and overlap != "always_queue":
             self._replace(run, job, active)
         elif active and self._is_skipped(run, job):
@@ -270,7 +270,7 @@ class Waiting:
             self._conclude(run, RunState.SKIPPED, Reason.OVERLAP, detail)
         return not active and run.id not in self._concluded
 
-    def _active_beside(self, run: Run, job: Job) -> list[Run]:
+    def _overlapping_active(self, run: Run, job: Job) -> list[Run]:
         """Return the runs that a queued run has to wait for, with those that this plan starts."""
         scope = overlap_scope(job.spec.target, run.target)
         started = (

@@ -71,7 +71,7 @@ class Placer:
             tag for node in state.nodes.values() for tag in node.only_for
         )
         self._silent = silent
-        self._given: dict[str, list[str]] = {}
+        self._assigned: dict[str, list[str]] = {}
         """By job, the nodes to which this plan has assigned its runs."""
         self._label_loads = dict.fromkeys(state.label_limits, 0)
         for node in state.nodes.values() if self._label_loads else ():
@@ -123,8 +123,8 @@ class Placer:
         up = [node for node in up if node.name not in self._pressed]
         if not up:
             return Reason.NO_CAPACITY
-        heard = [n for n in up if n.name == self._leader or n.name not in self._quiet]
-        up = heard or up
+        responsive = [n for n in up if n.name == self._leader or n.name not in self._quiet]
+        up = responsive or up
         followers = [node for node in up if node.name != self._leader]
         elsewhere = [node for node in followers if node.name != avoid]
         eligible = elsewhere or followers or up
@@ -135,7 +135,7 @@ class Placer:
         loads = self._spread(job) if strategy == "spread" else self._loads
         name = choose_node(sorted(free), strategy, loads, job.id, run_id)
         self._loads[name] += 1
-        self._given.setdefault(job.id, []).append(name)
+        self._assigned.setdefault(job.id, []).append(name)
         for label in self._limited(free[name]):
             self._label_loads[label] += 1
         return Placed(name, choose_replicas(run_id, self._writer(free[name]), self._alive))
@@ -161,8 +161,8 @@ class Placer:
         return [label for label in labels if label in self._label_loads]
 
     def _spread(self, job: Job) -> dict[str, int]:
-        given = self._given.get(job.id, [])
+        assigned = self._assigned.get(job.id, [])
         runs = self._state.active_runs(job.id)
-        in_hand = Counter([*(run.node for run in runs if run.node), *given])
+        active_counts = Counter([*(run.node for run in runs if run.node), *assigned])
         past = [*self._state.recent.get(job.id, ()), *sorted(runs, key=lambda run: run.id)]
-        return spread_loads(in_hand, [*(run.node for run in past if run.node), *given])
+        return spread_loads(active_counts, [*(run.node for run in past if run.node), *assigned])

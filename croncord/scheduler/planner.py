@@ -36,11 +36,11 @@ from croncord.state.state import ClusterState
 __all__ = ["Plan", "PlannerInput", "PlannerTimeouts", "assign_along", "plan"]
 
 
-CROWD: Final = 80
+BURST_RUNS: Final = 80
 """Up to this many runs can be committed, claimed and prepared within the normal horizon."""
-CROWD_EARLIER_SECONDS: Final = 1.0
+BURST_EXTRA_SECONDS: Final = 1.0
 """Nodes claim a run at most two seconds ahead."""
-CROWD_LOOK_SECONDS: Final = 3.0
+BURST_LOOKAHEAD_SECONDS: Final = 3.0
 
 
 class Plan(msgspec.Struct, frozen=True, kw_only=True):
@@ -103,33 +103,33 @@ def _horizon(
     state: ClusterState, placer: Placer, now: datetime, limits: PlannerTimeouts
 ) -> timedelta:
     """Return how far ahead to decide: further before a burst, which takes longer to commit."""
-    soon, _ = state.due_jobs(now + timedelta(seconds=CROWD_LOOK_SECONDS), CROWD + 1)
+    soon, _ = state.due_jobs(now + timedelta(seconds=BURST_LOOKAHEAD_SECONDS), BURST_RUNS + 1)
     runs = sum(len(placer.matching(job)) if job.spec.target.every_node else 1 for job in soon)
-    earlier_seconds = CROWD_EARLIER_SECONDS if runs > CROWD else 0
+    earlier_seconds = BURST_EXTRA_SECONDS if runs > BURST_RUNS else 0
     return timedelta(seconds=limits.horizon_seconds + earlier_seconds)
 
 
 def assign_along(
-    state: ClusterState, asked: TriggerRun, facts: PlannerInput, limits: PlannerTimeouts
+    state: ClusterState, request: TriggerRun, facts: PlannerInput, limits: PlannerTimeouts
 ) -> tuple[AnyCommand, ...]:
     """Assign a run that is about to be committed, if it has nothing else to wait for.
 
     The run is also claimed if its node has just responded. If that node dies before starting the
     script, the run is lost, as if the node had died during the script.
     """
-    job = state.jobs.get(asked.job_id)
-    if job is None or state.run(asked.run_id) is not None or asked.run_at is not None:
+    job = state.jobs.get(request.job_id)
+    if job is None or state.run(request.run_id) is not None or request.run_at is not None:
         return ()
     spec = job.spec
-    has_company = spec.overlap != "allow" and state.count_runs(job.id)
-    is_for_each_node = spec.target.every_node and not asked.node
-    if has_company or is_for_each_node or spec.locks or spec.approver != "none":
+    may_overlap = spec.overlap != "allow" and state.count_runs(job.id)
+    is_for_each_node = spec.target.every_node and not request.node
+    if may_overlap or is_for_each_node or spec.locks or spec.approver != "none":
         return ()
     placer = _placer(state, facts, _silent(state, facts, limits))
-    placed = placer.place(job, asked.run_id, target=asked.node)
+    placed = placer.place(job, request.run_id, target=request.node)
     if not isinstance(placed, Placed):
         return ()
-    node, run_id = placed.node, asked.run_id
+    node, run_id = placed.node, request.run_id
     given = Assignment(run_id=run_id, attempt=1, node=node, replicas=placed.replicas)
     order = AssignRuns(at=facts.now, by=facts.by, term=facts.term, assignments=(given,))
     # A lost run may still be running. Only its node knows, and would wait for it.

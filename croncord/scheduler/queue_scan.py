@@ -10,7 +10,7 @@ from datetime import datetime
 from heapq import heappop, heappush
 from itertools import count, takewhile
 
-from croncord.domain.jobs.locks import name_and_places
+from croncord.domain.jobs.locks import parse_lock
 from croncord.domain.runs.record import Run
 from croncord.scheduler.node_waits import NodeWaitClock
 from croncord.state.run_queues import Line, Needs, Position, may_be_skipped, queue_order
@@ -67,7 +67,7 @@ class QueueScan:
         if needs is None or needs in self._stopped:
             return
         self._stopped.add(needs)
-        for name, _ in map(name_and_places, needs.locks):
+        for name, _ in map(parse_lock, needs.locks):
             self._stopped_with_lock.setdefault(name, []).append(needs)
         if needs not in self._without_node:
             self._without_node.add(needs)
@@ -89,7 +89,7 @@ class QueueScan:
 
     def _resume(self, locks: Iterable[str]) -> None:
         """Continue with the queues whose next run may now wait for these locks, and so for its others."""
-        for name, _ in map(name_and_places, locks):
+        for name, _ in map(parse_lock, locks):
             for needs in self._stopped_with_lock.pop(name, ()):
                 if needs in self._stopped:
                     self._stopped.remove(needs)

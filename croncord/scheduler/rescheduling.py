@@ -10,7 +10,7 @@ from croncord.domain.jobs.scheduled_times import ticks_after
 from croncord.domain.model import Job
 from croncord.errors import ScheduleError
 from croncord.scheduler.planner_input import PlannerInput
-from croncord.state.clock_apply import counts_wrong, is_ahead
+from croncord.state.clock_apply import has_future_timers, is_ahead
 from croncord.state.clock_commands import NextTick, RescheduleJobs
 from croncord.state.recent_runs import RECENT_KEPT
 from croncord.state.state import ClusterState
@@ -25,7 +25,7 @@ def reschedule(state: ClusterState, facts: PlannerInput, limit: int) -> Reschedu
         return None
     now = facts.now
     ahead = tuple(islice(_next_ticks(state, now), limit))
-    if not ahead and not counts_wrong(state, now):
+    if not ahead and not has_future_timers(state, now):
         return None
     return RescheduleJobs(
         at=now,

@@ -143,7 +143,7 @@ class _Ticking:
             for run in in_turn
             if run.is_queued and run.attempt == 1 and gates_of(run).locks == "one_waits"
         )
-        self._in_hand = {overlap_scope(job.spec.target, run.target): run.id for run in in_turn}
+        self._blocking_run = {overlap_scope(job.spec.target, run.target): run.id for run in in_turn}
         self._earlier: dict[str, list[Run]] = defaultdict(list)
         """The queued and active runs of each scope from before this batch."""
         for run in in_turn:
@@ -176,8 +176,8 @@ class _Ticking:
         launched = caught_up(job.spec.misfire, self._lateness, opened, newer)
         decisions = [made for tick in batch for made in self._decide_tick(tick, launched)]
         if first != due:
-            told = f"runs missed between {due:%Y-%m-%d %H:%M:%S} UTC and this run were not recorded"
-            detail = "; ".join(filter(None, (decisions[0].detail, told)))
+            note = f"runs missed between {due:%Y-%m-%d %H:%M:%S} UTC and this run were not recorded"
+            detail = "; ".join(filter(None, (decisions[0].detail, note)))
             decisions[0] = msgspec.structs.replace(decisions[0], detail=detail)
         return JobDecisions(
             job_id=job.id,
@@ -255,7 +255,11 @@ class _Ticking:
         is_late = trigger is Trigger.CATCH_UP or self._lateness.is_late(tick)
         waits = waits_for_its_turn(self._job, is_late=is_late)
         verdict = self._overlap(target, waits=waits)
-        detail = f"run {self._in_hand[target]} was still active" if target in self._in_hand else ""
+        detail = (
+            f"run {self._blocking_run[target]} was still active"
+            if target in self._blocking_run
+            else ""
+        )
         placed: Placed | Reason | None = None
         is_deferred = False
         blocker = self._locks.blocker(run, self._job.spec.locks)
@@ -286,7 +290,7 @@ class _Ticking:
         else:
             self._queued[target] += 1
             self._queued_scheduled[target] += 1
-        self._in_hand.setdefault(target, run)
+        self._blocking_run.setdefault(target, run)
         decision = self._pending(
             tick, starts_at, trigger, placed, target=target, shard=shard, detail=detail
         )
@@ -323,7 +327,7 @@ class _Ticking:
         late_seconds = (
             self._lateness.now - (self._job.next_due or self._lateness.now)
         ).total_seconds()
-        detail = f"the leader scheduled run {self._in_hand[target]} {late_seconds:.1f} s late"
+        detail = f"the leader scheduled run {self._blocking_run[target]} {late_seconds:.1f} s late"
         return Skip(Reason.CLUSTER_DELAY, detail)
 
     def _has_lock_waiter(self, target: str, *, verdict: bool | Reason, is_late: bool) -> bool:

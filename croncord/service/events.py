@@ -21,7 +21,7 @@ Event = dict[str, Any]
 EventListener = Callable[[Event], None]
 
 
-_FOR_EVERYBODY = frozenset({"node", "calendar", "cluster"})
+_PUBLIC_KINDS = frozenset({"node", "calendar", "cluster"})
 """Kinds of events that belong to no job."""
 
 
@@ -51,28 +51,28 @@ class EventFeed:
     def listen_as(self, caller: Caller, listener: EventListener) -> Callable[[], None]:
         """Subscribe to the events that the caller can see."""
 
-        def tell(event: Event) -> None:
+        def forward(event: Event) -> None:
             if sees_event(self._replica.state, caller, event):
                 listener(event)
 
-        return self.listen(tell)
+        return self.listen(forward)
 
     def _applied(self, index: int, command: commands.AnyCommand, outcome: Outcome) -> None:
         if outcome.refusal is None and self._listeners:
             for event in _events(self._replica.state, command, outcome):
-                self._tell({"index": index} | event)
+                self._publish({"index": index} | event)
 
-    def tell_progress(self, percents: Mapping[str, float]) -> None:
+    def publish_progress(self, percents: Mapping[str, float]) -> None:
         """Publish the progress of scripts: `{kind: progress, id, job, job_id, percent}`."""
         index = self._replica.status().applied_index
         for run_id, percent in percents.items() if self._listeners else ():
             run = self._replica.state.open_runs.get(run_id)
             if run is not None:
-                told = {"id": run.id, "job": run.job, "job_id": run.job_id, "percent": percent}
-                self._tell({"index": index, "kind": "progress"} | told)
+                fields = {"id": run.id, "job": run.job, "job_id": run.job_id, "percent": percent}
+                self._publish({"index": index, "kind": "progress"} | fields)
 
     def _status_changed(self, status: ReplicaStatus) -> None:
-        self._tell(
+        self._publish(
             {
                 "index": status.applied_index,
                 "kind": "cluster",
@@ -83,7 +83,7 @@ class EventFeed:
             }
         )
 
-    def _tell(self, event: Event) -> None:
+    def _publish(self, event: Event) -> None:
         for listener in tuple(self._listeners.values()):
             listener(event)
 
@@ -94,7 +94,7 @@ def sees_event(state: ClusterState, caller: Caller, event: Event) -> bool:
         return caller.may_job("read", event["tags"])
     if "job_id" in event:
         return sees_job_id(state, caller, event["job_id"])
-    return event["kind"] in _FOR_EVERYBODY or not caller.is_limited
+    return event["kind"] in _PUBLIC_KINDS or not caller.is_limited
 
 
 def _events(state: ClusterState, command: commands.AnyCommand, outcome: Outcome) -> Iterable[Event]:

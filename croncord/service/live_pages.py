@@ -9,7 +9,7 @@ from croncord.domain.runs.lifecycle import Trigger
 from croncord.domain.runs.record import Run
 from croncord.service.auth.rbac import Caller
 from croncord.service.events import Event, EventFeed, sees_event
-from croncord.service.lookup import is_own_trial
+from croncord.service.lookup import is_own_test_run
 from croncord.state.approval_rules import is_own_request
 from croncord.state.port import Replica
 
@@ -90,7 +90,7 @@ class LivePages:
             owned = [run for run in runs if run.approval or run.trigger is Trigger.TRIAL]
             self._owned_runs = (index, owned)
         return any(
-            is_own_trial(caller, run)
+            is_own_test_run(caller, run)
             or (run.awaits_approval and is_own_request(state, run, caller.name))
             for run in self._owned_runs[1]
         )

@@ -56,7 +56,7 @@ def find_job(
     if not found:
         if missing_ok:
             return None
-        raise NotFound(f"job {ref[:128]!r} not found", hint=_meant(state, caller, ref))
+        raise NotFound(f"job {ref[:128]!r} not found", hint=_suggestion(state, caller, ref))
     job = found[0]
     if found[-1] is not job:
         raise Conflict(
@@ -68,7 +68,7 @@ def find_job(
     return job
 
 
-def plainly_named(spec: JobSpec, old: Job | None) -> JobSpec:
+def normalize_names(spec: JobSpec, old: Job | None) -> JobSpec:
     """Normalize the definition's new name and tags; existing ones stay unchanged.
 
     Clients that split `a, b` at the comma send tags with surrounding spaces.
@@ -99,7 +99,7 @@ def sees(caller: Caller, job: Job) -> bool:
 
 def seen_jobs(state: ClusterState, caller: Caller) -> Iterator[Job]:
     """Iterate over a snapshot of the jobs that the caller can see, oldest first."""
-    return iter(jobs_of(state, job_ids_in_reach(state, caller)))
+    return iter(jobs_of(state, visible_job_ids(state, caller)))
 
 
 def jobs_of(state: ClusterState, job_ids: frozenset[str] | None) -> list[Job]:
@@ -117,12 +117,12 @@ def sees_job_id(state: ClusterState, caller: Caller, job_id: str) -> bool:
     return job is not None and sees(caller, job)
 
 
-def is_own_trial(caller: Caller, run: Run) -> bool:
+def is_own_test_run(caller: Caller, run: Run) -> bool:
     """Whether this is the caller's test run, which they can see and kill even without a job."""
     return run.trigger is Trigger.TRIAL and run.by == caller.name
 
 
-def job_ids_in_reach(state: ClusterState, caller: Caller) -> frozenset[str] | None:
+def visible_job_ids(state: ClusterState, caller: Caller) -> frozenset[str] | None:
     """Return the IDs of the jobs that the caller can see; None for all jobs."""
     return state.tagged.with_any(caller.readable_tags) if caller.is_limited else None
 
@@ -131,11 +131,11 @@ def job_ids_with_tags(
     state: ClusterState, caller: Caller, tags: Collection[str]
 ) -> frozenset[str] | None:
     """Return the ids of the jobs that the caller sees and that have all the tags; None for all jobs."""
-    in_reach = job_ids_in_reach(state, caller)
+    visible_ids = visible_job_ids(state, caller)
     if not tags:
-        return in_reach
+        return visible_ids
     tagged = state.tagged.with_all(tags)
-    return tagged if in_reach is None else tagged & in_reach
+    return tagged if visible_ids is None else tagged & visible_ids
 
 
 def open_runs_of(state: ClusterState, job_ids: frozenset[str] | None) -> Collection[Run]:
@@ -155,7 +155,7 @@ def may_use_secret(caller: Caller, secret: Secret) -> bool:
     return any(caller.may_job("edit", [tag]) for tag in secret.tags)
 
 
-def _meant(state: ClusterState, caller: Caller, ref: str) -> str:
+def _suggestion(state: ClusterState, caller: Caller, ref: str) -> str:
     names = [job.name for job in seen_jobs(state, caller)][:1000]
     close = difflib.get_close_matches(ref[:64], names, n=3)
     return f"Did you mean {' or '.join(close)}?" if close else "List jobs with `croncord job list`."

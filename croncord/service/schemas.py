@@ -21,7 +21,7 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.outcome import describe_states, group_outcome
 from croncord.domain.runs.record import LogInfo, Run
 from croncord.domain.runs.summary import ms_between
-from croncord.service.jobs.next_allowed_time import asked_for
+from croncord.service.jobs.next_allowed_time import next_manual_run
 from croncord.state.state import ClusterState
 
 Json = dict[str, Any]
@@ -358,7 +358,7 @@ def facts_json(
     facts = JobFacts.of(
         job,
         state=job_state(state, job),
-        next_run=iso(min(filter(None, (next_run, asked_for(state, job))), default=None)),
+        next_run=iso(min(filter(None, (next_run, next_manual_run(state, job))), default=None)),
         last_run=_last_run(state.result_of(job.id), runs),
         running=len(runs),
         script_sha256=script_sha256(job.spec.script),

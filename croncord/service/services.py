@@ -30,7 +30,7 @@ from croncord.service.auth.audit_events import AuditEvents
 from croncord.service.auth.authentication import AccessService
 from croncord.service.auth.offboarding import CreatedCredentialsService
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.users import PeopleService
+from croncord.service.auth.users import UserService
 from croncord.service.cluster.admission import AdmissionService
 from croncord.service.cluster.feature_level import LevelService
 from croncord.service.cluster.join_tokens import JoinTokenService
@@ -99,7 +99,7 @@ class Services:
         self.audit = AuditService(state_client, audit)
         self.audit_events = AuditEvents(state_client)
         self.audit_verifier = AuditVerifier(state_client, name, audit, peers)
-        self.people = PeopleService(state_client, policy)
+        self.people = UserService(state_client, policy)
         self.cluster = ClusterService(state_client, name, node_reports, peers, peer_answers)
         self.access = AccessService(
             state_client,
@@ -183,6 +183,6 @@ class Services:
         """Subscribe to all events, for the node's own use. Return an unsubscribe function."""
         return self._events.listen(listener)
 
-    def tell_progress(self, percents: Mapping[str, float]) -> None:
+    def publish_progress(self, percents: Mapping[str, float]) -> None:
         """Publish the progress of running scripts, by run ID."""
-        self._events.tell_progress(percents)
+        self._events.publish_progress(percents)

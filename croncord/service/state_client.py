@@ -122,19 +122,19 @@ class StateClient:
     async def read(self, *, stale: bool = False, for_change: bool = False) -> ClusterState:
         """Return up-to-date state, or the local copy if there is no leader.
 
-        With `for_change`, inside a function decorated with `again_if_deposed`, a leader skips the
+        With `for_change`, inside a function decorated with `retry_on_leader_change`, a leader skips the
         read barrier: the proposal itself detects lost leadership.
         """
         if for_change:
             _own_term.set(self.replica.own_term())
         if not stale and not (for_change and _own_term.get()):
-            asked_at = self.clock.now()
+            read_at = self.clock.now()
             try:
                 await self.replica.barrier(timeout_seconds=BARRIER_SECONDS)
             except NoLeader:
                 stale = True
             else:
-                _own_read.set((caller_check.get(), asked_at))
+                _own_read.set((caller_check.get(), read_at))
         # A barrier may not wait at all, or release many requests at once.
         await checkpoint()
         note = read_note.get()
@@ -204,19 +204,19 @@ class StateClient:
         return applied
 
     def _has_just_read(self) -> bool:
-        check, asked_at = _own_read.get() or (None, self.clock.now())
+        check, read_at = _own_read.get() or (None, self.clock.now())
         # Use the wall clock, which keeps advancing while the machine is suspended.
-        is_fresh = timedelta() <= self.clock.now() - asked_at < _FRESH
+        is_fresh = timedelta() <= self.clock.now() - read_at < _FRESH
         return check is caller_check.get() and is_fresh
 
 
-def again_if_deposed(
+def retry_on_leader_change(
     change: Callable[_Given, Awaitable[_Made]],
 ) -> Callable[_Given, Awaitable[_Made]]:
     """Retry a change that reads with `for_change` once if this node has lost leadership."""
 
     @functools.wraps(change)
-    async def made(*args: _Given.args, **fields: _Given.kwargs) -> _Made:
+    async def wrapper(*args: _Given.args, **fields: _Given.kwargs) -> _Made:
         outside = _own_term.set(0)
         try:
             with suppress(LeaderChanged):
@@ -225,7 +225,7 @@ def again_if_deposed(
         finally:
             _own_term.reset(outside)  # a connection's next request is in the same context
 
-    return made
+    return wrapper
 
 
 def _check_caller() -> None:

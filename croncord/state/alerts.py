@@ -15,7 +15,12 @@ from croncord.domain.feature_level import reworded
 from croncord.domain.model import Job
 from croncord.domain.notifications.alert_rules import judge_run, with_alert, without_removed_nodes
 from croncord.domain.notifications.model import Delivery, Kind, Notice, Watch
-from croncord.domain.notifications.routing import channels_of, judge, kinds_of, started_anew
+from croncord.domain.notifications.routing import (
+    channels_of,
+    judge,
+    kinds_of,
+    watch_after_job_change,
+)
 from croncord.domain.runs.approval_text import input_lines
 from croncord.domain.runs.gates import gates_of, source_of
 from croncord.domain.runs.lifecycle import RunState
@@ -32,29 +37,29 @@ EXCERPT_CHARACTERS = 1000
 _DETAIL_CHARACTERS = 500
 _INPUT_CHARACTERS = 80
 _INPUTS_MAX = 40
-_NOTHING = Watch()
+_EMPTY_WATCH = Watch()
 
 
-def tell_of_end(state: ClusterState, row: Run, at: datetime) -> None:
+def notify_run_finished(state: ClusterState, row: Run, at: datetime) -> None:
     """Update the job's alert state and queue the notifications for a finished run."""
     job = state.jobs.get(row.job_id)
     if job is None:
         return
-    before = state.watches.get(job.id, _NOTHING)
+    before = state.watches.get(job.id, _EMPTY_WATCH)
     wanted = kinds_of(job, state.notify_rule)
     if state.level >= 4:
         for job_id, unmet in unmet_after(state, job, row):
-            watch = state.watches.get(job_id, _NOTHING)
-            keep_watch(state, job_id, watch, msgspec.structs.replace(watch, unmet=unmet))
-        before = state.watches.get(job.id, _NOTHING)
+            watch = state.watches.get(job_id, _EMPTY_WATCH)
+            store_watch(state, job_id, watch, msgspec.structs.replace(watch, unmet=unmet))
+        before = state.watches.get(job.id, _EMPTY_WATCH)
         others = chain(state.recent.get(job.id, ()), _blocking_runs(state, job, row))
         current = without_removed_nodes(before, state.nodes, wanted)
         judged = judge_run(row, current, job, wanted=wanted, others=others, at=at)
     else:
         judged = judge(row, before, job, state.notify_rule)
-    keep_watch(state, job.id, before, judged.watch)
+    store_watch(state, job.id, before, judged.watch)
     for kind in judged.kinds:
-        notice = _of_row(row, job, at, kind=kind)
+        notice = _run_notice(row, job, at, kind=kind)
         if kind in ("recovery", "success") and state.level >= 2:
             still = sum(trouble in wanted for trouble in judged.watch.trouble.values())
             notice = msgspec.structs.replace(
@@ -66,7 +71,7 @@ def tell_of_end(state: ClusterState, row: Run, at: datetime) -> None:
             notice = msgspec.structs.replace(notice, source=str(source_of(row)), detail=detail)
             _notify_dropped(state, job, notice, at, may_merge=bool(before.trouble))
         else:
-            tell(state, job, notice, at)
+            notify_job(state, job, notice, at)
 
 
 def _blocking_runs(state: ClusterState, job: Job, row: Run) -> list[Run]:
@@ -102,7 +107,7 @@ def _notify_dropped(
             post(state, key, channel, notice, at)
 
 
-def _of_row(row: Run, job: Job, at: datetime, *, kind: Kind) -> Notice:
+def _run_notice(row: Run, job: Job, at: datetime, *, kind: Kind) -> Notice:
     return Notice(
         kind=kind,
         at=at,
@@ -122,17 +127,17 @@ def _of_row(row: Run, job: Job, at: datetime, *, kind: Kind) -> Notice:
     )
 
 
-def tell_of_alarm(
+def notify_overdue(
     state: ClusterState, job: Job, at: datetime, run: Run | None, deadline: Deadline | None = None
 ) -> None:
     """Queue an alert for a slow run or its deadline or, without `run`, for a late job."""
     if run is not None:
-        notice = _of_row(run, job, at, kind="too_long")
+        notice = _run_notice(run, job, at, kind="too_long")
         if deadline is not None:
             detail = deadline.detail[:_DETAIL_CHARACTERS]
             notice = msgspec.structs.replace(notice, must_end_by=deadline.at, detail=detail)
     else:
-        watch = state.watches.get(job.id, _NOTHING)
+        watch = state.watches.get(job.id, _EMPTY_WATCH)
         notice = Notice(
             kind="late",
             at=at,
@@ -142,7 +147,7 @@ def tell_of_alarm(
             since=watch.since,
         )
     if notice.kind in kinds_of(job, state.notify_rule):
-        tell(state, job, notice, at)
+        notify_job(state, job, notice, at)
 
 
 def settle_deadline(state: ClusterState, missed: MissedDeadline, at: datetime) -> bool:
@@ -150,7 +155,7 @@ def settle_deadline(state: ClusterState, missed: MissedDeadline, at: datetime) -
 
     Nothing changes if its cause is gone by now; the leader then checks again.
     """
-    job, before = state.jobs.get(missed.job_id), state.watches.get(missed.job_id, _NOTHING)
+    job, before = state.jobs.get(missed.job_id), state.watches.get(missed.job_id, _EMPTY_WATCH)
     if job is None or not job.spec.must_end_by:
         return False
     settled = [it for it in before.unmet if it.due <= missed.due]
@@ -176,15 +181,15 @@ def settle_deadline(state: ClusterState, missed: MissedDeadline, at: datetime) -
         for scope in sorted(scopes or {""}):
             watch = with_alert(watch, scope, "too_long", due=due, wanted=wanted)
         if "too_long" in wanted:
-            tell(state, job, _of_deadline(state, job, missed, at), at)
-    keep_watch(state, job.id, before, watch)
+            notify_job(state, job, _deadline_notice(state, job, missed, at), at)
+    store_watch(state, job.id, before, watch)
     return is_alert
 
 
-def _of_deadline(state: ClusterState, job: Job, missed: MissedDeadline, at: datetime) -> Notice:
+def _deadline_notice(state: ClusterState, job: Job, missed: MissedDeadline, at: datetime) -> Notice:
     run = state.run(missed.run_id)
     if run is not None and run.job_id == job.id:
-        notice = _of_row(run, job, at, kind="too_long")
+        notice = _run_notice(run, job, at, kind="too_long")
     else:
         notice = Notice(kind="too_long", at=at, job_id=job.id, job=job.name, failures=job.failures)
     return msgspec.structs.replace(
@@ -196,14 +201,14 @@ def _of_deadline(state: ClusterState, job: Job, missed: MissedDeadline, at: date
     )
 
 
-def tell_of_approval(state: ClusterState, job: Job, run: Run, at: datetime) -> None:
+def notify_approval_needed(state: ClusterState, job: Job, run: Run, at: datetime) -> None:
     """Queue the notification for a run that needs approval."""
     if run.approval is None or job.spec.notify.muted:
         return
     until = f"{run.approval.until:%Y-%m-%d %H:%M} UTC"
     describe = _approval_request if state.level >= 4 else _old_approval_request
-    notice = _of_row(run, job, at, kind="approval")
-    tell(state, job, msgspec.structs.replace(notice, detail=describe(run, until)), at)
+    notice = _run_notice(run, job, at, kind="approval")
+    notify_job(state, job, msgspec.structs.replace(notice, detail=describe(run, until)), at)
 
 
 def _approval_request(run: Run, until: str) -> str:
@@ -223,18 +228,18 @@ def _old_approval_request(run: Run, until: str) -> str:
     return f"{run.by or 'Somebody'} asked for it{values}; it waits until {until}."
 
 
-def tell_of_unusual(state: ClusterState, job: Job, run: Run, at: datetime) -> None:
+def notify_unusual_run(state: ClusterState, job: Job, run: Run, at: datetime) -> None:
     """Queue an anomaly notification if the job subscribes to `too_long`."""
     if "too_long" in kinds_of(job, state.notify_rule):
-        notice = _of_row(run, job, at, kind="unusual")
-        tell(state, job, msgspec.structs.replace(notice, detail=run.unusual), at)
+        notice = _run_notice(run, job, at, kind="unusual")
+        notify_job(state, job, msgspec.structs.replace(notice, detail=run.unusual), at)
 
 
-def keep_watch(state: ClusterState, job_id: str, before: Watch, after: Watch) -> None:
+def store_watch(state: ClusterState, job_id: str, before: Watch, after: Watch) -> None:
     """Store a job's alert state if it changed. An empty state is removed."""
     if after == before:
         return
-    if after == _NOTHING:
+    if after == _EMPTY_WATCH:
         state.watches.pop(job_id, None)
     else:
         state.watches[job_id] = after
@@ -242,19 +247,19 @@ def keep_watch(state: ClusterState, job_id: str, before: Watch, after: Watch) ->
 
 def reset_alerts(state: ClusterState, job: Job, old: Job | None, at: datetime) -> None:
     """Update missed-run monitoring after a job was saved, paused or resumed."""
-    before = state.watches.get(job.id, _NOTHING)
+    before = state.watches.get(job.id, _EMPTY_WATCH)
     resumed = old is not None and old.spec.paused and not job.spec.paused
-    keep_watch(state, job.id, before, started_anew(job, before, at, resumed=resumed))
+    store_watch(state, job.id, before, watch_after_job_change(job, before, at, resumed=resumed))
 
 
-def begin_anew(state: ClusterState, at: datetime) -> None:
+def reset_alerts_after_restore(state: ClusterState, at: datetime) -> None:
     """Drop queued notifications and restart the alert timers after a restore from backup."""
     for delivery in [*state.deliveries.values()]:
         finish(state, delivery, at, dropped="the cluster was restored from a backup")
     for job_id, watch in [*state.watches.items()]:
         since = at if watch.since is not None else None
         fresh = msgspec.structs.replace(watch, since=since, long_runs=(), deadlines={}, unmet=())
-        keep_watch(state, job_id, watch, fresh)
+        store_watch(state, job_id, watch, fresh)
 
 
 def unknown_channel(state: ClusterState, names: Iterable[str]) -> str | None:
@@ -262,7 +267,7 @@ def unknown_channel(state: ClusterState, names: Iterable[str]) -> str | None:
     return next((name for name in names if name not in state.channels), None)
 
 
-def tell(state: ClusterState, job: Job, notice: Notice, at: datetime) -> None:
+def notify_job(state: ClusterState, job: Job, notice: Notice, at: datetime) -> None:
     """Queue a notification for each of the job's channels.
 
     Below feature level 4, the missed runs of one minute share a delivery until its first attempt.
@@ -285,7 +290,7 @@ def tell(state: ClusterState, job: Job, notice: Notice, at: datetime) -> None:
         post(state, run_id(job.id, at, key, channel), channel, notice, at)
 
 
-def tell_cluster(state: ClusterState, notice: Notice, key: str, happened_at: datetime) -> None:
+def notify_cluster(state: ClusterState, notice: Notice, key: str, happened_at: datetime) -> None:
     """Queue a notification for the default channels, once per `key` and `happened_at`."""
     for channel in state.notify_rule.channels:
         if channel in state.channels:

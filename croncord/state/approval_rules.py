@@ -16,7 +16,7 @@ from croncord.domain.runs.approval import Request, Review
 from croncord.domain.runs.gates import gates_of
 from croncord.domain.runs.record import Approval, Run
 from croncord.state.accounts import find_account, operator_tags, owners_of
-from croncord.state.alerts import tell_of_approval
+from croncord.state.alerts import notify_approval_needed
 from croncord.state.state import ClusterState
 
 APPROVAL_TIME: Final = timedelta(hours=24)
@@ -49,7 +49,7 @@ def ask_for_approval(state: ClusterState, job: Job, run: Run, by: str, at: datet
     role: Final = "admin" if job.spec.approver == "admin" else "operator"
     approval = Approval(role=role, asked_by=by, until=at + APPROVAL_TIME)
     run = replace(run, approval=approval, by=run.by or by)
-    tell_of_approval(state, job, run, at)
+    notify_approval_needed(state, job, run, at)
     return run
 
 

@@ -25,7 +25,7 @@ from croncord.state.audit_values import run_inputs, trial_access
 from croncord.state.backfill_commands import Backfill, CancelBackfill
 from croncord.state.command import LeaderCommand
 from croncord.state.flow_commands import ContinueFlow
-from croncord.state.level_apply import asked_of_level
+from croncord.state.level_apply import level_hold_action
 from croncord.state.ping_commands import AttachPingLog, RecordPing
 from croncord.state.state import ClusterState, Outcome
 from croncord.state.trial_commands import TryJob
@@ -37,7 +37,7 @@ _DETAIL_MAX: Final = 12_000
 _ESCAPED_CHARACTER: Final = re.compile(
     r"\\(?:u(?!d[89a-f])([0-9a-f]{4})|U(000[1-9a-f][0-9a-f]{4}))"
 )
-_MACHINERY = (
+_INTERNAL_COMMANDS = (
     LeaderCommand,
     c.ReportRun,
     RecordPing,
@@ -46,7 +46,7 @@ _MACHINERY = (
     c.ReconnectRuns,
     c.ReportKill,
 )
-_TOLD_FIELDS = frozenset(
+_FIELDS_WITH_VALUES = frozenset(
     {
         *("name", "owner", "tags", "schedule", "timezone", "dst", "start_at", "end_at", "user"),
         *("overlap", "delivery", "timeout_seconds", "paused", "calendars", "locks", "secrets"),
@@ -57,7 +57,7 @@ _TOLD_FIELDS = frozenset(
 """Job fields whose values are logged. For the others, only the field name is logged."""
 
 
-class _Told(msgspec.Struct, frozen=True):
+class _AuditText(msgspec.Struct, frozen=True):
     """The command-specific fields of an audit entry."""
 
     action: str
@@ -72,26 +72,26 @@ def audit_entry(
     state: ClusterState, index: int, command: c.AnyCommand, outcome: Outcome
 ) -> AuditEntry | None:
     """Return the audit entry for a just-applied command, or None for an internal command."""
-    if isinstance(command, _MACHINERY) and type(command) not in _TELLERS:
+    if isinstance(command, _INTERNAL_COMMANDS) and type(command) not in _FORMATTERS:
         return None
-    by_machine = not command.by or command.by.startswith("node:")
-    if by_machine and (isinstance(command, c.FinishRuns) or type(command) not in _TELLERS):
+    is_internal = not command.by or command.by.startswith("node:")
+    if is_internal and (isinstance(command, c.FinishRuns) or type(command) not in _FORMATTERS):
         return None
-    tell = _TELLERS.get(type(command), _unknown)
+    formatter = _FORMATTERS.get(type(command), _unknown)
     if outcome.value is False and isinstance(command, w.ConfirmWorkerKey | w.ReportRetiredKey):
         return None
-    told = tell(state, command, outcome)
+    description = formatter(state, command, outcome)
     names_node = command.admin_token_of and command.by == ADMIN_TOKEN_ACTOR
     token = f"admin token of {command.admin_token_of}" if names_node else ""
-    detail = "; ".join(filter(None, (token, told.detail)))
+    detail = "; ".join(filter(None, (token, description.detail)))
     return AuditEntry(
         index=index,
         at=command.at,
-        by=told.by or command.by,
+        by=description.by or command.by,
         address=command.address,
-        action=told.action,
-        subject=told.subject,
-        job_id=told.job_id,
+        action=description.action,
+        subject=description.subject,
+        job_id=description.job_id,
         detail=_short(detail, _DETAIL_MAX if state.level >= 4 else 4 * _TEXT_MAX),
         outcome="" if outcome.refusal is None else _reason(state, outcome.refusal.message),
     )
@@ -108,45 +108,45 @@ def _reason(state: ClusterState, message: str) -> str:
     return _short(message)
 
 
-def _job(state: ClusterState, job_id: str, action: str, detail: str = "") -> _Told:
+def _job(state: ClusterState, job_id: str, action: str, detail: str = "") -> _AuditText:
     job = state.jobs.get(job_id)
     if job is None:
         kept = state.versions.get(job_id, ())
         job = kept[-1] if kept else None
-    return _Told(action, f"job:{job.name if job else job_id}", detail, job_id)
+    return _AuditText(action, f"job:{job.name if job else job_id}", detail, job_id)
 
 
-def _put_job(state: ClusterState, command: c.PutJob, outcome: Outcome) -> _Told:
+def _put_job(state: ClusterState, command: c.PutJob, outcome: Outcome) -> _AuditText:
     if not isinstance(outcome.value, Job):
         action = "job.create" if command.expect_version == 0 else "job.edit"
-        return _Told(action, f"job:{command.spec.name}", "", command.job_id)
+        return _AuditText(action, f"job:{command.spec.name}", "", command.job_id)
     kept = [
         job for job in state.versions.get(command.job_id, ()) if job.version < outcome.value.version
     ]
     if outcome.value.version == 1 or not kept:
         digest = script_sha256(command.spec.script)[:DIGEST_CHARACTERS]
         detail = f"schedule {', '.join(command.spec.schedule)}; script {digest}"
-        return _Told("job.create", f"job:{command.spec.name}", detail, command.job_id)
+        return _AuditText("job.create", f"job:{command.spec.name}", detail, command.job_id)
     detail = (
         f"version {outcome.value.version}: {_changes(kept[-1].spec, command.spec) or 'nothing'}"
     )
-    return _Told("job.edit", f"job:{kept[-1].name}", detail, command.job_id)
+    return _AuditText("job.edit", f"job:{kept[-1].name}", detail, command.job_id)
 
 
 def _changes(before: JobSpec, after: JobSpec) -> str:
     """Describe the changed fields, with values if not sensitive and digests for scripts."""
-    told = []
+    description = []
     for field in msgspec.structs.fields(JobSpec):
         old, new = getattr(before, field.name), getattr(after, field.name)
         if old == new:
             continue
         if field.name == "script":
             old, new = (script_sha256(text)[:DIGEST_CHARACTERS] for text in (old, new))
-        elif field.name not in _TOLD_FIELDS:
-            told.append(field.name)
+        elif field.name not in _FIELDS_WITH_VALUES:
+            description.append(field.name)
             continue
-        told.append(f"{field.name} {_value(old)} → {_value(new)}")
-    return "; ".join(told)
+        description.append(f"{field.name} {_value(old)} → {_value(new)}")
+    return "; ".join(description)
 
 
 def _value(value: object) -> str:
@@ -155,17 +155,17 @@ def _value(value: object) -> str:
     return "(none)" if value is None or value == "" else _short(str(value))
 
 
-def _trigger(state: ClusterState, command: c.TriggerRun, _outcome: Outcome) -> _Told:
+def _trigger(state: ClusterState, command: c.TriggerRun, _outcome: Outcome) -> _AuditText:
     given = (*command.environment, *(secret.name for secret in command.secrets))
     names = ", ".join(sorted(given))
-    told = [f"run {command.run_id}", f"on {command.node}" if command.node else ""]
-    told.append(f"at {iso_utc(command.run_at)}" if command.run_at else "")
+    description = [f"run {command.run_id}", f"on {command.node}" if command.node else ""]
+    description.append(f"at {iso_utc(command.run_at)}" if command.run_at else "")
     inputs = run_inputs(state.jobs.get(command.job_id), command)
-    told.append(reworded(state.level, inputs, before=f"with {names}" if names else ""))
-    return _job(state, command.job_id, "job.run", "; ".join(filter(None, told)))
+    description.append(reworded(state.level, inputs, before=f"with {names}" if names else ""))
+    return _job(state, command.job_id, "job.run", "; ".join(filter(None, description)))
 
 
-def _repeat(state: ClusterState, command: ContinueFlow, _outcome: Outcome) -> _Told:
+def _repeat(state: ClusterState, command: ContinueFlow, _outcome: Outcome) -> _AuditText:
     inputs = run_inputs(state.jobs.get(command.job_id), command) if state.level >= 4 else ""
     inputs = inputs and f"; {inputs}"
     if command.rerun_id:
@@ -174,98 +174,102 @@ def _repeat(state: ClusterState, command: ContinueFlow, _outcome: Outcome) -> _T
     return _job(state, command.job_id, "run.continue", f"from run {command.failed_run}{inputs}")
 
 
-def _try_job(state: ClusterState, command: TryJob, _outcome: Outcome) -> _Told:
+def _try_job(state: ClusterState, command: TryJob, _outcome: Outcome) -> _AuditText:
     digest = script_sha256(command.spec.script)[:DIGEST_CHARACTERS]
     detail = f"run {command.run_id}; script {digest}"
     if state.level >= 4:
         detail += f"; {trial_access(command.spec)}"
-    return _Told("job.try", f"job:{command.spec.name}", detail, command.job_id)
+    return _AuditText("job.try", f"job:{command.spec.name}", detail, command.job_id)
 
 
-def _backfill(state: ClusterState, command: Backfill, _outcome: Outcome) -> _Told:
+def _backfill(state: ClusterState, command: Backfill, _outcome: Outcome) -> _AuditText:
     ticks = command.ticks
     ends = f" from {iso_utc(ticks[0])} to {iso_utc(ticks[-1])}" if ticks else ""
     unit = reworded(state.level, "scheduled times", before="ticks")
     return _job(state, command.job_id, "job.backfill", f"{len(ticks)} {unit}{ends}")
 
 
-def _of_run(action: str, run_id: str, state: ClusterState) -> _Told:
+def _of_run(action: str, run_id: str, state: ClusterState) -> _AuditText:
     run = state.run(run_id)
     detail = f"of job {run.job}" if run else ""
-    return _Told(action, f"run:{run_id}", detail, run.job_id if run else "")
+    return _AuditText(action, f"run:{run_id}", detail, run.job_id if run else "")
 
 
-def _approval(state: ClusterState, command: c.DecideApproval, _outcome: Outcome) -> _Told:
+def _approval(state: ClusterState, command: c.DecideApproval, _outcome: Outcome) -> _AuditText:
     action = "run.approve" if command.is_approved else "run.refuse"
-    told = _of_run(action, command.run_id, state)
+    description = _of_run(action, command.run_id, state)
     note = f": {command.note}" if command.note else ""
-    return msgspec.structs.replace(told, detail=f"{told.detail}{note}")
+    return msgspec.structs.replace(description, detail=f"{description.detail}{note}")
 
 
-def _resolve(state: ClusterState, command: c.FinishRuns, _outcome: Outcome) -> _Told:
+def _resolve(state: ClusterState, command: c.FinishRuns, _outcome: Outcome) -> _AuditText:
     result = command.results[0] if command.results else None
     if result is None:
-        return _Told("run.resolve")
-    told = _of_run("run.resolve", result.run_id, state)
-    return msgspec.structs.replace(told, detail=f"{told.detail}: {result.state}".strip(": "))
+        return _AuditText("run.resolve")
+    description = _of_run("run.resolve", result.run_id, state)
+    return msgspec.structs.replace(
+        description, detail=f"{description.detail}: {result.state}".strip(": ")
+    )
 
 
-def _put_token(_state: ClusterState, command: a.PutToken, _outcome: Outcome) -> _Told:
+def _put_token(_state: ClusterState, command: a.PutToken, _outcome: Outcome) -> _AuditText:
     return _token("token.create", command.token)
 
 
-def _token(action: str, token: Token) -> _Told:
-    detail = _reach(token)
+def _token(action: str, token: Token) -> _AuditText:
+    detail = _permissions(token)
     if token.scopes:
         detail += f"; scopes {', '.join(token.scopes)}"
     if token.expires_at is not None:
         detail += f"; until {iso_utc(token.expires_at)}"
-    return _Told(action, f"token:{token.name}", detail)
+    return _AuditText(action, f"token:{token.name}", detail)
 
 
-def _reach(holder: Token | User) -> str:
+def _permissions(holder: Token | User) -> str:
     return "; ".join(grant.words() for grant in holder.grants) or f"role {holder.role}"
 
 
 def _of_token(action: str) -> "Teller":
-    def tell(_state: ClusterState, command: Any, outcome: Outcome) -> _Told:
+    def formatter(_state: ClusterState, command: Any, outcome: Outcome) -> _AuditText:
         if isinstance(outcome.value, Token):
             return _token(action, outcome.value)
-        return _Told(action, f"token:{command.token_id}")
+        return _AuditText(action, f"token:{command.token_id}")
 
-    return tell
+    return formatter
 
 
 def _withdraw_address(
     state: ClusterState, command: a.WithdrawJobAddress, outcome: Outcome
-) -> _Told:
+) -> _AuditText:
     address = outcome.value
     name = address.name if isinstance(address, JobAddress) else command.address_id
     return _job(state, command.job_id, "job.withdraw-address", name)
 
 
-def _put_user(_state: ClusterState, command: a.PutUser, _outcome: Outcome) -> _Told:
+def _put_user(_state: ClusterState, command: a.PutUser, _outcome: Outcome) -> _AuditText:
     action = "user.create" if command.expect_new else "user.edit"
-    return _Told(action, f"user:{command.user.name}", _reach(command.user))
+    return _AuditText(action, f"user:{command.user.name}", _permissions(command.user))
 
 
-def _admit_user(state: ClusterState, command: a.AdmitUser, outcome: Outcome) -> _Told:
+def _admit_user(state: ClusterState, command: a.AdmitUser, outcome: Outcome) -> _AuditText:
     user = outcome.value
-    name, reach = (user.name, _reach(user)) if isinstance(user, User) else (command.name, "")
+    name, permissions = (
+        (user.name, _permissions(user)) if isinstance(user, User) else (command.name, "")
+    )
     label = reworded(state.level, "identity provider", before="vouched for by")
-    words = filter(None, (f"{label} {command.account.issuer}", reach))
-    return _Told("user.admit", f"user:{name}", "; ".join(words))
+    words = filter(None, (f"{label} {command.account.issuer}", permissions))
+    return _AuditText("user.admit", f"user:{name}", "; ".join(words))
 
 
-def _limits(_state: ClusterState, command: c.SetLabelLimits, _outcome: Outcome) -> _Told:
-    told = ", ".join(f"{label} {limit}" for label, limit in sorted(command.limits.items()))
-    return _Told("cluster.label-limits", "cluster", told or "no limits")
+def _limits(_state: ClusterState, command: c.SetLabelLimits, _outcome: Outcome) -> _AuditText:
+    description = ", ".join(f"{label} {limit}" for label, limit in sorted(command.limits.items()))
+    return _AuditText("cluster.label-limits", "cluster", description or "no limits")
 
 
-def _settings(state: ClusterState, command: n.SetNotifySettings, _outcome: Outcome) -> _Told:
+def _settings(state: ClusterState, command: n.SetNotifySettings, _outcome: Outcome) -> _AuditText:
     settings = command.settings
     channels, host = ", ".join(settings.channels), settings.smtp.host
-    told = [
+    description = [
         reworded(
             state.level,
             f"default channels {channels or 'none'}; SMTP server {host or 'none'}",
@@ -273,36 +277,36 @@ def _settings(state: ClusterState, command: n.SetNotifySettings, _outcome: Outco
         )
     ]
     if (oauth := settings.smtp.oauth) is not None:
-        told.append(f"SMTP OAuth client {oauth.client_id} at {oauth.token_url}")
-    told.append(f"heartbeat {settings.heartbeat.shown or 'none'}")
+        description.append(f"SMTP OAuth client {oauth.client_id} at {oauth.token_url}")
+    description.append(f"heartbeat {settings.heartbeat.shown or 'none'}")
     if settings.report.channels:
-        told.append(f"weekly report to {', '.join(settings.report.channels)}")
-    return _Told("notify.settings", "cluster", "; ".join(told))
+        description.append(f"weekly report to {', '.join(settings.report.channels)}")
+    return _AuditText("notify.settings", "cluster", "; ".join(description))
 
 
-def _public_url(_state: ClusterState, command: n.SetPublicUrl, _outcome: Outcome) -> _Told:
-    return _Told("cluster.public-url", "cluster", command.url or "none")
+def _public_url(_state: ClusterState, command: n.SetPublicUrl, _outcome: Outcome) -> _AuditText:
+    return _AuditText("cluster.public-url", "cluster", command.url or "none")
 
 
 def _labels(labels: dict[str, str]) -> str:
     return ", ".join(f"{name}={value}" for name, value in sorted(labels.items()))
 
 
-def _put_node(_state: ClusterState, command: c.PutNode, _outcome: Outcome) -> _Told:
+def _put_node(_state: ClusterState, command: c.PutNode, _outcome: Outcome) -> _AuditText:
     node = command.node
     labels = _labels(node.labels)
     detail = f"version {node.version}; {node.http or node.role}" + (f"; {labels}" if labels else "")
-    return _Told("node.introduce", f"node:{node.name}", detail)
+    return _AuditText("node.introduce", f"node:{node.name}", detail)
 
 
-def _remove_node(state: ClusterState, command: c.RemoveNode, outcome: Outcome) -> _Told:
+def _remove_node(state: ClusterState, command: c.RemoveNode, outcome: Outcome) -> _AuditText:
     details = []
     if command.force and not command.deregisters:
         details.append(reworded(state.level, "forced", before="with runs in hand"))
     if outcome.refusal is None and state.level >= 4:
         details += _removal_details(state, command)
     action = "node.deregister" if command.deregisters else "node.remove"
-    return _Told(action, f"node:{command.name}", "; ".join(details))
+    return _AuditText(action, f"node:{command.name}", "; ".join(details))
 
 
 def _removal_details(state: ClusterState, command: c.RemoveNode) -> Iterator[str]:
@@ -318,7 +322,7 @@ def _removal_details(state: ClusterState, command: c.RemoveNode) -> Iterator[str
             yield f"received secrets ({len(record.secrets)}): {', '.join(record.secrets)}"
 
 
-def _put_join_token(state: ClusterState, command: c.PutJoinToken, _outcome: Outcome) -> _Told:
+def _put_join_token(state: ClusterState, command: c.PutJoinToken, _outcome: Outcome) -> _AuditText:
     token, until = command.token, iso_utc(command.token.expires_at)
     detail = reworded(
         state.level,
@@ -333,38 +337,40 @@ def _put_join_token(state: ClusterState, command: c.PutJoinToken, _outcome: Outc
         "ephemeral": f"{token.ephemeral_seconds} s" if token.ephemeral_seconds else "",
     }
     detail += "".join(f"; {term} {value}" for term, value in terms.items() if value)
-    return _Told("node.invite", f"join-token:{token.id}", detail)
+    return _AuditText("node.invite", f"join-token:{token.id}", detail)
 
 
-def _unknown(_state: ClusterState, command: c.AnyCommand, _outcome: Outcome) -> _Told:
+def _unknown(_state: ClusterState, command: c.AnyCommand, _outcome: Outcome) -> _AuditText:
     """Format a command without a formatter: `CreateJoinToken` becomes create-join-token."""
     words = re.sub(r"(?<!^)(?=[A-Z])", "-", type(command).__name__).lower()
     name = getattr(command, "name", "")
-    return _Told(words, str(name) if isinstance(name, str) else "")
+    return _AuditText(words, str(name) if isinstance(name, str) else "")
 
 
-def _log_level(state: ClusterState, command: c.SetLogLevel, _outcome: Outcome) -> _Told:
+def _log_level(state: ClusterState, command: c.SetLogLevel, _outcome: Outcome) -> _AuditText:
     until = f" until {iso_utc(command.until)}" if command.until else ""
     reset = reworded(state.level, "reset to the configured log level", before="as in its settings")
     level = f"{command.level}{until}" if command.level else reset
-    return _Told("node.log_level", f"node:{command.name}", level)
+    return _AuditText("node.log_level", f"node:{command.name}", level)
 
 
-def _put_view(_state: ClusterState, command: c.PutView, _outcome: Outcome) -> _Told:
+def _put_view(_state: ClusterState, command: c.PutView, _outcome: Outcome) -> _AuditText:
     view = command.view
-    if asked := asked_of_level(command):
-        return _Told(f"cluster.{asked[0]}", "cluster", by=asked[1])
-    return _Told("view.put", f"view:{view.listing}/{view.name}", _short(view.query))
+    if asked := level_hold_action(command):
+        return _AuditText(f"cluster.{asked[0]}", "cluster", by=asked[1])
+    return _AuditText("view.put", f"view:{view.listing}/{view.name}", _short(view.query))
 
 
-Teller = Callable[[ClusterState, Any, Outcome], _Told]
+Teller = Callable[[ClusterState, Any, Outcome], _AuditText]
 
-_TELLERS: MappingProxyType[type, Teller] = MappingProxyType(
+_FORMATTERS: MappingProxyType[type, Teller] = MappingProxyType(
     {
         c.PutJob: _put_job,
         c.PauseJob: lambda s, m, _: _job(s, m.job_id, "job.pause" if m.paused else "job.resume"),
         c.DeleteJob: lambda s, m, o: (
-            _Told("job.delete", f"job:{o.value.name}", "also kills" if m.kill else "", m.job_id)
+            _AuditText(
+                "job.delete", f"job:{o.value.name}", "also kills" if m.kill else "", m.job_id
+            )
             if isinstance(o.value, Job)
             else _job(s, m.job_id, "job.delete")
         ),
@@ -378,70 +384,78 @@ _TELLERS: MappingProxyType[type, Teller] = MappingProxyType(
         c.FinishRuns: _resolve,
         c.PutNode: _put_node,
         c.SetLogLevel: _log_level,
-        c.FreezeNode: lambda _s, m, _: _Told("node.freeze", f"node:{m.name}", f"{m.seconds} s"),
-        c.DrainNode: lambda _s, m, _: _Told(
+        c.FreezeNode: lambda _s, m, _: _AuditText(
+            "node.freeze", f"node:{m.name}", f"{m.seconds} s"
+        ),
+        c.DrainNode: lambda _s, m, _: _AuditText(
             "node.drain" if m.draining else "node.undrain", f"node:{m.name}"
         ),
         c.RemoveNode: _remove_node,
         c.PutJoinToken: _put_join_token,
-        c.RevokeJoinToken: lambda _s, m, _: _Told("join-token.revoke", f"join-token:{m.token_id}"),
-        w.ConfirmWorkerKey: lambda _s, m, _: _Told("node.rotate-key", f"node:{m.name}"),
-        w.ReportRetiredKey: lambda _s, m, _: _Told(
+        c.RevokeJoinToken: lambda _s, m, _: _AuditText(
+            "join-token.revoke", f"join-token:{m.token_id}"
+        ),
+        w.ConfirmWorkerKey: lambda _s, m, _: _AuditText("node.rotate-key", f"node:{m.name}"),
+        w.ReportRetiredKey: lambda _s, m, _: _AuditText(
             "node.retired-key", f"node:{m.name}", "a copy of its disk tried to connect"
         ),
-        w.RequireWorkerKeys: lambda _s, m, _: _Told(
+        w.RequireWorkerKeys: lambda _s, m, _: _AuditText(
             "cluster.require-node-keys", "cluster", "on" if m.is_required else "off"
         ),
-        w.AcceptLabels: lambda _s, m, _: _Told(
+        w.AcceptLabels: lambda _s, m, _: _AuditText(
             "node.accept", f"node:{m.name}", _labels(m.labels) or "no labels"
         ),
-        w.ReserveNode: lambda _s, m, _: _Told(
+        w.ReserveNode: lambda _s, m, _: _AuditText(
             "node.reserve", f"node:{m.name}", f"for {', '.join(m.only_for) or 'all jobs'}"
         ),
-        c.AdmitNode: lambda _s, m, _: _Told(
+        c.AdmitNode: lambda _s, m, _: _AuditText(
             "node.admit",
             f"node:{m.name}",
             f"{m.http or m.role}; by {f'token {m.token_id}' if m.token_id else 'the cluster secret'}",
         ),
-        c.PauseCluster: lambda _s, m, _: _Told(
+        c.PauseCluster: lambda _s, m, _: _AuditText(
             "cluster.pause" if m.paused else "cluster.resume", "cluster"
         ),
         c.SetLabelLimits: _limits,
-        c.PutCalendar: lambda _s, m, _: _Told("calendar.put", f"calendar:{m.calendar.name}"),
-        c.DeleteCalendar: lambda _s, m, _: _Told("calendar.delete", f"calendar:{m.name}"),
-        c.RaiseLevel: lambda _s, m, _: _Told("cluster.raise-level", "cluster", f"level {m.level}"),
+        c.PutCalendar: lambda _s, m, _: _AuditText("calendar.put", f"calendar:{m.calendar.name}"),
+        c.DeleteCalendar: lambda _s, m, _: _AuditText("calendar.delete", f"calendar:{m.name}"),
+        c.RaiseLevel: lambda _s, m, _: _AuditText(
+            "cluster.raise-level", "cluster", f"level {m.level}"
+        ),
         c.PutView: _put_view,
-        c.DeleteView: lambda _s, m, _: _Told("view.delete", f"view:{m.listing}/{m.name}"),
-        a.PutSecret: lambda _s, m, _: _Told(
+        c.DeleteView: lambda _s, m, _: _AuditText("view.delete", f"view:{m.listing}/{m.name}"),
+        a.PutSecret: lambda _s, m, _: _AuditText(
             "secret.put", f"secret:{m.secret.name}", f"for {', '.join(m.secret.tags) or 'all jobs'}"
         ),
-        a.DeleteSecret: lambda _s, m, _: _Told(
+        a.DeleteSecret: lambda _s, m, _: _AuditText(
             "secret.delete", f"secret:{m.name}", "forced" if m.force else ""
         ),
-        c.InitCluster: lambda _s, m, _: _Told("cluster.found", "cluster", m.cluster_id),
+        c.InitCluster: lambda _s, m, _: _AuditText("cluster.found", "cluster", m.cluster_id),
         a.PutToken: _put_token,
         a.RotateToken: _of_token("token.rotate"),
         a.RevokeToken: _of_token("token.revoke"),
         a.PutJobAddress: lambda s, m, _: _job(s, m.job_id, "job.address", m.made.name),
         a.WithdrawJobAddress: _withdraw_address,
         a.PutUser: _put_user,
-        a.Reseal: lambda _s, m, _: _Told("secret.reseal", "cluster", f"{len(m.values)} values"),
+        a.Reseal: lambda _s, m, _: _AuditText(
+            "secret.reseal", "cluster", f"{len(m.values)} values"
+        ),
         a.AdmitUser: _admit_user,
-        a.ChangePassword: lambda _s, m, _: _Told("user.password", f"user:{m.name}"),
-        a.RemoveUser: lambda _s, m, _: _Told("user.remove", f"user:{m.name}"),
-        a.EndSession: lambda _s, _m, _: _Told("session.end", "session"),
-        a.EndSessions: lambda _s, m, _: _Told("session.end-all", f"user:{m.name}"),
-        a.EndAllSessions: lambda _s, _m, _: _Told("session.end-all", "cluster"),
-        a.PutLink: lambda _s, m, _: _Told("link.create", f"link:{m.link.purpose}"),
-        a.RecordEvent: lambda _s, m, _: _Told(m.action, m.subject, m.detail, m.job_id),
-        a.UseLink: lambda _s, _m, _: _Told("link.use", "link"),
-        n.PutChannel: lambda _s, m, _: _Told(
+        a.ChangePassword: lambda _s, m, _: _AuditText("user.password", f"user:{m.name}"),
+        a.RemoveUser: lambda _s, m, _: _AuditText("user.remove", f"user:{m.name}"),
+        a.EndSession: lambda _s, _m, _: _AuditText("session.end", "session"),
+        a.EndSessions: lambda _s, m, _: _AuditText("session.end-all", f"user:{m.name}"),
+        a.EndAllSessions: lambda _s, _m, _: _AuditText("session.end-all", "cluster"),
+        a.PutLink: lambda _s, m, _: _AuditText("link.create", f"link:{m.link.purpose}"),
+        a.RecordEvent: lambda _s, m, _: _AuditText(m.action, m.subject, m.detail, m.job_id),
+        a.UseLink: lambda _s, _m, _: _AuditText("link.use", "link"),
+        n.PutChannel: lambda _s, m, _: _AuditText(
             "channel.put", f"channel:{m.channel.name}", f"{m.channel.kind} {m.channel.shown}"
         ),
-        n.DeleteChannel: lambda _s, m, _: _Told("channel.delete", f"channel:{m.name}"),
+        n.DeleteChannel: lambda _s, m, _: _AuditText("channel.delete", f"channel:{m.name}"),
         n.SetNotifySettings: _settings,
         n.SetPublicUrl: _public_url,
-        n.SendTest: lambda _s, m, _: _Told("channel.test", f"channel:{m.channel}"),
+        n.SendTest: lambda _s, m, _: _AuditText("channel.test", f"channel:{m.channel}"),
     }
 )
 

@@ -9,7 +9,7 @@ from croncord.domain.runs.record import Run, backfill_key, run_id
 from croncord.state.approval_rules import as_requested
 from croncord.state.backfill_commands import Backfill, CancelBackfill
 from croncord.state.commands import RequestKill
-from croncord.state.endings import file_runs
+from croncord.state.endings import store_runs
 from croncord.state.inheritance import as_first_step
 from croncord.state.kills_apply import request_kill
 from croncord.state.starting import for_each_node, new_run
@@ -63,7 +63,7 @@ def backfill(state: ClusterState, command: Backfill) -> Outcome:
         run = as_requested(state, as_first_step(state, job, run, given.get(tick, {})), command.by)
         runs = for_each_node(state, job, run)
         made += len(runs)
-        rows += file_runs(state, runs, command)
+        rows += store_runs(state, runs, command)
     state.remember_key(key, command.backfill_id)
     return Outcome(made, rows=tuple(rows))
 

@@ -8,14 +8,14 @@ import msgspec
 
 from croncord.domain.model import Calendar, join_names
 from croncord.domain.notifications.model import Notice
-from croncord.state.alerts import tell_cluster
+from croncord.state.alerts import notify_cluster
 from croncord.state.commands import DeleteCalendar, PutCalendar, RecordCalendar
 from croncord.state.runs_apply import refuse_stale_term
 from croncord.state.state import ClusterState, Outcome, refuse
 
 CALENDARS_MAX = 1000
 READ_AGAIN: Final = timedelta(hours=1)
-_TRY_AGAIN = timedelta(minutes=5)
+_RETRY_DELAY = timedelta(minutes=5)
 ALERT_AFTER_FAILURES: Final = 2
 _ERROR_CHARACTERS = 300
 
@@ -68,7 +68,7 @@ def record_calendar(state: ClusterState, command: RecordCalendar) -> Outcome:
     tried = msgspec.structs.replace(
         source,
         read_at=source.read_at if command.error else command.at,
-        next_at=command.at + (_TRY_AGAIN if failures == 1 else READ_AGAIN),
+        next_at=command.at + (_RETRY_DELAY if failures == 1 else READ_AGAIN),
         failures=failures,
         error=command.error[:_ERROR_CHARACTERS],
     )
@@ -80,5 +80,5 @@ def record_calendar(state: ClusterState, command: RecordCalendar) -> Outcome:
         not failures and source.failures >= ALERT_AFTER_FAILURES
     ):
         notice = Notice(kind="calendar", at=command.at, calendar=command.name, detail=tried.error)
-        tell_cluster(state, notice, f"calendar:{command.name}", command.at)
+        notify_cluster(state, notice, f"calendar:{command.name}", command.at)
     return Outcome(state.calendars[command.name])

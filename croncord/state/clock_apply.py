@@ -15,7 +15,7 @@ from croncord.domain.model import Job, SetBack, script_sha256
 from croncord.domain.notifications.model import Notice
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run, run_id
-from croncord.state.alerts import keep_watch, tell_cluster
+from croncord.state.alerts import notify_cluster, store_watch
 from croncord.state.clock_commands import NextTick, RescheduleJobs
 from croncord.state.endings import end_run, skip_pending
 from croncord.state.runs_apply import refuse_stale_term
@@ -31,7 +31,7 @@ def is_ahead(job: Job, at: datetime) -> bool:
     return max(job.anchor, job.decided_until or job.anchor) > at + AHEAD
 
 
-def counts_wrong(state: ClusterState, at: datetime) -> bool:
+def has_future_timers(state: ClusterState, at: datetime) -> bool:
     """Check whether a run or an alert timer counts from a time in the future."""
     since = (watch.since for watch in state.watches.values())
     return any(_counted_from(run) > at + AHEAD for run in state.open_runs.values()) or any(
@@ -57,16 +57,16 @@ def reschedule_jobs(state: ClusterState, command: RescheduleJobs) -> Outcome:
             jobs.append(job.id)
     for run in [*state.open_runs.values()]:
         if _counted_from(run) > at + AHEAD:
-            state.put_run(_counted_anew(run, at))
+            state.put_run(_restart_timers(run, at))
     for job_id, watch in [*state.watches.items()]:
         if watch.since is not None and watch.since > at:
-            keep_watch(state, job_id, watch, msgspec.structs.replace(watch, since=at))
+            store_watch(state, job_id, watch, msgspec.structs.replace(watch, since=at))
     if jobs:
-        _tell(state, command)
+        _notify_clock_set_back(state, command)
     return Outcome(tuple(jobs), rows=tuple(rows))
 
 
-def _counted_anew(run: Run, at: datetime) -> Run:
+def _restart_timers(run: Run, at: datetime) -> Run:
     """Return the run with its timers restarted at `at`, keeping the length of any delay."""
     if run.claimed_at is not None:
         return msgspec.structs.replace(run, claimed_at=at)
@@ -94,17 +94,17 @@ def _reschedule(
         set_back=SetBack(at=at, until=until, done=tick.done),
     )
     state.put_job(job)
-    to_come = [
+    future_runs = [
         run
         for run in state.runs_of_job(job.id)
         if run.trigger in TICKS and run.nominal_time > at and not run.attempts
     ]
-    rows = skip_pending(state, to_come, Reason.CLOCK_SET_BACK, command)
+    rows = skip_pending(state, future_runs, Reason.CLOCK_SET_BACK, command)
     state.drop_recent_after(job.id, at)
-    return [*rows, *end_run(state, _row(state, job, command), command)]
+    return [*rows, *end_run(state, _set_back_record(state, job, command), command)]
 
 
-def _row(state: ClusterState, job: Job, command: RescheduleJobs) -> Run:
+def _set_back_record(state: ClusterState, job: Job, command: RescheduleJobs) -> Run:
     """Return the run record that shows the clock change in the job's history."""
     assert job.set_back is not None, "it was set back just now"
     until = f"{job.set_back.until:%Y-%m-%d %H:%M:%S} UTC"
@@ -133,7 +133,7 @@ def _row(state: ClusterState, job: Job, command: RescheduleJobs) -> Run:
     )
 
 
-def _tell(state: ClusterState, command: RescheduleJobs) -> None:
+def _notify_clock_set_back(state: ClusterState, command: RescheduleJobs) -> None:
     """Notify the default channels, once per clock correction."""
     notice = Notice(kind="clock", at=command.at, node=command.by.partition(":")[2])
-    tell_cluster(state, notice, "clock", command.noticed_at)
+    notify_cluster(state, notice, "clock", command.noticed_at)

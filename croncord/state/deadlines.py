@@ -20,20 +20,22 @@ from croncord.state.state import ClusterState
 
 UNMET_MAX: Final = 20
 """Entries per job. Beyond it, the oldest ones and the newest one are kept."""
-_NOT_WANTED: Final = CONFIGURED_STOPS | USER_DECISIONS | {Reason.CLOCK_SET_BACK, Reason.NODE_LEFT}
-_NOTHING: Final = Watch()
+_EXEMPT_REASONS: Final = (
+    CONFIGURED_STOPS | USER_DECISIONS | {Reason.CLOCK_SET_BACK, Reason.NODE_LEFT}
+)
+_EMPTY_WATCH: Final = Watch()
 
 
 def unmet_after(state: ClusterState, job: Job, run: Run) -> Iterator[tuple[str, tuple[Unmet, ...]]]:
     """Yield the ID and the new entries of each job whose entries a finished run may change."""
     scope, due = overlap_scope(job.spec.target, run.target), run.nominal_time
-    watch = state.watches.get(job.id, _NOTHING)
+    watch = state.watches.get(job.id, _EMPTY_WATCH)
     if run.state is RunState.SUCCEEDED:
         yield job.id, tuple(it for it in watch.unmet if it.due > due or it.scope not in ("", scope))
         return
     if run.reason in CONFIGURED_STOPS:
         yield job.id, tuple(it for it in watch.unmet if it.due != due)
-    if run.reason in _NOT_WANTED or run.is_later or not has_deadline(state, run):
+    if run.reason in _EXEMPT_REASONS or run.is_later or not has_deadline(state, run):
         return
     # The run that failed first has covered the jobs further downstream.
     walks = run.fire_dependents and run.reason is not Reason.DEPENDENCY_FAILED
@@ -50,7 +52,7 @@ def unmet_after(state: ClusterState, job: Job, run: Run) -> Iterator[tuple[str, 
                 state=str(run.state),
                 reason=str(run.reason or ""),
             )
-            yield each.id, _with_entry(state.watches.get(each.id, _NOTHING).unmet, entry)
+            yield each.id, _with_entry(state.watches.get(each.id, _EMPTY_WATCH).unmet, entry)
 
 
 def has_deadline(state: ClusterState, run: Run) -> bool:

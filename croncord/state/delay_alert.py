@@ -6,7 +6,7 @@ from datetime import datetime
 from croncord.domain.notifications.delay_alert import delayed_at
 from croncord.domain.notifications.model import Notice
 from croncord.domain.runs.record import Run
-from croncord.state.alerts import tell_cluster
+from croncord.state.alerts import notify_cluster
 from croncord.state.notify_commands import RaiseAlarms
 from croncord.state.notify_tables import NOTIFY_KEY
 from croncord.state.state import ClusterState
@@ -22,7 +22,9 @@ def record_delay(state: ClusterState, run: Run, now: datetime) -> None:
     if after != before:
         state.delays[NOTIFY_KEY] = after
     if after.alerted_at != before.alerted_at:
-        tell_cluster(state, Notice(kind="delayed", at=now, since=after.minutes[0]), "delayed", now)
+        notify_cluster(
+            state, Notice(kind="delayed", at=now, since=after.minutes[0]), "delayed", now
+        )
 
 
 def end_delay_alert(state: ClusterState, command: RaiseAlarms) -> None:
@@ -30,4 +32,4 @@ def end_delay_alert(state: ClusterState, command: RaiseAlarms) -> None:
     now = command.at
     if command.ends_delay_alert and state.cluster_delays.has_ended(now):
         del state.delays[NOTIFY_KEY]
-        tell_cluster(state, Notice(kind="on_time", at=now), "on_time", now)
+        notify_cluster(state, Notice(kind="on_time", at=now), "on_time", now)

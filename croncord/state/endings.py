@@ -13,7 +13,7 @@ from croncord.domain.model import Job
 from croncord.domain.runs.gates import gates_of, stopping_pause
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
-from croncord.state.alerts import tell_of_end
+from croncord.state.alerts import notify_run_finished
 from croncord.state.command import Command
 from croncord.state.delay_alert import record_delay
 from croncord.state.dependents import rows_after
@@ -44,8 +44,8 @@ def end_run(state: ClusterState, row: Run, command: Command) -> list[Run]:
             is_correction = had_ended or row.id in state.lost
             state.close_run(row)
             rows.append(row)
-            todo += _count(state, row, command, is_correction=is_correction)
-            tell_of_end(state, row, command.at)
+            todo += _count_failures(state, row, command, is_correction=is_correction)
+            notify_run_finished(state, row, command.at)
             record_delay(state, row, command.at)
             for job_id in note_end(state, row):
                 waiting[row.flow_id, job_id] = row
@@ -62,7 +62,7 @@ def end_run(state: ClusterState, row: Run, command: Command) -> list[Run]:
     return rows
 
 
-def file_runs(state: ClusterState, runs: Iterable[Run], command: Command) -> list[Run]:
+def store_runs(state: ClusterState, runs: Iterable[Run], command: Command) -> list[Run]:
     """Store the runs that one trigger creates. Return the records that became final.
 
     From feature level 2 on, active runs are stored first, so that joins see them as active.
@@ -113,7 +113,7 @@ def not_launched(
             detail=detail,
         )
     because = str(reason).replace("_", " ") + (f", {detail}" if detail else "")
-    last = last_attempt_again(run)
+    last = as_last_attempt(run)
     return msgspec.structs.replace(
         last,
         finished_at=last.finished_at or command.at,
@@ -122,7 +122,7 @@ def not_launched(
     )
 
 
-def last_attempt_again(run: Run) -> Run:
+def as_last_attempt(run: Run) -> Run:
     """Revert a run that is waiting for a retry to the result of its last attempt."""
     *before, last = run.attempts
     return msgspec.structs.replace(
@@ -176,7 +176,9 @@ def set_paused(job: Job, command: Command, *, paused: bool, by: str) -> Job:
     )
 
 
-def _count(state: ClusterState, row: Run, command: Command, *, is_correction: bool) -> list[Run]:
+def _count_failures(
+    state: ClusterState, row: Run, command: Command, *, is_correction: bool
+) -> list[Run]:
     """Count consecutive failures. Return the runs that are skipped if the job is auto-paused."""
     job = state.jobs.get(row.job_id)
     if job is None:

@@ -49,7 +49,7 @@ class _Slice(msgspec.Struct, frozen=True, array_like=True):
 _head_decoder = msgspec.msgpack.Decoder(_Head)
 _slice_decoder = msgspec.msgpack.Decoder(_Slice)
 _types = get_type_hints(StateCopy)
-_usual = {field.name: field.default for field in msgspec.structs.fields(StateCopy)}
+_defaults = {field.name: field.default for field in msgspec.structs.fields(StateCopy)}
 """Fields with default values are omitted, so that releases that lack them can read the rest."""
 _entry_decoders = {
     name: msgspec.msgpack.Decoder(get_args(_types[name])[1]) for name in ClusterState().tables()
@@ -66,7 +66,7 @@ def encode_image(
 ) -> Iterator[bytes]:
     """Yield the frames of a snapshot."""
     fields = {name: getattr(copy, name) for name in _field_decoders}
-    fields = {name: value for name, value in fields.items() if value != _usual.get(name)}
+    fields = {name: value for name, value in fields.items() if value != _defaults.get(name)}
     yield _frame((IMAGE_VERSION, requests, fields, outcomes))
     for name in _entry_decoders:
         for part in _slices(getattr(copy, name)):

@@ -28,7 +28,7 @@ def put_job(state: ClusterState, command: PutJob) -> Outcome:
             "not_found", "the job no longer exists", before="the job was deleted meanwhile"
         )
     retimed = old is None or timing(old.spec) != timing(command.spec)
-    if refusal := _refused_names(state, command, old):
+    if refusal := _check_names(state, command, old):
         return refusal
     if command.expect_version is not None:
         version = old.version if old else 0
@@ -127,7 +127,7 @@ def _is_behind(old: Job, command: PutJob) -> bool:
     return due is not None and due <= decided
 
 
-def _refused_names(state: ClusterState, command: PutJob, old: Job | None) -> Outcome | None:
+def _check_names(state: ClusterState, command: PutJob, old: Job | None) -> Outcome | None:
     """Reject name conflicts, references to missing objects and dependency cycles."""
     spec = command.spec
     taken = state.job_named(spec.name)
@@ -140,8 +140,8 @@ def _refused_names(state: ClusterState, command: PutJob, old: Job | None) -> Out
         )
     if unknown := _unknown_name(state, spec):
         return refuse("invalid", unknown[1], unknown[0])
-    if wrong := wrong_secret(state, spec):
-        return refuse("invalid", wrong, "secrets")
+    if error := secret_reference_error(state, spec):
+        return refuse("invalid", error, "secrets")
     former = old.name if old is not None and state.level >= 4 else ""
     if found := circle(state, command.job_id, spec, former):
         return refuse(
@@ -165,7 +165,7 @@ def _unknown_name(state: ClusterState, spec: JobSpec) -> tuple[str, str] | None:
     return None
 
 
-def wrong_secret(state: ClusterState, spec: JobSpec) -> str:
+def secret_reference_error(state: ClusterState, spec: JobSpec) -> str:
     """Return the error message for a job's secret references; empty if they are valid."""
     for name in spec.secrets:
         secret = state.secrets.get(name)

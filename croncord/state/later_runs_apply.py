@@ -10,7 +10,7 @@ from croncord.domain.runs.record import Run
 from croncord.state.accounts import find_account, lost_permission, may_set_any_variable
 from croncord.state.approval_rules import as_requested, ask_for_approval, needs_approval
 from croncord.state.clock_commands import BeginLaterRuns
-from croncord.state.endings import file_runs, not_launched
+from croncord.state.endings import not_launched, store_runs
 from croncord.state.runs_apply import refuse_stale_term
 from croncord.state.starting import for_each_node
 from croncord.state.state import ClusterState, Outcome
@@ -27,7 +27,7 @@ def begin_later_runs(state: ClusterState, command: BeginLaterRuns) -> Outcome:
         if run is None or job is None or not run.is_later:
             continue
         begun.append(run_id)
-        rows += file_runs(state, _when_due(state, job, run, command), command)
+        rows += store_runs(state, _when_due(state, job, run, command), command)
     return Outcome(tuple(begun), rows=tuple(rows))
 
 
@@ -69,7 +69,7 @@ def _as_of_now(job: Job, run: Run) -> Run:
         job_version=job.version,
         script_sha256=script_sha256(job.spec.script),
         locks=job.spec.locks,
-        environment=job.spec.usual_values() | run.environment,
+        environment=job.spec.default_parameter_values() | run.environment,
     )
 
 

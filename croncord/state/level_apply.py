@@ -60,31 +60,31 @@ def _numbers(version: str) -> list[int]:
 def held_by(state: ClusterState) -> str:
     """Return the actor that holds the feature level; empty if it is not held."""
     kept = state.views.get(_CLUSTER, ())
-    asked, _, by = next((view.query for view in kept), "").partition(" ")
-    return by if asked == _HOLD else ""
+    action, _, by = next((view.query for view in kept), "").partition(" ")
+    return by if action == _HOLD else ""
 
 
 def hold_level(at: datetime, by: str) -> PutView:
     """Return the command that holds the feature level, to keep a rollback possible."""
-    return _asked(at, _HOLD, by)
+    return _hold_command(at, _HOLD, by)
 
 
 def release_level(at: datetime, by: str) -> PutView:
     """Return the command that releases the hold."""
-    return _asked(at, _RELEASE, by)
+    return _hold_command(at, _RELEASE, by)
 
 
-def _asked(at: datetime, what: str, by: str) -> PutView:
+def _hold_command(at: datetime, what: str, by: str) -> PutView:
     view = SavedView(listing="jobs", name=_VIEW, query=f"{what} {by}")
     return PutView(at=at, by=_CLUSTER, view=view)
 
 
-def asked_of_level(command: PutView) -> tuple[str, str] | None:
+def level_hold_action(command: PutView) -> tuple[str, str] | None:
     """Return the action and actor of a hold or release; None for a user's saved view."""
     if command.by != _CLUSTER:
         return None
-    asked, _, by = command.view.query.partition(" ")
-    return asked, by
+    action, _, by = command.view.query.partition(" ")
+    return action, by
 
 
 def next_level(state: ClusterState) -> int:

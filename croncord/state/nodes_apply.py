@@ -235,7 +235,7 @@ def admit_node(state: ClusterState, command: AdmitNode) -> Outcome:
         role = command.role if token.role == "auto" else token.role
         if any(use.request_sha256 == command.request_sha256 for use in token.uses):
             return Outcome(role)
-        if refusal := _spent(token):
+        if refusal := _refuse_if_used_up(token):
             return refusal
     old = state.nodes.get(command.name)
     if state.level >= 4 and (refusal := _refuse_admission(state, command, token, old)):
@@ -323,7 +323,7 @@ def _put_identity(state: ClusterState, command: AdmitNode) -> None:
         note_exposed_secret(state, command.key.key_id)
 
 
-def _spent(token: JoinToken) -> Outcome | None:
+def _refuse_if_used_up(token: JoinToken) -> Outcome | None:
     if token.uses_left > 0:
         return None
     last = token.uses[-1] if token.uses else None

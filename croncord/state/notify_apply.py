@@ -11,22 +11,22 @@ from croncord.domain.notifications.routing import (
     TRIES_MIN,
     UNCONFIRMED_DELAYS,
     UNCONFIRMED_MAX,
-    is_news,
     is_overdue,
+    needs_deadline_alert,
     next_try,
     takes_too_long,
     with_long_run,
-    with_trouble,
+    with_too_long_alert,
 )
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run, run_id
 from croncord.state.alerts import (
     finish,
-    keep_watch,
+    notify_overdue,
+    notify_unusual_run,
     post,
     settle_deadline,
-    tell_of_alarm,
-    tell_of_unusual,
+    store_watch,
     unknown_channel,
 )
 from croncord.state.delay_alert import end_delay_alert
@@ -148,14 +148,14 @@ def raise_alarms(state: ClusterState, command: RaiseAlarms) -> Outcome:
     if refusal := refuse_stale_term(state, command):
         return refusal
     end_delay_alert(state, command)
-    told: list[str] = []
+    alerted: list[str] = []
     for job_id in command.late:
         job, watch = state.jobs.get(job_id), state.watches.get(job_id)
         if job is None or watch is None or not is_overdue(job, watch, command.at):
             continue
-        tell_of_alarm(state, job, command.at, None)
-        keep_watch(state, job_id, watch, msgspec.structs.replace(watch, is_late=True))
-        told.append(job_id)
+        notify_overdue(state, job, command.at, None)
+        store_watch(state, job_id, watch, msgspec.structs.replace(watch, is_late=True))
+        alerted.append(job_id)
     for open_id in command.too_long:
         run = state.open_runs.get(open_id)
         job = state.jobs.get(run.job_id) if run is not None else None
@@ -164,30 +164,32 @@ def raise_alarms(state: ClusterState, command: RaiseAlarms) -> Outcome:
         watch = state.watches.get(job.id, Watch())
         if not takes_too_long(job, run, watch, command.at):
             continue
-        tell_of_alarm(state, job, command.at, run)
-        keep_watch(state, job.id, watch, with_long_run(job, run, watch))
-        told.append(open_id)
+        notify_overdue(state, job, command.at, run)
+        store_watch(state, job.id, watch, with_long_run(job, run, watch))
+        alerted.append(open_id)
     for deadline in command.deadlines:
         run = state.open_runs.get(deadline.run_id)
         job = state.jobs.get(run.job_id) if run is not None else None
         if run is None or job is None:
             continue
         watch = state.watches.get(job.id, Watch())
-        if not is_news(run.id, deadline.at, watch, command.at):
+        if not needs_deadline_alert(run.id, deadline.at, watch, command.at):
             continue
-        tell_of_alarm(state, job, command.at, run, deadline)
+        notify_overdue(state, job, command.at, run, deadline)
         passed = {run.id: command.at >= deadline.at}
         watched = msgspec.structs.replace(watch, deadlines=watch.deadlines | passed)
-        keep_watch(state, job.id, watch, with_trouble(job, run, watched))
-        told.append(run.id)
-    told += [it.job_id for it in command.missed_deadlines if settle_deadline(state, it, command.at)]
+        store_watch(state, job.id, watch, with_too_long_alert(job, run, watched))
+        alerted.append(run.id)
+    alerted += [
+        it.job_id for it in command.missed_deadlines if settle_deadline(state, it, command.at)
+    ]
     rows = [
         marked
         for found in command.unusual
         if (marked := _mark_unusual(state, found, command)) is not None
     ]
     ended = tuple(row for row in rows if not row.is_open)
-    return Outcome((*told, *(row.id for row in rows)), rows=ended)
+    return Outcome((*alerted, *(row.id for row in rows)), rows=ended)
 
 
 def _mark_unusual(state: ClusterState, found: UnusualRun, command: RaiseAlarms) -> Run | None:
@@ -201,7 +203,7 @@ def _mark_unusual(state: ClusterState, found: UnusualRun, command: RaiseAlarms) 
         state.put_run(marked)
     else:
         state.close_run(marked)
-    tell_of_unusual(state, job, marked, command.at)
+    notify_unusual_run(state, job, marked, command.at)
     return marked
 
 

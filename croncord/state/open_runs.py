@@ -12,7 +12,7 @@ from typing import Any, Generic, TypeVar
 
 from sortedcontainers import SortedList
 
-from croncord.domain.jobs.locks import has_room, name_and_places
+from croncord.domain.jobs.locks import has_room, parse_lock
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import Run
 from croncord.state.recent_runs import RecentRuns
@@ -52,7 +52,7 @@ class _Indexes:
         self.versions.setdefault(run.job_id, _Groups())
         for index, key in self._places(run):
             index.setdefault(key, {})[run.id] = run
-        for name, places in map(name_and_places, run.locks) if run.node is not None else ():
+        for name, places in map(parse_lock, run.locks) if run.node is not None else ():
             self.held.setdefault(name, {})[run.id] = places
         if run.approval is not None and run.awaits_approval:
             self.approvals.add((run.approval.until, run.id))
@@ -62,7 +62,7 @@ class _Indexes:
             _drop(index, key, run.id)
         if not self.versions[run.job_id]:
             del self.versions[run.job_id]
-        for name, _ in map(name_and_places, run.locks):
+        for name, _ in map(parse_lock, run.locks):
             _drop(self.held, name, run.id)
         if run.approval is not None and run.awaits_approval:
             self.approvals.remove((run.approval.until, run.id))
@@ -192,7 +192,7 @@ class OpenRuns(RecentRuns):
 
         `granted` are holders that are not in the state yet.
         """
-        for name, places in map(name_and_places, locks):
+        for name, places in map(parse_lock, locks):
             holders = {**self._open.held.get(name, {}), **granted.get(name, {})}
             holders.pop(run_id, None)
             if not has_room(places, holders):

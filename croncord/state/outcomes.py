@@ -37,21 +37,21 @@ _KINDS: Final = MappingProxyType(
 _NAMES: Final = MappingProxyType({tuple: "tuple"} | {kind: name for name, kind in _KINDS.items()})
 
 
-class _Kept(msgspec.Struct, frozen=True, array_like=True):
+class _StoredOutcome(msgspec.Struct, frozen=True, array_like=True):
     kind: str
     refusal: Refusal | None
     value: msgspec.Raw
 
 
 _encode = msgspec.msgpack.Encoder(order="deterministic").encode
-_decode = msgspec.msgpack.Decoder(_Kept).decode
+_decode = msgspec.msgpack.Decoder(_StoredOutcome).decode
 _decoders = {name: msgspec.msgpack.Decoder(kind) for name, kind in _KINDS.items()}
 
 
 def encode_outcome(outcome: Outcome) -> bytes:
     """Encode an outcome identically on every node."""
     kind = _NAMES.get(type(outcome.value), _PLAIN)
-    return _encode(_Kept(kind, outcome.refusal, msgspec.Raw(_encode(outcome.value))))
+    return _encode(_StoredOutcome(kind, outcome.refusal, msgspec.Raw(_encode(outcome.value))))
 
 
 def decode_outcome(data: bytes) -> Outcome:

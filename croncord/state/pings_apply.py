@@ -22,7 +22,7 @@ from croncord.domain.runs.external import (
 )
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run, run_id
-from croncord.state.alerts import keep_watch, tell_of_alarm
+from croncord.state.alerts import notify_overdue, store_watch
 from croncord.state.approval_rules import as_requested
 from croncord.state.command import Command
 from croncord.state.commands import ReportRun
@@ -209,11 +209,11 @@ class _Tracker:
     def _alert(self, run: ActiveRun, deadline: Deadline | None) -> None:
         state, job = self._state, self._job
         row = self._record(run, RunState.RUNNING)
-        tell_of_alarm(state, job, self._command.at, row, deadline)
+        notify_overdue(state, job, self._command.at, row, deadline)
         watch = state.watches.get(job.id, Watch())
         wanted = kinds_of(job, state.notify_rule)
         alerted = with_alert(watch, "", "too_long", due=row.nominal_time, wanted=wanted)
-        keep_watch(state, job.id, watch, alerted)
+        store_watch(state, job.id, watch, alerted)
 
     def _time_out(self, run: ActiveRun, detail: str) -> None:
         row = self._record(run, RunState.TIMED_OUT)
@@ -232,7 +232,7 @@ class _Tracker:
         if run.alerted_deadline:  # `end_run` must not await the same deadline again
             watch = self._state.watches.get(self._job.id, Watch())
             reported = replace(watch, deadlines=watch.deadlines | {run.id: True})
-            keep_watch(self._state, self._job.id, watch, reported)
+            store_watch(self._state, self._job.id, watch, reported)
         self.rows += end_run(self._state, row, self._command)
 
 

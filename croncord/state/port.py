@@ -79,11 +79,11 @@ AppliedListener = Callable[[int, AnyCommand, Outcome], None]
 """Called after each applied command, in order, with its index, the command and its outcome."""
 
 
-WhatFollows = Callable[[TriggerRun], Sequence[AnyCommand]]
+FollowUpPlanner = Callable[[TriggerRun], Sequence[AnyCommand]]
 """Returns the commands that would be proposed as soon as a manual run is committed."""
 
 
-def nothing_follows(_asked: TriggerRun) -> Sequence[AnyCommand]:
+def no_follow_ups(_asked: TriggerRun) -> Sequence[AnyCommand]:
     """Return no follow-up commands."""
     return ()
 
@@ -92,7 +92,7 @@ async def nothing_to_wait_for() -> None:
     """Return immediately: the Raft log may be compacted at any time."""
 
 
-class AgreedState(Protocol):
+class ReplicatedState(Protocol):
     """The part of the replicated state interface that a node needs to execute runs."""
 
     @property
@@ -128,7 +128,7 @@ class AgreedState(Protocol):
         """Call the listener after each change. Return an unsubscribe function."""
 
 
-class Replica(AgreedState, Protocol):
+class Replica(ReplicatedState, Protocol):
     """A member's full copy of the replicated state."""
 
     def applied_variant(self, request_id: bytes) -> bytes | None:
@@ -149,7 +149,7 @@ class Replica(AgreedState, Protocol):
         request_id: bytes | None = None,
         own_term: int = 0,
     ) -> Outcome:
-        """Propose as in `AgreedState`. Raises LeaderChanged if it cannot commit in `own_term`."""
+        """Propose as in `ReplicatedState`. Raises LeaderChanged if it cannot commit in `own_term`."""
 
     def subscribe(self, listener: AppliedListener) -> Callable[[], None]:
         """Call the listener for each applied command. Return an unsubscribe function."""
@@ -160,7 +160,7 @@ class Replica(AgreedState, Protocol):
         This node never sees the run records that the skipped commands finalized.
         """
 
-    def agree_along(self, what_follows: WhatFollows) -> None:
+    def set_follow_up_planner(self, what_follows: FollowUpPlanner) -> None:
         """Commit a run request's follow-up commands together with it, saving a round trip.
 
         `what_follows` is called on the leader with the state that the request will change. If

@@ -69,13 +69,13 @@ class RecentRuns(NotifyTables):
         rows = self.recent.get(job_id, ())
         if rows and rows[-1].nominal_time > at:
             self.results.pop(job_id, None)
-        self._file(job_id, [row for row in rows if row.nominal_time <= at])
+        self._set_recent(job_id, [row for row in rows if row.nominal_time <= at])
 
     def _add_recent(self, job: Job, run: Run) -> None:
         if self.level >= 4:
             self.results[job.id] = with_run(self.result_of(job.id), run, job, self.nodes)
         rows = [row for row in self.recent.get(job.id, ()) if row.id != run.id]
-        self._file(job.id, sorted([*rows, run], key=lambda row: row.id)[-RECENT_KEPT:])
+        self._set_recent(job.id, sorted([*rows, run], key=lambda row: row.id)[-RECENT_KEPT:])
 
     def _remove_recent(self, run: Run) -> None:
         if run.job_id in self.results:
@@ -85,13 +85,13 @@ class RecentRuns(NotifyTables):
             else:
                 del self.results[run.job_id]
         rows = self.recent.get(run.job_id, ())
-        self._file(run.job_id, [row for row in rows if row.id != run.id])
+        self._set_recent(run.job_id, [row for row in rows if row.id != run.id])
 
     def _forget_recent(self, job_id: str) -> None:
         self.results.pop(job_id, None)
-        self._file(job_id, ())
+        self._set_recent(job_id, ())
 
-    def _file(self, job_id: str, rows: Sequence[Run]) -> None:
+    def _set_recent(self, job_id: str, rows: Sequence[Run]) -> None:
         """Replace the recent runs of a job, and update the indexes."""
         before = self.recent.get(job_id, ())
         for row in before:

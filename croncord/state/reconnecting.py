@@ -14,7 +14,7 @@ import msgspec
 from croncord.domain.runs.lifecycle import Reason, RunEvent, RunState, move
 from croncord.domain.runs.record import LogInfo, Reconnected, Run
 from croncord.state.commands import ReconnectRuns
-from croncord.state.endings import last_attempt_again
+from croncord.state.endings import as_last_attempt
 from croncord.state.state import ClusterState, Outcome, refuse
 
 
@@ -25,7 +25,7 @@ def lost_attempt(state: ClusterState, node: str, run_id: str, attempt: int) -> R
     """
     run = state.lost.get(run_id) or state.open_runs.get(run_id)
     if run is not None and run.state is RunState.PENDING and run.attempts:
-        run = last_attempt_again(run)
+        run = as_last_attempt(run)
     if run is None or run.state is not RunState.LOST or run.job_id not in state.jobs:
         return None
     return run if (run.node, run.attempt) == (node, attempt) else None

@@ -10,7 +10,7 @@ from croncord.domain.runs.record import Run, run_id
 from croncord.state.accounts import find_account, has_expired
 from croncord.state.approval_rules import as_requested
 from croncord.state.commands import RequestKill, TriggerRun
-from croncord.state.endings import file_runs
+from croncord.state.endings import store_runs
 from croncord.state.flow_commands import ContinueFlow
 from croncord.state.inheritance import as_first_step
 from croncord.state.job_addresses_apply import use_job_address
@@ -20,8 +20,8 @@ from croncord.state.starting import (
     APPROVALS_MAX,
     admit,
     as_later,
-    has_many_approvals,
-    has_many_later,
+    is_approval_limit_reached,
+    is_delayed_limit_reached,
     is_queue_full,
     new_run,
 )
@@ -63,7 +63,7 @@ def trigger_run(state: ClusterState, command: TriggerRun) -> Outcome:
         return refusal
     run = as_requested(state, as_first_step(state, job, run, command.environment), requested_by)
     runs = admit(state, job, run, requested_by)
-    rows = file_runs(state, runs, command)
+    rows = store_runs(state, runs, command)
     if command.idempotency_key:
         state.remember_key(key, run.id, command.request_digest)
     return Outcome(runs[0], rows=tuple(rows))
@@ -81,7 +81,7 @@ def _repeated(state: ClusterState, command: TriggerRun, key: str) -> Outcome | N
 
 def _refusal(state: ClusterState, job: Job, run: Run) -> Outcome | None:
     """Reject a request whose run could not start, so that the caller gets the error."""
-    if run.is_later and has_many_later(state, job):
+    if run.is_later and is_delayed_limit_reached(state, job):
         return refuse(
             "conflict",
             "the job has too many runs queued for a later time; cancel some first",
@@ -108,7 +108,7 @@ def _refusal(state: ClusterState, job: Job, run: Run) -> Outcome | None:
 def _limit_reached(state: ClusterState, job: Job, run: Run) -> str:
     if is_queue_full(state, job):
         return f"the job already has {QUEUE_MAX} queued or running runs; wait, or cancel some first"
-    if has_many_approvals(state, job, run, run.by):
+    if is_approval_limit_reached(state, job, run, run.by):
         return (
             f"{run.by} already has {APPROVALS_MAX} runs of the job waiting for approval; "
             "have them approved or rejected, or cancel some first"
@@ -150,7 +150,7 @@ def continue_flow(state: ClusterState, command: ContinueFlow) -> Outcome:
         remember(state, command.flow, command.ends)
     reopen(state, job, run)
     runs = admit(state, job, run, command.by)
-    rows += file_runs(state, runs, command)
+    rows += store_runs(state, runs, command)
     state.remember_key(key, run.id)
     return Outcome(runs[0], rows=tuple(rows))
 

@@ -18,7 +18,7 @@ from croncord.domain.jobs.scheduled_times import due_at, tick_run_id, undecided_
 from croncord.domain.model import Instant, Job, Node, script_sha256
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import FILES_FROM, Run
-from croncord.state.alerts import begin_anew
+from croncord.state.alerts import reset_alerts_after_restore
 from croncord.state.command import Command
 from croncord.state.endings import not_launched
 from croncord.state.recent_runs import RECENT_KEPT
@@ -83,7 +83,9 @@ class Restoring:
             else:
                 yield self._skip_gap(job)
         for job_id, rows in list(state.recent.items()):
-            state.recent[job_id] = tuple(_as_here(row, beginning, history) for row in rows)
+            state.recent[job_id] = tuple(
+                _with_local_replicas(row, beginning, history) for row in rows
+            )
         _take_over(state, beginning)
         state.rebuild_indexes()
 
@@ -112,7 +114,7 @@ class Restoring:
                 self.not_launched += 1
                 detail = f"the run was queued when the backup was taken at {taken}"
                 row = not_launched(run, RunState.SKIPPED, Reason.RESTORED, command, detail)
-            row = _as_here(row, beginning, self._history)
+            row = _with_local_replicas(row, beginning, self._history)
             state.close_run(row)
             yield [row]
         # Their real results were lost with the old cluster's disks.
@@ -136,7 +138,7 @@ class Restoring:
         fresh = [
             row
             for tick in newest
-            for row in _rows_of(state, job, tick, beginning)
+            for row in _skipped_records(state, job, tick, beginning)
             if history.row(row.id) is None and not state.has_row(job.id, row.id)
         ]
         for row in fresh[-RECENT_KEPT:]:
@@ -147,12 +149,14 @@ class Restoring:
         return fresh
 
 
-def _as_here(row: Run, beginning: Beginning, history: History) -> Run:
+def _with_local_replicas(row: Run, beginning: Beginning, history: History) -> Run:
     newer = history.row(row.id)
     return newer or on_disk_of(row, beginning.nodes[0].name, history.holds)
 
 
-def _rows_of(state: ClusterState, job: Job, tick: datetime, beginning: Beginning) -> Iterator[Run]:
+def _skipped_records(
+    state: ClusterState, job: Job, tick: datetime, beginning: Beginning
+) -> Iterator[Run]:
     """Yield the skipped record for a scheduled time, one per node for an every-node job."""
     targets = _targets(state, job)
     for index, target in enumerate(targets):
@@ -212,7 +216,7 @@ def _take_over(state: ClusterState, beginning: Beginning) -> None:
     state.join_tokens.clear()
     state.links.clear()
     state.ended_sessions.clear()
-    begin_anew(state, beginning.at)
+    reset_alerts_after_restore(state, beginning.at)
     state.fence += FENCE_STEP
     state.paused = state.paused or beginning.paused
 

@@ -43,7 +43,7 @@ class Roster(msgspec.Struct, frozen=True):
         )
 
 
-NOBODY = Roster({}, {}, {})
+EMPTY_ROSTER = Roster({}, {}, {})
 
 
 def roster_of(

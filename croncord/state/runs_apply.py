@@ -25,8 +25,8 @@ from croncord.state.commands import (
 )
 from croncord.state.deferred_runs import skip_overlapped
 from croncord.state.endings import (
+    as_last_attempt,
     end_run,
-    last_attempt_again,
     may_try_again,
     not_launched,
     skip_pending,
@@ -50,14 +50,14 @@ _END_EVENTS = {
 _DECIDED_STATES = frozenset({RunState.PENDING, RunState.SKIPPED, RunState.MISSED})
 _DECLARED_STATES = frozenset({RunState.SKIPPED, RunState.MISSED, RunState.LOST})
 _REPORTED_STATES = frozenset(_END_EVENTS) - {RunState.SKIPPED, RunState.MISSED}
-_UNTOLD = {
+_DEFAULT_REASONS = {
     RunState.TIMED_OUT: Reason.TIMEOUT,
     RunState.KILLED: Reason.REQUESTED,
     RunState.LOST: Reason.NODE_RESTARTED,
 }
 """Default reason for each state when the node reports none."""
 _RETRIED_STATES = frozenset({RunState.FAILED, RunState.TIMED_OUT})
-_OF_ITSELF = frozenset({RunState.SUCCEEDED, *_RETRIED_STATES})
+_NATURAL_END_STATES = frozenset({RunState.SUCCEEDED, *_RETRIED_STATES})
 
 _DAY = timedelta(days=1)
 
@@ -98,7 +98,7 @@ def decide_ticks(state: ClusterState, command: DecideTicks) -> Outcome:
         )
         firsts: dict[datetime, str] = {}
         for decision in sorted(
-            # Active runs first, as in `file_runs`.
+            # Active runs first, as in `store_runs`.
             batch.decisions,
             key=lambda made: state.level >= 2 and made.state is not RunState.PENDING,
         ):
@@ -159,7 +159,7 @@ def _decided_row(state: ClusterState, job: Job, decision: Decision, command: Dec
         state=decision.state,
         reason=reason,
         is_deferred=decision.is_deferred,
-        environment=job.spec.usual_values() | decision.environment,
+        environment=job.spec.default_parameter_values() | decision.environment,
         locks=locks,
         target=decision.target,
         shard_index=decision.shard_index,
@@ -245,8 +245,8 @@ def finish_runs(state: ClusterState, command: FinishRuns) -> Outcome:
     finished = []
     for result in command.results:
         run = state.open_runs.get(result.run_id) or state.lost.get(result.run_id)
-        if run is not None and _was_lost_too_soon(run, result):
-            run = last_attempt_again(run)
+        if run is not None and _is_late_result(run, result):
+            run = as_last_attempt(run)
         if run is None or run.node != command.node or run.attempt != result.attempt:
             continue
         if result.state not in _REPORTED_STATES:
@@ -265,13 +265,17 @@ def finish_runs(state: ClusterState, command: FinishRuns) -> Outcome:
     return Outcome(tuple(finished), rows=tuple(rows))
 
 
-def _was_lost_too_soon(run: Run, result: RunResult) -> bool:
+def _is_late_result(run: Run, result: RunResult) -> bool:
     """Check for a late result of a lost attempt whose successor has not started.
 
     The successor is then unnecessary: the run takes this result, and normal retry rules apply. This
     excludes an attempt that its node killed because it was marked lost.
     """
-    if run.state is not RunState.PENDING or not run.attempts or result.state not in _OF_ITSELF:
+    if (
+        run.state is not RunState.PENDING
+        or not run.attempts
+        or result.state not in _NATURAL_END_STATES
+    ):
         return False
     last = run.attempts[-1]
     return last.state is RunState.LOST and last.number == result.attempt
@@ -290,7 +294,7 @@ def _with_result(run: Run, result: RunResult, state_after: RunState, by: str) ->
     return msgspec.structs.replace(
         run,
         state=state_after,
-        reason=reason or _UNTOLD.get(state_after),
+        reason=reason or _DEFAULT_REASONS.get(state_after),
         ended_by=by,
         ended_term=0,
         started_at=result.started_at,

@@ -34,7 +34,7 @@ def new_run(
         due_at=command.at,
         trigger=trigger,
         state=RunState.PENDING,
-        environment=job.spec.usual_values(),
+        environment=job.spec.default_parameter_values(),
         locks=job.spec.locks,
         decided_at=command.at,
         decided_by=command.by,
@@ -48,7 +48,7 @@ def as_later(run: Run, at: datetime, environment: dict[str, str]) -> Run:
     )
 
 
-def has_many_later(state: ClusterState, job: Job) -> bool:
+def is_delayed_limit_reached(state: ClusterState, job: Job) -> bool:
     """Check whether the job has reached its limit of delayed runs."""
     return len(state.later_runs(job.id)) >= LATER_MAX
 
@@ -58,7 +58,7 @@ def is_queue_full(state: ClusterState, job: Job) -> bool:
     return state.level >= 4 and state.count_runs(job.id) >= QUEUE_MAX
 
 
-def has_many_approvals(state: ClusterState, job: Job, run: Run, by: str) -> bool:
+def is_approval_limit_reached(state: ClusterState, job: Job, run: Run, by: str) -> bool:
     """Check whether the run needs approval and its requester has reached `APPROVALS_MAX`.
 
     The runs of an every-node job count once. A backfill has its own limit.
@@ -78,7 +78,9 @@ def admit(state: ClusterState, job: Job, run: Run, requested_by: str) -> list[Ru
     gates = gates_of(run)
     if pause := stopping_pause(gates, job, is_cluster_paused=state.paused):
         return [skipped(run, pause)]
-    if is_queue_full(state, job) or has_many_approvals(state, job, run, run.by or requested_by):
+    if is_queue_full(state, job) or is_approval_limit_reached(
+        state, job, run, run.by or requested_by
+    ):
         return [skipped(run, Reason.QUEUE_FULL)]
     if needs_approval(job, run):
         run = ask_for_approval(state, job, run, requested_by, run.decided_at)

@@ -130,8 +130,8 @@ class ClusterState(OpenRuns):
             self.level,
         )
         digests = {name: f"{table.digest:032x}" for name, table in self.tables().items() if table}
-        agreed = msgspec.msgpack.encode((scalars, sorted(digests.items())))
-        return hashlib.blake2b(agreed, digest_size=16).hexdigest()
+        state = msgspec.msgpack.encode((scalars, sorted(digests.items())))
+        return hashlib.blake2b(state, digest_size=16).hexdigest()
 
     def tables(self) -> dict[str, BaseTable[Any]]:
         """Return all tables by name."""

@@ -10,7 +10,7 @@ import msgspec
 
 from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import Trigger
-from croncord.state.jobs_apply import wrong_secret
+from croncord.state.jobs_apply import secret_reference_error
 from croncord.state.starting import new_run
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.trial_commands import TryJob
@@ -20,8 +20,8 @@ def try_job(state: ClusterState, command: TryJob) -> Outcome:
     job_id = command.job_id
     if job_id in state.jobs or job_id in state.versions or state.run(command.run_id) is not None:
         return refuse("conflict", "a job or a run has that id")
-    if wrong := wrong_secret(state, command.spec):
-        return refuse("invalid", wrong, "secrets")
+    if error := secret_reference_error(state, command.spec):
+        return refuse("invalid", error, "secrets")
     job = Job(
         id=job_id,
         version=1,

@@ -11,11 +11,11 @@ OWNERS_MAX = 10_000
 def put_view(state: ClusterState, command: PutView) -> Outcome:
     """Save a view for the caller, replacing one with the same name."""
     new = command.view
-    mine = state.views.get(command.by, ())
-    kept = tuple(v for v in mine if (v.listing, v.name) != (new.listing, new.name))
+    own_views = state.views.get(command.by, ())
+    kept = tuple(v for v in own_views if (v.listing, v.name) != (new.listing, new.name))
     if len(kept) >= VIEWS_OF_ONE_MAX:
         return refuse("conflict", f"you have {VIEWS_OF_ONE_MAX} views already; delete one first")
-    if not mine and len(state.views) >= OWNERS_MAX:
+    if not own_views and len(state.views) >= OWNERS_MAX:
         return refuse(
             "conflict",
             f"the limit of {OWNERS_MAX} users with saved views is reached",
@@ -26,9 +26,9 @@ def put_view(state: ClusterState, command: PutView) -> Outcome:
 
 
 def delete_view(state: ClusterState, command: DeleteView) -> Outcome:
-    mine = state.views.get(command.by, ())
-    kept = tuple(v for v in mine if (v.listing, v.name) != (command.listing, command.name))
-    if len(kept) == len(mine):
+    own_views = state.views.get(command.by, ())
+    kept = tuple(v for v in own_views if (v.listing, v.name) != (command.listing, command.name))
+    if len(kept) == len(own_views):
         return refuse("not_found", f"you have no view of {command.listing} named {command.name!r}")
     if kept:
         state.views[command.by] = kept

@@ -38,7 +38,7 @@ def addresses_of(state: ClusterState) -> dict[str, str]:
     return {node.name: node.http for node in nodes if not node.joining}
 
 
-class OrderBook:
+class OrderTracker:
     """Tracks what was sent to one connected worker and computes its updates."""
 
     def __init__(
@@ -46,9 +46,9 @@ class OrderBook:
     ) -> None:
         """`in_hand` are the worker's active attempts. `row` looks up a run in the run history."""
         self._name = name
-        self._in_hand = set(in_hand)
-        self._row = row
-        self._told: tuple[object, ...] = ()
+        self._active_attempts = set(in_hand)
+        self._find_run = row
+        self._last_sent: tuple[object, ...] = ()
         self._jobs: set[tuple[str, int]] = set()
         """Definitions that the worker has, by id and version."""
         self._absent: set[str] = set()
@@ -64,11 +64,13 @@ class OrderBook:
         given = state.runs_of_node(self._name)
         mine = {run.id: run for run in given if _may_be_taken(state, run)}
         self.holds_back = len(mine) < len(given)
-        self._in_hand |= {LogKey(run.id, run.attempt) for run in mine.values()}
+        self._active_attempts |= {LogKey(run.id, run.attempt) for run in mine.values()}
         lost = []
-        for key in sorted(self._in_hand - {LogKey(run.id, run.attempt) for run in mine.values()}):
+        for key in sorted(
+            self._active_attempts - {LogKey(run.id, run.attempt) for run in mine.values()}
+        ):
             if lost_attempt(state, self._name, key.run_id, key.attempt) is None:
-                self._in_hand.discard(key)
+                self._active_attempts.discard(key)
             elif key.run_id in state.open_runs:
                 mine[key.run_id] = state.open_runs[key.run_id]
             else:
@@ -77,10 +79,10 @@ class OrderBook:
         jobs = _definitions(state, (*runs, *lost))
         names = sorted({name for job in jobs for name in job.spec.secrets})
         secrets = tuple(state.secrets[name] for name in names if name in state.secrets)
-        told = (state.nodes[self._name], state.level, runs, lost, jobs, secrets, members)
-        if told == self._told and not any(map(self._row, self._absent)):
+        contents = (state.nodes[self._name], state.level, runs, lost, jobs, secrets, members)
+        if contents == self._last_sent and not any(map(self._find_run, self._absent)):
             return None
-        self._told = told
+        self._last_sent = contents
         known, self._jobs = self._jobs, {(job.id, job.version) for job in jobs}
         return Orders(
             cluster_id=state.cluster_id,
@@ -100,7 +102,7 @@ class OrderBook:
 
         def find(run_id: str) -> Run | None:
             if run_id not in found:
-                found[run_id] = state.run(run_id) or self._row(run_id)
+                found[run_id] = state.run(run_id) or self._find_run(run_id)
             return found[run_id]
 
         for run in runs:

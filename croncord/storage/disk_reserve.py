@@ -51,8 +51,8 @@ class Reserve:
 
 
 def free_bytes(directory: Path) -> int:
-    room = os.statvfs(directory)
-    return room.f_frsize * room.f_bavail
+    stats = os.statvfs(directory)
+    return stats.f_frsize * stats.f_bavail
 
 
 def overwrite_in_place(descriptor: int) -> None:

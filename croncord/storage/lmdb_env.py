@@ -29,7 +29,7 @@ _FALLBACK_MAP_BYTES: Final = (1 << 36, 1 << 33, 1 << 31, 1 << 30)
 _READER_BYTES: Final = 64
 _BUSY_SECONDS: Final = 10.0
 _BROKEN: Final = (lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.InvalidError)
-_NO_ROOM: Final = {errno.ENOSPC, errno.EDQUOT}
+_NO_SPACE: Final = {errno.ENOSPC, errno.EDQUOT}
 _NO_ACCESS: Final = {errno.EACCES, errno.EPERM, errno.EROFS}
 _NO_RESOURCE: Final = {errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EAGAIN, errno.ENOLCK}
 
@@ -128,7 +128,7 @@ class Environment:
                 return environment.begin(write=write)
             except lmdb.PanicError:
                 self._leave()
-                self._give_up(environment)
+                self._close_after_panic(environment)
             except BaseException:
                 self._leave()
                 raise
@@ -138,7 +138,7 @@ class Environment:
             self._users -= 1
             self._changed.notify_all()
 
-    def _give_up(self, environment: Any) -> None:
+    def _close_after_panic(self, environment: Any) -> None:
         """Close a panicked environment once it has no transactions. Raises LmdbError."""
         with self._changed:
             self._changed.wait_for(
@@ -182,24 +182,24 @@ def _fill_lock_file(path: Path, size: int) -> None:
         os.close(descriptor)
 
 
-def is_damage(error: BaseException) -> bool:
+def is_corruption(error: BaseException) -> bool:
     """Whether the error indicates corrupt data rather than a failed operation."""
     if isinstance(error, SystemError):
         # py-lmdb's cursor wraps errors: "returned a result with an exception set".
-        return error.__cause__ is None or is_damage(error.__cause__)
+        return error.__cause__ is None or is_corruption(error.__cause__)
     return isinstance(error, _BROKEN)
 
 
 def is_full(error: BaseException) -> bool:
     """Whether the disk is full or the user's quota is exhausted."""
-    return _code(error) in _NO_ROOM
+    return _code(error) in _NO_SPACE
 
 
-def is_shortage(error: BaseException) -> bool:
+def is_resource_error(error: BaseException) -> bool:
     """Whether the process lacks a resource or permission, so the file may be intact."""
     if isinstance(error, (MemoryError, lmdb.ReadersFullError)):
         return True
-    return _code(error) in _NO_ROOM | _NO_ACCESS | _NO_RESOURCE
+    return _code(error) in _NO_SPACE | _NO_ACCESS | _NO_RESOURCE
 
 
 def _code(error: BaseException) -> int | None:

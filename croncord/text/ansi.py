@@ -27,7 +27,7 @@ _CONTROL = MappingProxyType(
 )
 _FLAGS = MappingProxyType({1: "b", 2: "d", 3: "i", 4: "u", 7: "r", 9: "s"})
 _OFF = MappingProxyType({22: "bd", 23: "i", 24: "u", 27: "r", 29: "s"})
-_INKS: MappingProxyType[int, int | None] = MappingProxyType(
+_FOREGROUNDS: MappingProxyType[int, int | None] = MappingProxyType(
     {30 + n: n for n in range(8)} | {90 + n: 8 + n for n in range(8)} | {39: None}
 )
 """Foreground colours by SGR code. Background codes are 10 higher."""
@@ -40,20 +40,20 @@ _PALETTE = (
 _LEVELS = (0, 95, 135, 175, 215, 255)
 
 
-class Pen(NamedTuple):
+class _Style(NamedTuple):
     """The current text style: flags from `_FLAGS`, and colours 0–15 or None."""
 
     flags: str = ""
-    ink: int | None = None
-    paper: int | None = None
+    foreground: int | None = None
+    background: int | None = None
 
     def classes(self) -> str:
         """Return the CSS class names; empty for the default style."""
         names = [f"a-{flag}" for flag in self.flags]
-        if self.ink is not None:
-            names.append(f"f{self.ink}")
-        if self.paper is not None:
-            names.append(f"g{self.paper}")
+        if self.foreground is not None:
+            names.append(f"f{self.foreground}")
+        if self.background is not None:
+            names.append(f"g{self.background}")
         return " ".join(names)
 
 
@@ -68,41 +68,41 @@ def line_html(line: bytes) -> str:
     if "\x1b" not in text:
         return escape(text.translate(_CONTROL), quote=False)
     parts: list[str] = []
-    pen, done = Pen(), 0
+    style, done = _Style(), 0
     for match in _SEQUENCE.finditer(text):
-        parts.append(_span(text[done : match.start()], pen))
+        parts.append(_span(text[done : match.start()], style))
         done = match.end()
         if match[1] is not None:
-            pen = _apply(pen, match[1])
-    parts.append(_span(text[done:], pen))
+            style = _apply(style, match[1])
+    parts.append(_span(text[done:], style))
     return "".join(parts)
 
 
 def plain_text(line: bytes) -> str:
     """Return one log line without escape sequences, for searching."""
-    return _without_commands(line.decode("utf-8", "replace"))
+    return _strip_escapes(line.decode("utf-8", "replace"))
 
 
 def readable(text: str) -> str:
     """Strip escape sequences and replace control characters with visible symbols."""
-    return "\n".join(_without_commands(line).translate(_CONTROL) for line in text.split("\n"))
+    return "\n".join(_strip_escapes(line).translate(_CONTROL) for line in text.split("\n"))
 
 
-def _without_commands(line: str) -> str:
+def _strip_escapes(line: str) -> str:
     line = line.rstrip("\r")
     line = line[line.rfind("\r") + 1 :]
     return _SEQUENCE.sub("", line) if "\x1b" in line else line
 
 
-def _span(text: str, pen: Pen) -> str:
+def _span(text: str, style: _Style) -> str:
     if not text:
         return ""
     html = escape(text.translate(_CONTROL), quote=False)
-    classes = pen.classes()
+    classes = style.classes()
     return f'<span class="{classes}">{html}</span>' if classes else html
 
 
-def _apply(pen: Pen, parameters: str) -> Pen:
+def _apply(style: _Style, parameters: str) -> _Style:
     # Colons separate the parts of one colour, but few programs distinguish them from semicolons.
     codes = [int(p[:6]) if p else 0 for p in parameters.replace(":", ";").split(";")]
     at = 0
@@ -112,22 +112,28 @@ def _apply(pen: Pen, parameters: str) -> Pen:
         if code in (38, 48):
             colour, used = _extended(codes[at:])
             at += used
-            pen = pen._replace(ink=colour) if code == 38 else pen._replace(paper=colour)
+            style = (
+                style._replace(foreground=colour)
+                if code == 38
+                else style._replace(background=colour)
+            )
         else:
-            pen = _simple(pen, code)
-    return pen
+            style = _simple(style, code)
+    return style
 
 
-def _simple(pen: Pen, code: int) -> Pen:
+def _simple(style: _Style, code: int) -> _Style:
     if code == 0:
-        return Pen()
+        return _Style()
     if code in _FLAGS:
-        return pen._replace(flags="".join(sorted({*pen.flags, _FLAGS[code]})))
+        return style._replace(flags="".join(sorted({*style.flags, _FLAGS[code]})))
     if code in _OFF:
-        return pen._replace(flags="".join(f for f in pen.flags if f not in _OFF[code]))
-    if code in _INKS:
-        return pen._replace(ink=_INKS[code])
-    return pen._replace(paper=_INKS[code - 10]) if code - 10 in _INKS else pen
+        return style._replace(flags="".join(f for f in style.flags if f not in _OFF[code]))
+    if code in _FOREGROUNDS:
+        return style._replace(foreground=_FOREGROUNDS[code])
+    return (
+        style._replace(background=_FOREGROUNDS[code - 10]) if code - 10 in _FOREGROUNDS else style
+    )
 
 
 def _extended(codes: list[int]) -> tuple[int | None, int]:

@@ -30,7 +30,7 @@ def read_text(source: str | Path, *, at_most: int = TEXT_BYTES_MAX) -> str:
 
     Raises Invalid with the file name, the line and a hint.
     """
-    return plain_lines(decode_text(read_bytes(source, at_most=at_most), name_of(source)))
+    return normalize_newlines(decode_text(read_bytes(source, at_most=at_most), name_of(source)))
 
 
 def read_bytes(source: str | Path, *, at_most: int = TEXT_BYTES_MAX) -> bytes:
@@ -63,34 +63,34 @@ def decode_text(data: bytes, name: str) -> str:
     encoding = "utf-16" if data.startswith(_UTF16_MARKS) else "utf-8-sig"
     try:
         text = data.decode(encoding)
-        is_sound = "\0" not in text
+        is_valid = "\0" not in text
     except UnicodeDecodeError as error:
         text = data[: error.start].decode(encoding, errors="ignore")
-        is_sound = False
-    if is_sound:
+        is_valid = False
+    if is_valid:
         return text
     line = len(_LINE_END.findall(text.partition("\0")[0])) + 1
     cause, remedy = _cause(data)
     raise Invalid([FieldError(name, f"line {line} {cause}")], hint=remedy)
 
 
-def plain_lines(text: str) -> str:
+def normalize_newlines(text: str) -> str:
     r"""Convert Windows and classic Mac line endings to `\n`."""
     return text.replace("\r\n", "\n") if "\n" in text else text.replace("\r", "\n")
 
 
-def pasted_signs(text: str, error: str) -> str:
+def pasted_text_hint(text: str, error: str) -> str:
     """Return a hint if the error's line, or the one before, has copy-and-paste debris."""
     found = re.search(r"\bline (\d+)", error)
     number = int(found[1]) if found else 0
     near = "\n".join(text.split("\n")[max(0, number - 2) : number])
     if "```" in near:
         return "Remove the Markdown code fences (the lines with ```) from the file."
-    strange = next((c for c in near if c in _PASTED), "")
+    character = next((c for c in near if c in _PASTED), "")
     return (
-        f"That line or the line before it contains {_PASTED[strange]}. Replace it with the plain ASCII "
+        f"That line or the line before it contains {_PASTED[character]}. Replace it with the plain ASCII "
         "character."
-        if strange
+        if character
         else ""
     )
 

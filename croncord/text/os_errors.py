@@ -15,8 +15,8 @@ def os_error_text(error: Exception) -> str:
     system = getattr(error, "os_error", error)  # aiohttp wraps it
     if isinstance(system, ssl.SSLError):
         reason = getattr(system, "reason", None) or str(system)
-        told = "the other side does not use TLS" if reason == "WRONG_VERSION_NUMBER" else reason
-        return f"TLS handshake failed: {told}"
+        detail = "the other side does not use TLS" if reason == "WRONG_VERSION_NUMBER" else reason
+        return f"TLS handshake failed: {detail}"
     if isinstance(system, OSError) and system.errno:
         # Name resolution errors have their own, negative codes.
         return os.strerror(system.errno) if system.errno > 0 else str(system.strerror)

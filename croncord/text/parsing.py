@@ -20,10 +20,10 @@ _ENTRY: Final = re.compile(r'(?:"(?:[^"\\]|\\.?)*(?:"|\Z)|[^",\n])+', re.DOTALL)
 _PAIR: Final = re.compile(r'("(?:[^"\\]|\\.)*"|[^="]+)=(.*)', re.DOTALL)
 _QUOTED: Final = re.compile(r'"(?:[^"\\]|\\.)*"', re.DOTALL)
 _DASHES: Final = dict.fromkeys(map(ord, "\u2010\u2011\u2012\u2013\u2014\u2015\u2212"), "-")
-_UNSEEN: Final = dict.fromkeys(map(ord, "\u00ad\u200b\u200e\u200f\u2060\ufeff"))
+_INVISIBLE: Final = dict.fromkeys(map(ord, "\u00ad\u200b\u200e\u200f\u2060\ufeff"))
 
 
-def short_span(text: str) -> str:
+def normalize_duration(text: str) -> str:
     """Normalize a duration: `1 hour 30 min` becomes `1h30m`, and `90` becomes `90s`."""
     words = _NUMBER.sub(r" \1 ", text.lower()).split()
     if len(words) == 1:
@@ -40,9 +40,9 @@ def short_span(text: str) -> str:
     return "".join(f"{int(count)}{unit[0]}" for count, unit in zip(counts, units, strict=True))
 
 
-def seconds_in(text: str) -> int:
+def parse_seconds(text: str) -> int:
     """Parse a duration such as `90`, `5 min`, `1h30m` or `2 days` into seconds."""
-    words = _NUMBER.split(short_span(text))[1:]
+    words = _NUMBER.split(normalize_duration(text))[1:]
     return sum(
         int(count) * _SECONDS[unit] for count, unit in zip(words[::2], words[1::2], strict=True)
     )
@@ -57,7 +57,7 @@ def exact_number(text: str) -> Decimal | float:
     return number if "e" in text.lower() else Decimal(text)
 
 
-def words_in(text: str) -> list[str]:
+def parse_list(text: str) -> list[str]:
     """Split a list at commas and newlines. An entry that contains a comma must be quoted."""
     return [bare(entry) for entry in _entries(text)]
 
@@ -68,7 +68,7 @@ def quoted(text: str, special: str) -> str:
     return text if plain else json.dumps(text, ensure_ascii=False)
 
 
-def pair_in(text: str) -> tuple[str, str]:
+def parse_pair(text: str) -> tuple[str, str]:
     """Split `KEY=VALUE`. If a space precedes `=`, leading spaces of the value are stripped."""
     name, equals, value = text.partition("=")
     if not equals or not name.strip():
@@ -76,7 +76,7 @@ def pair_in(text: str) -> tuple[str, str]:
     return name.strip(), value.lstrip() if name[-1:].isspace() else value
 
 
-def pairs_in(text: str) -> dict[str, str]:
+def parse_pairs(text: str) -> dict[str, str]:
     """Parse labels such as `disk=ssd, zone=eu`, separated by commas, newlines or spaces.
 
     Ambiguous keys and values must be quoted. A single pair may contain unquoted commas.
@@ -99,15 +99,15 @@ def pairs_in(text: str) -> dict[str, str]:
 
 
 def pairs_text(pairs: Mapping[str, str]) -> str:
-    """Format labels in the syntax of `pairs_in`."""
+    """Format labels in the syntax of `parse_pairs`."""
     return ", ".join(f"{quoted(k, ',=')}={quoted(v, ',=')}" for k, v in pairs.items())
 
 
-def routes_in(entries: Iterable[str]) -> list[dict[str, Any]]:
+def parse_routes(entries: Iterable[str]) -> list[dict[str, Any]]:
     """Parse notification routes: `tag:db=dba-chat` (tag) or `etl-=etl-chat` (job name prefix)."""
     found: dict[str, list[str]] = {}
     for entry in entries:
-        jobs, channel = pair_in(entry)
+        jobs, channel = parse_pair(entry)
         if jobs == "tag:" or not channel.strip():
             raise ValueError(
                 f"{entry[:64]!r} is not a valid routing rule; write tag:TAG=CHANNEL or JOB_NAME_PREFIX=CHANNEL (examples: tag:db=dba-chat, etl-=etl-chat)"
@@ -120,7 +120,7 @@ def routes_in(entries: Iterable[str]) -> list[dict[str, Any]]:
 
 
 def route_entries(routes: Iterable[Mapping[str, Any]]) -> list[str]:
-    """Format routes in the syntax of `routes_in`."""
+    """Format routes in the syntax of `parse_routes`."""
     return [
         f"{'tag:' + route['tag'] if route.get('tag') else route.get('prefix', '')}={channel}"
         for route in routes
@@ -141,9 +141,9 @@ def bare(text: str) -> str:
         return text
 
 
-def plain_signs(text: str) -> str:
+def normalize_pasted_text(text: str) -> str:
     """Normalize pasted text to ASCII spaces, hyphens and asterisks."""
-    return unicodedata.normalize("NFKC", text.translate(_UNSEEN)).translate(_DASHES)
+    return unicodedata.normalize("NFKC", text.translate(_INVISIBLE)).translate(_DASHES)
 
 
 def _entries(text: str) -> Iterator[str]:

@@ -60,7 +60,7 @@ def new_authority(at: datetime) -> Authority:
     )
     identifier = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
     certificate = (
-        _begin(name, key, at, at + timedelta(days=AUTHORITY_DAYS), serial)
+        _certificate_builder(name, key, at, at + timedelta(days=AUTHORITY_DAYS), serial)
         .issuer_name(name)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(_usage(signs_certificates=True), critical=True)
@@ -102,7 +102,7 @@ def issue(
     identifier = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
     issuer = authority.certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier)
     certificate = (
-        _begin(subject, key, at, ends, x509.random_serial_number())
+        _certificate_builder(subject, key, at, ends, x509.random_serial_number())
         .issuer_name(authority.certificate.subject)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(_usage(signs_certificates=False), critical=True)
@@ -192,7 +192,7 @@ def _alternative_names(certificate: x509.Certificate) -> x509.SubjectAlternative
     return found.value
 
 
-def _begin(
+def _certificate_builder(
     subject: x509.Name,
     key: ec.EllipticCurvePrivateKey,
     begins: datetime,

@@ -34,43 +34,43 @@ def make_contexts(files: TlsFiles) -> Contexts:
             web=_server(files),
             nodes=_server(files, asks_for_certificate=True),
             caller=calling_context(files.cert, files.key, files.ca),
-            raft_server=_server(files, asks_for_certificate=True, newest_only=True),
+            raft_server=_server(files, asks_for_certificate=True, tls13_only=True),
             raft_client=_raft_client(files),
         )
     except (ssl.SSLError, OSError) as error:
         raise ConfigError(f"tls_cert: {files.cert} cannot be used: {error}") from None
-    _rehearse(contexts, files)
+    _self_test(contexts, files)
     return contexts
 
 
 def _server(
-    files: TlsFiles, *, asks_for_certificate: bool = False, newest_only: bool = False
+    files: TlsFiles, *, asks_for_certificate: bool = False, tls13_only: bool = False
 ) -> ssl.SSLContext:
-    context = _loaded(ssl.PROTOCOL_TLS_SERVER, files, newest_only=newest_only)
+    context = _loaded(ssl.PROTOCOL_TLS_SERVER, files, tls13_only=tls13_only)
     if asks_for_certificate:
         context.load_verify_locations(files.ca)
         context.verify_mode = ssl.CERT_REQUIRED
-    if newest_only:
+    if tls13_only:
         context.num_tickets = 0  # node connections are long-lived and never resumed
     return context
 
 
 def _raft_client(files: TlsFiles) -> ssl.SSLContext:
-    context = _loaded(ssl.PROTOCOL_TLS_CLIENT, files, newest_only=True)
+    context = _loaded(ssl.PROTOCOL_TLS_CLIENT, files, tls13_only=True)
     context.load_verify_locations(files.ca)
     context.check_hostname = False
     return context
 
 
-def _loaded(protocol: int, files: TlsFiles, *, newest_only: bool) -> ssl.SSLContext:
+def _loaded(protocol: int, files: TlsFiles, *, tls13_only: bool) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
-    context.minimum_version = ssl.TLSVersion.TLSv1_3 if newest_only else ssl.TLSVersion.TLSv1_2
+    context.minimum_version = ssl.TLSVersion.TLSv1_3 if tls13_only else ssl.TLSVersion.TLSv1_2
     # Without a password callback, OpenSSL would prompt on the terminal.
     context.load_cert_chain(files.cert, files.key, password=lambda: "")
     return context
 
 
-def _rehearse(contexts: Contexts, files: TlsFiles) -> None:
+def _self_test(contexts: Contexts, files: TlsFiles) -> None:
     """Perform an in-memory handshake with this node itself, to detect errors early."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     client = contexts.raft_client.wrap_bio(to_client, to_server)
@@ -82,12 +82,12 @@ def _rehearse(contexts: Contexts, files: TlsFiles) -> None:
             except ssl.SSLWantReadError:
                 continue
     except ssl.SSLCertVerificationError as error:
-        raise _refusal(error, files) from None
+        raise _verification_error(error, files) from None
     except ssl.SSLError as error:
         raise ConfigError(f"tls_cert: {files.cert} cannot be used: {error.reason}") from None
 
 
-def _refusal(error: ssl.SSLCertVerificationError, files: TlsFiles) -> ConfigError:
+def _verification_error(error: ssl.SSLCertVerificationError, files: TlsFiles) -> ConfigError:
     if error.verify_code in UNTRUSTED_CODES:
         return ConfigError(
             f"tls_ca: the certificate in {files.cert} is not signed by any CA in {files.ca}",

@@ -26,7 +26,7 @@ from croncord.tls.authority import (
 )
 
 
-class NodeWish(msgspec.Struct, frozen=True):
+class NodeCertRequest(msgspec.Struct, frozen=True):
     """A request for a node certificate."""
 
     name: str
@@ -94,21 +94,28 @@ class Directory:
         return sorted(path.parent.name for path in self._path.glob("*/cert.pem"))
 
     def provide(
-        self, wishes: Sequence[NodeWish], *, renew: bool = False, days_left: int = 0, days: int
+        self,
+        requests: Sequence[NodeCertRequest],
+        *,
+        renew: bool = False,
+        days_left: int = 0,
+        days: int,
     ) -> list[NodeFiles]:
         """Ensure that each node has a certificate. New ones are valid for `days`.
 
         A certificate that expires within `days_left` days is renewed. With `renew`, all are.
         """
-        for wish in wishes:
-            _check_name(wish.name)
-        return [self._provide(wish, renew, days_left, days) for wish in wishes]
+        for request in requests:
+            _check_name(request.name)
+        return [self._provide(request, days_left, days, renew=renew) for request in requests]
 
-    def _provide(self, wish: NodeWish, renew: bool, days_left: int, days: int) -> NodeFiles:  # noqa: FBT001 - one caller
-        folder = self._path / wish.name
+    def _provide(
+        self, request: NodeCertRequest, days_left: int, days: int, *, renew: bool
+    ) -> NodeFiles:
+        folder = self._path / request.name
         certificate, key = folder / "cert.pem", folder / "key.pem"
-        present = self._present(certificate, key, wish.name)
-        hosts = with_own_hosts(wish.hosts or (hosts_of(present) if present else ()))
+        present = self._present(certificate, key, request.name)
+        hosts = with_own_hosts(request.hosts or (hosts_of(present) if present else ()))
         outcome: Literal["made", "kept", "renewed"] = "made" if present is None else "renewed"
         if present is not None and not renew:
             if set(hosts_of(present)) != set(hosts):
@@ -121,9 +128,9 @@ class Directory:
         if outcome == "kept":
             assert present is not None
         else:
-            present = self._issue(wish.name, hosts, certificate, key, days)
+            present = self._issue(request.name, hosts, certificate, key, days)
         return NodeFiles(
-            name=wish.name,
+            name=request.name,
             outcome=outcome,
             hosts=hosts_of(present),
             expires_at=present.not_valid_after_utc,
@@ -176,8 +183,8 @@ def _check_name(name: str) -> None:
 
 def _write(path: Path, content: bytes) -> None:
     """Write a file atomically with mode 0600."""
-    aside = path.with_name(path.name + ".new")
-    aside.unlink(missing_ok=True)
-    aside.touch(mode=0o600, exist_ok=False)
-    aside.write_bytes(content)
-    aside.replace(path)
+    temporary = path.with_name(path.name + ".new")
+    temporary.unlink(missing_ok=True)
+    temporary.touch(mode=0o600, exist_ok=False)
+    temporary.write_bytes(content)
+    temporary.replace(path)

@@ -16,10 +16,10 @@ from croncord.web.errors import ErrorPage
 from croncord.web.middleware import (
     check_caller,
     check_site,
+    handle_errors,
     observe,
+    receive_form,
     set_headers,
-    take_form,
-    tell_errors,
 )
 from croncord.web.reads import READS, limit_reads
 from croncord.web.routes import with_any_names
@@ -50,9 +50,9 @@ def create_app(
     app = web.Application(
         middlewares=[
             observe(requests.count),
-            tell_errors(error_page),
+            handle_errors(error_page),
             check_site,
-            take_form,
+            receive_form,
             check_caller,
             limit_reads,
         ],

@@ -65,7 +65,7 @@ def is_public(path: str) -> bool:
     return path in PUBLIC_PATHS or path.startswith(PUBLIC_PREFIXES)
 
 
-def has_left(request: web.Request) -> bool:
+def has_disconnected(request: web.Request) -> bool:
     return request.transport is None or request.transport.is_closing()
 
 

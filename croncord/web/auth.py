@@ -140,12 +140,12 @@ def begin_session(request: web.Request, response: web.StreamResponse, cookie: st
     )
 
 
-def browser_mark_of(request: web.Request) -> str:
+def known_browser_cookie_of(request: web.Request) -> str:
     """Return the known-browser cookie; empty if there is none."""
     return request.cookies.get(f"{cookie_name(request)}_known", "")
 
 
-def know_browser(request: web.Request, response: web.StreamResponse, mark: str) -> None:
+def set_known_browser_cookie(request: web.Request, response: web.StreamResponse, mark: str) -> None:
     """Set the known-browser cookie, so that other clients' failures do not throttle sign-in."""
     response.set_cookie(
         f"{cookie_name(request)}_known",

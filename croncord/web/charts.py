@@ -88,11 +88,11 @@ def _counted(states: Sequence[str]) -> str:
 
 def strip(rows: Sequence[Row], *, cells: int = 30) -> Markup:
     """Draw the last runs of a job, oldest left; `rows` come newest first."""
-    return _drawn(tuple(str(row["state"]) for row in reversed(rows[:cells])), cells)
+    return _draw_strip(tuple(str(row["state"]) for row in reversed(rows[:cells])), cells)
 
 
 @lru_cache(maxsize=4096)
-def _drawn(shown: tuple[str, ...], cells: int) -> Markup:
+def _draw_strip(shown: tuple[str, ...], cells: int) -> Markup:
     """Draw a strip of states. Cached, because most jobs have identical strips."""
     start = cells - len(shown)
     width = cells * STEP - GAP

@@ -125,10 +125,10 @@ _EXITS = MappingProxyType(
 )
 
 
-_TOLD_TIME = re.compile(r"(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d)(?:\.\d{3})? UTC")
+_MESSAGE_TIME = re.compile(r"(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d)(?:\.\d{3})? UTC")
 """Matches the format of `croncord.domain.runs.explanation.when`."""
 
-_kept = lru_cache(maxsize=4096)
+_cached = lru_cache(maxsize=4096)
 """An open page formats the same times again every few seconds."""
 
 
@@ -170,7 +170,7 @@ def just_after(when: str) -> str:
     return "" if at is None else iso_utc(at + timedelta(milliseconds=1))
 
 
-@_kept
+@_cached
 def stamp(when: str | datetime | None, zone: str = "UTC", *, seconds: bool = False) -> str:
     """Format a time with weekday and zone: `Tue 24 Nov 02:30 CET`."""
     at = instant(when)
@@ -181,7 +181,7 @@ def stamp(when: str | datetime | None, zone: str = "UTC", *, seconds: bool = Fal
     return f"{local:%a} {local.day} {local:%b} {clock} {letters(local)}"
 
 
-@_kept
+@_cached
 def full_stamp(when: str | datetime | None, zone: str = "UTC") -> str:
     """Format a time with year and seconds."""
     at = instant(when)
@@ -191,7 +191,7 @@ def full_stamp(when: str | datetime | None, zone: str = "UTC") -> str:
     return f"{local.day} {local:%b %Y %H:%M:%S} {letters(local)}"
 
 
-@_kept
+@_cached
 def both_clocks(when: str | datetime | None, zone: str = "UTC") -> str:
     """Format a time in a zone and in UTC: `Tue 24 Nov 02:30:00 CET · 01:30 UTC`.
 
@@ -207,7 +207,7 @@ def both_clocks(when: str | datetime | None, zone: str = "UTC") -> str:
 
 def on_clock(sentence: str, zone: str) -> str:
     """Convert the UTC times in a generated message to another time zone."""
-    return _TOLD_TIME.sub(lambda found: full_stamp(f"{found[1]}Z", zone), sentence)
+    return _MESSAGE_TIME.sub(lambda found: full_stamp(f"{found[1]}Z", zone), sentence)
 
 
 def clock_time(when: str | datetime | None, zone: str = "UTC") -> str:

@@ -91,7 +91,7 @@ async def form_of(request: web.Request, *, keeps_run_files: bool = True) -> Form
     return request[_FORM]
 
 
-def brings_files(request: web.Request) -> bool:
+def has_input_files(request: web.Request) -> bool:
     """Return whether the form may contain input files, which can be large and slow."""
     return starts_run(request) and request.content_type == MULTIPART
 
@@ -114,12 +114,12 @@ def files_of(form: Form, prefix: str = "") -> dict[str, GivenFile]:
 async def pieces_of(file: IO[bytes]) -> AsyncGenerator[bytes, None]:
     """Yield the content of a file in chunks, from the start."""
     await asyncio.to_thread(file.seek, 0)
-    while piece := await asyncio.to_thread(file.read, 4 * _CHUNK_BYTES):
-        yield piece
+    while chunk := await asyncio.to_thread(file.read, 4 * _CHUNK_BYTES):
+        yield chunk
 
 
 async def store(
-    request: web.Request, read: Callable[[], Awaitable[bytes]], room: int = BYTES_MAX
+    request: web.Request, read: Callable[[], Awaitable[bytes]], max_bytes: int = BYTES_MAX
 ) -> tuple[IO[bytes], int]:
     """Copy the data from `read` to a temporary file, and return the file and its size.
 
@@ -127,21 +127,21 @@ async def store(
     StoreError if this node cannot write the file.
     """
     size = 0
-    if request.content_type != MULTIPART and (request.content_length or 0) > room:
+    if request.content_type != MULTIPART and (request.content_length or 0) > max_bytes:
         raise _files_too_large()
     try:
         file: IO[bytes] = await asyncio.to_thread(tempfile.TemporaryFile)
         request[_STORED] = [*request.get(_STORED, ()), file]
         while True:
             async with asyncio.timeout(PIECE_SECONDS):
-                piece = await read()
-            if not piece:
+                chunk = await read()
+            if not chunk:
                 return file, size
-            size += len(piece)
-            if size > room:
+            size += len(chunk)
+            if size > max_bytes:
                 raise _files_too_large()
             _check_received(request)
-            await asyncio.to_thread(file.write, piece)
+            await asyncio.to_thread(file.write, chunk)
     except TimeoutError:
         raise Malformed(f"the upload stalled for {PIECE_SECONDS:.0f} seconds") from None
     except OSError as error:
@@ -161,7 +161,7 @@ def _check_received(request: web.Request) -> None:
     _limit_of(request).check(request.content.total_bytes)
 
 
-def drop_stored(request: web.Request) -> None:
+def close_uploads(request: web.Request) -> None:
     """Close the request's temporary files, which deletes them."""
     for file in request.get(_STORED, ()):
         file.close()
@@ -176,8 +176,8 @@ async def _pairs(request: web.Request) -> MultiDict[str | Upload]:
 
 async def _parts(request: web.Request, *, keeps_run_files: bool) -> MultiDict[str | Upload]:
     fields: MultiDict[str | Upload] = MultiDict()
-    is_for_run, run_room = brings_files(request), BYTES_MAX
-    text_room, file_room = request.client_max_size, FILES_BYTES_MAX
+    is_for_run, run_bytes_left = has_input_files(request), BYTES_MAX
+    text_bytes_left, file_bytes_left = request.client_max_size, FILES_BYTES_MAX
     _limit_of(request).check(request.content_length)
     try:
         async for part in await request.multipart():
@@ -192,18 +192,20 @@ async def _parts(request: web.Request, *, keeps_run_files: bool) -> MultiDict[st
                 fields.add(part.name, Upload(part.filename, 0, b""))
                 continue
             if part.filename and is_for_run:
-                file, size = await store(request, partial(part.read_chunk, _CHUNK_BYTES), run_room)
-                run_room -= size
+                file, size = await store(
+                    request, partial(part.read_chunk, _CHUNK_BYTES), run_bytes_left
+                )
+                run_bytes_left -= size
                 fields.add(part.name, Upload(part.filename, size, b"", file))
                 continue
-            data, size = await _read(request, part, file_room if is_file else text_room)
+            data, size = await _read(request, part, file_bytes_left if is_file else text_bytes_left)
             if part.filename:
-                file_room -= len(data)
+                file_bytes_left -= len(data)
                 fields.add(part.name, Upload(part.filename, size, data))
             elif not is_file:  # an empty file input has an empty filename
-                if size > text_room:
+                if size > text_bytes_left:
                     raise TooLarge("the text in the form is larger than 2 MiB")
-                text_room -= size
+                text_bytes_left -= size
                 fields.add(part.name, data.decode(part.get_charset("utf-8")))
     except (ValueError, LookupError, BadHttpMessage) as error:
         cause = error.message if isinstance(error, BadHttpMessage) else error

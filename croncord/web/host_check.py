@@ -64,7 +64,7 @@ def check_origin(request: web.Request) -> None:
         raise Forbidden("cross-site requests are not allowed to make changes")
 
 
-def is_own_machine(request: web.Request) -> bool:
+def is_localhost(request: web.Request) -> bool:
     """Return whether the requested host is `localhost` or a loopback address."""
     try:
         name = _split(visit_of(request).host)[0]

@@ -11,10 +11,10 @@ from aiohttp.web_protocol import RequestHandler
 from croncord.text.os_errors import cannot_listen
 from croncord.tls.node_certificate import NodeTls
 from croncord.web.app_keys import SITE
-from croncord.web.request_origin import take_requests_as_sent
-from croncord.web.tls_listener import BACKLOG, TlsDoor
+from croncord.web.request_origin import install_proxy_handling
+from croncord.web.tls_listener import BACKLOG, TlsListener
 
-GUESTS_MAX: Final = 512
+CONNECTIONS_MAX: Final = 512
 """Connection limit. Half of the default file descriptor limit, because scripts, files and other
 nodes need descriptors too."""
 IDLE_SECONDS: Final = 60.0
@@ -26,38 +26,38 @@ _lasting: set[RequestHandler] = set()
 @contextmanager
 def lasting(request: web.Request) -> Iterator[None]:
     """Exempt the request's connection from the connection limit and from eviction."""
-    guest = request.protocol
-    _lasting.add(guest)
+    connection = request.protocol
+    _lasting.add(connection)
     try:
         yield
     finally:
-        _lasting.discard(guest)
+        _lasting.discard(connection)
 
 
-class Guests:
+class ConnectionLimiter:
     """Protocol factory that closes the oldest connection when the limit is reached.
 
     An idle connection is closed immediately, and a busy one after its response.
     """
 
-    def __init__(self, server: web.Server, *, at_most: int = GUESTS_MAX) -> None:
+    def __init__(self, server: web.Server, *, at_most: int = CONNECTIONS_MAX) -> None:
         self._server = server
         self._at_most = at_most
-        self._leaving: dict[RequestHandler, asyncio.Task[None]] = {}
+        self._closing: dict[RequestHandler, asyncio.Task[None]] = {}
 
     def __call__(self) -> RequestHandler:
         held = [each for each in self._server.connections if each not in _lasting]
         if len(held) >= self._at_most:
-            oldest = next((each for each in held if each not in self._leaving), None)
+            oldest = next((each for each in held if each not in self._closing), None)
             if oldest is not None:
-                self._let_go(oldest)
+                self._evict(oldest)
         return self._server()
 
-    def _let_go(self, guest: RequestHandler) -> None:
-        guest.close()
-        leaving = asyncio.ensure_future(guest.shutdown(timeout=None))
-        self._leaving[guest] = leaving
-        leaving.add_done_callback(lambda _: self._leaving.pop(guest, None))
+    def _evict(self, connection: RequestHandler) -> None:
+        connection.close()
+        shutdown_task = asyncio.ensure_future(connection.shutdown(timeout=None))
+        self._closing[connection] = shutdown_task
+        shutdown_task.add_done_callback(lambda _: self._closing.pop(connection, None))
 
 
 CLOSE_SECONDS: Final = 2.0
@@ -70,12 +70,12 @@ async def listen(
     port: int,
     tls: NodeTls | None = None,
     *,
-    guests_max: int = GUESTS_MAX,
+    connections_max: int = CONNECTIONS_MAX,
     idle_seconds: float = IDLE_SECONDS,
 ) -> Callable[[], Awaitable[None]]:
     """Start serving the application and return a function that stops it.
 
-    At most `guests_max` connections stay open. A connection that does not send complete request
+    At most `connections_max` connections stay open. A connection that does not send complete request
     headers within `idle_seconds` is closed. Raises ConfigError.
     """
     runner = web.AppRunner(
@@ -84,10 +84,10 @@ async def listen(
     await runner.setup()
     assert runner.server is not None, "it was set up"
     if SITE in app:
-        take_requests_as_sent(runner.server, app)
-    guests = Guests(runner.server, at_most=guests_max)
+        install_proxy_handling(runner.server, app)
+    limiter = ConnectionLimiter(runner.server, at_most=connections_max)
     try:
-        close = await _open(guests, host, port, tls)
+        close = await _open(limiter, host, port, tls)
     except OSError as error:
         await runner.cleanup()
         raise cannot_listen("http", f"{host}:{port}", error) from None
@@ -100,15 +100,15 @@ async def listen(
 
 
 async def _open(
-    guests: Guests, host: str, port: int, tls: NodeTls | None
+    limiter: ConnectionLimiter, host: str, port: int, tls: NodeTls | None
 ) -> Callable[[], Awaitable[None]]:
     """Start accepting connections and return a function that stops it. Raises OSError."""
     if tls is not None:
-        door = TlsDoor(guests, tls)
-        await door.open(host, port)
-        return door.close
+        tls_listener = TlsListener(limiter, tls)
+        await tls_listener.open(host, port)
+        return tls_listener.close
     loop = asyncio.get_running_loop()
-    listener = await loop.create_server(guests, host, port, backlog=BACKLOG)
+    listener = await loop.create_server(limiter, host, port, backlog=BACKLOG)
 
     async def close() -> None:
         listener.close()

@@ -13,9 +13,9 @@ from croncord.service import Caller, Services
 from croncord.service.runs.service import open_log
 from croncord.service.schemas import Json
 
-LOOK_AGAIN_SECONDS = 1.0
+POLL_SECONDS = 1.0
 """Polling interval for following logs when no event arrives."""
-BEGIN_SECONDS = 0.1
+START_POLL_SECONDS = 0.1
 """Polling interval for the logs of a run that was just claimed."""
 
 Stream = Literal["stdout", "stderr"]
@@ -53,7 +53,7 @@ class Output:
 
     def check(self) -> None:
         """Raise NotFound if the caller may no longer see the run's job."""
-        self._services.runs.check_reach(self._caller, self.run["id"], self.run["job_id"])
+        self._services.runs.require_visible(self._caller, self.run["id"], self.run["job_id"])
 
     @property
     def is_open(self) -> bool:
@@ -119,7 +119,7 @@ class Output:
         try:
             while self.is_open:
                 changed.clear()
-                patience = LOOK_AGAIN_SECONDS
+                wait_seconds = POLL_SECONDS
                 if self.run["state"] == "running":
                     try:
                         stored = self._stored(offset, system=system, follow=True)
@@ -128,17 +128,17 @@ class Output:
                                 offset = chunk.next_offset
                                 yield chunk
                     except NotFound:
-                        patience = BEGIN_SECONDS
+                        wait_seconds = START_POLL_SECONDS
                     except Unreachable:
                         pass  # the node either returns, or the run ends as lost
-                await self._look_again(changed, patience)
+                await self._wait_and_reload(changed, wait_seconds)
         finally:
             stop()
 
-    async def _look_again(self, changed: asyncio.Event, patience: float) -> None:
-        """Wait at most `patience` seconds for an event about the run, then reload the run."""
+    async def _wait_and_reload(self, changed: asyncio.Event, wait_seconds: float) -> None:
+        """Wait at most `wait_seconds` seconds for an event about the run, then reload the run."""
         try:
-            async with asyncio.timeout(patience):
+            async with asyncio.timeout(wait_seconds):
                 await changed.wait()
         except TimeoutError:
             pass  # reload even without an event

@@ -14,10 +14,10 @@ from croncord.errors import Malformed, NotReady, Unauthenticated
 from croncord.service.state_client import ReadNote, caller_address, caller_check, read_note
 from croncord.web import auth, errors
 from croncord.web.api.body import BODY_SECONDS
-from croncord.web.app_keys import SERVICES, SITE, has_left, is_api, is_public, path_for_logs
-from croncord.web.forms import ANONYMOUS_LIMIT, brings_files, drop_stored, form_of, limit_form
-from croncord.web.host_check import check_host, check_origin, is_own_machine
-from croncord.web.request_origin import lead_back, visit_of
+from croncord.web.app_keys import SERVICES, SITE, has_disconnected, is_api, is_public, path_for_logs
+from croncord.web.forms import ANONYMOUS_LIMIT, close_uploads, form_of, has_input_files, limit_form
+from croncord.web.host_check import check_host, check_origin, is_localhost
+from croncord.web.request_origin import add_path_prefix, visit_of
 from croncord.web.stream import stream_ended
 from croncord.web.uploads import check_upload
 
@@ -56,7 +56,7 @@ def observe(count: RequestCounter) -> Middleware:
 
     @web.middleware
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
-        begun = time.monotonic()
+        started = time.monotonic()
         note = ReadNote()
         request[_NOTE] = note
         token = read_note.set(note)
@@ -66,7 +66,7 @@ def observe(count: RequestCounter) -> Middleware:
             response = await handler(request)
             status = response.status
             if status in _DENIED:
-                _tell_denied(request, status)
+                _log_denied(request, status)
         except web.HTTPException as error:  # a redirect is raised, not returned
             status = error.status
             raise
@@ -87,7 +87,7 @@ def observe(count: RequestCounter) -> Middleware:
                 request.method,
                 path_for_logs(request.rel_url.raw_path, status),
                 status,
-                (time.monotonic() - begun) * 1000,
+                (time.monotonic() - started) * 1000,
                 auth.caller_name(request),
                 auth.address_of(request),
             )
@@ -95,7 +95,7 @@ def observe(count: RequestCounter) -> Middleware:
     return middleware
 
 
-def _tell_denied(request: web.Request, status: int) -> None:
+def _log_denied(request: web.Request, status: int) -> None:
     """Log a denied request. It changes nothing, so the audit log does not record it."""
     by, address = auth.caller_name(request), auth.address_of(request)
     path = path_for_logs(request.rel_url.raw_path, status)
@@ -110,7 +110,7 @@ def _tell_denied(request: web.Request, status: int) -> None:
     )
 
 
-def tell_errors(error_page: errors.ErrorPage | None) -> Middleware:
+def handle_errors(error_page: errors.ErrorPage | None) -> Middleware:
     """Return a middleware that converts exceptions to error responses."""
 
     @web.middleware
@@ -122,7 +122,7 @@ def tell_errors(error_page: errors.ErrorPage | None) -> Middleware:
                 raise
             return await errors.answer(request, error, error_page)
         except Exception as error:  # noqa: BLE001  # the fallback: a 500 with a number, logged
-            if isinstance(error, ConnectionError) and has_left(request):
+            if isinstance(error, ConnectionError) and has_disconnected(request):
                 return web.Response(status=400)  # the client is gone; only for the metrics
             return await errors.answer(request, error, error_page)
 
@@ -139,7 +139,7 @@ async def check_site(request: web.Request, handler: Handler) -> web.StreamRespon
 
 
 @web.middleware
-async def take_form(request: web.Request, handler: Handler) -> web.StreamResponse:
+async def receive_form(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Read the whole form before the handler runs, and reject one that arrives too slowly.
 
     A form with input files is read only after the caller's permissions are checked. An anonymous
@@ -149,7 +149,7 @@ async def take_form(request: web.Request, handler: Handler) -> web.StreamRespons
     is_anonymous = is_form and await auth.is_anonymous(request)
     if is_anonymous:
         limit_form(request, ANONYMOUS_LIMIT)
-    if is_form and not brings_files(request) and (not is_anonymous or is_public(request.path)):
+    if is_form and not has_input_files(request) and (not is_anonymous or is_public(request.path)):
         try:
             async with asyncio.timeout(BODY_SECONDS):
                 await form_of(request)
@@ -160,7 +160,7 @@ async def take_form(request: web.Request, handler: Handler) -> web.StreamRespons
     try:
         return await handler(request)
     finally:
-        drop_stored(request)
+        close_uploads(request)
 
 
 @web.middleware
@@ -186,9 +186,9 @@ async def set_headers(request: web.Request, response: web.StreamResponse) -> Non
     """Add the security, node and staleness headers to a response."""
     for name, value in (_SECURITY | _BY_STATUS.get(response.status, {})).items():
         response.headers.setdefault(name, value)
-    if request.app[SITE].tls and not is_own_machine(request):
+    if request.app[SITE].tls and not is_localhost(request):
         response.headers.setdefault("Strict-Transport-Security", _STRICT_TRANSPORT)
-    lead_back(visit_of(request), response.headers)
+    add_path_prefix(visit_of(request), response.headers)
     response.headers["Server"] = "CronCord"
     freshness = request.app[SERVICES].cluster.freshness()
     response.headers["Croncord-Node"] = _header_text(freshness["node"])

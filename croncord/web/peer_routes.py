@@ -27,14 +27,14 @@ from croncord.errors import (
 )
 from croncord.net.peer_auth import PeerVerifier, body_digest
 from croncord.protocol.peer_status import PeerStatus
-from croncord.protocol.ports import AuditPages, LedgerPages, LogKey, RunLogs, SearchOrder
+from croncord.protocol.ports import AuditPages, LedgerPages, LogKey, LogSearchRequest, RunLogs
 from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.protocol.worker import KEY_HEADER
 from croncord.protocol.worker import PATH as WORKER_PATH
 from croncord.tls.node_certificate import names_in
 from croncord.web.api.body import read_bytes
-from croncord.web.app_keys import SERVICES, has_left
-from croncord.web.worker_routes import WorkerDoor
+from croncord.web.app_keys import SERVICES, has_disconnected
+from croncord.web.worker_routes import WorkerEndpoint
 
 PATH: Final = "/internal/v1/join"
 JOIN_BYTES_MAX: Final = 16 * 1024
@@ -68,7 +68,7 @@ PAUSE_SECONDS: Final = 5.0
 
 _OFFSET_MAX = 1 << 48
 _log = logging.getLogger(__name__)
-_decode_order = msgspec.msgpack.Decoder(SearchOrder).decode
+_decode_order = msgspec.msgpack.Decoder(LogSearchRequest).decode
 _decode_freeze = msgspec.msgpack.Decoder(FreezeOrder).decode
 _decode_anchors = msgspec.msgpack.Decoder(list[Anchor]).decode
 _decode_keys = msgspec.msgpack.Decoder(list[LogKey]).decode
@@ -90,7 +90,7 @@ def peer_routes(
     verify_audit: VerifyAudit | None = None,
     wants_certificate: bool = False,
     status: Callable[[], PeerStatus] = PeerStatus,
-    workers: WorkerDoor | None = None,
+    workers: WorkerEndpoint | None = None,
 ) -> list[web.RouteDef]:
     """Return the internal routes.
 
@@ -158,7 +158,7 @@ class _Calls:
         verify_audit: VerifyAudit | None,
         wants_certificate: bool,
         status: Callable[[], PeerStatus],
-        workers: WorkerDoor | None,
+        workers: WorkerEndpoint | None,
     ) -> None:
         self._workers = workers
         self._status_of_node = status
@@ -178,7 +178,7 @@ class _Calls:
         self._check_caller(request).check_signature(
             request.method, request.raw_path, request.headers
         )
-        return _answer(self._clock.read())
+        return _msgpack_response(self._clock.read())
 
     async def worker(self, request: web.Request) -> web.StreamResponse:
         """Serve a worker's connection until it closes."""
@@ -204,7 +204,7 @@ class _Calls:
         proved = _certified_names(request)
         if proved is not None and vitals.name not in proved:
             raise Forbidden(f"the client certificate was not issued for {vitals.name}")
-        return _answer(self._receive_vitals(vitals))
+        return _msgpack_response(self._receive_vitals(vitals))
 
     async def status_of_node(self, request: web.Request) -> web.StreamResponse:
         """Report the leader, even if the caller's clock is wrong or it uses another URL."""
@@ -214,12 +214,12 @@ class _Calls:
             request.headers,
             called=f"{request.scheme}://{request.host}",
         )
-        return _answer(self._status_of_node())
+        return _msgpack_response(self._status_of_node())
 
     async def hand_over(self, request: web.Request) -> web.StreamResponse:
         await self._signed_body(request)
         await self._hand_over()
-        return _answer(None)
+        return _msgpack_response(None)
 
     async def freeze(self, request: web.Request) -> web.StreamResponse:
         body = await self._signed_body(request)
@@ -230,7 +230,7 @@ class _Calls:
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
             raise Malformed(f"invalid freeze request: {error}") from error
         await self._freeze(order)
-        return _answer(None)
+        return _msgpack_response(None)
 
     async def search(self, request: web.Request) -> web.StreamResponse:
         body = await self._signed_body(request)
@@ -238,39 +238,39 @@ class _Calls:
             order = _decode_order(body)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
             raise Malformed(f"invalid search request: {error}") from error
-        return _answer(await self._logs.search(order))
+        return _msgpack_response(await self._logs.search(order))
 
     async def ledger_days(self, request: web.Request) -> web.StreamResponse:
         self._check_without_body(request)
         if self._ledger is None:
             raise NotFound("this node stores no run history")
-        return _answer(await self._ledger.days())
+        return _msgpack_response(await self._ledger.days())
 
     async def ledger_parts(self, request: web.Request) -> web.StreamResponse:
         self._check_without_body(request)
         if self._ledger is None:
             raise NotFound("this node stores no run history")
-        return _answer(await self._ledger.parts(request.query.get("day", "")))
+        return _msgpack_response(await self._ledger.parts(request.query.get("day", "")))
 
     async def ledger_rows(self, request: web.Request) -> web.StreamResponse:
         self._check_without_body(request)
         if self._ledger is None:
             raise NotFound("this node stores no run history")
         first, last = request.query.get("first", ""), request.query.get("last", "")
-        return _answer(await self._ledger.rows_from(first, last))
+        return _msgpack_response(await self._ledger.rows_from(first, last))
 
     async def audit_days(self, request: web.Request) -> web.StreamResponse:
         self._check_without_body(request)
         if self._audit is None:
             raise NotFound("this node stores no audit log")
-        return _answer(await self._audit.days())
+        return _msgpack_response(await self._audit.days())
 
     async def audit_entries(self, request: web.Request) -> web.StreamResponse:
         self._check_without_body(request)
         if self._audit is None:
             raise NotFound("this node stores no audit log")
         day, after = request.query.get("day", ""), request.query.get("after", "")
-        return _answer(await self._audit.entries_of(day, after))
+        return _msgpack_response(await self._audit.entries_of(day, after))
 
     async def verify_audit(self, request: web.Request) -> web.StreamResponse:
         body = await self._signed_body(request)
@@ -280,7 +280,7 @@ class _Calls:
             anchors = _decode_anchors(body)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
             raise Malformed(f"invalid verification request: {error}") from error
-        return _answer(await self._verify_audit(anchors))
+        return _msgpack_response(await self._verify_audit(anchors))
 
     async def status(self, request: web.Request) -> web.StreamResponse:
         self._check_without_body(request)
@@ -288,7 +288,7 @@ class _Calls:
         status = self._logs.status(key)
         if status is None:
             raise NotFound(f"this node has no logs for run {key.run_id}")
-        return _answer(status)
+        return _msgpack_response(status)
 
     async def check(self, request: web.Request) -> web.StreamResponse:
         self._check_without_body(request)
@@ -296,31 +296,33 @@ class _Calls:
         status = await self._logs.check(key)
         if status is None:
             raise NotFound(f"this node has no intact logs for run {key.run_id}")
-        return _answer(status)
+        return _msgpack_response(status)
 
     async def prefix(self, request: web.Request) -> web.StreamResponse:
         self._check_without_body(request)
         size = _number(request, "size")
-        return _answer(await self._logs.prefix_sha256(_key(request), size))
+        return _msgpack_response(await self._logs.prefix_sha256(_key(request), size))
 
     async def fence(self, request: web.Request) -> web.StreamResponse:
         await self._signed_body(request)
-        return _answer(await self._logs.fence(_key(request)))
+        return _msgpack_response(await self._logs.fence(_key(request)))
 
     async def held(self, request: web.Request) -> web.StreamResponse:
         keys = await self._signed_keys(request)
-        return _answer(self._logs.statuses(keys))
+        return _msgpack_response(self._logs.statuses(keys))
 
     async def deleted(self, request: web.Request) -> web.StreamResponse:
         keys = await self._signed_keys(request)
-        return _answer([self._logs.is_deleted(key) or self._lacks_record(key) for key in keys])
+        return _msgpack_response(
+            [self._logs.is_deleted(key) or self._lacks_record(key) for key in keys]
+        )
 
     def _lacks_record(self, key: LogKey) -> bool:
         """Whether the run record is gone: nodes do not apply retention at the same moment."""
         return self._ledger is not None and self._ledger.get(key.run_id) is None
 
     async def whole(self, request: web.Request) -> web.StreamResponse:
-        return _answer(await self._logs.whole(await self._signed_keys(request)))
+        return _msgpack_response(await self._logs.whole(await self._signed_keys(request)))
 
     async def _signed_keys(self, request: web.Request) -> list[LogKey]:
         body = await self._signed_body(request)
@@ -331,7 +333,9 @@ class _Calls:
 
     async def tail(self, request: web.Request) -> web.StreamResponse:
         self._check_without_body(request)
-        return _answer(await self._logs.tail_offset(_key(request), _number(request, "lines")))
+        return _msgpack_response(
+            await self._logs.tail_offset(_key(request), _number(request, "lines"))
+        )
 
     async def log(self, request: web.Request) -> web.StreamResponse:
         self._check_without_body(request)
@@ -349,7 +353,7 @@ class _Calls:
                 async for data in pieces:
                     if data:
                         await response.write(data)
-                    elif has_left(request):
+                    elif has_disconnected(request):
                         break  # otherwise an idle stream never notices the disconnect
         except CronCordError as error:
             # The status line was already sent. Aborting the stream makes the client try another
@@ -420,7 +424,7 @@ def _certified_names(request: web.Request) -> frozenset[str] | None:
     return names_in(certificate) if certificate else None
 
 
-def _answer(value: object) -> web.Response:
+def _msgpack_response(value: object) -> web.Response:
     body = msgspec.msgpack.encode(value)
     return web.Response(body=body, content_type="application/msgpack")
 

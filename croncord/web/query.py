@@ -26,8 +26,8 @@ _NAMES = {
 }
 
 
-_TAKEN = frozenset({"new", "preview", "check", "bulk", "import"})
-_ANSWERS = dict.fromkeys(("yes", "true", "1"), True) | dict.fromkeys(("no", "false", "0"), False)
+_RESERVED_NAMES = frozenset({"new", "preview", "check", "bulk", "import"})
+_BOOLEANS = dict.fromkeys(("yes", "true", "1"), True) | dict.fromkeys(("no", "false", "0"), False)
 JOB_FILTERS = ("tag", "state", "node", "paused")
 RUN_FILTERS = ("state", "reason", "node", "trigger")
 NODE_FILTERS = ("state", "role")
@@ -45,7 +45,7 @@ class JobSearch(NamedTuple):
 
     def arguments(self) -> dict[str, Any]:
         """Return the search as arguments of `JobService.list`. Raises Invalid."""
-        answers = {_ANSWERS.get(value.lower()) for value in self.values("paused")}
+        answers = {_BOOLEANS.get(value.lower()) for value in self.values("paused")}
         if None in answers or len(answers) > 1:
             raise Invalid([FieldError("paused", "must be either yes or no")])
         lists = {name: self.values(name) for name in ("tag", "state", "node")}
@@ -147,7 +147,7 @@ _encoded = lru_cache(maxsize=4096)(urlencode)
 @lru_cache(maxsize=4096)
 def job_path(name: str, job_id: str) -> str:
     """Return the path of a job's page. Use the ID if the name collides with a built-in page."""
-    return f"/jobs/{job_id if name in _TAKEN else quote(name, safe='')}"
+    return f"/jobs/{job_id if name in _RESERVED_NAMES else quote(name, safe='')}"
 
 
 def local_path(target: str, default: str = "/") -> str:

@@ -12,7 +12,7 @@ from aiohttp.typedefs import Handler
 from croncord.clock.pacing import ReadBudget
 from croncord.errors import NotReady
 from croncord.web import auth
-from croncord.web.app_keys import has_left, is_public, is_refresh
+from croncord.web.app_keys import has_disconnected, is_public, is_refresh
 
 READS: web.AppKey[ReadBudget] = web.AppKey("reads", ReadBudget)
 
@@ -48,7 +48,7 @@ async def limit_reads(request: web.Request, handler: Handler) -> web.StreamRespo
                 "seconds. Scheduled runs are not affected",
                 hint="Try again in a few seconds, or use another node.",
             ) from None
-        if has_left(request):
+        if has_disconnected(request):
             raise ConnectionResetError
         auth.confirm(request)
     with budget.charged():

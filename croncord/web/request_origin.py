@@ -39,7 +39,7 @@ class Visit(NamedTuple):
         return self.origin + self.root
 
 
-class Told(NamedTuple):
+class ForwardedInfo(NamedTuple):
     """Client IP address, host and scheme as reported by trusted proxies."""
 
     address: str
@@ -65,8 +65,8 @@ def site_of(request: web.Request) -> str:
     return reached_at.rstrip("/") if public_address(reached_at) else visit_of(request).url
 
 
-def take_requests_as_sent(server: web.Server, app: web.Application) -> None:
-    """Apply `as_sent` to every request that the server creates."""
+def install_proxy_handling(server: web.Server, app: web.Application) -> None:
+    """Apply `resolve_proxies` to every request that the server creates."""
     make = server.request_factory
 
     def request_as_sent(*parts: Any) -> web.BaseRequest:
@@ -74,34 +74,34 @@ def take_requests_as_sent(server: web.Server, app: web.Application) -> None:
         assert isinstance(request, web.Request), "it is the application's server"
         site = app[SITE]
         public = public_address(app[SERVICES].replica.state.notify_rule.reached_at)
-        return as_sent(request, public, site.trusted_proxies, is_tls=site.tls)
+        return resolve_proxies(request, public, site.trusted_proxies, is_tls=site.tls)
 
     server.request_factory = request_as_sent
 
 
-def as_sent(
+def resolve_proxies(
     request: web.Request, public: PublicAddress | None, trusted: Sequence[Network], *, is_tls: bool
 ) -> web.Request:
     """Return the request with the client's IP address, its `Visit` and no path prefix."""
-    told = told_by_proxies(request, trusted) if trusted else None
-    if told is None and public is None:
+    proxied = forwarded_info(request, trusted) if trusted else None
+    if proxied is None and public is None:
         return request
-    host = (told and told.host) or request.headers.get("Host", "")
+    host = (proxied and proxied.host) or request.headers.get("Host", "")
     root = public.path if public and _is_below(public.path, request.rel_url.raw_path) else ""
-    changes: dict[str, Any] = {"remote": told.address} if told else {}
+    changes: dict[str, Any] = {"remote": proxied.address} if proxied else {}
     if root:
         url = request.rel_url
         own_path = url.raw_path.removeprefix(root) or "/"
         changes["rel_url"] = URL.build(
             path=own_path, query_string=url.raw_query_string, encoded=True
         )
-    if public and told and not told.host:
+    if public and proxied and not proxied.host:
         host = public.host  # the Host header has the proxy's internal name for this node
-    if public and public.is_at(host, with_port=told is None):
+    if public and public.is_at(host, with_port=proxied is None):
         visit = Visit(public.origin, host, public.scheme == "https", public.path, is_public=True)
     else:
-        scheme = (told and told.scheme) or request.scheme
-        is_https = scheme == "https" if told and told.scheme else is_tls
+        scheme = (proxied and proxied.scheme) or request.scheme
+        is_https = scheme == "https" if proxied and proxied.scheme else is_tls
         visit = Visit(f"{scheme}://{host}", host, is_https, root)
     sent = request.clone(**changes) if changes else request
     sent[_VISIT] = visit
@@ -112,28 +112,28 @@ def _is_below(root: str, path: str) -> bool:
     return bool(root) and (path == root or path.startswith(f"{root}/"))
 
 
-def told_by_proxies(request: web.BaseRequest, trusted: Sequence[Network]) -> Told | None:
+def forwarded_info(request: web.BaseRequest, trusted: Sequence[Network]) -> ForwardedInfo | None:
     """Parse the forwarding headers. Return None unless a trusted proxy sent them.
 
     The client is the last address in the chain that is not a trusted proxy. If `Forwarded` and
     `X-Forwarded-For` disagree, one of them is forged, and the proxy's own address is used.
     """
-    neighbour = request.remote or ""
+    peer = request.remote or ""
     headers = request.headers
     forwarded = request.forwarded
     names = ("X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto")
-    if not _is_trusted(neighbour, trusted) or not (forwarded or any(map(headers.get, names))):
+    if not _is_trusted(peer, trusted) or not (forwarded or any(map(headers.get, names))):
         return None
     by_field = [_items(headers.getall(name, ())) for name in names]
     addresses = {
-        _person(line, neighbour, trusted)
-        for line in (by_field[0], [each["for"] for each in forwarded if "for" in each])
-        if line
+        _client_address(hops, peer, trusted)
+        for hops in (by_field[0], [each["for"] for each in forwarded if "for" in each])
+        if hops
     }
     first = forwarded[0] if forwarded else {}
     scheme = next(iter(by_field[2]), first.get("proto", "")).lower()
-    return Told(
-        address=addresses.pop() if len(addresses) == 1 else neighbour,
+    return ForwardedInfo(
+        address=addresses.pop() if len(addresses) == 1 else peer,
         host=next(iter(by_field[1]), first.get("host", "")),
         scheme=scheme if scheme in DEFAULT_PORTS else "",
     )
@@ -143,9 +143,9 @@ def _items(values: Iterable[str]) -> list[str]:
     return [item.strip() for value in values for item in value.split(",") if item.strip()]
 
 
-def _person(line: Sequence[str], neighbour: str, trusted: Sequence[Network]) -> str:
-    found = neighbour
-    for text in reversed(line):
+def _client_address(hops: Sequence[str], peer: str, trusted: Sequence[Network]) -> str:
+    found = peer
+    for text in reversed(hops):
         address = _address(text)
         if not address:
             break
@@ -172,7 +172,7 @@ def _is_trusted(address: str, trusted: Sequence[Network]) -> bool:
     return bool(plain) and any(ipaddress.ip_address(plain) in network for network in trusted)
 
 
-def lead_back(visit: Visit, headers: CIMultiDict[str]) -> None:
+def add_path_prefix(visit: Visit, headers: CIMultiDict[str]) -> None:
     """Add the path prefix to redirects and cookie paths."""
     if not visit.root:
         return

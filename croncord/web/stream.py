@@ -22,7 +22,7 @@ PING_SECONDS = 15.0
 SLOW_SECONDS = 30.0
 _BUFFER_BYTES = 64 * 1024
 _PING = b": ping\n\n"
-_AT_ONCE = {"X-Accel-Buffering": "no"}
+_NO_BUFFERING = {"X-Accel-Buffering": "no"}
 """Disables response buffering in proxies that support this header."""
 _log = logging.getLogger(__name__)
 
@@ -60,7 +60,7 @@ async def send_events(
     raises if the caller may no longer read.
     """
     response = web.StreamResponse(headers={"Content-Type": "text/event-stream; charset=utf-8"})
-    response.headers.update(_AT_ONCE)
+    response.headers.update(_NO_BUFFERING)
     await response.prepare(request)
     if request.method == "HEAD":
         return response
@@ -72,8 +72,8 @@ async def send_events(
                     check()
                     await _write(response, _PING if event is None else event.encode())
         except CronCordError as error:
-            told = msgspec.json.encode(problem_of(error)).decode()
-            await _write(response, Event(told, "problem").encode())
+            problem_json = msgspec.json.encode(problem_of(error)).decode()
+            await _write(response, Event(problem_json, "problem").encode())
     return response
 
 
@@ -88,7 +88,7 @@ async def send_bytes(
 
     `check` works as in `send_events`.
     """
-    response.headers.update(_AT_ONCE)
+    response.headers.update(_NO_BUFFERING)
     await response.prepare(request)
     with _ended_by_reader(request, response):
         try:
@@ -99,7 +99,7 @@ async def send_bytes(
                     await _write(response, piece or b"")
         except CronCordError as error:
             _log.warning("the response to %s was interrupted: %s", request.path, error.message)
-            _cut_off(request)
+            _abort(request)
     return response
 
 
@@ -175,10 +175,10 @@ def _ended_by_reader(request: web.Request, response: web.StreamResponse) -> Iter
         yield
     except (ConnectionError, TimeoutError):
         response.force_close()
-        _cut_off(request)
+        _abort(request)
     except BaseException:
         # The headers were sent, so aborting is the only way to signal an incomplete response.
-        _cut_off(request)
+        _abort(request)
         raise
 
 
@@ -188,6 +188,6 @@ async def _write(response: web.StreamResponse, data: bytes) -> None:
             await response.write(data[start : start + _BUFFER_BYTES])
 
 
-def _cut_off(request: web.Request) -> None:
+def _abort(request: web.Request) -> None:
     if request.transport is not None:
         request.transport.abort()

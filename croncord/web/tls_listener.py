@@ -12,37 +12,37 @@ from collections.abc import Callable
 from typing import Final
 
 from croncord.tls.node_certificate import NodeTls
-from croncord.web.protocol_sniff import HELLO_BYTES_MAX, Greeting, read_greeting
+from croncord.web.protocol_sniff import HELLO_BYTES_MAX, ConnectionKind, sniff_protocol
 
 HANDSHAKE_SECONDS: Final = 5.0
 HANDSHAKES_MAX: Final = 256
 """Limit for pending handshakes. Beyond it, the oldest is closed."""
-_GOODBYE_SECONDS: Final = 1.0
-_LOOK_AGAIN_SECONDS: Final = 0.02
-_REST_SECONDS: Final = 0.2
+_SHUTDOWN_SECONDS: Final = 1.0
+_POLL_SECONDS: Final = 0.02
+_ACCEPT_RETRY_SECONDS: Final = 0.2
 BACKLOG: Final = 128
-_ANSWER: Final = (
+_REJECTION_BODY: Final = (
     b'{"type":"about:blank","title":"This port speaks HTTPS","status":400,'
     b'"detail":"the request used plain HTTP, but this port speaks HTTPS only",'
     b'"hint":"Use https:// instead of http://. Your request was sent unencrypted."}'
 )
-_REFUSAL: Final = (
+_REJECTION: Final = (
     b"HTTP/1.1 400 Bad Request\r\nContent-Type: application/problem+json\r\n"
-    b"Content-Length: %d\r\nConnection: close\r\n\r\n%b" % (len(_ANSWER), _ANSWER)
+    b"Content-Length: %d\r\nConnection: close\r\n\r\n%b" % (len(_REJECTION_BODY), _REJECTION_BODY)
 )
 
 _log = logging.getLogger(__name__)
 
 
-class TlsDoor:
+class TlsListener:
     """Accepts connections for an application until it is closed."""
 
-    def __init__(self, guests: Callable[[], asyncio.Protocol], tls: NodeTls) -> None:
-        self._guests = guests
+    def __init__(self, protocol_factory: Callable[[], asyncio.Protocol], tls: NodeTls) -> None:
+        self._protocol_factory = protocol_factory
         self._tls = tls
         self._listeners: list[socket.socket] = []
         self._accepting: set[asyncio.Task[None]] = set()
-        self._greeted: dict[asyncio.Task[None], None] = {}
+        self._handshakes: dict[asyncio.Task[None], None] = {}
         """Pending handshakes, oldest first."""
 
     async def open(self, host: str, port: int) -> None:
@@ -63,7 +63,7 @@ class TlsDoor:
 
     async def close(self) -> None:
         """Stop listening. Established connections stay open."""
-        ending = {*self._accepting, *self._greeted}
+        ending = {*self._accepting, *self._handshakes}
         for task in ending:
             task.cancel()
         if ending:
@@ -78,63 +78,63 @@ class TlsDoor:
                 sock, _address = await loop.sock_accept(listener)
             except OSError:
                 # Out of file descriptors, or the client disconnected. Avoid a busy loop.
-                await asyncio.sleep(_REST_SECONDS)
+                await asyncio.sleep(_ACCEPT_RETRY_SECONDS)
                 continue
-            if len(self._greeted) >= HANDSHAKES_MAX:
-                oldest = next(iter(self._greeted))
-                del self._greeted[oldest]
+            if len(self._handshakes) >= HANDSHAKES_MAX:
+                oldest = next(iter(self._handshakes))
+                del self._handshakes[oldest]
                 oldest.cancel()
-            task = asyncio.create_task(self._greet(sock))
-            self._greeted[task] = None
-            task.add_done_callback(lambda done: self._greeted.pop(done, None))
+            task = asyncio.create_task(self._handshake(sock))
+            self._handshakes[task] = None
+            task.add_done_callback(lambda done: self._handshakes.pop(done, None))
             await asyncio.sleep(0)  # sock_accept does not yield if a connection is waiting
 
-    async def _greet(self, sock: socket.socket) -> None:
+    async def _handshake(self, sock: socket.socket) -> None:
         handed_over = False
         try:
             async with asyncio.timeout(HANDSHAKE_SECONDS):
-                greeting = await _first_bytes(sock)
-                if greeting == "plain" and self._tls.required:
-                    await _refuse(sock)
-                elif greeting is not None:
+                kind = await _first_bytes(sock)
+                if kind == "plain" and self._tls.required:
+                    await _reject(sock)
+                elif kind is not None:
                     handed_over = True
-                    await self._serve(sock, greeting)
+                    await self._serve(sock, kind)
         except OSError as error:  # includes TimeoutError and TLS errors
             _log.debug("could not establish a connection: %s", error)
         finally:
             if not handed_over:
                 sock.close()
 
-    async def _serve(self, sock: socket.socket, greeting: Greeting) -> None:
+    async def _serve(self, sock: socket.socket, kind: ConnectionKind) -> None:
         loop = asyncio.get_running_loop()
         contexts = self._tls.contexts
-        if greeting == "plain":
-            await loop.connect_accepted_socket(self._guests, sock)
+        if kind == "plain":
+            await loop.connect_accepted_socket(self._protocol_factory, sock)
             return
         await loop.connect_accepted_socket(
-            self._guests,
+            self._protocol_factory,
             sock,
-            ssl=contexts.nodes if greeting == "node" else contexts.web,
+            ssl=contexts.nodes if kind == "node" else contexts.web,
             ssl_handshake_timeout=HANDSHAKE_SECONDS,
-            ssl_shutdown_timeout=_GOODBYE_SECONDS,
+            ssl_shutdown_timeout=_SHUTDOWN_SECONDS,
         )
 
 
-async def _first_bytes(sock: socket.socket) -> Greeting | None:
+async def _first_bytes(sock: socket.socket) -> ConnectionKind | None:
     """Peek at the first bytes and classify them. Return None if the client disconnected."""
     sock.setblocking(False)
     while True:
         await _readable(sock)
         try:
-            begun = sock.recv(HELLO_BYTES_MAX, socket.MSG_PEEK)
+            data = sock.recv(HELLO_BYTES_MAX, socket.MSG_PEEK)
         except BlockingIOError:
             continue
-        if not begun:
+        if not data:
             return None
-        greeting = read_greeting(begun)
-        if greeting is not None:
-            return greeting
-        await asyncio.sleep(_LOOK_AGAIN_SECONDS)  # peeking leaves the socket readable
+        kind = sniff_protocol(data)
+        if kind is not None:
+            return kind
+        await asyncio.sleep(_POLL_SECONDS)  # peeking leaves the socket readable
 
 
 async def _readable(sock: socket.socket) -> None:
@@ -147,15 +147,15 @@ async def _readable(sock: socket.socket) -> None:
         loop.remove_reader(sock)
 
 
-async def _refuse(sock: socket.socket) -> None:
+async def _reject(sock: socket.socket) -> None:
     """Ask a plain HTTP client to use HTTPS, and give it time to read the response."""
     loop = asyncio.get_running_loop()
     if not sock.recv(1, socket.MSG_PEEK).isalpha():
         return  # not HTTP
-    await loop.sock_sendall(sock, _REFUSAL)
+    await loop.sock_sendall(sock, _REJECTION)
     sock.shutdown(socket.SHUT_WR)
     with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(_GOODBYE_SECONDS):
+        async with asyncio.timeout(_SHUTDOWN_SECONDS):
             # Closing with unread bytes would reset the connection and lose the response.
             while await loop.sock_recv(sock, HELLO_BYTES_MAX):
                 pass

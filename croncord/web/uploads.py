@@ -5,7 +5,7 @@ from aiohttp import web
 from croncord.domain.jobs.field_table import value_of
 from croncord.service import Caller
 from croncord.web.app_keys import SERVICES
-from croncord.web.forms import NO_FILES_LIMIT, brings_files, limit_form
+from croncord.web.forms import NO_FILES_LIMIT, has_input_files, limit_form
 
 
 async def check_upload(request: web.Request, caller: Caller) -> None:
@@ -15,7 +15,7 @@ async def check_upload(request: web.Request, caller: Caller) -> None:
     """
     size = request.content_length
     is_small = size is not None and size <= NO_FILES_LIMIT.size
-    if not brings_files(request) or (is_small and "Content-Encoding" not in request.headers):
+    if not has_input_files(request) or (is_small and "Content-Encoding" not in request.headers):
         return
     services, path = request.app[SERVICES], request.match_info
     ref = path.get("job") or (await services.runs.get(caller, path["run"]))["job_id"]

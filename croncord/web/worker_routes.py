@@ -27,15 +27,20 @@ from croncord.protocol.worker import (
     Asked,
     Attach,
     KeyClaim,
+    MemberMessage,
     RevocationNotice,
     Revoked,
     Seal,
-    Told,
     failure_of,
     length_of,
 )
 from croncord.service.cluster.worker_keys import InvalidKey
-from croncord.service.cluster.worker_sessions import AccessEnded, ConnectedWorker, Peer, WorkerDesk
+from croncord.service.cluster.worker_sessions import (
+    AccessEnded,
+    ConnectedWorker,
+    Peer,
+    WorkerSessions,
+)
 from croncord.state.commands import COMMAND_BYTES_MAX
 from croncord.web.auth import address_of
 from croncord.web.listen import lasting
@@ -50,18 +55,18 @@ _decode_asked = msgspec.msgpack.Decoder(Asked).decode
 _log = logging.getLogger(__name__)
 
 
-class WorkerDoor:
+class WorkerEndpoint:
     """Authenticates and serves worker connections."""
 
-    def __init__(self, desk: WorkerDesk) -> None:
-        self._desk = desk
+    def __init__(self, sessions: WorkerSessions) -> None:
+        self._sessions = sessions
 
     async def serve_with_key(self, request: web.Request) -> web.StreamResponse:
         """Serve a worker that uses its own key. Raises Unauthenticated, Malformed, NotReady."""
-        words = request.headers[KEY_HEADER].split(" ")
-        if len(words) != len(KeyClaim._fields):
+        parts = request.headers[KEY_HEADER].split(" ")
+        if len(parts) != len(KeyClaim._fields):
             raise Malformed(f"invalid {KEY_HEADER} header")
-        claim, address = KeyClaim(*map(unquote, words)), address_of(request)
+        claim, address = KeyClaim(*map(unquote, parts)), address_of(request)
 
         def check(key: bytes) -> None:
             verifier = PeerVerifier(key, f"{request.scheme}://{request.host}")
@@ -71,7 +76,7 @@ class WorkerDoor:
                 raise InvalidKey(claim.name) from None
 
         try:
-            key = await self._desk.keys.authenticate(claim, check, address)
+            key = await self._sessions.keys.authenticate(claim, check, address)
         except Revoked as error:
             notice = RevocationNotice(
                 detail=error.message, proof=error.proof, may_rejoin=error.may_rejoin
@@ -79,7 +84,7 @@ class WorkerDoor:
             body = msgspec.json.encode(notice)
             return web.Response(status=error.status, body=body, content_type="application/json")
         except InvalidKey:
-            self._desk.note_refused(claim.name, claim.disk, address)
+            self._sessions.note_refused(claim.name, claim.disk, address)
             raise
         return await self._serve(request, [key.key], key.id, frozenset({claim.name}))
 
@@ -90,7 +95,7 @@ class WorkerDoor:
 
         `certified` has the names in its client certificate, if it presented one.
         """
-        return await self._serve(request, self._desk.cluster_secrets, "", certified)
+        return await self._serve(request, self._sessions.cluster_secrets, "", certified)
 
     async def _serve(
         self,
@@ -118,9 +123,9 @@ class WorkerDoor:
                 credential = "key" if key_id else "client certificate"
                 raise Forbidden(f"the {credential} was not issued for {name}")
             peer = Peer(secret, key_id, address_of(request), _certificate_end(request))
-            worker = ConnectedWorker(self._desk, greeting, connection.tell, peer)
+            worker = ConnectedWorker(self._sessions, greeting, connection.send, peer)
             await worker.admit()
-            await connection.tell(Answer(number=asked.number))
+            await connection.send(Answer(number=asked.number))
             _log.info("worker %s connected", name)
             with lasting(request):
                 await connection.serve(worker)
@@ -128,7 +133,7 @@ class WorkerDoor:
             _log.info("lost the connection to %s: %s", name, str(error) or "timed out")
         except CronCordError as error:
             _log.warning("closed the connection to %s: %s", name, error.message)
-            await connection.refuse(error)
+            await connection.reject(error)
         if request.transport is not None:
             request.transport.abort()
         return response
@@ -170,13 +175,13 @@ class _Connection:
             length = length_of(await content.readexactly(4), self._bytes_max)
             return await content.readexactly(CODE_BYTES), await content.readexactly(length)
 
-    async def refuse(self, error: CronCordError) -> None:
+    async def reject(self, error: CronCordError) -> None:
         """Send the reason for closing, if the worker's first message was authenticated."""
         if self._outgoing is not None:
             with suppress(OSError):
-                await self.tell(Answer(number=1, failure=failure_of(error)))
+                await self.send(Answer(number=1, failure=failure_of(error)))
 
-    async def tell(self, message: Told) -> None:
+    async def send(self, message: MemberMessage) -> None:
         """Send a message. Concurrent sends are serialized."""
         assert self._outgoing is not None, "the first message was read"
         async with self._writing:
@@ -191,7 +196,7 @@ class _Connection:
         async def reply(asked: Asked) -> None:
             # In both cases the connection ends, which `_read` notices.
             with suppress(OSError, AccessEnded):
-                await self.tell(await worker.answer(asked))
+                await self.send(await worker.answer(asked))
 
         try:
             while True:
@@ -220,10 +225,10 @@ class _Connection:
 
 def _certificate_end(request: web.Request) -> datetime | None:
     connection = request.transport.get_extra_info("ssl_object") if request.transport else None
-    shown = connection.getpeercert() if connection else None
-    if not shown:
+    certificate = connection.getpeercert() if connection else None
+    if not certificate:
         return None
-    return datetime.fromtimestamp(ssl.cert_time_to_seconds(shown["notAfter"]), UTC)
+    return datetime.fromtimestamp(ssl.cert_time_to_seconds(certificate["notAfter"]), UTC)
 
 
 def _decoded(body: bytes) -> Asked:

@@ -6,7 +6,7 @@ import subprocess
 import pytest
 from fleet import HANG_SECONDS, FleetNode, free_ports, wait_for
 
-from croncord.daemon.setup.service_unit import WRONG_SETTINGS
+from croncord.daemon.setup.service_unit import EXIT_INVALID_SETTINGS
 
 pytestmark = pytest.mark.cluster
 
@@ -49,7 +49,7 @@ def test_copy_of_the_leader_is_refused_and_takes_over_only_after_the_original_st
 
     copy.start()
 
-    assert copy.process.wait(HANG_SECONDS) == WRONG_SETTINGS
+    assert copy.process.wait(HANG_SECONDS) == EXIT_INVALID_SETTINGS
     said = copy.log.read_text()
     assert f"another process is running as node {original.name}" in said
     assert "croncord cluster join-token" in said

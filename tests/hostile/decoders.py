@@ -51,7 +51,7 @@ with _instrumented:
     from croncord.state.state import ClusterState
     from croncord.text.ansi import line_html
     from croncord.text.files import decode_text
-    from croncord.text.parsing import pair_in, pairs_in, seconds_in, words_in
+    from croncord.text.parsing import parse_list, parse_pair, parse_pairs, parse_seconds
     from croncord.web.query import parse_search
 
 NOW = datetime(2026, 11, 24, 12, tzinfo=UTC)
@@ -147,7 +147,7 @@ def imported_text(data: bytes) -> None:
 
 def typed_text(data: bytes) -> None:
     text = decode_text(data, "text")
-    for read in (seconds_in, pair_in, pairs_in, words_in, as_typed):
+    for read in (parse_seconds, parse_pair, parse_pairs, parse_list, as_typed):
         with contextlib.suppress(ValueError):
             read(text)
     instant_in(text, "Europe/Berlin", is_end=True)

@@ -80,11 +80,11 @@ def broken_promises(story: Story, ticking: Ticking) -> list[str]:
         },
     )
     states = ", ".join(f"{n} {state}" for state, n in sorted(verdict.states.items()))
-    story.say(f"{verdict.due} due ticks, {verdict.begun} begun; rows: {states}")
+    story.echo(f"{verdict.due} due ticks, {verdict.begun} begun; rows: {states}")
     broken += [f"{kind}: {text}" for kind, found in verdict.broken.items() for text in found]
     assert lab_call(story, "POST", "/api/v1/cluster/resume") == 200
     for text in broken[:40]:
-        story.say(f"BROKEN {text}")
+        story.echo(f"BROKEN {text}")
     return broken
 
 
@@ -124,7 +124,7 @@ def _compare_digests(story: Story, broken: list[str]) -> None:
 
     found = wait_for(seen, SETTLE_SECONDS, "all nodes to have applied the same")
     index, digest = next(iter(found.values()))
-    story.say(f"all nodes applied {index} entries; digests {digest[:16]} and equal")
+    story.echo(f"all nodes applied {index} entries; digests {digest[:16]} and equal")
     if len(set(found.values())) > 1:
         broken.append(f"the states differ: {found}")
 
@@ -163,7 +163,7 @@ def _judge_requests(story: Story, notes: list[Note], broken: list[str]) -> None:
             ("never asked for", sorted(ours - asked)),
         ):
             broken.extend(f"job {name} is {what} on {host.name}" for name in found)
-    story.say(
+    story.echo(
         f"{len(created)} jobs acknowledged, {len(deleted)} of them deleted; looked for on "
         f"{len(story.lab.hosts)} nodes"
     )
@@ -195,7 +195,7 @@ def _judge_keyed_runs(
                 broken.append(f"run {run} of key {key} is {state} on {node}")
             if state == "succeeded" and starts[key] != [run]:
                 broken.append(f"run {run} of key {key} succeeded, and it began as {starts[key]}")
-    story.say(f"{len(ids)} runs by key acknowledged, {len(starts)} begun")
+    story.echo(f"{len(ids)} runs by key acknowledged, {len(starts)} begun")
 
 
 def _counts(starts: dict[str, list[str]]) -> list[tuple[str, int]]:

@@ -62,9 +62,9 @@ class Story:
         self._directory = directory
         self._rounds = 0
         self._lines: list[str] = []
-        self.say(f"seed {seed}, notes in {directory}")
+        self.echo(f"seed {seed}, notes in {directory}")
 
-    def say(self, text: str) -> None:
+    def echo(self, text: str) -> None:
         """Tell whoever watches with -s, and keep it."""
         self._lines.append(f"{time.strftime('%H:%M:%S')} {text}")
         sys.stdout.write(self._lines[-1] + "\n")
@@ -108,7 +108,7 @@ class Story:
     def suffer(self, fault: Fault) -> None:
         """Let a fault happen and wait until every node serves changes again."""
         time.sleep(self.rng.uniform(0.5, 1.5) * CALM_SECONDS)
-        self.say(fault.what)
+        self.echo(fault.what)
         fault.begin()
         try:
             time.sleep(fault.seconds)
@@ -126,14 +126,14 @@ class Story:
         seconds = wait_for(served, RECOVERY_SECONDS, f"every node to serve after {fault.what}")
         self.recoveries.append(Recovery(fault.what, seconds))
         told = ", ".join(f"{node} {after:.1f} s" for node, after in sorted(seconds.items()))
-        self.say(f"  changes acknowledged again through {told}")
+        self.echo(f"  changes acknowledged again through {told}")
 
     def report(self, recoveries: list[Recovery]) -> None:
         """Say how long the recoveries took, and how much was asked and answered."""
         times = sorted(max(recovery.seconds.values()) for recovery in recoveries)
         first = sorted(min(recovery.seconds.values()) for recovery in recoveries)
         notes = self.notes()
-        self.say(
+        self.echo(
             f"{len(times)} faults; changes acknowledged through the first node after "
             f"{first[len(first) // 2]:.1f} s (median), {first[-1]:.1f} s (longest), through every "
             f"node after {times[len(times) // 2]:.1f} s (median), {times[-1]:.1f} s (longest)"
@@ -141,7 +141,7 @@ class Story:
         for kind in ("create", "run", "delete"):
             asked = [note for note in notes if note.kind == kind]
             clear = sum(note.clear for note in asked)
-            self.say(f"{kind}: {len(asked)} asked, {clear} acknowledged, {len(asked) - clear} not")
+            self.echo(f"{kind}: {len(asked)} asked, {clear} acknowledged, {len(asked) - clear} not")
 
 
 def others(lab: Lab, host: Host) -> list[Host]:

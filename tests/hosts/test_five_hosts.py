@@ -50,14 +50,14 @@ def test_two_may_fail_and_a_third_is_said_everywhere(story, ticking, cookie):
         for host in left:
             assert creates(lab, host, f"by-{host.name}")
             assert lab.get(host, "/api/v1/jobs/with-three?stale=allow")["name"] == "with-three"
-        story.say(f"{unlucky[0].name} and {unlucky[1].name} down: the others go on")
+        story.echo(f"{unlucky[0].name} and {unlucky[1].name} down: the others go on")
 
         third = story.rng.choice(left)
         left.remove(third)
         all_at_once(lab, "kill", [third])
         for host in left:
             wait_for(lambda h=host: says_no_quorum(lab, h, cookie), 60, f"{host.name} to say it")
-            story.say(f"{third.name} down as well: {host.name} says it in API, CLI and page")
+            story.echo(f"{third.name} down as well: {host.name} says it in API, CLI and page")
         all_at_once(lab, "boot", [*unlucky, third])
         for host in lab.hosts:
             wait_for(lambda h=host: lab.is_ready(h), 180, f"{host.name} to serve again")

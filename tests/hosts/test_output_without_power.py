@@ -50,7 +50,7 @@ def assert_readable(story, body, cut_at, host):
     lines = [line.split() for line in whole.splitlines()]
     assert [int(number) for number, _ in lines] == list(range(len(lines)))
     before = cut_at - float(lines[-1][1])
-    story.say(
+    story.echo(
         f"through {host.name}: {len(lines)} lines, the last {before * 1000:.0f} ms before the "
         f"power went, {len(torn)} bytes of a torn line"
     )
@@ -61,7 +61,7 @@ def cut(story, host):
     """Pull the plug; returns when, by the clock that all share."""
     began = time.time()
     story.lab.run("kill", host.name)
-    story.say(f"{host.name} without power; pulling the plug took {time.time() - began:.2f} s")
+    story.echo(f"{host.name} without power; pulling the plug took {time.time() - began:.2f} s")
     return began
 
 
@@ -83,13 +83,13 @@ def test_what_was_printed_a_second_before_the_power_went_is_readable_elsewhere(
             host: wait_for(lambda h=host: output(story, h, run_id), 60, f"output from {host.name}")
             for host in left
         }
-        story.say(f"readable through both others {time.time() - cut_at:.1f} s after the cut")
+        story.echo(f"readable through both others {time.time() - cut_at:.1f} s after the cut")
         for host, body in bodies.items():
             assert_readable(story, body, cut_at, host)
         run = wait_for(
             lambda: over(lab, left[0], run_id, expected, delivery), 180, f"the run to be {expected}"
         )
-        story.say(f"{delivery}: {run['state']}, attempt {run['attempt']} on {run['node']}")
+        story.echo(f"{delivery}: {run['state']}, attempt {run['attempt']} on {run['node']}")
         # Each of them alone: nobody else can be asked, so it is its own copy that is read.
         lab.cut(*left)
         try:
@@ -113,7 +113,7 @@ def test_what_was_printed_a_second_before_the_power_went_is_readable_elsewhere(
     body = wait_for(whole, 120, "all nodes to read the same")
     assert body.startswith(kept), (len(body), len(kept))
     copies = wait_for(lambda: all_copies(lab, run_id, 1), 120, "three copies")
-    story.say(f"{unlucky.name} is back: {len(body)} bytes ({len(kept)} before), on {copies}")
+    story.echo(f"{unlucky.name} is back: {len(body)} bytes ({len(kept)} before), on {copies}")
     stop(lab, run_id)
 
 

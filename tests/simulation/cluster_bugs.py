@@ -226,7 +226,7 @@ def result_lost_during_election(patch: Patch) -> None:
             command = FinishRuns(at=self._leader_now(), node=self._name, results=batch)
             with contextlib.suppress(CronCordError):
                 await self._replica.propose(command, timeout_seconds=1.0)
-            await self._on_agreed(batch)
+            await self._on_committed(batch)
             del self._results[: len(batch)]
             if not self._results:
                 self._arrived.clear()

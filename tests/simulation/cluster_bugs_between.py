@@ -34,7 +34,7 @@ def locks_are_let_go_with_the_leader(patch: Patch) -> None:
             run = state.open_runs.get(holder)
             return run is None or run.assigned_term == state.term
 
-        for name, places in map(lock_queue.name_and_places, locks):
+        for name, places in map(lock_queue.parse_lock, locks):
             held = {**state._open.held.get(name, {}), **(granted or {}).get(name, {})}
             held = {holder: count for holder, count in held.items() if is_mine(holder)}
             held.pop(run_id, None)

@@ -218,7 +218,7 @@ class SimulatedRunner:
     async def fetch_files(self, key, before):
         raise NotFound(f"scripts of the simulation leave no files: {key}, {before}")
 
-    async def fetch_given(self, key, run):
+    async def fetch_input_files(self, key, run):
         raise NotFound(f"scripts of the simulation read no files: {key}, {run}")
 
     async def wait(self, key: LogKey) -> ProcessEnd:

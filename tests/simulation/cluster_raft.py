@@ -18,7 +18,7 @@ from croncord.raft.applier import Applier
 from croncord.state.commands import encode_command
 from croncord.state.envelope import seal
 from croncord.state.image import decode_image
-from croncord.state.port import AppliedListener, ReplicaStatus, WhatFollows, nothing_follows
+from croncord.state.port import AppliedListener, FollowUpPlanner, ReplicaStatus, no_follow_ups
 from croncord.state.state import ClusterState
 
 HEARTBEAT_SECONDS = 0.3
@@ -55,7 +55,7 @@ class Member:
         self._answers: dict[int, asyncio.Future[int]] = {}
         self._questions = 0
         self._waiting: dict[int, Proposal] = {}
-        self._what_follows: WhatFollows = nothing_follows
+        self._what_follows: FollowUpPlanner = no_follow_ups
         self._status_listeners: list[Callable[[ReplicaStatus], None]] = []
         self._told: tuple[object, ...] = ()
         self._election: asyncio.TimerHandle | None = None
@@ -100,7 +100,7 @@ class Member:
         self._status_listeners.append(listener)
         return lambda: self._status_listeners.remove(listener)
 
-    def agree_along(self, what_follows: WhatFollows) -> None:
+    def set_follow_up_planner(self, what_follows: FollowUpPlanner) -> None:
         self._what_follows = what_follows
 
     def answering(self) -> frozenset[str]:

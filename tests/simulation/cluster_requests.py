@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from croncord.state.commands import TriggerRun, decode_command, encode_command
 from croncord.state.envelope import REQUEST_ID_BYTES, seal, unseal
-from croncord.state.port import WhatFollows
+from croncord.state.port import FollowUpPlanner
 
 
 class Proposal:
@@ -20,7 +20,7 @@ def answer(future: asyncio.Future[int], index: int) -> None:
         future.set_result(index)
 
 
-def sequel_of(entry: bytes, what_follows: WhatFollows) -> Iterator[bytes]:
+def sequel_of(entry: bytes, what_follows: FollowUpPlanner) -> Iterator[bytes]:
     """Yield the entries that a leader puts behind that one in the same breath."""
     own_id, body = unseal(entry)
     command = decode_command(body)

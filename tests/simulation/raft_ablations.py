@@ -116,4 +116,4 @@ def success_moves_back(self, node, message):
 
 
 def drops_the_log(self, meta):
-    self.log.replace(self._stand_ins(meta))
+    self.log.replace(self._placeholders(meta))

@@ -50,7 +50,7 @@ class LeadsAlone(Engine):
     """As it was: only a leader's other thread speaks while its disk is slow."""
 
     def beat(self):
-        if self.role == LEADER and self._may_speak:
+        if self.role == LEADER and self._may_send:
             super().beat()
 
 

@@ -43,7 +43,7 @@ class Soak:
         self.rng = rng
         self.recoveries: list[tuple[str, float | None]] = []
 
-    def say(self, text: str) -> None:
+    def echo(self, text: str) -> None:
         print(f"{time.strftime('%H:%M:%S')} {text}", flush=True)
 
     def some(self) -> list[FleetNode]:
@@ -64,7 +64,7 @@ class Soak:
         if self.rng.random() < 0.5:
             seconds = self.rng.choice([0.0, 2.0, 8.0])
             what = f"kill -9 {names}, back after {seconds:g} s"
-            self.say(what)
+            self.echo(what)
             for node in hit:
                 node.kill()
             time.sleep(seconds)
@@ -73,7 +73,7 @@ class Soak:
         else:
             seconds = self.rng.choices(STOP_SECONDS, [4, 4, 3, 1])[0]
             what = f"stop {names} for {seconds:g} s"
-            self.say(what)
+            self.echo(what)
             for node in hit:
                 node.signal(signal.SIGSTOP)
             time.sleep(seconds)
@@ -89,10 +89,10 @@ class Soak:
             fresh = [line.at for line in begun if line.nominal > healed]
             if fresh:
                 seconds = min(fresh) - healed
-                self.say(f"  scheduling is back after {seconds:.1f} s")
+                self.echo(f"  scheduling is back after {seconds:.1f} s")
                 return seconds
             time.sleep(0.25)
-        self.say("  scheduling is NOT back after 60 s")
+        self.echo("  scheduling is NOT back after 60 s")
         return None
 
     def ledger_of(self, node: FleetNode) -> list[dict]:
@@ -148,7 +148,7 @@ def run(minutes: float, count: int, seed: int, directory: Path) -> int:
     with Fleet(directory) as fleet:
         jobs, born = _create(fleet, witness, count)
         soak = Soak(fleet, witness, rng)
-        soak.say(f"{len(jobs)} jobs on {len(fleet.nodes)} nodes")
+        soak.echo(f"{len(jobs)} jobs on {len(fleet.nodes)} nodes")
         time.sleep(10)
         end = time.monotonic() + 60 * minutes
         while time.monotonic() < end:

@@ -98,13 +98,13 @@ class SmtpSink:
 class _SmtpSession(socketserver.StreamRequestHandler):
     disable_nagle_algorithm = True
 
-    def say(self, line):
+    def echo(self, line):
         self.wfile.write(line.encode() + b"\r\n")
 
     def disconnect_at(self, step):
         if faults := self.server.sink.faults.get(step):
             if response := faults.pop(0):
-                self.say(response)
+                self.echo(response)
             raise ConnectionAbortedError
 
     def handle(self):
@@ -112,28 +112,28 @@ class _SmtpSession(socketserver.StreamRequestHandler):
         if self.server.sink.is_implicit_tls:
             self.encrypt()
         self.disconnect_at("greeting")
-        self.say("220 sink")
+        self.echo("220 sink")
         self.sender, self.to = "", []
         while line := self.rfile.readline():
             words = line.decode().strip()
             verb = words.split(" ")[0].upper()
             self.disconnect_at(verb)
             if verb == "QUIT":
-                self.say("221 bye")
+                self.echo("221 bye")
                 return
             getattr(self, f"on_{verb.lower()}", self.on_other)(words)
 
     def on_ehlo(self, words):
         self.server.sink.greeted_by = words.split(" ")[1]
-        self.say("250-sink")
+        self.echo("250-sink")
         if self.server.sink.tls is not None and not self.encrypted:
-            self.say("250-STARTTLS")
+            self.echo("250-STARTTLS")
         for extension in self.server.sink.extensions:
-            self.say(f"250-{extension}")
-        self.say("250 HELP")
+            self.echo(f"250-{extension}")
+        self.echo("250 HELP")
 
     def on_starttls(self, _words):
-        self.say("220 go on")
+        self.echo("220 go on")
         self.encrypt()
 
     def encrypt(self):
@@ -145,35 +145,35 @@ class _SmtpSession(socketserver.StreamRequestHandler):
     def on_auth(self, words):
         _, method, encoded = words.split(" ")
         if method not in " ".join(self.server.sink.extensions).split():
-            self.say("504 unknown method")
+            self.echo("504 unknown method")
             return
         response = base64.b64decode(encoded).decode()
         if method == "LOGIN":
-            self.say("334 UGFzc3dvcmQ6")
+            self.echo("334 UGFzc3dvcmQ6")
             login = response, base64.b64decode(self.rfile.readline()).decode()
         elif method == "XOAUTH2":
             login = re.fullmatch("user=(.*)\x01auth=(.*)\x01\x01", response).groups()
         else:
             login = tuple(response.split("\0")[1:])
         self.server.sink.logins.append(login)
-        self.say(self.server.sink.auth_response)
+        self.echo(self.server.sink.auth_response)
 
     def on_mail(self, words):
         self.sender = words[len("MAIL FROM:") :].split(" ")[0].strip("<>")
         self.to = []
-        self.say("250 ok")
+        self.echo("250 ok")
 
     def on_rcpt(self, words):
         receiver = words[len("RCPT TO:") :].strip("<>")
         self.disconnect_at(receiver)
         if refusal := self.server.sink.refuse_one.get(receiver, self.server.sink.refuse):
-            self.say(refusal)
+            self.echo(refusal)
             return
         self.to.append(receiver)
-        self.say("250 ok")
+        self.echo("250 ok")
 
     def on_data(self, _words):
-        self.say("354 go on")
+        self.echo("354 go on")
         lines = []
         while (line := self.rfile.readline()) not in (b".\r\n", b""):
             lines.append(line.removeprefix(b"."))
@@ -184,10 +184,10 @@ class _SmtpSession(socketserver.StreamRequestHandler):
         self.server.sink.was_encrypted.append(self.encrypted)
         self.disconnect_at(".")
         self.server.sink.may_confirm.wait()
-        self.say("250 taken")
+        self.echo("250 taken")
 
     def on_other(self, _words):
-        self.say("250 ok")
+        self.echo("250 ok")
 
     def finish(self):
         for file in (self.rfile, self.wfile, self.request):

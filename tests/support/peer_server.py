@@ -14,7 +14,7 @@ from croncord.net.peer_auth import PeerVerifier
 from croncord.node.peers.client import HttpPeers
 from croncord.protocol.peer_status import PeerStatus
 from croncord.web.peer_routes import peer_routes
-from croncord.web.tls_listener import TlsDoor
+from croncord.web.tls_listener import TlsListener
 
 SECRET = b"a secret of the whole cluster"
 
@@ -93,7 +93,7 @@ class PeerServer:
         if self._tls is None:
             await web.TCPSite(self._runner, "127.0.0.1", self.port).start()
         else:
-            self._door = TlsDoor(self._runner.server, self._tls)
+            self._door = TlsListener(self._runner.server, self._tls)
             await self._door.open("127.0.0.1", self.port)
         return self
 

@@ -9,7 +9,7 @@ from sample_services import ADMIN_TOKEN, PASSWORD
 
 from croncord.web.app import create_app
 from croncord.web.app_keys import SITE
-from croncord.web.request_origin import take_requests_as_sent
+from croncord.web.request_origin import install_proxy_handling
 
 
 class NodeServer(TestServer):
@@ -21,7 +21,7 @@ class NodeServer(TestServer):
     async def start_server(self, **options):
         await super().start_server(**options)
         if SITE in self.app:
-            take_requests_as_sent(self.runner.server, self.app)
+            install_proxy_handling(self.runner.server, self.app)
 
 
 class Door:

@@ -80,7 +80,7 @@ class Inquiry(Cluster):
         """Ask about a time: text, or an instant."""
         state_client = StateClient(self.replica, ManualClock(self.now))
         text = at if isinstance(at, str) else at.isoformat()
-        return await WhyService(state_client, self.ledger).tell(EVE, job, text)
+        return await WhyService(state_client, self.ledger).explain(EVE, job, text)
 
 
 def text_of(told):

@@ -25,7 +25,7 @@ from croncord.protocol.ports import LogKey
 from croncord.protocol.vitals import Vitals
 from croncord.protocol.worker import Attach, Decided, Propose
 from croncord.raft.solo import SoloReplica
-from croncord.service.cluster.worker_sessions import WorkerDesk
+from croncord.service.cluster.worker_sessions import WorkerSessions
 from croncord.state.commands import (
     Assignment,
     AssignRuns,
@@ -35,7 +35,7 @@ from croncord.state.commands import (
     TriggerRun,
     encode_command,
 )
-from croncord.web.worker_routes import WorkerDoor
+from croncord.web.worker_routes import WorkerEndpoint
 
 ME, DISK = "w1", "d1"
 
@@ -90,11 +90,11 @@ class Site:
         await self.propose(PutJob, job_id="j", spec=spec, next_due=None)
 
     async def serve(self, port=0, desk=None):
-        door = WorkerDoor(desk or self.desk)
+        door = WorkerEndpoint(desk or self.desk)
         return await PeerServer(self.logs, port=port, workers=door).start()
 
     def new_desk(self, name, logs=None):
-        return WorkerDesk(
+        return WorkerSessions(
             name=name,
             replica=self.replica,
             logs=logs or self.logs,

@@ -1,6 +1,6 @@
 """Deletion of a user or API token, with a list of the credentials that it created."""
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.output import note
 from croncord.client.http import Client
 from croncord.client.wire import path_of
@@ -16,4 +16,4 @@ async def remove_creator(client: Client, path: str, creator: str) -> None:
         created = {"tokens": [], "webhooks": []}
     await client.delete(path)
     for heading, names in leftovers(created, creator):
-        note(f"{heading}: {', '.join(map(words.cell, names))}.")
+        note(f"{heading}: {', '.join(map(fmt.cell, names))}.")

@@ -10,7 +10,7 @@ from croncord.domain.auth.credentials import Grant, Role
 from croncord.errors import FieldError, Invalid
 
 
-def add_reach_options(verb: argparse.ArgumentParser, *, otherwise: str) -> None:
+def add_permission_options(verb: argparse.ArgumentParser, *, otherwise: str) -> None:
     """Add `--role`, `--tag`, `--run-as` and `--run-on`. `otherwise` describes the default role."""
     verb.add_argument("--role", choices=get_args(Role), help=f"role to grant; default: {otherwise}")
     verb.add_argument(
@@ -41,7 +41,7 @@ def add_reach_options(verb: argparse.ArgumentParser, *, otherwise: str) -> None:
     )
 
 
-def reach_fields(args: argparse.Namespace, otherwise: str = "viewer") -> dict[str, Any]:
+def permission_fields(args: argparse.Namespace, otherwise: str = "viewer") -> dict[str, Any]:
     """Return the API fields for these options. `otherwise` is the role if only tags are given."""
     limits: dict[str, Any] = {}
     if args.run_as:
@@ -80,7 +80,7 @@ def may_edit(holder: dict[str, Any], job: dict[str, Any]) -> bool:
     )
 
 
-def reach_words(holder: dict[str, Any]) -> str:
+def describe_permissions(holder: dict[str, Any]) -> str:
     """Summarize the permissions of a user or token."""
     grants = [grant.words() for grant in _grants(holder)]
     scopes = holder.get("scopes")

@@ -4,9 +4,9 @@ import argparse
 from datetime import UTC, datetime
 from typing import Any
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.calling import connected
-from croncord.cli.output import note, say, say_json
+from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import Nouns, add_verb
 from croncord.client.http import Client
 from croncord.client.wire import path_of
@@ -26,9 +26,7 @@ async def make_link(client: Client, args: argparse.Namespace) -> None:
     """Print a new link, and nothing else, to standard output."""
     link = await client.post(path_of("setup-link"))
     if args.json:
-        say_json(link)
+        print_json(link)
         return
-    say(link["url"])
-    note(
-        f"The link works once and expires {words.relative(link['expires_at'], datetime.now(UTC))}."
-    )
+    echo(link["url"])
+    note(f"The link works once and expires {fmt.relative(link['expires_at'], datetime.now(UTC))}.")

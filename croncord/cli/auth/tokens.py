@@ -4,11 +4,15 @@ import argparse
 from datetime import UTC, datetime, timedelta
 from typing import Any, get_args
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.auth.offboarding import remove_creator
-from croncord.cli.auth.permissions import add_reach_options, reach_fields, reach_words
+from croncord.cli.auth.permissions import (
+    add_permission_options,
+    describe_permissions,
+    permission_fields,
+)
 from croncord.cli.calling import connected
-from croncord.cli.output import Column, note, say, say_json, say_table
+from croncord.cli.output import Column, echo, note, print_json, print_table
 from croncord.cli.parser import Nouns, add_noun, add_verb, duration
 from croncord.client.http import Client
 from croncord.client.wire import path_of
@@ -27,7 +31,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "croncord token create ci --tag team-a --scope run --expires 30d",
     )
     create.add_argument("name", metavar="NAME", help="token name, such as the system that uses it")
-    add_reach_options(
+    add_permission_options(
         create, otherwise="operator if --scope is run, approve or edit, otherwise viewer"
     )
     create.add_argument(
@@ -69,52 +73,54 @@ def add_parser(nouns: Nouns[Any]) -> None:
 async def create_token(client: Client, args: argparse.Namespace) -> None:
     """Print a new token, and nothing else, to standard output."""
     otherwise = "operator" if {"run", "approve", "edit"} & {*args.scopes} else "viewer"
-    body: dict[str, Any] = {"name": args.name, **reach_fields(args, otherwise)}
+    body: dict[str, Any] = {"name": args.name, **permission_fields(args, otherwise)}
     if args.scopes:
         body["scopes"] = args.scopes
     if args.expires is not None:
         body["expires_at"] = (datetime.now(UTC) + timedelta(seconds=args.expires)).isoformat()
-    _say_secret(await client.post(path_of("tokens"), body), is_json=args.json)
+    _print_token(await client.post(path_of("tokens"), body), is_json=args.json)
 
 
 async def rotate_token(client: Client, args: argparse.Namespace) -> None:
     """Print a token's new value, and nothing else, to standard output."""
     token = await _find(client, args.token_ref)
-    made = await client.post(path_of("tokens", token["id"], "rotate"))
-    _say_secret(made, is_json=args.json)
+    issued = await client.post(path_of("tokens", token["id"], "rotate"))
+    _print_token(issued, is_json=args.json)
 
 
-def _say_secret(made: dict[str, Any], *, is_json: bool) -> None:
+def _print_token(issued: dict[str, Any], *, is_json: bool) -> None:
     if is_json:
-        say_json(made)
+        print_json(issued)
         return
-    say(made["token"])
-    note(f"Token {words.cell(made['name'])}, role {reach_words(made)}. It will not be shown again.")
+    echo(issued["token"])
+    note(
+        f"Token {fmt.cell(issued['name'])}, role {describe_permissions(issued)}. It will not be shown again."
+    )
 
 
 async def list_tokens(client: Client, args: argparse.Namespace) -> None:
     tokens = await client.items(path_of("tokens"))
     if args.json:
-        say_json({"items": tokens, "next_cursor": None, "total": len(tokens)})
+        print_json({"items": tokens, "next_cursor": None, "total": len(tokens)})
         return
     now = datetime.now(UTC)
     columns = [
         Column("ID", lambda t: t["id"]),
-        Column("NAME", lambda t: words.cell(t["name"])),
-        Column("PREFIX", lambda t: words.cell(t["prefix"])),
-        Column("ROLE", lambda t: words.cell(reach_words(t))),
-        Column("CREATED", lambda t: words.relative(t["created_at"], now)),
-        Column("CREATED BY", lambda t: words.cell(t["created_by"])),
-        Column("EXPIRES", lambda t: words.relative(t.get("expires_at"), now).replace("-", "never")),
+        Column("NAME", lambda t: fmt.cell(t["name"])),
+        Column("PREFIX", lambda t: fmt.cell(t["prefix"])),
+        Column("ROLE", lambda t: fmt.cell(describe_permissions(t))),
+        Column("CREATED", lambda t: fmt.relative(t["created_at"], now)),
+        Column("CREATED BY", lambda t: fmt.cell(t["created_by"])),
+        Column("EXPIRES", lambda t: fmt.relative(t.get("expires_at"), now).replace("-", "never")),
         Column("LAST USED", lambda t: t.get("last_used_on") or "-"),
     ]
-    say_table(columns, tokens, "There are no tokens.")
+    print_table(columns, tokens, "There are no tokens.")
 
 
 async def revoke_token(client: Client, args: argparse.Namespace) -> None:
     token = await _find(client, args.token_ref)
     await remove_creator(client, path_of("tokens", token["id"]), f"token:{token['name']}")
-    say(f"Revoked {words.cell(token['name'])}.")
+    echo(f"Revoked {fmt.cell(token['name'])}.")
 
 
 async def _find(client: Client, ref: str) -> dict[str, Any]:

@@ -6,17 +6,17 @@ import sys
 from datetime import UTC, datetime
 from typing import Any
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.auth.offboarding import remove_creator
 from croncord.cli.auth.permissions import (
-    add_reach_options,
+    add_permission_options,
+    describe_permissions,
     job_role,
-    reach_fields,
-    reach_words,
+    permission_fields,
     run_limits,
 )
 from croncord.cli.calling import connected
-from croncord.cli.output import Column, say, say_json, say_table
+from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import Nouns, add_noun, add_verb
 from croncord.client.http import Client
 from croncord.client.wire import path_of
@@ -33,7 +33,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
         example="croncord user add ada --role operator\npass show ada | croncord user add ada",
     )
     add.add_argument("name", metavar="NAME", help="username")
-    add_reach_options(add, otherwise="viewer")
+    add_permission_options(add, otherwise="viewer")
     add_verb(verbs, "list", connected(list_users), "list users", example="croncord user list")
     edit = add_verb(
         verbs,
@@ -43,7 +43,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
         example="croncord user edit ada --tag team-a --tag team-b\ncroncord user edit ada --password",
     )
     edit.add_argument("name", metavar="NAME", help="username")
-    add_reach_options(edit, otherwise="unchanged")
+    add_permission_options(edit, otherwise="unchanged")
     edit.add_argument(
         "--password",
         action="store_true",
@@ -87,19 +87,19 @@ def add_parser(nouns: Nouns[Any]) -> None:
 
 
 async def add_user(client: Client, args: argparse.Namespace) -> None:
-    body = {"name": args.name, "password": read_password(), **reach_fields(args)}
+    body = {"name": args.name, "password": read_password(), **permission_fields(args)}
     user = await client.post(path_of("users"), body)
     if args.json:
-        say_json(user)
+        print_json(user)
     else:
-        say(f"Added {words.cell(user['name'])}, role {reach_words(user)}.")
+        echo(f"Added {fmt.cell(user['name'])}, role {describe_permissions(user)}.")
 
 
 async def edit_user(client: Client, args: argparse.Namespace) -> None:
-    body = reach_fields(args)
+    body = permission_fields(args)
     known = [user for user in await client.items(path_of("users")) if user["name"] == args.name]
     if args.tags and known:
-        body = reach_fields(args, job_role(known[0]))
+        body = permission_fields(args, job_role(known[0]))
         grant = body["grants"][0]
         if grant["role"] == "operator":  # keep the limits that were not specified
             body["grants"] = [run_limits(known[0]) | grant]
@@ -111,9 +111,9 @@ async def edit_user(client: Client, args: argparse.Namespace) -> None:
         raise Invalid([FieldError("", "nothing to change: specify --role, --tag or --password")])
     user = await client.patch(path_of("users", args.name), body)
     if args.json:
-        say_json(user)
+        print_json(user)
     else:
-        say(f"Updated {words.cell(user['name'])}, role {reach_words(user)}.")
+        echo(f"Updated {fmt.cell(user['name'])}, role {describe_permissions(user)}.")
 
 
 async def change_password(client: Client, args: argparse.Namespace) -> None:
@@ -124,17 +124,17 @@ async def change_password(client: Client, args: argparse.Namespace) -> None:
         current = sys.stdin.readline().rstrip("\r\n")
     body = {"current_password": current, "password": read_password()}
     await client.put(path_of("users", args.name, "password"), body)
-    say(f"Changed the password of {words.cell(args.name)} and signed the user out everywhere.")
+    echo(f"Changed the password of {fmt.cell(args.name)} and signed the user out everywhere.")
 
 
 async def sign_out_user(client: Client, args: argparse.Namespace) -> None:
     await client.post(path_of("users", args.name, "sign-out"))
-    say(f"{words.cell(args.name)} is signed out everywhere.")
+    echo(f"{fmt.cell(args.name)} is signed out everywhere.")
 
 
 async def sign_out_all(client: Client, _args: argparse.Namespace) -> None:
     await client.delete(path_of("sessions"))
-    say("All users are signed out everywhere.")
+    echo("All users are signed out everywhere.")
 
 
 def read_password() -> str:
@@ -156,19 +156,19 @@ def read_password() -> str:
 async def list_users(client: Client, args: argparse.Namespace) -> None:
     users = await client.items(path_of("users"))
     if args.json:
-        say_json({"items": users, "next_cursor": None, "total": len(users)})
+        print_json({"items": users, "next_cursor": None, "total": len(users)})
         return
     now = datetime.now(UTC)
     columns = [
-        Column("NAME", lambda u: words.cell(u["name"])),
-        Column("ROLE", lambda u: words.cell(reach_words(u))),
-        Column("CREATED", lambda u: words.relative(u["created_at"], now)),
+        Column("NAME", lambda u: fmt.cell(u["name"])),
+        Column("ROLE", lambda u: fmt.cell(describe_permissions(u))),
+        Column("CREATED", lambda u: fmt.relative(u["created_at"], now)),
     ]
-    say_table(
+    print_table(
         columns, users, "There are no users yet. Run `croncord setup-link` to set up an admin."
     )
 
 
 async def remove_user(client: Client, args: argparse.Namespace) -> None:
     await remove_creator(client, path_of("users", args.name), f"user:{args.name}")
-    say(f"Removed {words.cell(args.name)}.")
+    echo(f"Removed {fmt.cell(args.name)}.")

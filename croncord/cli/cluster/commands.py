@@ -5,14 +5,14 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.calling import connected
-from croncord.cli.cluster.health import health_of, say_checks, say_sentence
+from croncord.cli.cluster.health import health_of, print_checks, print_health_summary
 from croncord.cli.cluster.init_tls import add_init_tls
 from croncord.cli.cluster.join_tokens import add_join_tokens
 from croncord.cli.cluster.node_trust import add_require_node_keys
-from croncord.cli.cluster.nodes import say_nodes
-from croncord.cli.output import Column, note, say, say_facts, say_json, say_table
+from croncord.cli.cluster.nodes import print_nodes
+from croncord.cli.output import Column, echo, note, print_fields, print_json, print_table
 from croncord.cli.parser import (
     Nouns,
     Verbs,
@@ -65,14 +65,14 @@ async def label_limit(client: Client, args: argparse.Namespace) -> None:
     elif args.remove:
         raise Invalid([FieldError("label", "is required with --remove")])
     if args.json:
-        say_json(answer)
+        print_json(answer)
         return
     columns = [
-        Column("LABEL", lambda item: words.cell(item["label"])),
+        Column("LABEL", lambda item: fmt.cell(item["label"])),
         Column("MAX CONCURRENT RUNS", lambda item: str(item["limit"]), align="right"),
     ]
     rows = [{"label": label, "limit": n} for label, n in sorted(answer["limits"].items())]
-    say_table(columns, rows, "No label has a limit.")
+    print_table(columns, rows, "No label has a limit.")
 
 
 _CHANGES = {
@@ -125,75 +125,74 @@ async def show_status(client: Client, args: argparse.Namespace) -> int:
     cluster = await client.get(path_of("cluster"))
     health = health_of(cluster)
     if args.json:
-        say_json(cluster)
+        print_json(cluster)
     else:
-        say_sentence(health)
-        say_checks(health.troubles, advise=False)
-        say(quorum_words(cluster))
-        say_facts(
+        print_health_summary(health)
+        print_checks(health.troubles, advise=False)
+        echo(describe_quorum(cluster))
+        print_fields(
             [
-                ("leader", words.cell(cluster.get("leader"))),
-                ("term", words.cell(cluster.get("term"))),
-                ("commit index", words.cell(cluster.get("commit_index"))),
-                ("quorum", words.cell(cluster.get("quorum"))),
-                ("version", words.printable(counted(cluster["nodes"], "version"))),
-                ("feature level", level_words(cluster.get("level"))),
+                ("leader", fmt.cell(cluster.get("leader"))),
+                ("term", fmt.cell(cluster.get("term"))),
+                ("commit index", fmt.cell(cluster.get("commit_index"))),
+                ("quorum", fmt.cell(cluster.get("quorum"))),
+                ("version", fmt.printable(counted(cluster["nodes"], "version"))),
+                ("feature level", describe_level(cluster.get("level"))),
             ]
         )
-        say_catch_up(cluster.get("catch_up", []))
-        say()
-        _say_some_nodes(cluster)
+        print_catch_up(cluster.get("catch_up", []))
+        echo()
+        _print_some_nodes(cluster)
     if not has_leader(cluster):
         return NoLeader.exit_code
     return 1 if health.is_losing_work else 0
 
 
-def _say_some_nodes(cluster: Mapping[str, Any]) -> None:
+def _print_some_nodes(cluster: Mapping[str, Any]) -> None:
     """Print the nodes. In a large cluster, print only voters and nodes that are not up."""
     nodes = cluster["nodes"]
     if len(nodes) > _NODES_MAX:
         voters = {node["name"] for node in voters_in(cluster)}
         nodes = [node for node in nodes if node["name"] in voters or node["state"] != "up"]
-    say_nodes(nodes[:_NODES_MAX])
+    print_nodes(nodes[:_NODES_MAX])
     if more := len(cluster["nodes"]) - len(nodes[:_NODES_MAX]):
-        note(f"{words.plural(more, 'more node')} not shown. See `croncord node list`.")
+        note(f"{fmt.plural(more, 'more node')} not shown. See `croncord node list`.")
 
 
-def say_catch_up(jobs: list[dict[str, Any]]) -> None:
+def print_catch_up(jobs: list[dict[str, Any]]) -> None:
     """Print the jobs that are catching up on missed runs, if any."""
     if not jobs:
         return
     now = datetime.now(UTC)
     columns = [
-        Column("CATCHING UP", lambda j: words.cell(j["job"])),
-        Column("MISSED SINCE", lambda j: words.relative(j["oldest"], now)),
+        Column("CATCHING UP", lambda j: fmt.cell(j["job"])),
+        Column("MISSED SINCE", lambda j: fmt.relative(j["oldest"], now)),
         Column("MISSED RUNS", lambda j: str(j["undecided"]), align="right"),
         Column("TO START", lambda j: str(j["launches"]), align="right"),
         Column("QUEUED", lambda j: str(j["waiting"]), align="right"),
     ]
-    say()
-    say_table(columns, jobs, "")
+    echo()
+    print_table(columns, jobs, "")
 
 
-def level_words(level: Mapping[str, Any] | None) -> str:
+def describe_level(level: Mapping[str, Any] | None) -> str:
     """Describe the cluster feature level and what keeps it below the newest."""
     if level is None:
-        return words.cell(None)
+        return fmt.cell(None)
     if level["agreed"] == level["newest"]:
         return str(level["agreed"])
     below = [
-        f"{words.cell(node['name'])} ({words.cell(node['version'])})"
-        for node in level["nodes_below"]
+        f"{fmt.cell(node['name'])} ({fmt.cell(node['version'])})" for node in level["nodes_below"]
     ]
     reasons = [f"{named(below)} must be upgraded"] if below else []
     if level["held_by"]:
         reasons.append(
-            f"held by {words.cell(level['held_by'])} (to release: croncord cluster release-level)"
+            f"held by {fmt.cell(level['held_by'])} (to release: croncord cluster release-level)"
         )
     return f"{level['agreed']} of {level['newest']}: {'; '.join(reasons) or 'will rise shortly'}"
 
 
-def quorum_words(cluster: Mapping[str, Any]) -> str:
+def describe_quorum(cluster: Mapping[str, Any]) -> str:
     """Describe the number of voters, the quorum and the fault tolerance."""
     voters, majority = cluster["voters"], cluster["majority"]
     if voters == 1:
@@ -202,10 +201,10 @@ def quorum_words(cluster: Mapping[str, Any]) -> str:
     spare = cluster["survives"]
     if not spare:
         return f"{votes}, so both must be up. Add a third voter to tolerate 1 failure."
-    may = f"it tolerates {words.plural(spare, 'failure')}"
+    may = f"it tolerates {fmt.plural(spare, 'failure')}"
     even = "" if voters % 2 else f", the same as with {voters - 1} voters"
     observers = sum(node["role"] == "observer" for node in cluster["nodes"])
-    others = f" It also has {words.plural(observers, 'non-voting observer')}." if observers else ""
+    others = f" It also has {fmt.plural(observers, 'non-voting observer')}." if observers else ""
     return f"{votes}, so {may}{even}.{others}"
 
 
@@ -215,11 +214,11 @@ async def change_cluster(client: Client, args: argparse.Namespace) -> None:
         path_of("cluster", args.verb), repeatable=args.verb != "transfer-leader"
     )
     if args.json:
-        say_json(answer)
+        print_json(answer)
     elif args.verb == "hold-level" and answer["agreed"] == answer["newest"]:
-        say(
+        echo(
             "Feature level held for the next upgrade. The last upgrade is already complete and its features are enabled. "
             "To roll back the last upgrade, restore a backup."
         )
     else:
-        say(_CHANGES[args.verb][1])
+        echo(_CHANGES[args.verb][1])

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from croncord.cli.output import Column, note, say, say_json, say_table
+from croncord.cli.output import Column, echo, note, print_json, print_table
 from croncord.cli.parser import Verbs, add_verb, at_least_one, whole_number
 from croncord.clock import SystemClock
 from croncord.errors import ConfigError
@@ -91,39 +91,39 @@ def add_init_tls(verbs: Verbs[Any]) -> None:
 def init_tls(args: argparse.Namespace) -> int:
     """Create the missing certificates and print installation instructions."""
     # Importing the cryptography library takes longer than most `cluster` subcommands run.
-    from croncord.tls.directory import Directory, NodeWish  # noqa: PLC0415 - see above
+    from croncord.tls.directory import Directory, NodeCertRequest  # noqa: PLC0415 - see above
 
     directory = Directory(args.dir, SystemClock().now())
     named = args.wishes or [(name, ()) for name in directory.names()]
-    wishes = [NodeWish(name, hosts) for name, hosts in named]
+    wishes = [NodeCertRequest(name, hosts) for name, hosts in named]
     if not wishes:
         raise ConfigError(
             "no node specified", hint="Specify each node with --name NODE --host HOST."
         )
     files = directory.provide(wishes, renew=args.renew, days_left=args.renew_within, days=args.days)
     if args.json:
-        say_json({"ca": str(directory.ca), "ca_made": directory.made_authority, "nodes": files})
+        print_json({"ca": str(directory.ca), "ca_made": directory.made_authority, "nodes": files})
         return 0
-    _tell(directory, files)
+    _print_instructions(directory, files)
     return 0
 
 
-def _tell(directory: "Directory", files: "Sequence[NodeFiles]") -> None:
-    say(f"CA {'created' if directory.made_authority else 'unchanged'}: {directory.ca}")
+def _print_instructions(directory: "Directory", files: "Sequence[NodeFiles]") -> None:
+    echo(f"CA {'created' if directory.made_authority else 'unchanged'}: {directory.ca}")
     columns = [
         Column("NODE", lambda row: row["name"]),
         Column("CERTIFICATE", lambda row: _OUTCOMES[row["outcome"]]),
         Column("EXPIRES", lambda row: f"{row['expires_at']:%Y-%m-%d}"),
         Column("HOSTS", lambda row: ", ".join(row["hosts"])),
     ]
-    say_table(columns, [{f: getattr(row, f) for f in row.__struct_fields__} for row in files], "")
-    say()
-    say("Copy these files to each node, readable only by the user that the node runs as:")
+    print_table(columns, [{f: getattr(row, f) for f in row.__struct_fields__} for row in files], "")
+    echo()
+    echo("Copy these files to each node, readable only by the user that the node runs as:")
     for row in files:
-        say(f"  {row.name}: {row.certificate}  {row.key}  {directory.ca}")
-    say("Then start the node with --tls-cert cert.pem --tls-key key.pem --tls-ca ca.pem.")
-    say("A node that already uses TLS reloads renewed certificates on SIGHUP.")
-    say("Browsers and API clients need only ca.pem: croncord --ca ca.pem, curl --cacert ca.pem.")
+        echo(f"  {row.name}: {row.certificate}  {row.key}  {directory.ca}")
+    echo("Then start the node with --tls-cert cert.pem --tls-key key.pem --tls-ca ca.pem.")
+    echo("A node that already uses TLS reloads renewed certificates on SIGHUP.")
+    echo("Browsers and API clients need only ca.pem: croncord --ca ca.pem, curl --cacert ca.pem.")
     note(
         f"note: {directory.ca_key} can sign certificates for the whole cluster. Do not copy it to the nodes."
     )

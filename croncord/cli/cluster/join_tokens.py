@@ -4,22 +4,22 @@ import argparse
 from datetime import UTC, datetime
 from typing import Any, Final, get_args
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.calling import connected
-from croncord.cli.output import Column, note, say, say_json, say_table
+from croncord.cli.output import Column, echo, note, print_json, print_table
 from croncord.cli.parser import Verbs, add_verb, at_least_one, duration, entries, option_type
 from croncord.client.http import Client
 from croncord.client.wire import path_of
 from croncord.domain.model import NodeRole
 from croncord.errors import Conflict, FieldError, Invalid
-from croncord.text.parsing import pairs_in, words_in
+from croncord.text.parsing import parse_list, parse_pairs
 
 _EPHEMERAL_SECONDS: Final = 300
 
 
 def _not_empty(text: str) -> str:
     """Reject an empty value, such as an unset shell variable, which would drop a restriction."""
-    if not words_in(text):
+    if not parse_list(text):
         raise ValueError("must not be empty")
     return text
 
@@ -105,7 +105,7 @@ def _add_create(verbs: Verbs[Any]) -> None:
     workers = verb.add_argument_group("options that imply --role worker")
     workers.add_argument(
         "--label",
-        type=option_type(lambda text: pairs_in(_not_empty(text))),
+        type=option_type(lambda text: parse_pairs(_not_empty(text))),
         action="append",
         metavar="KEY=VALUE",
         help="assign this label to the new workers (repeatable); default: the labels that a worker reports when it joins",
@@ -142,7 +142,7 @@ async def create_join_token(client: Client, args: argparse.Namespace) -> None:
     wanted = {key: value for key, value in body.items() if value is not None}
     token = await client.post(path_of("cluster", "join-token"), wanted)
     if args.json:
-        say_json(token)
+        print_json(token)
         return
     if (args.settings or args.format == "join") and not token["settings"]:
         raise Conflict(
@@ -150,14 +150,14 @@ async def create_join_token(client: Client, args: argparse.Namespace) -> None:
             hint="Run `croncord cluster init` on the node, or restart the nodes with --http and --raft set to "
             "addresses that other hosts can reach.",
         )
-    say(_instructions(token, args))
-    nodes = "any number of workers" if args.reusable else words.plural(token["uses"], "node")
-    matching = f" named {words.cell(args.name)}" if args.name else ""
+    echo(_instructions(token, args))
+    nodes = "any number of workers" if args.reusable else fmt.plural(token["uses"], "node")
+    matching = f" named {fmt.cell(args.name)}" if args.name else ""
     note(
         f"Valid for {nodes}{matching} until {token['expires_at']}. The token will not be shown again."
     )
     if "id" in token:  # since 0.4
-        note(f"To revoke it: croncord cluster revoke-join-token {words.cell(token['id'])}")
+        note(f"To revoke it: croncord cluster revoke-join-token {fmt.cell(token['id'])}")
 
 
 def _instructions(token: dict[str, Any], args: argparse.Namespace) -> str:
@@ -175,26 +175,26 @@ def _instructions(token: dict[str, Any], args: argparse.Namespace) -> str:
 async def list_join_tokens(client: Client, args: argparse.Namespace) -> None:
     tokens = (await client.get(path_of("cluster", "join-tokens")))["items"]
     if args.json:
-        say_json(tokens)
+        print_json(tokens)
         return
     now = datetime.now(UTC)
     columns = [
-        Column("ID", lambda it: words.cell(it["id"])),
-        Column("ROLE", lambda it: words.cell(it["role"])),
-        Column("NAME", lambda it: words.cell(it["name"])),
-        Column("LABELS", lambda it: words.cell(it["labels"])),
-        Column("ONLY FOR", lambda it: words.cell(it["only_for"])),
+        Column("ID", lambda it: fmt.cell(it["id"])),
+        Column("ROLE", lambda it: fmt.cell(it["role"])),
+        Column("NAME", lambda it: fmt.cell(it["name"])),
+        Column("LABELS", lambda it: fmt.cell(it["labels"])),
+        Column("ONLY FOR", lambda it: fmt.cell(it["only_for"])),
         Column("EPHEMERAL", _ephemeral),
         Column("USES LEFT", lambda it: "unlimited" if it["reusable"] else str(it["uses_left"])),
-        Column("LAST USED BY", lambda it: words.cell(it["used_by"][:-4:-1])),
-        Column("CREATED BY", lambda it: words.cell(it["created_by"])),
-        Column("EXPIRES", lambda it: words.relative(it["expires_at"], now)),
+        Column("LAST USED BY", lambda it: fmt.cell(it["used_by"][:-4:-1])),
+        Column("CREATED BY", lambda it: fmt.cell(it["created_by"])),
+        Column("EXPIRES", lambda it: fmt.relative(it["expires_at"], now)),
     ]
-    say_table(columns, tokens, "There are no join tokens.")
+    print_table(columns, tokens, "There are no join tokens.")
 
 
 def _ephemeral(token: dict[str, Any]) -> str:
-    return words.span(token["ephemeral_seconds"]) if token["ephemeral_seconds"] else "-"
+    return fmt.span(token["ephemeral_seconds"]) if token["ephemeral_seconds"] else "-"
 
 
 async def revoke_join_token(client: Client, args: argparse.Namespace) -> None:
@@ -202,8 +202,8 @@ async def revoke_join_token(client: Client, args: argparse.Namespace) -> None:
     token_id = args.id.removeprefix("join_").partition(".")[0]
     await client.delete(path_of("cluster", "join-tokens", token_id))
     if args.json:
-        say_json({"id": token_id, "state": "revoked"})
+        print_json({"id": token_id, "state": "revoked"})
     else:
-        say(
-            f"Revoked join token {words.cell(token_id)}. The nodes that it admitted stay in the cluster."
+        echo(
+            f"Revoked join token {fmt.cell(token_id)}. The nodes that it admitted stay in the cluster."
         )

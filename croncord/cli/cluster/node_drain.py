@@ -5,9 +5,9 @@ import asyncio
 from collections.abc import Sequence
 from typing import Any, Final
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.calling import connected
-from croncord.cli.output import note, say, say_json
+from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import Verbs, add_verb, option_type
 from croncord.cli.progress import Progress, Steps
 from croncord.cli.runs.wait import OUTAGE_SECONDS
@@ -15,9 +15,9 @@ from croncord.client.http import Client
 from croncord.client.wire import path_of
 from croncord.domain.health import named, voters_in
 from croncord.errors import FieldError, Invalid, NotFound
-from croncord.text.parsing import pairs_in, pairs_text
+from croncord.text.parsing import pairs_text, parse_pairs
 
-_DOES: Final = {
+_MESSAGES: Final = {
     "drain": "Draining {}: no new runs start there, and runs in progress continue.",
     "undrain": "Undrained {}: new runs can start there again.",
 }
@@ -26,7 +26,7 @@ _PAUSE_SECONDS: Final = 1.0
 
 def _label(text: str) -> str:
     """Reject a selector that would match unintended nodes, such as `rack=` without a value."""
-    labels = pairs_in(text)
+    labels = parse_pairs(text)
     if not labels or not all(labels.values()):
         raise ValueError(f"{text[:64]!r} is not in KEY=VALUE format")
     return pairs_text(labels)
@@ -67,7 +67,7 @@ def add_label_option(verb: argparse.ArgumentParser) -> None:
     )
 
 
-def labels_asked_for(args: argparse.Namespace) -> str:
+def label_selector(args: argparse.Namespace) -> str:
     """Return all `--label` values joined by commas; empty if there are none."""
     return ", ".join(args.label or ())
 
@@ -80,15 +80,15 @@ async def change_draining(client: Client, args: argparse.Namespace) -> None:
         return
     node = await client.post(path_of("nodes", args.node, args.verb), repeatable=True)
     if not args.json:
-        say(_DOES[args.verb].format(words.cell(args.node)))
+        echo(_MESSAGES[args.verb].format(fmt.cell(args.node)))
     if args.verb == "drain" and args.wait:
         await _wait_until_idle(client, {args.node})
     if args.json:
-        say_json(node)
+        print_json(node)
 
 
 async def _change_labelled(client: Client, args: argparse.Namespace) -> None:
-    labels = labels_asked_for(args)
+    labels = label_selector(args)
     found = (await client.get(path_of("nodes"), {"label": labels}))["items"]
     if not found:
         raise NotFound(
@@ -102,61 +102,63 @@ async def _change_labelled(client: Client, args: argparse.Namespace) -> None:
             await client.post(path_of("nodes", node["name"], args.verb), repeatable=True)
     names = {node["name"] for node in found}
     if not args.json:
-        machines = words.plural(len(found), "node")
-        say(_DOES[args.verb].format(f"{machines} with {words.printable(labels)}"))
+        machines = fmt.plural(len(found), "node")
+        echo(_MESSAGES[args.verb].format(f"{machines} with {fmt.printable(labels)}"))
     if is_drain:
         before = [node for node in found if node["draining"]]
         if before:
             note(
                 f"Already draining: {_named(before)}. A later `node undrain` with the same --label will undrain these nodes too."
             )
-        await _warn_of_lost_majority(client, names)
+        await _warn_of_quorum_loss(client, names)
         if args.wait:
             await _wait_until_idle(client, names)
     elif down := [node for node in found if node["state"] == "down"]:
         note(f"Still down: {_named(down)}.")
     if args.json:
         nodes = (await client.get(path_of("nodes")))["items"]
-        say_json([node for node in nodes if node["name"] in names])
+        print_json([node for node in nodes if node["name"] in names])
 
 
-async def _warn_of_lost_majority(client: Client, names: set[str]) -> None:
+async def _warn_of_quorum_loss(client: Client, names: set[str]) -> None:
     """Warn if the cluster would lose its quorum while all of these nodes are down."""
     voters = voters_in({"nodes": (await client.get(path_of("nodes")))["items"]})
     here = sum(node["name"] in names for node in voters)
     left = sum(node["name"] not in names and node["state"] != "down" for node in voters)
     if here and left <= len(voters) // 2:
         note(
-            f"These nodes include {here} of {words.plural(len(voters), 'voter')}. "
+            f"These nodes include {here} of {fmt.plural(len(voters), 'voter')}. "
             "If they are all down at once, the cluster loses its quorum and no runs start on any node."
         )
 
 
 async def _wait_until_idle(client: Client, names: set[str]) -> None:
     """Wait for two consecutive polls without active runs, since a new run may be in flight."""
-    idle_looks, told = 0, False
+    idle_polls, is_announced = 0, False
     with Progress("Waiting") as progress:
         while True:
-            nodes = (await client.get(path_of("nodes"), outlast_seconds=OUTAGE_SECONDS))["items"]
-            busy = [node for node in nodes if node["name"] in names and _in_hand(node)]
-            idle_looks = 0 if busy else idle_looks + 1
-            if idle_looks == 2:
+            nodes = (await client.get(path_of("nodes"), retry_unreachable_seconds=OUTAGE_SECONDS))[
+                "items"
+            ]
+            busy = [node for node in nodes if node["name"] in names and _active_run_count(node)]
+            idle_polls = 0 if busy else idle_polls + 1
+            if idle_polls == 2:
                 break
             if busy:
-                runs = words.plural(sum(map(_in_hand, busy)), "run")
+                runs = fmt.plural(sum(map(_active_run_count, busy)), "run")
                 text = f"for {runs} on {_named(busy)}"
-                if not told:
+                if not is_announced:
                     note(f"Waiting {text}.")
-                    told = True
+                    is_announced = True
                 progress.tell(1 - len(busy) / len(names), text)
             await asyncio.sleep(_PAUSE_SECONDS)
     note("Drain complete: no active runs remain.")
 
 
-def _in_hand(node: dict[str, Any]) -> int:
+def _active_run_count(node: dict[str, Any]) -> int:
     """Return the node's active run count. Release 0.1.0 reports only running runs."""
     return int(node.get("open_runs", node["running_runs"]))
 
 
 def _named(nodes: Sequence[dict[str, Any]]) -> str:
-    return named([words.cell(node["name"]) for node in nodes])
+    return named([fmt.cell(node["name"]) for node in nodes])

@@ -5,10 +5,10 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.calling import connected
 from croncord.cli.cluster.join_tokens import tags
-from croncord.cli.output import ask, can_ask, note, say, say_json
+from croncord.cli.output import ask, can_ask, echo, note, print_json
 from croncord.cli.parser import Verbs, add_verb
 from croncord.client.http import Client
 from croncord.client.wire import path_of
@@ -67,75 +67,75 @@ def add_require_node_keys(verbs: Verbs[Any]) -> None:
 async def accept_labels(client: Client, args: argparse.Namespace) -> int:
     """Show the current and the requested labels, and accept exactly those that were shown."""
     node = await client.get(path_of("nodes", args.node))
-    name, requested = words.cell(node["name"]), node.get("requested_labels")
+    name, requested = fmt.cell(node["name"]), node.get("requested_labels")
     if requested is None:
         raise Conflict(
             f"{name} has not requested other labels",
             hint="Change the labels in the worker's settings and restart it, then try again.",
         )
-    show = note if args.json else say
-    show(f"Current labels:   {words.cell(node['labels'] or 'none')}")
-    show(f"Requested labels: {words.cell(requested or 'none')}")
+    show = note if args.json else echo
+    show(f"Current labels:   {fmt.cell(node['labels'] or 'none')}")
+    show(f"Requested labels: {fmt.cell(requested or 'none')}")
     if can_ask() and not ask(f"Let {name} receive the jobs and secrets for these labels?"):
         note("Nothing was changed.")
         return 1
     node = await client.post(path_of("nodes", args.node, "accept"), {"labels": requested})
     if args.json:
-        say_json(node)
+        print_json(node)
     else:
-        say(f"Accepted the requested labels of {name}.")
+        echo(f"Accepted the requested labels of {name}.")
     return 0
 
 
 async def reserve_node(client: Client, args: argparse.Namespace) -> None:
     body = {"only_for": args.only_for or []}
     node = await client.put(path_of("nodes", args.node, "reservation"), body)
-    name = words.cell(node["name"])
+    name = fmt.cell(node["name"])
     if args.json:
-        say_json(node)
+        print_json(node)
     elif node["only_for"]:
-        say(f"{name} is reserved for jobs tagged {words.cell(' or '.join(node['only_for']))}.")
+        echo(f"{name} is reserved for jobs tagged {fmt.cell(' or '.join(node['only_for']))}.")
     else:
-        say(f"{name} is not reserved.")
+        echo(f"{name} is not reserved.")
 
 
 async def show_secrets(client: Client, args: argparse.Namespace) -> None:
     """Print the secrets that a current or removed node has received."""
     report = await client.get(path_of("nodes", args.node, "secrets"))
     if args.json:
-        say_json(report)
+        print_json(report)
         return
     if report["removed_at"]:
-        removed = words.absolute(report["removed_at"], datetime.now(UTC))
-        say(f"{words.cell(report['name'])} was removed at {removed}.")
-    say_secrets(report)
+        removed = fmt.absolute(report["removed_at"], datetime.now(UTC))
+        echo(f"{fmt.cell(report['name'])} was removed at {removed}.")
+    print_secrets(report)
 
 
-def say_secrets(report: Mapping[str, Any]) -> None:
+def print_secrets(report: Mapping[str, Any]) -> None:
     """Print the secrets that a node has received, and the next steps."""
-    name = words.cell(report["name"])
+    name = fmt.cell(report["name"])
     if report["cluster_secret"] == "current":  # noqa: S105  # says which one, not its value
-        say(f"{name} has had the cluster secret, which gives access to all secrets.")
+        echo(f"{name} has had the cluster secret, which gives access to all secrets.")
     elif report["secrets"]:
-        say(f"{name} has received these secrets:")
+        echo(f"{name} has received these secrets:")
     else:
-        say(f"No secrets are recorded for {name}.")
+        echo(f"No secrets are recorded for {name}.")
     for secret in report["secrets"]:
-        say(f"  {words.cell(secret)}")
+        echo(f"  {fmt.cell(secret)}")
     if report["next_steps"]:
-        say("If the machine may be compromised:")
+        echo("If the machine may be compromised:")
     for number, step in enumerate(report["next_steps"], 1):
-        say(f"  {number}. {words.cell(step)}")
+        echo(f"  {number}. {fmt.cell(step)}")
 
 
 async def require_node_keys(client: Client, args: argparse.Namespace) -> None:
     policy = await client.put(path_of("cluster", "node-keys"), {"required": not args.off})
     if args.json:
-        say_json(policy)
+        print_json(policy)
     elif not policy["required"]:
-        say("Workers can join and connect with the cluster secret again.")
+        echo("Workers can join and connect with the cluster secret again.")
     else:
-        say("Workers now need a join token to join, and their own key to connect.")
+        echo("Workers now need a join token to join, and their own key to connect.")
         if policy["secret_exposed"]:
             note(
                 "Workers have known the cluster secret, which still admits members. "

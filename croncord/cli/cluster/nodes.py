@@ -5,11 +5,11 @@ import contextlib
 from datetime import UTC, datetime
 from typing import Any
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.calling import connected
-from croncord.cli.cluster.node_drain import add_drain, add_label_option, labels_asked_for
-from croncord.cli.cluster.node_trust import add_node_trust, say_secrets
-from croncord.cli.output import Column, say, say_facts, say_json, say_table, state_colour
+from croncord.cli.cluster.node_drain import add_drain, add_label_option, label_selector
+from croncord.cli.cluster.node_trust import add_node_trust, print_secrets
+from croncord.cli.output import Column, echo, print_fields, print_json, print_table, state_colour
 from croncord.cli.parser import Nouns, SingleValue, add_noun, add_verb, duration
 from croncord.client.http import Client
 from croncord.client.wire import path_of
@@ -102,45 +102,45 @@ def add_parser(nouns: Nouns[Any]) -> None:
 
 
 async def list_nodes(client: Client, args: argparse.Namespace) -> None:
-    asked = {name: getattr(args, name) for name in ("state", "role", "version")}
-    asked |= {"label": labels_asked_for(args), "q": " ".join(args.q)}
-    wanted = {name: value for name, value in asked.items() if value}
+    filters = {name: getattr(args, name) for name in ("state", "role", "version")}
+    filters |= {"label": label_selector(args), "q": " ".join(args.q)}
+    wanted = {name: value for name, value in filters.items() if value}
     nodes = (await client.get(path_of("nodes"), wanted))["items"]
     if args.json:
-        say_json(nodes)
+        print_json(nodes)
     else:
-        say_nodes(nodes, "No nodes match." if wanted else "There are no nodes yet.")
+        print_nodes(nodes, "No nodes match." if wanted else "There are no nodes yet.")
 
 
-def say_nodes(nodes: list[dict[str, Any]], empty: str = "") -> None:
+def print_nodes(nodes: list[dict[str, Any]], empty: str = "") -> None:
     """Print a table of nodes, with a version column if their versions differ."""
     now = datetime.now(UTC)
     columns = [
-        Column("NAME", lambda n: words.cell(n["name"])),
+        Column("NAME", lambda n: fmt.cell(n["name"])),
         Column("STATE", lambda n: n["state"], colour=state_colour),
-        Column("ROLE", lambda n: words.cell(n["role"])),
+        Column("ROLE", lambda n: fmt.cell(n["role"])),
         Column("RUNS", lambda n: _number(n.get("running_runs")), align="right"),
         Column("CPU", lambda n: _number(n.get("cpu_percent"), "%"), align="right"),
         Column("MEMORY", lambda n: _share(n.get("memory")), align="right"),
         Column("DISK", lambda n: _share(n.get("disk")), align="right"),
         Column("CLOCK OFFSET", lambda n: _offset(n.get("clock_offset_ms")), align="right"),
-        Column("LAST SEEN", lambda n: words.relative(n.get("last_seen"), now)),
-        Column("HTTP", lambda n: words.cell(n.get("http"))),
-        Column("LABELS", lambda n: words.cell(n.get("labels"))),
+        Column("LAST SEEN", lambda n: fmt.relative(n.get("last_seen"), now)),
+        Column("HTTP", lambda n: fmt.cell(n.get("http"))),
+        Column("LABELS", lambda n: fmt.cell(n.get("labels"))),
     ]
     if len({node["version"] for node in nodes if node.get("version")}) > 1:
-        columns.insert(2, Column("VERSION", lambda n: words.cell(n.get("version"))))
+        columns.insert(2, Column("VERSION", lambda n: fmt.cell(n.get("version"))))
     if any(node.get("credential") for node in nodes):
         columns.append(Column("CREDENTIAL", lambda n: _credential(n, now)))
     if any(map(_notes, nodes)):
-        columns.append(Column("NOTES", lambda n: words.cell("; ".join(_notes(n)))))
-    say_table(columns, nodes, empty)
+        columns.append(Column("NOTES", lambda n: fmt.cell("; ".join(_notes(n)))))
+    print_table(columns, nodes, empty)
 
 
 def _credential(node: dict[str, Any], now: datetime) -> str:
     if node.get("credential") != "key":
         return "cluster secret" if node.get("credential") else "-"
-    key = f"key (issued {words.relative(node['key_issued_at'], now)})"
+    key = f"key (issued {fmt.relative(node['key_issued_at'], now)})"
     return f"{key}, has cluster secret" if node["has_cluster_secret"] else key
 
 
@@ -157,23 +157,23 @@ def _notes(node: dict[str, Any]) -> list[str]:
 async def show_node(client: Client, args: argparse.Namespace) -> None:
     node = await client.get(path_of("nodes", args.node))
     if args.json:
-        say_json(node)
+        print_json(node)
         return
     now = datetime.now(UTC)
     state = str(node["state"])
-    say(f"{words.cell(node['name'])} is {state} (role: {words.cell(node['role'])}).")
-    say_facts(
+    echo(f"{fmt.cell(node['name'])} is {state} (role: {fmt.cell(node['role'])}).")
+    print_fields(
         [
-            ("last seen", words.absolute(node.get("last_seen"), now)),
-            ("http", words.cell(node.get("http"))),
-            ("raft", words.cell(node.get("raft"))),
-            ("labels", words.cell(node.get("labels"))),
+            ("last seen", fmt.absolute(node.get("last_seen"), now)),
+            ("http", fmt.cell(node.get("http"))),
+            ("raft", fmt.cell(node.get("raft"))),
+            ("labels", fmt.cell(node.get("labels"))),
             ("requested labels", _requested_labels(node)),
-            ("reserved for", words.cell(node.get("only_for"))),
+            ("reserved for", fmt.cell(node.get("only_for"))),
             ("runs jobs", "-" if node.get("runs_jobs", True) else "no"),
             ("ephemeral", _ephemeral(node.get("ephemeral_seconds"))),
             ("credential", _credential(node, now)),
-            ("version", words.cell(node.get("version"))),
+            ("version", fmt.cell(node.get("version"))),
             ("running runs", _number(node.get("running_runs"))),
             ("CPU", _number(node.get("cpu_percent"), " %")),
             ("memory", _used(node.get("memory"))),
@@ -182,37 +182,37 @@ async def show_node(client: Client, args: argparse.Namespace) -> None:
             ("applied index", _number(node.get("applied_index"))),
             ("CPU limits", _cpu_limits(node)),
             ("log level", _log_level(node, now)),
-            ("certificate expires", words.absolute(node.get("certificate_expires_at"), now)),
+            ("certificate expires", fmt.absolute(node.get("certificate_expires_at"), now)),
         ]
     )
 
 
 async def set_log_level(client: Client, args: argparse.Namespace) -> None:
-    name = args.node or await _answering(client)
+    name = args.node or await _connected_node(client)
     wanted = {"level": args.level, "for_seconds": args.for_seconds}
     node = await client.put(path_of("nodes", name, "log-level"), wanted)
     if args.json:
-        say_json(node)
+        print_json(node)
         return
     now = datetime.now(UTC)
     until = node["log_level_until"]
     level = node["log_level"] or "back to its configured value"
-    end = f" until {words.absolute(until, now)}" if until else ""
-    say(f"The log level of {words.cell(name)} is {level}{end}.")
+    end = f" until {fmt.absolute(until, now)}" if until else ""
+    echo(f"The log level of {fmt.cell(name)} is {level}{end}.")
 
 
-async def _answering(client: Client) -> str:
+async def _connected_node(client: Client) -> str:
     return str((await client.get(path_of("cluster"), {"stale": "allow"}))["node"])
 
 
 async def leave_cluster(client: Client, args: argparse.Namespace) -> None:
     """Remove the connected node from the cluster. Its process then exits."""
-    name = await _answering(client)
+    name = await _connected_node(client)
     await client.delete(path_of("nodes", name), {"force": "true"} if args.force else None)
     if args.json:
-        say_json({"name": name, "state": "left"})
+        print_json({"name": name, "state": "left"})
     else:
-        say(f"{words.cell(name)} has left the cluster; its process will exit.")
+        echo(f"{fmt.cell(name)} has left the cluster; its process will exit.")
 
 
 async def remove_node(client: Client, args: argparse.Namespace) -> None:
@@ -233,28 +233,30 @@ async def remove_node(client: Client, args: argparse.Namespace) -> None:
             report = await client.get(secrets_path)
     revoked = token["id"] if token else None
     if args.json:
-        say_json({"name": args.node, "state": "left", "revoked_token": revoked, "received": report})
+        print_json(
+            {"name": args.node, "state": "left", "revoked_token": revoked, "received": report}
+        )
         return
-    say(
-        f"{words.cell(args.node)} was removed from the cluster. It cannot rejoin with its old data directory."
+    echo(
+        f"{fmt.cell(args.node)} was removed from the cluster. It cannot rejoin with its old data directory."
     )
     if revoked:
-        say(f"Revoked its join token, {words.cell(revoked)}.")
+        echo(f"Revoked its join token, {fmt.cell(revoked)}.")
     elif args.revoke_token:
-        say("It has no valid join token to revoke.")
+        echo("It has no valid join token to revoke.")
     if report:
-        say_secrets(report)
+        print_secrets(report)
 
 
 def _requested_labels(node: dict[str, Any]) -> str:
     if node.get("requested_labels") is None:
         return "-"
-    labels = words.cell(node["requested_labels"] or "none")
-    return f"{labels} (to accept: croncord node accept {words.cell(node['name'])})"
+    labels = fmt.cell(node["requested_labels"] or "none")
+    return f"{labels} (to accept: croncord node accept {fmt.cell(node['name'])})"
 
 
 def _ephemeral(seconds: int | None) -> str:
-    return f"removed at shutdown, or after {words.span(seconds)} down" if seconds else "-"
+    return f"removed at shutdown, or after {fmt.span(seconds)} down" if seconds else "-"
 
 
 def _number(value: float | None, unit: str = "") -> str:
@@ -264,22 +266,20 @@ def _number(value: float | None, unit: str = "") -> str:
 def _offset(milliseconds: int | None, unit: str = "") -> str:
     if milliseconds is None:
         return "-"
-    return f"{'-' if milliseconds < 0 else ''}{words.took(abs(milliseconds))}{unit}"
+    return f"{'-' if milliseconds < 0 else ''}{fmt.took(abs(milliseconds))}{unit}"
 
 
 def _log_level(node: dict[str, Any], now: datetime) -> str:
     if not node.get("log_level"):
         return "-"
     until = node.get("log_level_until")
-    return f"{node['log_level']} until {words.absolute(until, now)}" if until else node["log_level"]
+    return f"{node['log_level']} until {fmt.absolute(until, now)}" if until else node["log_level"]
 
 
 def _cpu_limits(node: dict[str, Any]) -> str:
     if node.get("holds_cpu") is None:
         return "-"
-    return (
-        "enforced" if node["holds_cpu"] else f"not enforced: {words.cell(node.get('groups_lack'))}"
-    )
+    return "enforced" if node["holds_cpu"] else f"not enforced: {fmt.cell(node.get('groups_lack'))}"
 
 
 def _share(usage: dict[str, Any] | None) -> str:
@@ -291,4 +291,4 @@ def _share(usage: dict[str, Any] | None) -> str:
 def _used(usage: dict[str, Any] | None) -> str:
     if not usage or not usage.get("total_bytes"):
         return "-"
-    return f"{words.size(usage['used_bytes'])} of {words.size(usage['total_bytes'])}"
+    return f"{fmt.size(usage['used_bytes'])} of {fmt.size(usage['total_bytes'])}"

@@ -10,7 +10,7 @@ from typing import Any, Final
 import msgspec
 from yarl import URL
 
-from croncord.cli.cluster.health import health_of, say_checks
+from croncord.cli.cluster.health import health_of, print_checks
 from croncord.cli.connection import (
     Connection,
     find_connection,
@@ -20,7 +20,7 @@ from croncord.cli.connection import (
 from croncord.cli.doctor.grants import grant_checks
 from croncord.cli.doctor.workers import worker_checks
 from croncord.cli.notify_warning import failures_check, list_of_channels
-from croncord.cli.output import say, say_json
+from croncord.cli.output import echo, print_json
 from croncord.cli.own_service import own_service
 from croncord.cli.parser import Nouns, add_verb
 from croncord.client.http import Client
@@ -49,17 +49,17 @@ def _examine(args: argparse.Namespace) -> int:
     connection = find_connection(args.url, args.token, os.environ, args.ca)
     checks = asyncio.run(_checks(connection, local_data_dir(os.environ)))
     if args.json:
-        say_json(checks)
+        print_json(checks)
     else:
-        _say(checks)
+        _print_report(checks)
     return 1 if any(check.verdict == "bad" for check in checks) else 0
 
 
 async def _checks(connection: Connection, data_dir: Path) -> list[HealthCheck]:
-    found = [await _door(url, connection.proxy_for(url)) for url in connection.urls]
+    found = [await _check_port(url, connection.proxy_for(url)) for url in connection.urls]
     closed = [url for url, it in zip(connection.urls, found, strict=True) if it.verdict != "ok"]
     if any(map(is_this_machine, closed)):
-        found = _with_own_node(found, data_dir) or [*found, *_without_word(data_dir)]
+        found = _with_local_failure(found, data_dir) or [*found, *_stopped_node_checks(data_dir)]
     if len(closed) == len(connection.urls):
         return found
     async with Client(connection) as client:
@@ -77,7 +77,7 @@ async def _checks(connection: Connection, data_dir: Path) -> list[HealthCheck]:
     if closed or not any(map(is_this_machine, connection.urls)):
         return found
     # Another program may be using the node's port.
-    return _with_own_node(found, data_dir) or found
+    return _with_local_failure(found, data_dir) or found
 
 
 async def _alerts(client: Client) -> list[HealthCheck]:
@@ -89,7 +89,7 @@ async def _alerts(client: Client) -> list[HealthCheck]:
     return [check] if check else []
 
 
-async def _door(url: URL, proxy: Proxy | None) -> HealthCheck:
+async def _check_port(url: URL, proxy: Proxy | None) -> HealthCheck:
     """Connect to the node's or proxy's port, to distinguish a closed port from a bad token."""
     target, shown = (proxy.url, f"{proxy} for {url}") if proxy else (url, str(url))
     try:
@@ -109,7 +109,7 @@ async def _door(url: URL, proxy: Proxy | None) -> HealthCheck:
     return HealthCheck("port", "bad", message, advice)
 
 
-def _with_own_node(found: Sequence[HealthCheck], data_dir: Path) -> list[HealthCheck]:
+def _with_local_failure(found: Sequence[HealthCheck], data_dir: Path) -> list[HealthCheck]:
     """Return the checks plus the reason that the local node exited; empty if unknown.
 
     The advice of the other checks is removed, because this is the root cause.
@@ -117,8 +117,8 @@ def _with_own_node(found: Sequence[HealthCheck], data_dir: Path) -> list[HealthC
     causes = []
     if failure := last_failure(data_dir):
         at = f"{failure.at:%Y-%m-%d %H:%M:%S}"
-        told = f"the local node ({data_dir}) exited at {at} UTC: {failure.message}"
-        causes.append(HealthCheck("own node", "bad", told, failure.hint))
+        message = f"the local node ({data_dir}) exited at {at} UTC: {failure.message}"
+        causes.append(HealthCheck("own node", "bad", message, failure.hint))
     service = own_service()
     if service and not (failure and failure.message in service.message):
         causes.append(service)
@@ -127,20 +127,20 @@ def _with_own_node(found: Sequence[HealthCheck], data_dir: Path) -> list[HealthC
     return [*(msgspec.structs.replace(check, advice="") for check in found), *causes]
 
 
-def _without_word(data_dir: Path) -> Iterator[HealthCheck]:
+def _stopped_node_checks(data_dir: Path) -> Iterator[HealthCheck]:
     """Yield a warning if the local node is not running and recorded no error."""
     try:
         if not (data_dir / "raft").exists():
             return
-        told = f"the local node ({data_dir}) is not running and did not record an error"
+        message = f"the local node ({data_dir}) is not running and did not record an error"
     except OSError as error:
-        told = f"{data_dir}: {os_error_text(error)}"
+        message = f"{data_dir}: {os_error_text(error)}"
     advice = "Check `systemctl status croncord` and `journalctl -u croncord -n 20`."
-    yield HealthCheck("own node", "warning", told, advice)
+    yield HealthCheck("own node", "warning", message, advice)
 
 
-def _say(checks: Sequence[HealthCheck]) -> None:
-    say_checks(checks, advise=True)
+def _print_report(checks: Sequence[HealthCheck]) -> None:
+    print_checks(checks, advise=True)
     worst = [f for f in checks if f.verdict != "ok"]
-    say()
-    say(f"{len(worst)} of {len(checks)} checks need attention." if worst else "All checks passed.")
+    echo()
+    echo(f"{len(worst)} of {len(checks)} checks need attention." if worst else "All checks passed.")

@@ -9,13 +9,13 @@ from typing import Any
 
 import msgspec
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.auth.permissions import may_edit
 from croncord.cli.calling import connected
 from croncord.cli.jobs.batch_save import Saving
 from croncord.cli.jobs.checks import Verdict, check_changes, note_warnings
 from croncord.cli.jobs.files import names_left_out, read_jobs, write_jobs
-from croncord.cli.output import ask, can_ask, note, paint, say, say_bytes, say_json
+from croncord.cli.output import ask, can_ask, echo, note, paint, print_bytes, print_json
 from croncord.cli.parser import SingleValue, Verbs, add_verb, existing_path
 from croncord.client.http import Client
 from croncord.client.wire import path_of
@@ -86,14 +86,14 @@ def add_verbs_export_and_apply(verbs: Verbs[Any]) -> None:
 
 def show_schema(args: argparse.Namespace) -> int:
     """Print the schema without contacting a node."""
-    say_json(job_schema() if args.one else file_schema())
+    print_json(job_schema() if args.one else file_schema())
     return 0
 
 
 async def export_jobs(client: Client, args: argparse.Namespace) -> None:
     """Print job definitions in the format that `apply` reads."""
     jobs = await (_named_jobs(client, args.jobs) if args.jobs else _all_jobs(client))
-    say_bytes(write_jobs(jobs, as_json=args.json).encode())
+    print_bytes(write_jobs(jobs, as_json=args.json).encode())
 
 
 async def _named_jobs(client: Client, names: Sequence[str]) -> list[dict[str, Any]]:
@@ -117,11 +117,15 @@ async def apply_jobs(client: Client, args: argparse.Namespace) -> int:
     changes = plan(files.jobs, current, prune=args.prune)
     if any(c.kind == "delete" for c in changes):
         me = await client.get(path_of("me"))
-        changes = list(_spared(changes, files.left_out, lambda name: may_edit(me, current[name])))
+        changes = list(
+            _without_protected_deletions(
+                changes, files.left_out, lambda name: may_edit(me, current[name])
+            )
+        )
     if not args.json:
         for change in changes:
-            await say_change(client, change)
-        say(_count(changes))
+            await print_change(client, change)
+        echo(_count(changes))
     ordered = in_saving_order(changes, current)
     verdicts = await _verdicts(client, changes, ordered, current)
     for change in changes:
@@ -131,13 +135,13 @@ async def apply_jobs(client: Client, args: argparse.Namespace) -> int:
         _note_rejected(refused)
         if refused:
             outcome = "would be" if args.dry_run else "was"
-            count = words.plural(len(refused), "rejected change")
+            count = fmt.plural(len(refused), "rejected change")
             note(f"Nothing {outcome} changed, because of {count}.")
         if args.json:
-            say_json([_json(c, verdicts[c.name], done=False) for c in changes])
+            print_json([_json(c, verdicts[c.name], done=False) for c in changes])
         is_forbidden = any(it.status == Forbidden.status for it in verdicts.values())
         return Forbidden.exit_code if is_forbidden else int(bool(refused))
-    if not (args.yes or _may_delete(sum(c.kind == "delete" for c in changes))):
+    if not (args.yes or _confirm_deletion(sum(c.kind == "delete" for c in changes))):
         note("Nothing was changed.")
         return 1
     return await _save(client, changes, ordered, verdicts, as_json=args.json)
@@ -190,26 +194,26 @@ async def _save(
         if as_json:
             done = {*saving.done, *(c.name for c in changes if c.kind == "unchanged")}
             verdicts |= {name: verdicts[name]._replace(error=it) for name, it in refused.items()}
-            say_json([_json(c, verdicts[c.name], done=c.name in done) for c in changes])
+            print_json([_json(c, verdicts[c.name], done=c.name in done) for c in changes])
     if refused:
         note("Only the rejected changes were not applied.")
     if ordered and not as_json:
-        say(f"Applied {len(saving.done)} of {words.plural(len(ordered), 'change')}.")
+        echo(f"Applied {len(saving.done)} of {fmt.plural(len(ordered), 'change')}.")
     return 1 if refused else 0
 
 
 def _note_rejected(refused: Mapping[str, str]) -> None:
     for name, message in refused.items():
-        note(f"{paint('rejected:', 'red')} {words.cell(name)}: {words.printable(message)}")
+        note(f"{paint('rejected:', 'red')} {fmt.cell(name)}: {fmt.printable(message)}")
 
 
 def _names(files: Sequence[Path]) -> str:
-    shown = ", ".join(words.printable(file.name) for file in files[:_FILES_SHOWN])
+    shown = ", ".join(fmt.printable(file.name) for file in files[:_FILES_SHOWN])
     more = len(files) - _FILES_SHOWN
     return f"{shown} and {more} more" if more > 0 else shown
 
 
-def _spared(
+def _without_protected_deletions(
     changes: Sequence[JobChange], left_out: Sequence[Path], may_delete: Callable[[str], bool]
 ) -> Iterator[JobChange]:
     """Omit deletions of jobs that the caller cannot edit or that a skipped file defines."""
@@ -218,17 +222,17 @@ def _spared(
         if change.kind != "delete":
             yield change
         elif file := elsewhere.get(change.name):
-            name = words.cell(change.name)
+            name = fmt.cell(change.name)
             note(
-                f"Not deleting {name}: it is defined in {words.printable(str(file))}, a file that is not being applied."
+                f"Not deleting {name}: it is defined in {fmt.printable(str(file))}, a file that is not being applied."
             )
         elif may_delete(change.name):
             yield change
 
 
-def _may_delete(jobs: int) -> bool:
+def _confirm_deletion(jobs: int) -> bool:
     """Ask for confirmation. Without a terminal, the options count as consent."""
-    return not jobs or not can_ask() or ask(f"Delete {words.plural(jobs, 'job')}?")
+    return not jobs or not can_ask() or ask(f"Delete {fmt.plural(jobs, 'job')}?")
 
 
 def _step(client: Client, change: JobChange) -> Any:
@@ -241,41 +245,41 @@ def _step(client: Client, change: JobChange) -> Any:
 
 def _count(changes: Sequence[JobChange]) -> str:
     kinds = [change.kind for change in changes]
-    told = [f"{kinds.count(k)} to {k}" for k in ("create", "update", "delete") if k in kinds]
+    parts = [f"{kinds.count(k)} to {k}" for k in ("create", "update", "delete") if k in kinds]
     same = kinds.count("unchanged")
-    return ", ".join([*told, f"{same} unchanged"]) + "."
+    return ", ".join([*parts, f"{same} unchanged"]) + "."
 
 
-async def say_change(client: Client, change: JobChange) -> None:
+async def print_change(client: Client, change: JobChange) -> None:
     """Print a job's diff, field by field; nothing if it is unchanged."""
     if change.kind == "unchanged":
         return
     mark, colour = _MARKS[change.kind]
-    say(paint(f"{mark} {change.kind} {words.cell(change.name)}", colour))
+    echo(paint(f"{mark} {change.kind} {fmt.cell(change.name)}", colour))
     for d in change.differences:
         if d.field == "script" and change.spec is not None:
             job = await client.get(path_of("jobs", change.name))
-            _say_script_difference(job["script"], change.spec.script)
+            _print_script_diff(job["script"], change.spec.script)
         else:
-            say(f"    {d.field}: {_shown(d.before)} → {_shown(d.after)}")
+            echo(f"    {d.field}: {_shown(d.before)} → {_shown(d.after)}")
 
 
 def _shown(value: Any) -> str:
-    return words.printable(msgspec.json.encode(value).decode())
+    return fmt.printable(msgspec.json.encode(value).decode())
 
 
-def _say_script_difference(before: str, after: str) -> None:
-    say("    script:")
+def _print_script_diff(before: str, after: str) -> None:
+    echo("    script:")
     lines = list(difflib.unified_diff(before.splitlines(), after.splitlines(), lineterm="", n=1))[
         2:
     ]
     for line in lines[:_SCRIPT_LINES_MAX]:
         colour = {"+": "green", "-": "red"}.get(line[:1], "")
-        say("      " + paint(words.printable(line), colour))
+        echo("      " + paint(fmt.printable(line), colour))
     if len(lines) > _SCRIPT_LINES_MAX:
-        say(f"      … and {len(lines) - _SCRIPT_LINES_MAX} more lines")
+        echo(f"      … and {len(lines) - _SCRIPT_LINES_MAX} more lines")
     if not lines:
-        say("      only line endings differ")
+        echo("      only line endings differ")
 
 
 def _json(change: JobChange, verdict: Verdict, *, done: bool) -> dict[str, Any]:

@@ -3,7 +3,7 @@
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.output import note
 from croncord.cli.progress import Steps
 from croncord.errors import (
@@ -60,14 +60,14 @@ class Saving:
     def _report(self, *, is_unknown: bool) -> None:
         rest = [name for name, _ in self._steps[len(self.done) + len(self.refused) :]]
         unknown = rest[:1] if is_unknown else []
-        note(f"Stopped after {len(self.done)} of {words.plural(len(self._steps), 'change')}.")
+        note(f"Stopped after {len(self.done)} of {fmt.plural(len(self._steps), 'change')}.")
         for heading, names in (
             ("Applied", self.done),
             ("May or may not have been applied", unknown),
             ("Not applied", [*self.refused, *rest[len(unknown) :]]),
         ):
             if names:
-                note(f"{heading}: {words.printable(', '.join(names))}")
+                note(f"{heading}: {fmt.printable(', '.join(names))}")
 
 
 async def save_each(doing: str, steps: Sequence[Step]) -> dict[str, CronCordError]:

@@ -4,7 +4,7 @@ import argparse
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.jobs.options import set_field
 from croncord.cli.parser import entries
 from croncord.domain.jobs.field_table import FIELDS, JobField, Kind, value_of
@@ -78,10 +78,10 @@ def _change(name: str, old: Any, new: Any) -> str:
     elif name == "schedule":
         old, new = ([value] if isinstance(value, str) else value for value in (old, new))
     if not isinstance(new, list | dict):
-        return " -> ".join("none" if it in (None, "") else words.cell(it) for it in (old, new))
+        return " -> ".join("none" if it in (None, "") else fmt.cell(it) for it in (old, new))
     groups = {
         "added": [it for it in new if it not in old],
         "removed": [it for it in old if it not in new],
         "changed": [it for it in new if isinstance(new, dict) and new[it] != old.get(it, new[it])],
     }
-    return "; ".join(f"{verb} {words.cell(it)}" for verb, it in groups.items() if it) or "reordered"
+    return "; ".join(f"{verb} {fmt.cell(it)}" for verb, it in groups.items() if it) or "reordered"

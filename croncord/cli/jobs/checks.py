@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.output import note, paint
 from croncord.client.http import Client
 from croncord.client.wire import path_of
@@ -49,7 +49,7 @@ async def check_changes(
     }
 
 
-async def note_refusals(client: Client, items: Iterable[ImportedJob | ImportedLine]) -> None:
+async def record_rejections(client: Client, items: Iterable[ImportedJob | ImportedLine]) -> None:
     """Set the `refusal` of each imported job that the cluster would reject."""
     ordered = [(item, item.spec) for item in in_order(items) if item.spec]
     verdicts = await check_changes(client, [spec for _, spec in ordered])
@@ -70,6 +70,6 @@ async def with_warnings(client: Client, answer: dict[str, Any], job_id: str) -> 
 
 
 def note_warnings(warnings: Iterable[str], job: str = "") -> None:
-    about = f"{words.cell(job)}: " if job else ""
+    about = f"{fmt.cell(job)}: " if job else ""
     for warning in warnings:
-        note(f"{paint('warning:', 'yellow')} {about}{words.printable(warning)}")
+        note(f"{paint('warning:', 'yellow')} {about}{fmt.printable(warning)}")

@@ -4,7 +4,7 @@ import argparse
 from datetime import UTC, datetime
 from typing import Any
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.calling import connected
 from croncord.cli.jobs import apply, edit, versions
 from croncord.cli.jobs import run as job_run
@@ -12,15 +12,15 @@ from croncord.cli.jobs.checks import note_warnings, with_warnings
 from croncord.cli.jobs.options import add_field_options, fields_of
 from croncord.cli.output import (
     Column,
-    say,
-    say_bytes,
-    say_facts,
-    say_json,
-    say_table,
+    echo,
+    print_bytes,
+    print_fields,
+    print_json,
+    print_table,
     state_colour,
 )
 from croncord.cli.parser import Nouns, add_noun, add_verb, at_least_one
-from croncord.cli.runs.commands import add_run_filters, find_runs, say_runs
+from croncord.cli.runs.commands import add_run_filters, find_runs, print_runs
 from croncord.client.http import Client
 from croncord.client.wire import path_of
 from croncord.domain.jobs.field_table import unusual
@@ -134,23 +134,25 @@ async def list_jobs(client: Client, args: argparse.Namespace) -> None:
     query["q"] = " ".join(args.q)
     jobs = await client.items(path_of("jobs"), query, at_most=args.limit)
     if args.json:
-        say_json(jobs)
+        print_json(jobs)
         return
     now = datetime.now(UTC)
     columns = [
-        Column("NAME", lambda j: words.cell(j["name"])),
+        Column("NAME", lambda j: fmt.cell(j["name"])),
         Column("SCHEDULE", _schedule),
-        Column("TIME ZONE", lambda j: words.cell(j["timezone"])),
-        Column("STATE", lambda j: words.cell(j["state"]), colour=state_colour),
-        Column("NEXT RUN", lambda j: words.relative(j.get("next_run"), now)),
+        Column("TIME ZONE", lambda j: fmt.cell(j["timezone"])),
+        Column("STATE", lambda j: fmt.cell(j["state"]), colour=state_colour),
+        Column("NEXT RUN", lambda j: fmt.relative(j.get("next_run"), now)),
         Column("LAST RUN", lambda j: _last_run(j, now)),
-        Column("TAGS", lambda j: words.cell(j.get("tags"))),
+        Column("TAGS", lambda j: fmt.cell(j.get("tags"))),
     ]
-    say_table(columns, jobs, "No jobs match." if any(query.values()) else "There are no jobs yet.")
+    print_table(
+        columns, jobs, "No jobs match." if any(query.values()) else "There are no jobs yet."
+    )
 
 
 def _schedule(job: dict[str, Any]) -> str:
-    schedule = words.cell(job["schedule"])
+    schedule = fmt.cell(job["schedule"])
     if not job["target"].get("on_boot"):
         return schedule
     return "at boot" if schedule == "@manual" else f"{schedule}, at boot"
@@ -160,36 +162,36 @@ def _last_run(job: dict[str, Any], now: datetime) -> str:
     run = job.get("last_run")
     if not run:
         return "-"
-    when = words.relative(run.get("finished_at") or run["nominal_time"], now)
+    when = fmt.relative(run.get("finished_at") or run["nominal_time"], now)
     return f"{run.get('summary') or str(run['state']).replace('_', ' ')} {when}"
 
 
 async def show_job(client: Client, args: argparse.Namespace) -> None:
     job = await client.get(path_of("jobs", args.job))
     if args.script and not args.json:
-        say_bytes(job["script"].encode())
+        print_bytes(job["script"].encode())
         return
     job = await with_warnings(client, job, job["id"])
     if args.json:
-        say_json(job)
+        print_json(job)
     else:
-        say(_summary(job, datetime.now(UTC)))
-        say_facts(_facts(job, datetime.now(UTC)))
+        echo(_summary(job, datetime.now(UTC)))
+        print_fields(_facts(job, datetime.now(UTC)))
         note_warnings(job.get("warnings", ()))
 
 
 def _summary(job: dict[str, Any], now: datetime) -> str:
-    name = words.cell(job["name"])
+    name = fmt.cell(job["name"])
     if job.get("paused"):
         return f"{name} is paused."
     if job.get("running"):
-        return f"{name} has {words.plural(job['running'], 'active run')}."
+        return f"{name} has {fmt.plural(job['running'], 'active run')}."
     if job.get("next_run"):
-        return f"{name} runs next {words.relative(job['next_run'], now)}."
+        return f"{name} runs next {fmt.relative(job['next_run'], now)}."
     if job["target"].get("on_boot"):
         return f"{name} runs when its host boots."
     if job["after"]:
-        return f"{name} runs after {words.upstream(job)}."
+        return f"{name} runs after {fmt.upstream(job)}."
     return f"{name} has no upcoming scheduled run."
 
 
@@ -208,54 +210,58 @@ def _facts(job: dict[str, Any], now: datetime) -> list[tuple[str, str]]:
     script = job["script"].encode()
     return [
         ("id", job["id"]),
-        ("description", words.cell(job["description"])),
-        ("owner", words.cell(job["owner"])),
-        ("tags", words.cell(job["tags"])),
-        ("schedule", words.cell(job["schedule"])),
-        *((("runs after", words.upstream(job)),) if job["after"] else ()),
+        ("description", fmt.cell(job["description"])),
+        ("owner", fmt.cell(job["owner"])),
+        ("tags", fmt.cell(job["tags"])),
+        ("schedule", fmt.cell(job["schedule"])),
+        *((("runs after", fmt.upstream(job)),) if job["after"] else ()),
         ("time zone", f"{job['timezone']}, DST policy: {job['dst']}"),
-        ("start at", words.absolute(job.get("start_at"), now)),
-        ("end at", words.absolute(job.get("end_at"), now)),
-        ("next run", words.absolute(job.get("next_run"), now)),
+        ("start at", fmt.absolute(job.get("start_at"), now)),
+        ("end at", fmt.absolute(job.get("end_at"), now)),
+        ("next run", fmt.absolute(job.get("next_run"), now)),
         ("last run", _last_run(job, now)),
-        ("nodes", _where(target)),
+        ("nodes", _describe_target(target)),
         ("concurrency policy", job["overlap"]),
         (
             "misfire policy",
-            f"{job['misfire']['policy']} within {words.span(job['misfire']['window_seconds'])}",
+            f"{job['misfire']['policy']} within {fmt.span(job['misfire']['window_seconds'])}",
         ),
         ("delivery guarantee", job["delivery"]),
-        ("timeout", words.span(job["timeout_seconds"]) if job.get("timeout_seconds") else "-"),
-        ("retries", words.cell(retries["count"] or None)),
-        ("missed-run alert", _expected(job)),
-        ("notifications", _told(job["notify"])),
-        ("user", words.cell(job["user"])),
-        ("working directory", words.cell(job["working_directory"])),
-        ("environment", words.cell(job["environment"])),
-        *((("parameters", _asked(asked)),) if (asked := job.get("parameters")) else ()),
-        ("script", f"{words.size(len(script))}; print it with `croncord job show NAME --script`"),
-        *((title.lower(), words.cell(value)) for title, value in unusual(job, but=_SHOWN)),
-        ("version", f"{job['version']}, by {words.cell(job['updated_by'])}"),
-        ("updated", words.absolute(job["updated_at"], now)),
+        ("timeout", fmt.span(job["timeout_seconds"]) if job.get("timeout_seconds") else "-"),
+        ("retries", fmt.cell(retries["count"] or None)),
+        ("missed-run alert", _describe_missed_run_alert(job)),
+        ("notifications", _describe_notifications(job["notify"])),
+        ("user", fmt.cell(job["user"])),
+        ("working directory", fmt.cell(job["working_directory"])),
+        ("environment", fmt.cell(job["environment"])),
+        *(
+            (("parameters", _describe_parameters(parameters)),)
+            if (parameters := job.get("parameters"))
+            else ()
+        ),
+        ("script", f"{fmt.size(len(script))}; print it with `croncord job show NAME --script`"),
+        *((title.lower(), fmt.cell(value)) for title, value in unusual(job, but=_SHOWN)),
+        ("version", f"{job['version']}, by {fmt.cell(job['updated_by'])}"),
+        ("updated", fmt.absolute(job["updated_at"], now)),
     ]
 
 
-def _expected(job: dict[str, Any]) -> str:
+def _describe_missed_run_alert(job: dict[str, Any]) -> str:
     seconds = job["expect_within_seconds"]
-    return f"if no run succeeds for {words.span(seconds)}" if seconds else "-"
+    return f"if no run succeeds for {fmt.span(seconds)}" if seconds else "-"
 
 
-def _told(notify: dict[str, Any]) -> str:
+def _describe_notifications(notify: dict[str, Any]) -> str:
     if notify["muted"]:
         return "muted"
-    kinds = words.printable(", ".join(notify["on"])) or "default events"
-    channels = words.printable(", ".join(notify["channels"])) or "default channels"
+    kinds = fmt.printable(", ".join(notify["on"])) or "default events"
+    channels = fmt.printable(", ".join(notify["channels"])) or "default channels"
     return f"{kinds}; to {channels}"
 
 
-def _asked(parameters: list[dict[str, Any]]) -> str:
+def _describe_parameters(parameters: list[dict[str, Any]]) -> str:
     """Format the parameters, such as `CUSTOMER (required), REGION=eu`."""
-    return words.cell(
+    return fmt.cell(
         ", ".join(
             f"{it['name']}={it['default']}"
             if it["default"]
@@ -265,8 +271,8 @@ def _asked(parameters: list[dict[str, Any]]) -> str:
     )
 
 
-def _where(target: dict[str, Any]) -> str:
-    wanted = [words.cell(target[k]) for k in ("nodes", "labels") if target[k]]
+def _describe_target(target: dict[str, Any]) -> str:
+    wanted = [fmt.cell(target[k]) for k in ("nodes", "labels") if target[k]]
     among = " with ".join(wanted) or "any"
     return (
         f"every matching node: {among}"
@@ -278,17 +284,17 @@ def _where(target: dict[str, Any]) -> str:
 async def create_job(client: Client, args: argparse.Namespace) -> None:
     fields = {"name": args.name, **fields_of(args)}
     job = await client.post(path_of("jobs"), fields)
-    await edit.say_saved(client, job, "Created", as_json=args.json)
+    await edit.print_saved(client, job, "Created", as_json=args.json)
 
 
 async def delete_job(client: Client, args: argparse.Namespace) -> None:
     await client.delete(path_of("jobs", args.job), {"kill": "true" if args.kill else None})
-    say(f"Deleted {words.cell(args.job)}.")
+    echo(f"Deleted {fmt.cell(args.job)}.")
 
 
 async def pause_or_resume(client: Client, args: argparse.Namespace) -> None:
     job = await client.post(path_of("jobs", args.job, args.verb), repeatable=True)
-    await edit.say_saved(client, job, "Paused" if job["paused"] else "Resumed", as_json=args.json)
+    await edit.print_saved(client, job, "Paused" if job["paused"] else "Resumed", as_json=args.json)
 
 
 async def show_history(client: Client, args: argparse.Namespace) -> None:
@@ -296,4 +302,4 @@ async def show_history(client: Client, args: argparse.Namespace) -> None:
     runs = await find_runs(client, args)
     if not runs:
         await client.get(path_of("jobs", args.job))
-    say_runs(runs, as_json=args.json)
+    print_runs(runs, as_json=args.json)

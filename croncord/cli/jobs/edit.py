@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from croncord.cli import errors
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.calling import connected
 from croncord.cli.jobs.changes import (
     add_list_options,
@@ -20,7 +20,7 @@ from croncord.cli.jobs.changes import (
 )
 from croncord.cli.jobs.checks import note_warnings, with_warnings
 from croncord.cli.jobs.options import add_field_options, fields_of
-from croncord.cli.output import ask, can_ask, note, say, say_json
+from croncord.cli.output import ask, can_ask, echo, note, print_json
 from croncord.cli.parser import Verbs, add_verb
 from croncord.client.http import Client
 from croncord.client.wire import path_of
@@ -111,41 +111,41 @@ async def edit_job(client: Client, args: argparse.Namespace) -> None:
         version = job["version"] if changes else None
         changed = await client.patch(path_of("jobs", args.job), fields, if_match=version)
     else:
-        changed = await _edit_by_hand(client, job)
+        changed = await _edit_in_editor(client, job)
     if changed is None:
         note("Nothing was changed.")
         return
-    await say_saved(client, changed, "Updated", as_json=args.json)
+    await print_saved(client, changed, "Updated", as_json=args.json)
     if not args.json:
         for line in list(describe_changes(job, changed)) or ["no field changed"]:
-            say(f"  {line}")
+            echo(f"  {line}")
 
 
-async def say_saved(client: Client, job: dict[str, Any], done: str, *, as_json: bool) -> None:
+async def print_saved(client: Client, job: dict[str, Any], done: str, *, as_json: bool) -> None:
     """Print that a job was saved, when it runs next, and its warnings."""
     job = await with_warnings(client, job, job["id"])
     note_warnings(job.get("warnings", ()))
     if as_json:
-        say_json(job)
+        print_json(job)
         return
     due = job.get("next_run")
     if due:
-        then = f"Next run: {words.absolute(due, datetime.now(UTC))}."
+        then = f"Next run: {fmt.absolute(due, datetime.now(UTC))}."
     elif job.get("paused"):
         then = f"No scheduled runs start until you run `croncord job resume {job['name']}`."
     elif job["target"].get("on_boot"):
         then = "It runs when its host boots."
     elif job["after"]:
-        then = f"It runs after {words.upstream(job)}."
+        then = f"It runs after {fmt.upstream(job)}."
     else:
         then = "It has no upcoming scheduled run."
-    say(f"{done} {words.cell(job['name'])}. {then}")
+    echo(f"{done} {fmt.cell(job['name'])}. {then}")
 
 
-async def _edit_by_hand(client: Client, job: dict[str, Any]) -> dict[str, Any] | None:
+async def _edit_in_editor(client: Client, job: dict[str, Any]) -> dict[str, Any] | None:
     """Open the editor until the job is accepted or the user quits. None if nothing changed."""
-    said = {k: v for k, v in job.items() if k not in READ_ONLY}
-    draft = Draft(_HEADER + toml_writer.table(write_fields(read_job(said))), suffix=".toml")
+    editable = {k: v for k, v in job.items() if k not in READ_ONLY}
+    draft = Draft(_HEADER + toml_writer.table(write_fields(read_job(editable))), suffix=".toml")
     while True:
         try:
             text = draft.edit()

@@ -18,7 +18,7 @@ from croncord.domain.model import JobSpec, Parameter
 from croncord.errors import ConfigError, CronCordError, FieldError, Invalid
 from croncord.jobfiles import toml_writer
 from croncord.jobfiles.formats import jobs_in, parse
-from croncord.text.files import pasted_signs, read_text
+from croncord.text.files import pasted_text_hint, read_text
 
 _KINDS: Final = {".toml": "TOML", ".json": "JSON", ".yaml": "YAML", ".yml": "YAML"}
 
@@ -73,11 +73,11 @@ def names_left_out(left_out: Iterable[Path]) -> dict[str, Path]:
     found: dict[str, Path] = {}
     for path in left_out:
         for file in filter(Path.is_file, (path, *path.rglob("*"))):
-            found |= dict.fromkeys(_names_in(file, must_tell=file == path), file)
+            found |= dict.fromkeys(_names_in(file, must_parse=file == path), file)
     return found
 
 
-def _names_in(file: Path, *, must_tell: bool) -> Iterator[str]:
+def _names_in(file: Path, *, must_parse: bool) -> Iterator[str]:
     endings = [ending.lower().rstrip("~#") for ending in file.suffixes]
     kinds = {_KINDS[ending] for ending in endings if ending in _KINDS}
     for kind in kinds or {"TOML", "JSON"}:
@@ -85,7 +85,7 @@ def _names_in(file: Path, *, must_tell: bool) -> Iterator[str]:
             text = read_text(file)
             value = _parsed(text, file, kind) if "script" in text else None  # every job has one
         except CronCordError as error:
-            if kinds and must_tell:
+            if kinds and must_parse:
                 message = f"a file in the directory is not being applied and cannot be parsed, so --prune might delete jobs that the file defines: {error.message}"
                 raise ConfigError(
                     message, hint="Fix the file, or move it out of the directory."
@@ -100,25 +100,25 @@ def _parsed(text: str, file: Path, kind: str) -> Any:
         return parse(text, kind)
     except ValueError as e:
         raise ConfigError(
-            f"{file} is not valid {kind}: {e}", hint=pasted_signs(text, str(e))
+            f"{file} is not valid {kind}: {e}", hint=pasted_text_hint(text, str(e))
         ) from e
 
 
 def _read(fields: Mapping[str, Any], file: Path) -> JobSpec:
     fields = dict(fields)
     if "script_file" in fields:
-        beside = fields.pop("script_file")
+        script_file = fields.pop("script_file")
         if "script" in fields:
             message = "cannot be combined with script; use only one of them"
             raise Invalid([FieldError("script_file", message)])
-        fields["script"] = read_script(str(file.parent / str(beside)))
+        fields["script"] = read_script(str(file.parent / str(script_file)))
     return read_job(fields)
 
 
 def job_fields(job: Mapping[str, Any]) -> dict[str, Any]:
     """Return a job's fields without read-only fields and default values."""
-    said = {k: v for k, v in job.items() if k not in READ_ONLY}
-    fields: dict[str, Any] = write_fields(read_job(said))
+    editable = {k: v for k, v in job.items() if k not in READ_ONLY}
+    fields: dict[str, Any] = write_fields(read_job(editable))
     plain: dict[str, Any] = write_fields(JobSpec(name=job["name"], script=job["script"]))
     kept = {k: _without_defaults(v, plain[k]) for k, v in fields.items() if v != plain[k]}
     if "parameters" in kept:

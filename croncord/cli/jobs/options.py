@@ -11,9 +11,9 @@ from croncord.domain.jobs.input_fields import dependency
 from croncord.domain.model import SCRIPT_BYTES_MAX
 from croncord.errors import FieldError, Invalid
 from croncord.text.files import decode_text, name_of, read_bytes
-from croncord.text.parsing import pairs_in
+from croncord.text.parsing import parse_pairs
 
-_labels = option_type(lambda text: [*pairs_in(text).items()])
+_labels = option_type(lambda text: [*parse_pairs(text).items()])
 _READERS: Final[Mapping[Kind, Callable[[str], Any]]] = MappingProxyType(
     {
         Kind.TEXT: str,
@@ -38,10 +38,12 @@ def add_field_options(parser: argparse.ArgumentParser, *, new: bool) -> None:
         if field.option:
             replaces = not new and field.typed.kind in {Kind.LIST, Kind.OWN}
             about = field.about + ("; replaces the whole list" if replaces else "")
-            group.add_argument(field.option, dest=field.name, help=about, **_reading(field))
+            group.add_argument(
+                field.option, dest=field.name, help=about, **_argparse_options(field)
+            )
 
 
-def _reading(field: JobField) -> dict[str, Any]:
+def _argparse_options(field: JobField) -> dict[str, Any]:
     """Return the `add_argument` keyword arguments for a field."""
     kind, _, least = field.typed
     if field.name in _ENTRIES:

@@ -6,12 +6,12 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.calling import connected
 from croncord.cli.jobs.checks import note_warnings, with_warnings
 from croncord.cli.jobs.files import is_job_file, read_jobs
 from croncord.cli.jobs.options import read_script
-from croncord.cli.output import note, say, say_json
+from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import Verbs, add_verb, moment, pair
 from croncord.cli.runs.commands import summary
 from croncord.cli.runs.logs import follow_run
@@ -28,7 +28,7 @@ def add_verb_why(verbs: Verbs[Any]) -> None:
     why = add_verb(
         verbs,
         "why",
-        connected(tell_why),
+        connected(show_why),
         "explain what happened to a scheduled run, and why a job is not running",
         example=(
             "croncord job why backup\n"
@@ -45,22 +45,22 @@ def add_verb_why(verbs: Verbs[Any]) -> None:
     )
 
 
-async def tell_why(client: Client, args: argparse.Namespace) -> None:
+async def show_why(client: Client, args: argparse.Namespace) -> None:
     """Print the timeline of a scheduled run, the job's current status and its next run."""
-    told = await client.get(path_of("jobs", args.job, "why"), {"at": args.at})
-    told = await with_warnings(client, told, told["job_id"])
+    explanation = await client.get(path_of("jobs", args.job, "why"), {"at": args.at})
+    explanation = await with_warnings(client, explanation, explanation["job_id"])
     if args.json:
-        say_json(told)
+        print_json(explanation)
         return
-    say(words.printable(told["summary"]))
-    for heading, sentences in (("Timeline", told["sentences"]), ("Now", told["now"])):
-        say()
-        say(f"{heading}:")
+    echo(fmt.printable(explanation["summary"]))
+    for heading, sentences in (("Timeline", explanation["sentences"]), ("Now", explanation["now"])):
+        echo()
+        echo(f"{heading}:")
         for sentence in sentences:
-            say(f"  {_line(sentence)}")
-    say()
-    say(f"Next: {words.printable(told['next']['text'])}")
-    note_warnings(told.get("warnings", ()))
+            echo(f"  {_line(sentence)}")
+    echo()
+    echo(f"Next: {fmt.printable(explanation['next']['text'])}")
+    note_warnings(explanation.get("warnings", ()))
 
 
 def _line(sentence: dict[str, Any]) -> str:
@@ -69,8 +69,8 @@ def _line(sentence: dict[str, Any]) -> str:
     notes = [sentence["node"]] if sentence["node"] else []
     notes += [f"term {sentence['term']}"] if sentence["term"] else []
     notes += [f"rule: {sentence['rule']}"] if sentence["rule"] else []
-    text = words.printable(sentence["text"])
-    return f"{clock}  {text}" + (f"  [{words.printable(', '.join(notes))}]" if notes else "")
+    text = fmt.printable(sentence["text"])
+    return f"{clock}  {text}" + (f"  [{fmt.printable(', '.join(notes))}]" if notes else "")
 
 
 def add_verb_run(verbs: Verbs[Any]) -> None:
@@ -139,27 +139,27 @@ def add_verb_run(verbs: Verbs[Any]) -> None:
 
 async def run_job(client: Client, args: argparse.Namespace) -> int:
     """Start a run. Return 1 if it was awaited and did not succeed."""
-    run = await start(client, path_of("jobs", args.job, "run"), _wish(args), job=args.job)
-    waits = _waits(run)
+    run = await start(client, path_of("jobs", args.job, "run"), _run_request(args), job=args.job)
+    waits = _wait_message(run)
     if not (args.wait or args.wait_workflow or args.follow):
         if args.json:
-            say_json(run)
+            print_json(run)
         else:
-            say(waits or f"Started run {run['id']} of {words.cell(run['job'])}.")
+            echo(waits or f"Started run {run['id']} of {fmt.cell(run['job'])}.")
         return 0
     if waits:
         note(waits)
     if args.follow:
-        note(f"Run {run['id']} of {words.cell(run['job'])}:")
+        note(f"Run {run['id']} of {fmt.cell(run['job'])}:")
         await _follow_all_nodes(client, run)
     if args.wait_workflow:
         return await report_workflow(client, run["id"], as_json=args.json, quiet=args.follow)
     run = await wait_for_all_nodes(client, run["id"])
     if args.json and not args.follow:
-        say_json(run)
+        print_json(run)
     else:
         for line in _result_lines(run):
-            (note if args.follow else say)(line)
+            (note if args.follow else echo)(line)
     return 0 if succeeded(run["outcome"]) else 1
 
 
@@ -169,7 +169,7 @@ async def _follow_all_nodes(client: Client, run: dict[str, Any]) -> None:
     outcome = await outcome_of(client, await wait_until_ended(client, run["id"]))
     for other in outcome["runs"]:
         if other["id"] != run["id"]:
-            note(f"Run {other['id']} on {words.cell(other['node'])}:")
+            note(f"Run {other['id']} on {fmt.cell(other['node'])}:")
             await follow_run(client, {"id": other["id"], "attempt": 1})
 
 
@@ -179,9 +179,9 @@ def _result_lines(run: dict[str, Any]) -> list[str]:
     if run["shard_count"] == len(outcome["runs"]) == 1:
         return [summary(run)]
     return [
-        f"{words.cell(run['job'])} {outcome['summary']}.",
+        f"{fmt.cell(run['job'])} {outcome['summary']}.",
         *(
-            f"  {words.cell(it['node'])}: {it['state'].replace('_', ' ')}, run {it['id']}"
+            f"  {fmt.cell(it['node'])}: {it['state'].replace('_', ' ')}, run {it['id']}"
             for it in outcome["runs"]
             if not succeeded(it)
         ),
@@ -211,7 +211,7 @@ def add_verb_try(verbs: Verbs[Any]) -> None:
 
 async def try_job(client: Client, args: argparse.Namespace) -> int:
     """Start a test run and stream its logs. Return 1 if it did not succeed."""
-    run = await client.post(f"{path_of('jobs')}:try", await _tried(client, args))
+    run = await client.post(f"{path_of('jobs')}:try", await _test_definition(client, args))
     note(f"Test run {run['id']}:")
     await follow_run(client, run)
     run = await wait_until_ended(client, run["id"])
@@ -219,7 +219,7 @@ async def try_job(client: Client, args: argparse.Namespace) -> int:
     return 0 if succeeded(run) else 1
 
 
-async def _tried(client: Client, args: argparse.Namespace) -> dict[str, Any]:
+async def _test_definition(client: Client, args: argparse.Namespace) -> dict[str, Any]:
     """Return the job definition for a test run. Raises Invalid and ConfigError."""
     if not is_job_file(args.file):
         job = await client.get(path_of("jobs", args.job)) if args.job else {}
@@ -235,18 +235,18 @@ async def _tried(client: Client, args: argparse.Namespace) -> dict[str, Any]:
     return fields
 
 
-def _waits(run: dict[str, Any]) -> str:
+def _wait_message(run: dict[str, Any]) -> str:
     """Describe what a run is waiting for; empty if it can start now."""
-    name = f"Run {run['id']} of {words.cell(run['job'])}"
+    name = f"Run {run['id']} of {fmt.cell(run['job'])}"
     if (run.get("approval") or {}).get("by") == "":
         return f"{name} is waiting for approval by another user."
     if run.get("is_later"):
-        when = words.absolute(run["nominal_time"], datetime.now(UTC))
+        when = fmt.absolute(run["nominal_time"], datetime.now(UTC))
         return f"{name} starts at {when}. To cancel it, run `croncord run kill {run['id']}`."
     return ""
 
 
-def _wish(args: argparse.Namespace) -> dict[str, Any]:
+def _run_request(args: argparse.Namespace) -> dict[str, Any]:
     """Build the request body of a manual run."""
     key = args.idempotency_key or uuid.uuid4().hex
     body: dict[str, Any] = {"environment": dict(args.env), "idempotency_key": key}

@@ -4,10 +4,10 @@ import argparse
 from datetime import UTC, datetime
 from typing import Any
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.calling import connected
-from croncord.cli.jobs.edit import say_saved
-from croncord.cli.output import Column, say, say_json, say_table
+from croncord.cli.jobs.edit import print_saved
+from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import Verbs, add_verb, at_least_one
 from croncord.client.http import Client
 from croncord.client.wire import path_of
@@ -50,39 +50,39 @@ async def show_versions(client: Client, args: argparse.Namespace) -> None:
             hint = f"Available versions: {', '.join(str(item['version']) for item in items)}."
             raise NotFound(f"version {args.version} not found", hint=hint)
         if args.json:
-            say_json(found)
+            print_json(found)
         else:
-            _say_changes(found, is_oldest=found is items[-1])
+            _print_changes(found, is_oldest=found is items[-1])
     elif args.json:
-        say_json(items)
+        print_json(items)
     else:
         now = datetime.now(UTC)
         columns = [
             Column("VERSION", lambda v: str(v["version"]), align="right"),
-            Column("SAVED", lambda v: words.relative(v["updated_at"], now)),
-            Column("BY", lambda v: words.cell(v["updated_by"])),
-            Column("CHANGED FIELDS", lambda v: words.cell(v["changed"])),
+            Column("SAVED", lambda v: fmt.relative(v["updated_at"], now)),
+            Column("BY", lambda v: fmt.cell(v["updated_by"])),
+            Column("CHANGED FIELDS", lambda v: fmt.cell(v["changed"])),
         ]
-        say_table(columns, items, "No versions are stored.")
+        print_table(columns, items, "No versions are stored.")
 
 
-def _say_changes(version: dict[str, Any], *, is_oldest: bool) -> None:
-    by = words.cell(version["updated_by"])
-    say(f"Version {version['version']}, saved {version['updated_at']} by {by}.")
+def _print_changes(version: dict[str, Any], *, is_oldest: bool) -> None:
+    by = fmt.cell(version["updated_by"])
+    echo(f"Version {version['version']}, saved {version['updated_at']} by {by}.")
     if not version["diff"]:
-        say("This is the oldest stored version." if is_oldest else "Nothing was changed.")
+        echo("This is the oldest stored version." if is_oldest else "Nothing was changed.")
     for change in version["diff"]:
-        say()
-        say(f"{change['field']}:")
+        echo()
+        echo(f"{change['field']}:")
         if change["lines"] is not None:
             for line in change["lines"]:
-                say(f"  {words.printable(line)}")
+                echo(f"  {fmt.printable(line)}")
         else:
-            say(f"  - {words.cell(change['before'])}")
-            say(f"  + {words.cell(change['after'])}")
+            echo(f"  - {fmt.cell(change['before'])}")
+            echo(f"  + {fmt.cell(change['after'])}")
 
 
 async def restore_version(client: Client, args: argparse.Namespace) -> None:
     path = path_of("jobs", args.job, "versions", str(args.version), "restore")
     job = await client.post(path, repeatable=True)
-    await say_saved(client, job, f"Restored version {args.version} of", as_json=args.json)
+    await print_saved(client, job, f"Restored version {args.version} of", as_json=args.json)

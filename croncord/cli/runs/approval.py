@@ -3,9 +3,9 @@
 import argparse
 from typing import Any
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.calling import connected
-from croncord.cli.output import ask, can_ask, note, say, say_json
+from croncord.cli.output import ask, can_ask, echo, note, print_json
 from croncord.cli.parser import Verbs, add_old_name, add_verb
 from croncord.client.http import Client
 from croncord.client.wire import path_of
@@ -25,7 +25,7 @@ def add_verbs_approval(verbs: Verbs[Any]) -> None:
     refuse = add_verb(
         verbs,
         "reject",
-        connected(refuse_run),
+        connected(reject_run),
         "reject a run that is waiting for approval",
         example="croncord run reject 06kh1v7qbs8n2g5m9k3d0r4c --note 'not before the release'",
     )
@@ -39,12 +39,12 @@ def add_verbs_approval(verbs: Verbs[Any]) -> None:
     add_old_name(verbs, "refuse", of="reject")
 
 
-def say_inputs(run: dict[str, Any]) -> None:
+def print_inputs(run: dict[str, Any]) -> None:
     """Print all values and input files of a run, in full."""
     if lines := input_lines(run["environment"], run.get("secrets", ()), run.get("given", {})):
-        say("inputs:")
+        echo("inputs:")
     for line in lines:
-        say(f"  {words.printable(line)}")
+        echo(f"  {fmt.printable(line)}")
 
 
 async def approve_run(client: Client, args: argparse.Namespace) -> int:
@@ -52,26 +52,26 @@ async def approve_run(client: Client, args: argparse.Namespace) -> int:
     if not args.json:
         run = await client.get(path_of("runs", args.run))
         if run["state"] == "pending" and run.get("approval") and not run["approval"]["by"]:
-            where = f" on {words.cell(run['target'])}" if run["target"] else ""
-            job = f"{words.cell(run['job'])} (version {run['job_version']}){where}"
-            say(f"{words.cell(run['by'] or 'An upstream job')} requested a run of {job}.")
-            say_inputs(run)
+            where = f" on {fmt.cell(run['target'])}" if run["target"] else ""
+            job = f"{fmt.cell(run['job'])} (version {run['job_version']}){where}"
+            echo(f"{fmt.cell(run['by'] or 'An upstream job')} requested a run of {job}.")
+            print_inputs(run)
             if not args.yes and can_ask() and not ask("Approve this run?"):
                 note("The run is still waiting for approval.")
                 return 1
     run = await client.post(path_of("runs", args.run, "approve"), {}, repeatable=True)
-    _tell(run, "approved", as_json=args.json)
+    _print_decision(run, "approved", as_json=args.json)
     return 0
 
 
-async def refuse_run(client: Client, args: argparse.Namespace) -> None:
+async def reject_run(client: Client, args: argparse.Namespace) -> None:
     body = {"note": args.note}
     run = await client.post(path_of("runs", args.run, "refuse"), body, repeatable=True)
-    _tell(run, "rejected", as_json=args.json)
+    _print_decision(run, "rejected", as_json=args.json)
 
 
-def _tell(run: dict[str, Any], how: str, *, as_json: bool) -> None:
+def _print_decision(run: dict[str, Any], how: str, *, as_json: bool) -> None:
     if as_json:
-        say_json(run)
+        print_json(run)
     else:
-        say(f"Run {run['id']} of {words.cell(run['job'])} was {how}.")
+        echo(f"Run {run['id']} of {fmt.cell(run['job'])} was {how}.")

@@ -4,20 +4,20 @@ import argparse
 from datetime import UTC, datetime
 from typing import Any
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.calling import connected
 from croncord.cli.output import (
     Column,
+    echo,
     note,
     paint,
-    say,
-    say_facts,
-    say_json,
-    say_table,
+    print_fields,
+    print_json,
+    print_table,
     state_colour,
 )
 from croncord.cli.parser import Nouns, SingleValue, add_noun, add_verb, at_least_one, duration
-from croncord.cli.runs.approval import add_verbs_approval, say_inputs
+from croncord.cli.runs.approval import add_verbs_approval, print_inputs
 from croncord.cli.runs.logs import add_verb_log
 from croncord.cli.runs.wait import wait_until_ended
 from croncord.cli.since_until import add_since_and_until, since_and_until
@@ -118,7 +118,7 @@ def add_run_filters(parser: argparse.ArgumentParser) -> None:
 
 
 async def list_runs(client: Client, args: argparse.Namespace) -> None:
-    say_runs(await find_runs(client, args), as_json=args.json)
+    print_runs(await find_runs(client, args), as_json=args.json)
 
 
 async def find_runs(client: Client, args: argparse.Namespace) -> list[dict[str, Any]]:
@@ -148,25 +148,25 @@ def _series_row(series: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def say_runs(runs: list[dict[str, Any]], *, as_json: bool) -> None:
+def print_runs(runs: list[dict[str, Any]], *, as_json: bool) -> None:
     if as_json:
-        say_json(runs)
+        print_json(runs)
         return
     now = datetime.now(UTC)
     columns = [
         Column("RUN", lambda r: r["id"]),
-        Column("JOB", lambda r: words.cell(r["job"])),
+        Column("JOB", lambda r: fmt.cell(r["job"])),
         Column("STATE", lambda r: r["state"], colour=state_colour),
-        Column("REASON", lambda r: words.cell(r.get("reason"))),
-        Column("SCHEDULED", lambda r: words.relative(r["nominal_time"], now)),
-        Column("NODE", lambda r: words.cell(r.get("node"))),
-        Column("EXIT", exit_words, align="right"),
-        Column("DURATION", lambda r: words.took(r.get("duration_ms")), align="right"),
+        Column("REASON", lambda r: fmt.cell(r.get("reason"))),
+        Column("SCHEDULED", lambda r: fmt.relative(r["nominal_time"], now)),
+        Column("NODE", lambda r: fmt.cell(r.get("node"))),
+        Column("EXIT", format_exit, align="right"),
+        Column("DURATION", lambda r: fmt.took(r.get("duration_ms")), align="right"),
     ]
-    say_table(columns, runs, "No runs match.")
+    print_table(columns, runs, "No runs match.")
 
 
-def exit_words(run: dict[str, Any]) -> str:
+def format_exit(run: dict[str, Any]) -> str:
     """Format the exit code or the terminating signal."""
     if run.get("signal"):
         return f"signal {run['signal']}"
@@ -177,31 +177,31 @@ def exit_words(run: dict[str, Any]) -> str:
 async def show_run(client: Client, args: argparse.Namespace) -> None:
     run = await client.get(path_of("runs", args.run))
     if args.json:
-        say_json(run)
+        print_json(run)
         return
-    say(summary(run))
+    echo(summary(run))
     if len((outcome := run.get("outcome", {})).get("runs", ())) > 1:
-        say(f"Overall: {outcome['summary']}.")
-    say_facts(_facts(run, datetime.now(UTC)))
-    say_inputs(run)
+        echo(f"Overall: {outcome['summary']}.")
+    print_fields(_facts(run, datetime.now(UTC)))
+    print_inputs(run)
     if run.get("excerpt"):
-        say("last log lines:")
+        echo("last log lines:")
         for line in str(run["excerpt"]).splitlines():
-            say(f"  {words.printable(line)}")
+            echo(f"  {fmt.printable(line)}")
 
 
 def summary(run: dict[str, Any]) -> str:
     """Summarize a run in one sentence."""
     state = str(run["state"])
-    sentence = f"{words.cell(run['job'])} {paint(state.replace('_', ' '), state_colour(state))}"
+    sentence = f"{fmt.cell(run['job'])} {paint(state.replace('_', ' '), state_colour(state))}"
     if run.get("reason"):
         sentence += f" ({str(run['reason']).replace('_', ' ')})"
     if run.get("node"):
-        sentence += f" on {words.cell(run['node'])}"
+        sentence += f" on {fmt.cell(run['node'])}"
     if run.get("duration_ms") is not None:
-        sentence += f" after {words.took(run['duration_ms'])}"
-    if state == RunState.FAILED and exit_words(run) != "-":
-        ended = exit_words(run)
+        sentence += f" after {fmt.took(run['duration_ms'])}"
+    if state == RunState.FAILED and format_exit(run) != "-":
+        ended = format_exit(run)
         sentence += f", {ended}" if ended.startswith("signal") else f", exit code {ended}"
     return sentence + "."
 
@@ -220,45 +220,45 @@ _UNAVAILABLE = {
 def _facts(run: dict[str, Any], now: datetime) -> list[tuple[str, str]]:
     log = run.get("log") or {}
     cut = log.get("truncated_bytes") or 0
-    told = run.get("messages") or {}
-    output = f"{words.size(log.get('bytes', 0))} in {words.plural(log.get('lines', 0), 'line')}"
+    messages = run.get("messages") or {}
+    output = f"{fmt.size(log.get('bytes', 0))} in {fmt.plural(log.get('lines', 0), 'line')}"
     return [
         ("run", run["id"]),
-        ("job version", words.cell(run.get("job_version"))),
-        ("detail", words.cell(run.get("detail"))),
-        ("anomaly", words.cell(run.get("unusual"))),
-        ("waiting for", words.cell(run.get("waits_for"))),
-        ("scheduled", words.absolute(run["nominal_time"], now)),
-        ("trigger", words.cell(run.get("trigger"))),
-        ("requested by", words.cell(run.get("by"))),
-        ("approved by", words.cell((run.get("approval") or {}).get("by"))),
-        ("attempt", words.cell(run.get("attempt"))),
-        ("started", words.absolute(run.get("started_at"), now)),
-        ("start delay", words.took(run.get("lateness_ms"))),
-        ("finished", words.absolute(run.get("finished_at"), now)),
-        ("exit", exit_words(run)),
+        ("job version", fmt.cell(run.get("job_version"))),
+        ("detail", fmt.cell(run.get("detail"))),
+        ("anomaly", fmt.cell(run.get("unusual"))),
+        ("waiting for", fmt.cell(run.get("waits_for"))),
+        ("scheduled", fmt.absolute(run["nominal_time"], now)),
+        ("trigger", fmt.cell(run.get("trigger"))),
+        ("requested by", fmt.cell(run.get("by"))),
+        ("approved by", fmt.cell((run.get("approval") or {}).get("by"))),
+        ("attempt", fmt.cell(run.get("attempt"))),
+        ("started", fmt.absolute(run.get("started_at"), now)),
+        ("start delay", fmt.took(run.get("lateness_ms"))),
+        ("finished", fmt.absolute(run.get("finished_at"), now)),
+        ("exit", format_exit(run)),
         ("CPU time", _seconds(run.get("cpu_seconds"))),
-        ("peak memory", words.size(run.get("max_rss_bytes"))),
-        ("logs", output + (f"; {words.size(cut)} truncated" if cut else "")),
-        ("artifacts", _files_words(run.get("files") or {})),
-        ("progress", words.cell(told.get("progress"))),
-        ("metrics", words.cell(told.get("metrics"))),
-        ("annotations", words.cell(told.get("notices"))),
-        ("outputs", words.cell(told.get("outputs"))),
-        ("rejected outputs", words.cell(told.get("rejected_outputs"))),
+        ("peak memory", fmt.size(run.get("max_rss_bytes"))),
+        ("logs", output + (f"; {fmt.size(cut)} truncated" if cut else "")),
+        ("artifacts", _describe_artifacts(run.get("files") or {})),
+        ("progress", fmt.cell(messages.get("progress"))),
+        ("metrics", fmt.cell(messages.get("metrics"))),
+        ("annotations", fmt.cell(messages.get("notices"))),
+        ("outputs", fmt.cell(messages.get("outputs"))),
+        ("rejected outputs", fmt.cell(messages.get("rejected_outputs"))),
         ("recovered", _RECOVERED.get(log.get("recovered") or "", "-")),
         (
             "stored on",
-            _UNAVAILABLE.get(log.get("unavailable") or "", words.cell(log.get("copies"))),
+            _UNAVAILABLE.get(log.get("unavailable") or "", fmt.cell(log.get("copies"))),
         ),
-        ("kill", _kill_words(run.get("kill"), now)),
+        ("kill", _describe_kill(run.get("kill"), now)),
     ]
 
 
-def _files_words(files: dict[str, Any]) -> str:
+def _describe_artifacts(files: dict[str, Any]) -> str:
     if not files.get("count") and not files.get("left_out"):
         return "-"
-    text = f"{words.plural(files['count'], 'file')}, {words.size(files['bytes'])}"
+    text = f"{fmt.plural(files['count'], 'file')}, {fmt.size(files['bytes'])}"
     return text + (f"; {files['left_out']} not stored" if files["left_out"] else "")
 
 
@@ -266,12 +266,12 @@ def _seconds(value: float | None) -> str:
     return "-" if value is None else f"{value:.2f} s"
 
 
-def _kill_words(kill: dict[str, Any] | None, now: datetime) -> str:
+def _describe_kill(kill: dict[str, Any] | None, now: datetime) -> str:
     if not kill:
         return "-"
-    text = f"requested by {words.cell(kill.get('by'))} {words.relative(kill['requested_at'], now)}"
+    text = f"requested by {fmt.cell(kill.get('by'))} {fmt.relative(kill['requested_at'], now)}"
     if kill.get("survivors"):
-        return f"{text}; still running: process {words.cell(kill['survivors'])}"
+        return f"{text}; still running: process {fmt.cell(kill['survivors'])}"
     if kill.get("confirmed_at"):
         return f"{text}; all processes have exited"
     return f"{text}; pending: the node has not confirmed the kill yet"
@@ -285,12 +285,12 @@ async def kill_run(client: Client, args: argparse.Namespace) -> int:
         run = await wait_until_ended(client, run["id"])
     survivors = (run.get("kill") or {}).get("survivors")
     if args.json:
-        say_json(run)
+        print_json(run)
     elif args.wait:
-        say(summary(run))
+        echo(summary(run))
     else:
-        say(f"Kill requested for run {run['id']} of {words.cell(run['job'])}.")
+        echo(f"Kill requested for run {run['id']} of {fmt.cell(run['job'])}.")
     if survivors:
-        note(f"Still running: process {words.cell(survivors)}.")
+        note(f"Still running: process {fmt.cell(survivors)}.")
         return 1
     return 0

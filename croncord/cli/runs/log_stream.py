@@ -64,12 +64,12 @@ async def read_output(
         "tail": tail,
         "follow": "true" if follow else None,
     }
-    patience = _Patience()
+    retry_window = _Patience()
     while True:
         try:
-            async with aclosing(_events(client, run_id, query, position, patience)) as events:
+            async with aclosing(_events(client, run_id, query, position, retry_window)) as events:
                 async for event in events:
-                    patience.renew()
+                    retry_window.renew()
                     if event.id:
                         position.last_id = event.id
                     if event.kind == "end":
@@ -80,12 +80,12 @@ async def read_output(
             failure: CronCordError = Unreachable("the node closed the connection")
         except (Unreachable, NoLeader, NotReady) as e:
             failure = e
-        patience.spend(failure)
+        retry_window.spend(failure)
         await asyncio.sleep(_PAUSE_SECONDS)
 
 
 async def _events(
-    client: Client, run_id: str, query: Query, position: Position, patience: "_Patience"
+    client: Client, run_id: str, query: Query, position: Position, retry_window: "_Patience"
 ) -> AsyncGenerator[Event, None]:
     headers = {"Accept": "text/event-stream"}
     if position.last_id:
@@ -93,7 +93,7 @@ async def _events(
     path = path_of("runs", run_id, "log")
     opened = client.stream(path, query, headers=headers, quiet_seconds=_QUIET_SECONDS)
     async with opened as body, aclosing(read_events(body)) as events:
-        patience.connected()
+        retry_window.connected()
         async for event in events:
             if event.kind == "problem":
                 problem = msgspec.json.decode(event.data)
@@ -102,10 +102,10 @@ async def _events(
 
 
 def _piece(event: Event) -> Piece:
-    told: dict[str, Any] = msgspec.json.decode(event.data)
-    if "base64" in told:
-        return Piece(told["stream"], base64.b64decode(told["base64"]))
-    return Piece(told["stream"], told["text"].encode())
+    payload: dict[str, Any] = msgspec.json.decode(event.data)
+    if "base64" in payload:
+        return Piece(payload["stream"], base64.b64decode(payload["base64"]))
+    return Piece(payload["stream"], payload["text"].encode())
 
 
 class _Patience:
@@ -127,8 +127,8 @@ class _Patience:
         now = time.monotonic()
         if self._since is None:
             self._since = now
-        patience: float = OUTAGE_SECONDS
+        retry_window: float = OUTAGE_SECONDS
         if not self._connected:
-            patience = 0 if isinstance(failure, Unreachable) else PATIENCE_SECONDS
-        if now - self._since >= patience:
+            retry_window = 0 if isinstance(failure, Unreachable) else PATIENCE_SECONDS
+        if now - self._since >= retry_window:
             raise failure

@@ -4,9 +4,9 @@ import argparse
 from contextlib import aclosing
 from typing import Any
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.calling import connected
-from croncord.cli.output import note, say_bytes
+from croncord.cli.output import note, print_bytes
 from croncord.cli.parser import SingleValue, Verbs, add_old_name, add_verb, whole_number
 from croncord.cli.runs.log_stream import Piece, Position, read_output
 from croncord.cli.runs.wait import wait_for_attempt_after
@@ -133,6 +133,6 @@ def last_lines(pieces: list[Piece], lines: int) -> list[Piece]:
 
 def _show(piece: Piece) -> None:
     if piece.stream == "system":
-        note(f"note: {words.printable(piece.data.decode(errors='replace').strip())}")
+        note(f"note: {fmt.printable(piece.data.decode(errors='replace').strip())}")
     else:
-        say_bytes(piece.data)
+        print_bytes(piece.data)

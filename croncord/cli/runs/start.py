@@ -15,8 +15,8 @@ async def start(client: Client, path: str, body: dict[str, Any], *, job: str) ->
     values: dict[str, str] = body.get("parameters", {})
     files: dict[str, str | Path] = {}
     if any(value.startswith("@") for value in values.values()):
-        asked = (await client.get(path_of("jobs", job))).get("parameters", ())
-        named = {it["name"] for it in asked if it["kind"] == "file"}
+        declared = (await client.get(path_of("jobs", job))).get("parameters", ())
+        named = {it["name"] for it in declared if it["kind"] == "file"}
         files = {it: Path(values[it][1:]) for it in named & values.keys() if values[it][:1] == "@"}
     if not files:
         return await client.post(path, body, repeatable=True)

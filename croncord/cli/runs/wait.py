@@ -22,7 +22,7 @@ async def watch(client: Client, path: str) -> AsyncGenerator[dict[str, Any], Non
     """Poll the resource at `path` forever, at growing intervals."""
     pause = _FIRST_PAUSE_SECONDS
     while True:
-        yield await client.get(path, outlast_seconds=OUTAGE_SECONDS)
+        yield await client.get(path, retry_unreachable_seconds=OUTAGE_SECONDS)
         await asyncio.sleep(pause)
         pause = min(pause * 1.5, _LONGEST_PAUSE_SECONDS)
 

@@ -3,7 +3,7 @@
 from contextlib import aclosing
 from typing import Any
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.output import note
 from croncord.cli.runs.wait import watch
 from croncord.client.http import Client
@@ -26,7 +26,7 @@ async def wait_for_workflow(client: Client, run_id: str) -> dict[str, Any]:
 def _note_changes(flow: dict[str, Any], before: dict[str, str]) -> dict[str, str]:
     for step in flow["parts"]:
         if step["state"] != before.get(step["job_id"], "waiting"):
-            note(f"{words.cell(step['job'])}: {step['state'].replace('_', ' ')}")
+            note(f"{fmt.cell(step['job'])}: {step['state'].replace('_', ' ')}")
     return {step["job_id"]: step["state"] for step in flow["parts"]}
 
 
@@ -44,5 +44,5 @@ def _outcome_of_older_server(flow: dict[str, Any]) -> dict[str, str]:
         outcome = "failed"
     return {
         "outcome": outcome,
-        "summary": f"{done} of {words.plural(len(needed), 'step')} succeeded",
+        "summary": f"{done} of {fmt.plural(len(needed), 'step')} succeeded",
     }

@@ -13,9 +13,9 @@ from typing import Any
 import msgspec
 
 from croncord.cli.cluster import commands as cluster
-from croncord.cli.output import say
+from croncord.cli.output import echo
 from croncord.cli.parser import Nouns
-from croncord.config.node_identity import KnownPlace
+from croncord.config.node_identity import StoredIdentity
 from croncord.config.settings import Settings, load_settings
 from croncord.daemon.data_dir import DataDir
 from croncord.daemon.recovery.restore import add_restore
@@ -72,43 +72,43 @@ def recover(args: argparse.Namespace) -> int:
         named,
         {},
         config_file(args.config, args.data_dir, {}),
-        place_of=lambda path: KnownPlace(checked_place_of(path).identity),
+        place_of=lambda path: StoredIdentity(checked_place_of(path).identity),
     )
-    standing = DataDir(settings.data_dir)
-    standing.check_not_removed()
+    node_dir = DataDir(settings.data_dir)
+    node_dir.check_not_removed()
     with editing(settings.data_dir):
         voters = frozenset(voters_of(settings.data_dir, settings.name))
         others = sorted(voters - {settings.name})
         if not others:
-            say(f"{settings.name} is already the only voter. Start it normally.")
+            echo(f"{settings.name} is already the only voter. Start it normally.")
             return 0
-        alive = asyncio.run(look_for(_addresses(settings, standing)))
+        alive = asyncio.run(look_for(_addresses(settings, node_dir)))
         check_majority_is_lost(settings.name, voters, alive)
         index, term = last_entry(settings.data_dir)
-        say(_warning(settings.name, others, index, term))
+        echo(_warning(settings.name, others, index, term))
         if not args.yes and not _is_confirmed(settings.name):
             raise Conflict(
                 "recovery was not confirmed; nothing was changed",
                 hint="Type the node's name at the prompt, or use --yes.",
             )
         stand_alone(settings.data_dir, settings.name)
-        record = standing.record()
+        record = node_dir.record()
         kept = {name: raft for name, raft in record.members.items() if name not in others}
-        standing.keep_record(
+        node_dir.store_cluster_record(
             msgspec.structs.replace(
                 record, members=kept, urls=(), lost=tuple(sorted({*record.lost, *others}))
             )
         )
-    say(
+    echo(
         f"{settings.name} is now the only voter. Start it normally, then join the other members to it without "
         "their old data: `croncord cluster join-token` here, and `croncord join --replace-data` there."
     )
     return 0
 
 
-def _addresses(settings: Settings, standing: DataDir) -> dict[str, str]:
+def _addresses(settings: Settings, node_dir: DataDir) -> dict[str, str]:
     """Return the configured and last known URLs of the other members."""
-    record = standing.record()
+    record = node_dir.record()
     given = {peer.name: peer.http for peer in settings.peers if peer.name != settings.name}
     return given | dict(zip(record.members, record.urls, strict=False))
 

@@ -17,7 +17,7 @@ from typing import Any, BinaryIO, NamedTuple
 import msgspec
 
 from croncord.cli.format import plural, printable
-from croncord.cli.output import note, say, say_json
+from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import Verbs
 from croncord.cli.progress import Progress
 from croncord.clock import SystemClock, to_milliseconds
@@ -33,7 +33,7 @@ from croncord.domain.backup_format import CA_SECRET_NAME, BackupReader, Header
 from croncord.domain.model import Node
 from croncord.domain.workers import WORKER_KEY_SEAL
 from croncord.errors import ConfigError, Conflict, StoreError
-from croncord.features.backups.cli import described, say_backup
+from croncord.features.backups.cli import described, print_backup
 from croncord.logs.history.job_limits import Keep
 from croncord.node.vault import SecretVault
 from croncord.raft.installing import install
@@ -128,7 +128,7 @@ def restore(args: argparse.Namespace) -> int:
     header = reader.header
     assert header is not None, "a file with an end has a header"
     if args.dry_run:
-        _say_found(args, header, reader)
+        _print_dry_run(args, header, reader)
         return 0
     settings = _settings(args)
     given = _GivenSecrets(
@@ -143,25 +143,25 @@ def restore(args: argparse.Namespace) -> int:
             clean(settings.data_dir)
         _check_empty(settings.data_dir)
         sealed = _with_readable_secrets(args, settings, state, given)
-        standing = DataDir(settings.data_dir)
-        keeps_old_secret = given.old is not None and given.old == (given.own or standing.secret())
+        node_dir = DataDir(settings.data_dir)
+        keeps_old_secret = given.old is not None and given.old == (given.own or node_dir.secret())
         (settings.data_dir / RESTORING).touch(mode=0o600)
         try:
             done = asyncio.run(_make(args, file, settings, state, header))
         except BaseException:
             clean(settings.data_dir)
             raise
-        keeps_ca = _restore_ca(header, standing, given.own or standing.make_secret())
+        keeps_ca = _restore_ca(header, node_dir, given.own or node_dir.make_secret())
         (settings.data_dir / RESTORING).unlink()
     absent = (node for name, node in old_nodes.items() if name not in state.nodes)
     done["join_token_commands"] = join_token_commands(absent)
     if args.json:
-        say_json(
+        print_json(
             {**described(header, reader), **done, "secrets_readable": sealed, "keeps_ca": keeps_ca}
         )
     else:
-        _say_done(settings, header, reader, done)
-        where = settings.secret_file or standing.secret_file
+        _print_result(settings, header, reader, done)
+        where = settings.secret_file or node_dir.secret_file
         note(
             f"The cluster keeps its old secret, in {where}."
             if keeps_old_secret
@@ -173,8 +173,8 @@ def restore(args: argparse.Namespace) -> int:
                 if keeps_ca
                 else "With its new secret the cluster gets a new CA. Give clients the new CA certificate."
             )
-        _say_first_start(args, settings, old_nodes.get(settings.name))
-        _say_other_nodes(settings, done)
+        _print_first_start(args, settings, old_nodes.get(settings.name))
+        _print_other_nodes(settings, done)
     return 0
 
 
@@ -218,40 +218,40 @@ def _with_readable_secrets(
 
     Raises ConfigError, before it stores a secret, if they cannot be decrypted.
     """
-    standing = DataDir(settings.data_dir)
-    own, old = given.own or standing.secret(), given.old
+    node_dir = DataDir(settings.data_dir)
+    own, old = given.own or node_dir.secret(), given.old
     if own and args.new_secret:
         raise ConfigError(
-            f"--new-secret cannot replace the secret in {settings.secret_file or standing.secret_file}",
+            f"--new-secret cannot replace the secret in {settings.secret_file or node_dir.secret_file}",
             hint="Put a new secret in that file, and omit --new-secret.",
         )
     readable = {SecretVault(secret).key_id for secret in (old, own) if secret}
-    closed = [
+    unreadable = [
         value.name
         for value in sealed_values(state)
         if value.key_id not in readable and not value.name.startswith(WORKER_KEY_SEAL)
     ]
-    if closed and not args.without_secrets:
+    if unreadable and not args.without_secrets:
         cause = "the one you specified does not match" if readable else "you did not specify it"
         raise ConfigError(
-            f"cannot decrypt {plural(len(closed), 'secret')} in the backup ({', '.join(closed[:5])}): the old "
+            f"cannot decrypt {plural(len(unreadable), 'secret')} in the backup ({', '.join(unreadable[:5])}): the old "
             f"cluster's secret is required, and {cause}",
             hint="Pass your copy of the old cluster's secret (DATA_DIR/cluster.secret or the secret_file of any "
             "member) with --old-secret-file. If it is lost, use --without-secrets to restore everything else.",
         )
     if not own and old and not args.new_secret:
-        standing.keep_secret(old)
-    own = own or standing.make_secret()
+        node_dir.store_cluster_secret(old)
+    own = own or node_dir.make_secret()
     if old and old != own:
         _reseal(state, SecretVault(old), SecretVault(own))
-    return not closed
+    return not unreadable
 
 
-def _restore_ca(header: Header, standing: DataDir, secret: bytes) -> bool:
+def _restore_ca(header: Header, node_dir: DataDir, secret: bytes) -> bool:
     """Store the backup's CA if the cluster keeps its secret: the old secret reveals the CA's key."""
     vault = SecretVault(secret)
     try:
-        store_ca(standing, vault, vault.open(CA_SECRET_NAME, header.encrypted_ca))
+        store_ca(node_dir, vault, vault.open(CA_SECRET_NAME, header.encrypted_ca))
     except StoreError:
         return False
     return True
@@ -337,29 +337,29 @@ def _nodes(settings: Settings, now: datetime) -> list[Node]:
     ]
 
 
-def _say_found(args: argparse.Namespace, header: Header, reader: BackupReader) -> None:
+def _print_dry_run(args: argparse.Namespace, header: Header, reader: BackupReader) -> None:
     if args.json:
-        say_json({"file": str(args.file), **described(header, reader)})
+        print_json({"file": str(args.file), **described(header, reader)})
         return
-    say(f"The backup {args.file} is intact. Nothing was changed.")
-    say_backup(header, reader)
+    echo(f"The backup {args.file} is intact. Nothing was changed.")
+    print_backup(header, reader)
 
 
-def _say_done(
+def _print_result(
     settings: Settings, header: Header, reader: BackupReader, done: dict[str, Any]
 ) -> None:
-    say(
+    echo(
         f"Restored the backup to {settings.data_dir} as {settings.name}, the first node of a new cluster."
     )
-    say_backup(header, reader)
-    say(
+    print_backup(header, reader)
+    echo(
         f"Marked {plural(done['lost'], 'running run')} as lost and "
         f"{plural(done['not_launched'], 'queued run')} as skipped. Also skipped "
         f"{plural(done['skipped'], 'run')} scheduled between the backup and now."
     )
 
 
-def _say_first_start(args: argparse.Namespace, settings: Settings, before: Node | None) -> None:
+def _print_first_start(args: argparse.Namespace, settings: Settings, before: Node | None) -> None:
     """Print how to start the restored node; `before` is the node of that name in the backup."""
     if settings.peers or service_user(settings.data_dir) is None:
         note(
@@ -375,7 +375,7 @@ def _say_first_start(args: argparse.Namespace, settings: Settings, before: Node 
         note(f"In the old cluster, {settings.name} had these settings: {printable(old_settings)}")
 
 
-def _say_other_nodes(settings: Settings, done: dict[str, Any]) -> None:
+def _print_other_nodes(settings: Settings, done: dict[str, Any]) -> None:
     if peers := [peer.name for peer in settings.peers if peer.name != settings.name]:
         note(f"Then start {', '.join(peers)} with empty data directories.")
     if commands := done["join_token_commands"]:

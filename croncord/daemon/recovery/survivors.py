@@ -42,11 +42,11 @@ def check_majority_is_lost(own: str, voters: frozenset[str], alive: Mapping[str,
             hint=f"Start {own} normally and it will rejoin automatically. If its data is unusable, run `croncord "
             f"node remove {own}` on a running node, then join {own} again with an empty data directory.",
         )
-    there = sorted(voters & alive.keys())
+    responding = sorted(voters & alive.keys())
     majority = len(voters) // 2 + 1
-    if len(there) + 1 >= majority:
+    if len(responding) + 1 >= majority:
         raise Conflict(
-            f"quorum is not lost: {_list(there)}, so starting {own} brings up a majority of the {len(voters)} "
+            f"quorum is not lost: {_list(responding)}, so starting {own} brings up a majority of the {len(voters)} "
             "voters; nothing was changed",
             hint=f"Start {own} normally. If one of the responding nodes has unusable data, stop that node first.",
         )

@@ -32,11 +32,11 @@ _rows = msgspec.msgpack.Decoder(list[Run])
 _entries = msgspec.msgpack.Decoder(list[AuditEntry])
 _piece = msgspec.msgpack.Decoder(OutputPiece)
 
-Tell = Callable[[float, str], None]
+ProgressCallback = Callable[[float, str], None]
 """Progress callback: the completed fraction of a pass, and the name of the pass."""
 
 
-def check_backup(path: Path, tell: Tell) -> tuple[ClusterState, BackupReader]:
+def check_backup(path: Path, on_progress: ProgressCallback) -> tuple[ClusterState, BackupReader]:
     """Verify a whole backup, and return its state and the reader with its counts.
 
     Changes nothing. Raises StoreError if the file is corrupted, truncated or has content that this
@@ -45,7 +45,9 @@ def check_backup(path: Path, tell: Tell) -> tuple[ClusterState, BackupReader]:
     reader = BackupReader(str(path))
     try:
         with open_backup(path) as file:
-            state, _requests = decode_image(_state_parts(_frames(file, reader, tell, "checking")))
+            state, _requests = decode_image(
+                _state_parts(_frames(file, reader, on_progress, "checking"))
+            )
     except ValueError as error:
         version = reader.header.version if reader.header else "(unknown version)"
         raise StoreError(
@@ -66,11 +68,13 @@ def open_backup(path: Path) -> BinaryIO:
         raise StoreError(f"{path}: {error.strerror}", hint="Check the path and the disk.") from None
 
 
-def _frames(file: BinaryIO, reader: BackupReader, tell: Tell, doing: str) -> Iterator[Frame]:
+def _frames(
+    file: BinaryIO, reader: BackupReader, on_progress: ProgressCallback, doing: str
+) -> Iterator[Frame]:
     try:
         size = os.fstat(file.fileno()).st_size or 1
         for frame in read_backup(file, reader):
-            tell(file.tell() / size, doing)
+            on_progress(file.tell() / size, doing)
             yield frame
     except OSError as error:
         raise StoreError(f"{file.name}: {error.strerror}", hint="Check the disk.") from None
@@ -133,12 +137,12 @@ class Unpacking:
         status = self._logs.status(LogKey(run_id, attempt))
         return status is not None and status.complete
 
-    async def unpack(self, file: BinaryIO, tell: Tell) -> None:
+    async def unpack(self, file: BinaryIO, on_progress: ProgressCallback) -> None:
         """Write the logs, run records and audit log. Raises StoreError."""
         reader = BackupReader(file.name)
-        for frame in _frames(file, reader, tell, "writing"):
+        for frame in _frames(file, reader, on_progress, "writing"):
             if frame.kind == "output":
-                await self._take(_piece.decode(frame.body))
+                await self._write_log_piece(_piece.decode(frame.body))
             elif frame.kind == "rows":
                 await self._sealed()
                 await self.keep(
@@ -149,7 +153,7 @@ class Unpacking:
                 await self._audit.flush()
         await self._sealed()
 
-    async def _take(self, piece: OutputPiece) -> None:
+    async def _write_log_piece(self, piece: OutputPiece) -> None:
         key = LogKey(piece.run_id, piece.attempt)
         local = self._logs.local
         if piece.offset == 0:

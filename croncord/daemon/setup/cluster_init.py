@@ -71,8 +71,8 @@ def add_init(verbs: Verbs[Any]) -> None:
 def init(args: argparse.Namespace) -> int:
     """Write the missing settings and start the node. Raises ConfigError, Conflict."""
     host = HostSetup(args)
-    host.standing.check_not_removed()
-    if (record := host.standing.record()).role is not None and (record.urls or record.members):
+    host.node_dir.check_not_removed()
+    if (record := host.node_dir.record()).role is not None and (record.urls or record.members):
         raise Conflict(
             f"this host has already joined cluster {record.cluster_id}",
             hint=f"To create a new cluster instead, stop the service and move {host.data_dir} away.",
@@ -93,11 +93,11 @@ def _is_set_up(host: HostSetup) -> bool:
 
     Raises Conflict if they may, but the configuration file lacks the node's settings.
     """
-    if not host.standing.has_journal:
+    if not host.node_dir.has_journal:
         return False
-    last_raft = host.standing.place().identity.raft
+    last_raft = host.node_dir.place().identity.raft
     was_reachable = bool(last_raft) and _is_reachable({"raft": last_raft})
-    if not (was_reachable or _is_reachable(host.present) or host.standing.record().members):
+    if not (was_reachable or _is_reachable(host.present) or host.node_dir.record().members):
         return False
     if not host.present.keys() & {"raft", "peer", "join"}:
         raise Conflict(
@@ -188,18 +188,18 @@ def _listen_host(name: str) -> str:
 def _provide_secret(host: HostSetup, secret_file: Path | None) -> None:
     """Store the given cluster secret, or a new one, unless the node has one."""
     configured = host.present.get("secret_file")
-    present = read_secret(Path(configured).expanduser()) if configured else host.standing.secret()
+    present = read_secret(Path(configured).expanduser()) if configured else host.node_dir.secret()
     given = read_secret(secret_file) if secret_file else None
     if present and given and given != present:
         raise Conflict(
             f"this node already has a cluster secret, and {secret_file} contains a different one",
             hint="Omit --secret-file. To rotate the secret, see docs/security.md.",
         )
-    if not present and (given or not host.standing.has_journal):
+    if not present and (given or not host.node_dir.has_journal):
         with host.stopped_node():
             if given:
-                host.standing.keep_secret(given)
-            host.standing.make_secret()
+                host.node_dir.store_cluster_secret(given)
+            host.node_dir.make_secret()
 
 
 async def _setup_link(host: HostSetup) -> str | None:
@@ -211,8 +211,8 @@ async def _setup_link(host: HostSetup) -> str | None:
 
 
 def _report(host: HostSetup, settings: Settings, link: str | None, *, was_set_up: bool) -> None:
-    secret_file = settings.secret_file or host.standing.secret_file
-    ca_file = settings.tls_ca or (host.standing.authority_file if settings.tls_auto else None)
+    secret_file = settings.secret_file or host.node_dir.secret_file
+    ca_file = settings.tls_ca or (host.node_dir.authority_file if settings.tls_auto else None)
     verb = "was already set up" if was_set_up else "is set up"
     lines = [f"{settings.name} {verb} at {settings.http_url}."]
     if ca_file:

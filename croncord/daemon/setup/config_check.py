@@ -24,7 +24,7 @@ from croncord.node.vault import SecretVault
 from croncord.text.os_errors import cannot_listen
 
 
-def obstacles(settings: Settings) -> list[CronCordError]:
+def startup_errors(settings: Settings) -> list[CronCordError]:
     """Return every error that would prevent a node from starting with these settings.
 
     If root runs this for a non-root service, files are checked as the service user.
@@ -63,22 +63,22 @@ def _file_checks(settings: Settings) -> Iterator[Callable[[], object]]:
     yield settings.read_join_token
     if settings.oidc_issuer:
         yield partial(OidcProvider, settings, clock)
-    told_authority = DataDir(settings.data_dir).authority_file
-    yield partial(node_tls, settings, clock, told_authority=told_authority)
+    received_ca_file = DataDir(settings.data_dir).authority_file
+    yield partial(node_tls, settings, clock, received_ca_file=received_ca_file)
     if settings.tls_auto:
         yield partial(_check_auto_tls, settings)
     yield partial(_check_data_dir, settings.data_dir)
-    if settings.data_dir.is_dir() and DataDir(settings.data_dir).is_workers:
+    if settings.data_dir.is_dir() and DataDir(settings.data_dir).is_worker_dir:
         yield partial(check_worker, settings)
 
 
 def _check_auto_tls(settings: Settings) -> None:
-    standing = DataDir(settings.data_dir)
-    if settings.role == "worker" or standing.is_workers:
+    node_dir = DataDir(settings.data_dir)
+    if settings.role == "worker" or node_dir.is_worker_dir:
         return
     certificate_hosts(settings)
-    if standing.has_journal and (secret := cluster_secret(settings, standing)):
-        load_ca(settings, standing, SecretVault(secret, accepted=settings.read_accepted_secrets()))
+    if node_dir.has_journal and (secret := cluster_secret(settings, node_dir)):
+        load_ca(settings, node_dir, SecretVault(secret, accepted=settings.read_accepted_secrets()))
 
 
 def _check_data_dir(data_dir: Path) -> None:
@@ -98,12 +98,12 @@ def _check_address(data_dir: Path, setting: Literal["http", "raft"], address: st
     try:
         found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
         for family, kind, protocol, _name, where in found:
-            with socket.socket(family, kind, protocol) as door:
-                door.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            with socket.socket(family, kind, protocol) as probe:
+                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
                 if family == socket.AF_INET6:
-                    door.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+                    probe.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
                 try:
-                    door.bind(where)
+                    probe.bind(where)
                 except OSError as error:
                     is_taken = error.errno == errno.EADDRINUSE
                     # A running node holds the lock on its data directory.

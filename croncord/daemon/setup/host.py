@@ -11,7 +11,7 @@ from typing import Any, Final, Literal
 import tomlkit
 
 from croncord.cli.connection import find_connection
-from croncord.cli.output import note, say, say_json
+from croncord.cli.output import echo, note, print_json
 from croncord.client.http import Client
 from croncord.clock import SystemClock
 from croncord.config.file import read_config_file
@@ -87,7 +87,7 @@ class HostSetup:
         self.present = self._read_config()
         """The settings in the file."""
         self.data_dir = self._find_data_dir()
-        self.standing = DataDir(self.data_dir)
+        self.node_dir = DataDir(self.data_dir)
         self.service = None if args.no_service else SystemdService(self.config_file, self.data_dir)
         self.user = self.service.user if self.service else owner_of(self.data_dir)
 
@@ -120,7 +120,7 @@ class HostSetup:
         if (configured := tls_kind(self.present)) != "no TLS":
             return configured
         required_tls = (self.data_dir / "ca.pem").exists()
-        if has_ca(self.standing) and (required_tls or self.standing.record().awaits_first_start):
+        if has_ca(self.node_dir) and (required_tls or self.node_dir.record().awaits_first_start):
             return "automatic TLS"
         return "its own certificate" if required_tls else "no TLS"
 
@@ -159,7 +159,9 @@ class HostSetup:
         settings = load_settings(merged, {}, None, place_of=place_of)
         if settings.tls_auto:
             certificate_hosts(settings)
-        node_tls(settings, SystemClock(), told_authority=DataDir(settings.data_dir).authority_file)
+        node_tls(
+            settings, SystemClock(), received_ca_file=DataDir(settings.data_dir).authority_file
+        )
         return settings
 
     def _with_copies(self, changes: Changes) -> tuple[Changes, dict[Path, bytes]]:
@@ -230,11 +232,11 @@ class HostSetup:
         if self.service is not None:
             self.service.stop()
         with _explaining_os_errors():
-            self._hand_over_data_dir()
+            self._chown_data_dir()
             with acting_as(self.user), prepare_data_dir(self.data_dir):
                 yield
 
-    def _hand_over_data_dir(self) -> None:
+    def _chown_data_dir(self) -> None:
         """Create the data directory if needed, and chown root's files in it to the node's user."""
         self.data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         if os.geteuid() == owner_of(self.data_dir).pw_uid == 0 and self.user.pw_uid != 0:
@@ -259,16 +261,16 @@ class HostSetup:
         """Print the result: the fields for --json, otherwise the lines."""
         common = {"user": self.user.pw_name, "config": str(self.config_file)}
         if self._args.json:
-            say_json({**result, **common, "started": self.service is not None})
+            print_json({**result, **common, "started": self.service is not None})
             return
         first, *others = lines
-        say(first)
+        echo(first)
         if self.service is None:
-            say(f"Start it as {self.user.pw_name}: croncord serve --config {self.config_file}")
+            echo(f"Start it as {self.user.pw_name}: croncord serve --config {self.config_file}")
         else:
-            say(f"croncord.service starts at boot. It runs jobs as the user {self.user.pw_name}.")
+            echo(f"croncord.service starts at boot. It runs jobs as the user {self.user.pw_name}.")
         for line in others:
-            say(line)
+            echo(line)
 
 
 def tls_kind(settings: Mapping[str, Any]) -> TlsKind:

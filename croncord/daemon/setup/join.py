@@ -35,7 +35,7 @@ from croncord.protocol.join import JoinAnswer
 from croncord.raft.invitation import id_of_token, pinned_ca
 
 ADMISSION_SECONDS: Final = 60
-_OF_ANOTHER_CLUSTER: Final = (
+_CLUSTER_SPECIFIC_SETTINGS: Final = (
     "peer",
     "secret_file",
     "accept_secret_file",
@@ -96,7 +96,7 @@ def join(args: argparse.Namespace) -> int:
     host = HostSetup(args)
     changes = host.requested_changes() | ({"role": args.role} if args.role else {})
     in_cluster = _is_in_cluster(host, urls)
-    is_repetition = host.standing.record().join_token_id == token_id
+    is_repetition = host.node_dir.record().join_token_id == token_id
     had_joined = in_cluster and (is_repetition or not args.replace_data)
     if had_joined:
         _keep_node(host, changes, urls)
@@ -141,15 +141,15 @@ def _urls(given: list[str]) -> list[str]:
 
 def _is_in_cluster(host: HostSetup, urls: list[str]) -> bool:
     """Return whether the data directory belongs to the cluster at those URLs."""
-    cluster_id, record = asyncio.run(cluster_id_at(urls)), host.standing.record()
-    if record.joins_anew and not host.standing.has_journal:  # such as a deregistered worker
+    cluster_id, record = asyncio.run(cluster_id_at(urls)), host.node_dir.record()
+    if record.joins_anew and not host.node_dir.has_journal:  # such as a deregistered worker
         return False
     return cluster_id == record.cluster_id if cluster_id else bool({*urls} & {*record.urls})
 
 
 def _keep_node(host: HostSetup, changes: Changes, urls: list[str]) -> None:
     """Apply the options to a node that has joined. Raises Conflict if they alter its role or TLS."""
-    is_worker, role = host.standing.is_workers, changes.pop("role", "auto")
+    is_worker, role = host.node_dir.is_worker_dir, changes.pop("role", "auto")
     if role != "auto" and (role == "worker") != is_worker:
         raise Conflict(
             f"this host is already a {'worker' if is_worker else 'member'} of the cluster",
@@ -166,11 +166,11 @@ def _keep_node(host: HostSetup, changes: Changes, urls: list[str]) -> None:
 def _check_nothing_is_lost(host: HostSetup) -> None:
     """Raise Conflict if the data directory holds something that the user may want to keep."""
     try:
-        host.standing.check_not_removed()
+        host.node_dir.check_not_removed()
     except NodeRemoved:
         return
-    record = host.standing.record()
-    if not host.standing.has_journal and record.role is None:
+    record = host.node_dir.record()
+    if not host.node_dir.has_journal and record.role is None:
         return
     if record.urls:
         raise Conflict(
@@ -206,9 +206,9 @@ async def _contents(host: HostSetup) -> str:
 
 def _joining_changes(host: HostSetup, urls: list[str], token: str) -> Changes:
     """Return the settings for joining, without those that belonged to an earlier cluster."""
-    changes: Changes = dict.fromkeys(_OF_ANOTHER_CLUSTER) | {"join": urls}
+    changes: Changes = dict.fromkeys(_CLUSTER_SPECIFIC_SETTINGS) | {"join": urls}
     without_tls = dict.fromkeys(("tls_mode", *CERTIFICATE_FILES))
-    if host.standing.was_used:
+    if host.node_dir.was_used:
         changes["tls_ca"] = None
         if host.present.get("role") == "worker":
             changes["role"] = None
@@ -226,7 +226,7 @@ def _join_and_store(host: HostSetup, changes: Changes, token: str) -> None:
     empty = host.data_dir / secrets.token_hex(8)
     settings = host.settings_with(changes | {"join_token": token}, data_dir=empty)
     host.check_can_save()
-    answer = asyncio.run(_ask(settings))
+    answer = asyncio.run(_request_admission(settings))
     is_worker = answer.role == "worker"
     if is_worker:
         changes["role"] = "worker"
@@ -236,12 +236,12 @@ def _join_and_store(host: HostSetup, changes: Changes, token: str) -> None:
         changes["join_token"] = token
     host.save(changes)
     with host.stopped_node():
-        if host.standing.was_used:
-            target = host.standing.move_aside(SystemClock().now())
+        if host.node_dir.was_used:
+            target = host.node_dir.move_aside(SystemClock().now())
             note(f"Moved the previous data to {target}. Delete it when you no longer need it.")
         store_answer(
             settings,
-            host.standing,
+            host.node_dir,
             answer,
             token_id=id_of_token(token),
             awaits_first_start=not is_worker,
@@ -256,7 +256,7 @@ def _check_certificate(settings: Settings, answer: JoinAnswer) -> None:
         ca = Path(directory, "cluster-ca.pem")
         ca.write_text(answer.certificate_authority, encoding="ascii")
         try:
-            node_tls(settings, SystemClock(), told_authority=ca)
+            node_tls(settings, SystemClock(), received_ca_file=ca)
         except ConfigError as error:
             raise ConfigError(
                 error.message.replace(str(ca), "the cluster"),
@@ -265,7 +265,7 @@ def _check_certificate(settings: Settings, answer: JoinAnswer) -> None:
             ) from None
 
 
-async def _ask(settings: Settings) -> JoinAnswer:
+async def _request_admission(settings: Settings) -> JoinAnswer:
     clock, accepts_worker_role = SystemClock(), settings.role == "auto"
     try:
         async with asyncio.timeout(ADMISSION_SECONDS):
@@ -280,8 +280,8 @@ async def _ask(settings: Settings) -> JoinAnswer:
 
 
 def _report(host: HostSetup, status: str, *, had_joined: bool) -> None:
-    settings, record = host.settings_with({}), host.standing.record()
-    role = "worker" if host.standing.is_workers else "member"
+    settings, record = host.settings_with({}), host.node_dir.record()
+    role = "worker" if host.node_dir.is_worker_dir else "member"
     verb = "had already joined" if had_joined else "joined"
     lines = [f"{settings.name} {verb} cluster {record.cluster_id} as a {role}."]
     if status:

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from croncord.cli.own_service import unit_properties
-from croncord.config.node_identity import KnownPlace
+from croncord.config.node_identity import StoredIdentity
 from croncord.config.settings import default_data_dir
 from croncord.daemon.data_dir import place_of
 from croncord.errors import ConfigError
@@ -125,7 +125,7 @@ def check_access(data_dir: Path) -> None:
             )
 
 
-def checked_place_of(data_dir: Path) -> KnownPlace:
+def checked_place_of(data_dir: Path) -> StoredIdentity:
     """Run `check_access`, then `place_of`: loading the settings already reads the directory."""
     check_access(data_dir)
     return place_of(data_dir)

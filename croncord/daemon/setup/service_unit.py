@@ -14,11 +14,11 @@ from croncord.net.proxies import PROXY_VARIABLES, has_credentials
 from croncord.tls.trust import CA_VARIABLES
 
 OPTION: Final = "--print-unit"
-WRONG_SETTINGS: Final = 78
+EXIT_INVALID_SETTINGS: Final = 78
 """Exit status of `serve` for invalid settings: EX_CONFIG in sysexits.h."""
 ENVIRONMENT_FILE: Final = Path("/etc/croncord/environment")
 """Optional variables for the service. Only systemd reads it, so root can own it with mode 0600."""
-_DISK_REMEMBERS: Final = "CRONCORD_JOIN_TOKEN"
+_JOIN_TOKEN_VARIABLE: Final = "CRONCORD_JOIN_TOKEN"  # noqa: S105 - a name
 """Left out of the unit, because it is a secret and is needed only once."""
 
 _UNIT: Final = """[Unit]
@@ -62,7 +62,7 @@ def unit_of(arguments: Sequence[str], environment: Mapping[str, str]) -> str:
     """Return a unit that runs `croncord` with these arguments, as this user in this directory."""
     command = [*program(), *(each for each in arguments if each != OPTION)]
     settings = [f"CRONCORD_{field.upper()}" for field in Settings.__struct_fields__]
-    kept = [name for name in settings if name in environment and name != _DISK_REMEMBERS]
+    kept = [name for name in settings if name in environment and name != _JOIN_TOKEN_VARIABLE]
     if os.geteuid() != 0 and "XDG_STATE_HOME" in environment:
         kept.append("XDG_STATE_HOME")  # determines the default data directory
     variables = {name: environment[name] for name in kept} | network_environment(environment)
@@ -115,7 +115,7 @@ def write_unit(
         environment_file=ENVIRONMENT_FILE,
         user=user,
         directory=str(directory).replace("%", "%%"),
-        wrong_settings=WRONG_SETTINGS,
+        wrong_settings=EXIT_INVALID_SETTINGS,
         removed=NodeRemoved.exit_code,
     )
 

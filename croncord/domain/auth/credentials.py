@@ -58,12 +58,12 @@ class Grant(Value, frozen=True, kw_only=True):
 
     def words(self) -> str:
         """Return a short description of the grant."""
-        told = f"{self.role} of {', '.join(self.tags) or 'all jobs'}"
+        text = f"{self.role} of {', '.join(self.tags) or 'all jobs'}"
         if self.run_as:
-            told += f", as {', '.join(self.run_as)}"
+            text += f", as {', '.join(self.run_as)}"
         if self.run_on:
-            told += f", on {', '.join(self.run_on)}"
-        return told
+            text += f", on {', '.join(self.run_on)}"
+        return text
 
 
 Grants = Annotated[tuple[Grant, ...], msgspec.Meta(max_length=50)]

@@ -36,7 +36,9 @@ def parse_group_role(text: str) -> GroupRole:
     Raises ConfigError.
     """
     found = _RULE.fullmatch(text)
-    tags, run_as, run_on = (_words(found and found[name]) for name in ("tags", "run_as", "run_on"))
+    tags, run_as, run_on = (
+        _split_list(found and found[name]) for name in ("tags", "run_as", "run_on")
+    )
     if (
         found is None
         or (found["tags"] and not tags)
@@ -53,7 +55,7 @@ def parse_group_role(text: str) -> GroupRole:
     return GroupRole(found["group"], cast("Role", found["role"]), tags, run_as, run_on)
 
 
-def _words(text: str | None) -> tuple[str, ...]:
+def _split_list(text: str | None) -> tuple[str, ...]:
     return tuple(filter(None, (word.strip() for word in (text or "").split(","))))
 
 

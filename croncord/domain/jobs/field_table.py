@@ -344,13 +344,13 @@ def unusual(job: Mapping[str, Any], *, but: Collection[str] = ()) -> list[tuple[
     return [(field.title, value) for field, value in found if value != value_of({}, field.name)]
 
 
-_USUAL: Final[Mapping[str, Any]] = write_fields(JobSpec(name="", script=""))
+_DEFAULTS: Final[Mapping[str, Any]] = write_fields(JobSpec(name="", script=""))
 
 
 def value_of(job: Mapping[str, Any], name: str) -> Any:
     """Return a field of a job in its API form, or the default: the API omits unset newer fields."""
     group, dot, inner = name.partition(".")
-    for fields in (job, _USUAL):
+    for fields in (job, _DEFAULTS):
         held = fields.get(group, {}) if dot else fields
         if (inner or group) in held:
             value = held[inner or group]
@@ -358,9 +358,9 @@ def value_of(job: Mapping[str, Any], name: str) -> Any:
     raise KeyError(name)
 
 
-def with_usual(job: Mapping[str, Any]) -> dict[str, Any]:
+def with_default_fields(job: Mapping[str, Any]) -> dict[str, Any]:
     """Return a job in its API form, with defaults for the omitted newer fields."""
-    return {**_USUAL, **job}
+    return {**_DEFAULTS, **job}
 
 
 def section(name: str) -> list[JobField]:

@@ -16,7 +16,7 @@ from croncord.domain.jobs.parameters import as_text, with_texts
 from croncord.domain.model import JobSpec
 from croncord.errors import FieldError, ScheduleError
 from croncord.schedule import as_typed, instant_in
-from croncord.text.parsing import seconds_in
+from croncord.text.parsing import parse_seconds
 
 _SPANS: Final = tuple(name.rpartition(".")[::2] for name in fields_of_kind(Kind.SPAN))
 _SPAN_CHARACTERS_MAX: Final = 200
@@ -34,7 +34,7 @@ def plain_fields(fields: Mapping[str, Any]) -> dict[str, Any]:
         text = holder.get(name) if isinstance(holder, Mapping) else None
         if holder and isinstance(text, str) and len(text) <= _SPAN_CHARACTERS_MAX:
             with contextlib.suppress(ValueError):
-                plain |= _put(group, holder, name, seconds_in(text))
+                plain |= _put(group, holder, name, parse_seconds(text))
     for name in ("start_at", "end_at"):
         if isinstance(text := plain.get(name), str | date):
             with contextlib.suppress(ScheduleError):

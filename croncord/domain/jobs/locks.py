@@ -8,12 +8,12 @@ holds it exclusively, whatever other jobs declare.
 from collections.abc import Mapping
 
 
-def name_and_places(lock: str) -> tuple[str, int]:
+def parse_lock(lock: str) -> tuple[str, int]:
     """Split `db:3` into the lock's name and its maximum number of holders."""
-    name, _, places = lock.partition(":")
-    return name, int(places) if places else 1
+    name, _, limit = lock.partition(":")
+    return name, int(limit) if limit else 1
 
 
-def has_room(places: int, holders: Mapping[str, int]) -> bool:
+def has_room(limit: int, holders: Mapping[str, int]) -> bool:
     """Return whether another run may take the lock; `holders` maps runs to their limits."""
-    return len(holders) < min([places, *holders.values()])
+    return len(holders) < min([limit, *holders.values()])

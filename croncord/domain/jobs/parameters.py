@@ -150,8 +150,8 @@ def declaration_errors(spec: JobSpec, check_pattern: PatternCheck) -> Iterator[F
         yield from _schedule_errors(spec, parameter, f"{field}.by_schedule")
         if (
             parameter.required
-            and not parameter.usual_value
-            and (cause := _starts_by_itself(spec, parameter))
+            and not parameter.default_value
+            and (cause := _automatic_trigger(spec, parameter))
         ):
             yield FieldError(
                 field,
@@ -188,8 +188,8 @@ def _own_errors(
             f"{field}.pattern",
             f"applies only to `text` and `secret` parameters, not to `{kind}` parameters",
         )
-    elif parameter.pattern and (wrong := check_pattern(parameter.pattern)):
-        yield FieldError(f"{field}.pattern", wrong)
+    elif parameter.pattern and (pattern_error := check_pattern(parameter.pattern)):
+        yield FieldError(f"{field}.pattern", pattern_error)
 
 
 def _schedule_errors(spec: JobSpec, parameter: Parameter, field: str) -> Iterator[FieldError]:
@@ -224,7 +224,7 @@ def not_a_pattern(reason: str) -> str:
     return f"is not a valid regular expression: {reason}"
 
 
-def _starts_by_itself(spec: JobSpec, parameter: Parameter) -> str:
+def _automatic_trigger(spec: JobSpec, parameter: Parameter) -> str:
     """Describe the automatic trigger that would start the job without this value, if any."""
     if any(it != "@manual" and not parameter.by_schedule.get(it) for it in spec.schedule):
         return "on its schedule"

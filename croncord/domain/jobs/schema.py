@@ -52,7 +52,7 @@ def _or(schema: Schema, short: Schema) -> Schema:
 def job_schema() -> Schema:
     """Return the schema of one job, as the API and `job apply` read it."""
     _, components = msgspec.json.schema_components([JobSpec], ref_template=_REF)
-    defs = {name: _told(schema) for name, schema in components.items()}
+    defs = {name: _with_short_description(schema) for name, schema in components.items()}
     for struct in defs.values():
         struct["properties"] = {
             name: or_text(schema) if name.endswith("_seconds") else schema
@@ -111,7 +111,7 @@ def file_schema() -> Schema:
     }
 
 
-def _told(schema: Schema) -> Schema:
+def _with_short_description(schema: Schema) -> Schema:
     """Shorten a type's description to its first line."""
-    told = schema.get("description", "")
-    return schema | ({"description": told.partition("\n")[0]} if told else {})
+    description = schema.get("description", "")
+    return schema | ({"description": description.partition("\n")[0]} if description else {})

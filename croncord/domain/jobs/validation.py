@@ -15,7 +15,7 @@ import msgspec
 
 from croncord.domain.fields import ERRORS_MAX, utc_milliseconds, wrong_fields
 from croncord.domain.jobs.input_fields import explain_misplaced, plain_fields
-from croncord.domain.jobs.locks import name_and_places
+from croncord.domain.jobs.locks import parse_lock
 from croncord.domain.jobs.parameters import (
     PatternCheck,
     compile_error,
@@ -56,7 +56,7 @@ READ_ONLY = frozenset(
 """Fields that the cluster adds to a job. They are ignored in a request body."""
 
 _BIDIRECTIONAL = frozenset("\u202a\u202b\u202c\u202d\u202e\u2066\u2067\u2068\u2069")
-_UNMARKED = (
+_IGNORABLE_RANGES = (
     *((0xAD, 0xAD), (0x34F, 0x34F), (0x61C, 0x61C), (0x115F, 0x1160), (0x17B4, 0x17B5)),
     *((0x180B, 0x180F), (0x200B, 0x200F), (0x2060, 0x206F), (0x2800, 0x2800), (0x3164, 0x3164)),
     *((0xFE00, 0xFE0F), (0xFEFF, 0xFEFF), (0xFFA0, 0xFFA0), (0xFFF0, 0xFFF8), (0xE0000, 0xE0FFF)),
@@ -94,9 +94,9 @@ def read_job_fields(fields: Mapping[str, Any]) -> JobSpec:
     typed = islice(wrong_fields(JobSpec, tidy), ERRORS_MAX)
     errors = [explain_misplaced(error) for error in typed if error.field != "schedule"]
     errors += _timing_errors(tidy)
-    wrong = {error.field.partition(".")[0] for error in errors}
+    invalid_fields = {error.field.partition(".")[0] for error in errors}
     for name, check in _CHECKS.items():
-        if name in tidy and name not in wrong:
+        if name in tidy and name not in invalid_fields:
             errors += check(tidy[name])
     if errors:
         raise Invalid(errors)
@@ -184,10 +184,10 @@ def name_errors(name: object) -> Iterator[FieldError]:
         yield FieldError("name", "must not begin or end with a space")
     elif name in {".", ".."}:
         yield FieldError("name", "must not be `.` or `..`, which have a special meaning in URLs")
-    elif strange := next((c for c in name if _is_invisible(c)), None):
+    elif invisible := next((c for c in name if _is_invisible(c)), None):
         yield FieldError(
             "name",
-            f"must not contain the character U+{ord(strange):04X}, which is invisible",
+            f"must not contain the character U+{ord(invisible):04X}, which is invisible",
         )
 
 
@@ -206,15 +206,15 @@ def look_alike_errors(name: str, field: str = "name") -> Iterator[FieldError]:
         yield FieldError(field, "must separate words with single regular spaces")
         return
     for before, character in zip(" " + name, name, strict=False):
-        if _leaves_no_mark(character) and not (character in _JOINERS and _is_joined(before)):
+        if _is_ignorable(character) and not (character in _JOINERS and _is_joined(before)):
             message = f"must not contain the character U+{ord(character):04X}, which is invisible"
             yield FieldError(field, message)
             return
 
 
-def _leaves_no_mark(character: str) -> bool:
+def _is_ignorable(character: str) -> bool:
     code = ord(character)
-    return any(first <= code <= last for first, last in _UNMARKED)
+    return any(first <= code <= last for first, last in _IGNORABLE_RANGES)
 
 
 def _is_joined(before: str) -> bool:
@@ -293,7 +293,7 @@ def _contradictions(spec: JobSpec, check_pattern: PatternCheck) -> Iterator[Fiel
     if both := next((name for name in spec.secrets if name in spec.environment), None):
         yield FieldError("secrets", f"{both} is also defined in `environment`")
     yield from declaration_errors(spec, check_pattern)
-    names = [name_and_places(lock)[0] for lock in spec.locks]
+    names = [parse_lock(lock)[0] for lock in spec.locks]
     if twice := next((name for name in names if names.count(name) > 1), None):
         yield FieldError("locks", f"lists {twice} twice")
     retries = spec.retries

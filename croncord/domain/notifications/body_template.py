@@ -53,7 +53,7 @@ def filled(body: str, notice: Notice, *, delivery_id: str, link: str) -> Any:
     return fill(json.loads(body))
 
 
-def wrong_body(body: str) -> str:
+def body_template_error(body: str) -> str:
     """Return the error message for an invalid template; empty if it is valid."""
     try:
         json.loads(body)

@@ -16,7 +16,7 @@ from croncord.domain.notifications.model import ChannelKind
 ChannelField = Literal["url", "key", "chat", "to", "command", "body"]
 
 
-class KindOfChannel(msgspec.Struct, frozen=True, kw_only=True):
+class ChannelKindInfo(msgspec.Struct, frozen=True, kw_only=True):
     """The description of one channel kind."""
 
     title: str
@@ -33,16 +33,16 @@ class KindOfChannel(msgspec.Struct, frozen=True, kw_only=True):
     """Minimum interval between two notifications."""
 
 
-KINDS: Final[Mapping[ChannelKind, KindOfChannel]] = MappingProxyType(
+KINDS: Final[Mapping[ChannelKind, ChannelKindInfo]] = MappingProxyType(
     {
-        "slack": KindOfChannel(
+        "slack": ChannelKindInfo(
             title="Slack",
             needs=("url",),
             get="the incoming webhook URL of your Slack app, or the webhook URL of a Slack workflow with the variable “text”",
             hosts=("hooks.slack.com",),
             apart_seconds=1.1,
         ),
-        "teams": KindOfChannel(
+        "teams": ChannelKindInfo(
             title="Microsoft Teams",
             needs=("url",),
             get="the URL of the Teams workflow “Send webhook alerts to a channel”",
@@ -54,26 +54,26 @@ KINDS: Final[Mapping[ChannelKind, KindOfChannel]] = MappingProxyType(
             ),
             apart_seconds=0.3,
         ),
-        "discord": KindOfChannel(
+        "discord": ChannelKindInfo(
             title="Discord",
             needs=("url",),
             get="a Discord webhook URL (in Discord: the channel's settings > Integrations)",
             hosts=("discord.com", "discordapp.com"),
             apart_seconds=0.5,
         ),
-        "google-chat": KindOfChannel(
+        "google-chat": ChannelKindInfo(
             title="Google Chat",
             needs=("url",),
             get="a Google Chat webhook URL (in Google Chat: the space's settings > Apps & integrations)",
             hosts=("chat.googleapis.com",),
             apart_seconds=1.1,
         ),
-        "mattermost": KindOfChannel(
+        "mattermost": ChannelKindInfo(
             title="Mattermost",
             needs=("url",),
             get="a Mattermost incoming webhook URL (in Mattermost: Integrations)",
         ),
-        "telegram": KindOfChannel(
+        "telegram": ChannelKindInfo(
             title="Telegram",
             needs=("key", "chat"),
             takes=("url",),
@@ -82,7 +82,7 @@ KINDS: Final[Mapping[ChannelKind, KindOfChannel]] = MappingProxyType(
             hosts=("api.telegram.org",),
             apart_seconds=3.1,
         ),
-        "pagerduty": KindOfChannel(
+        "pagerduty": ChannelKindInfo(
             title="PagerDuty",
             needs=("key",),
             takes=("url",),
@@ -91,7 +91,7 @@ KINDS: Final[Mapping[ChannelKind, KindOfChannel]] = MappingProxyType(
             hosts=("events.pagerduty.com", "events.eu.pagerduty.com"),
             apart_seconds=0.5,
         ),
-        "opsgenie": KindOfChannel(
+        "opsgenie": ChannelKindInfo(
             title="Opsgenie",
             needs=("key",),
             takes=("url",),
@@ -99,31 +99,31 @@ KINDS: Final[Mapping[ChannelKind, KindOfChannel]] = MappingProxyType(
             url="https://api.opsgenie.com",
             hosts=("api.opsgenie.com", "api.eu.opsgenie.com"),
         ),
-        "alertmanager": KindOfChannel(
+        "alertmanager": ChannelKindInfo(
             title="Prometheus Alertmanager",
             needs=("url",),
             takes=("key",),
             get="its base URL, such as http://alertmanager:9093; if it requires authentication, add user:password@ to the URL or give a bearer token as the key",
         ),
-        "ntfy": KindOfChannel(
+        "ntfy": ChannelKindInfo(
             title="ntfy",
             needs=("url",),
             takes=("key",),
             get="the URL of an ntfy topic, and an access token if the topic requires one",
             hosts=("ntfy.sh",),
         ),
-        "email": KindOfChannel(
+        "email": ChannelKindInfo(
             title="Email",
             needs=("to",),
             get="the recipients' email addresses; also set an SMTP server in CronCord's notification settings",
         ),
-        "webhook": KindOfChannel(
+        "webhook": ChannelKindInfo(
             title="Webhook",
             needs=("url",),
             takes=("body",),
             get="any URL that accepts a JSON POST request",
         ),
-        "command": KindOfChannel(
+        "command": ChannelKindInfo(
             title="Command",
             needs=("command",),
             get="the name of a command that the nodes allow with --notify-command",

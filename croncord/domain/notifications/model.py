@@ -43,9 +43,9 @@ Kind = Literal[
     "report",
     "test",
 ]
-USUAL_KINDS: tuple[JobKind, ...] = ("failure", "recovery", "missed", "lost", "late", "too_long")
+DEFAULT_KINDS: tuple[JobKind, ...] = ("failure", "recovery", "missed", "lost", "late", "too_long")
 """The job events that send notifications by default."""
-JOB_KINDS: tuple[JobKind, ...] = (*USUAL_KINDS, "success")
+JOB_KINDS: tuple[JobKind, ...] = (*DEFAULT_KINDS, "success")
 CHANNEL_SEAL = "channel:"
 """Prefix of the name under which a channel's credentials are encrypted."""
 CALENDAR_SEAL = "calendar:"
@@ -67,7 +67,7 @@ ChannelKind = Literal[
     "webhook",
     "command",
 ]
-"""See `KindOfChannel` for the fields that each kind requires."""
+"""See `ChannelKindInfo` for the fields that each kind requires."""
 
 
 class _Value(
@@ -187,7 +187,7 @@ class ReportPlan(_Value, frozen=True, kw_only=True):
 class NotifySettings(_Value, frozen=True, kw_only=True):
     """Cluster-wide notification settings, including the defaults for jobs."""
 
-    on: Kinds = USUAL_KINDS
+    on: Kinds = DEFAULT_KINDS
     channels: Channels = ()
     routes: Annotated[tuple[Route, ...], msgspec.Meta(max_length=200), since(2)] = ()
     """Routing rules for jobs without their own channels. They take precedence over `channels`."""

@@ -112,25 +112,25 @@ def takes_too_long(job: Job, run: Run, watch: Watch, now: datetime) -> bool:
     return run.id not in watch.long_runs and now - run.claimed_at > timedelta(seconds=limit)
 
 
-def is_news(run_id: str, deadline: datetime, watch: Watch, now: datetime) -> bool:
+def needs_deadline_alert(run_id: str, deadline: datetime, watch: Watch, now: datetime) -> bool:
     """Return whether a deadline alert is due: once before the deadline, and once after it."""
-    told = watch.deadlines.get(run_id)
-    return told is None or (not told and now >= deadline)
+    reported_as_missed = watch.deadlines.get(run_id)
+    return reported_as_missed is None or (not reported_as_missed and now >= deadline)
 
 
 def with_long_run(job: Job, run: Run, watch: Watch) -> Watch:
     """Record that a run was reported as taking too long. Its success resolves the alert."""
     watch = msgspec.structs.replace(watch, long_runs=(*watch.long_runs, run.id))
-    return with_trouble(job, run, watch)
+    return with_too_long_alert(job, run, watch)
 
 
-def with_trouble(job: Job, run: Run, watch: Watch) -> Watch:
+def with_too_long_alert(job: Job, run: Run, watch: Watch) -> Watch:
     """Open an alert for an active run, so that its success counts as a recovery."""
     trouble = {overlap_scope(job.spec.target, run.target): "too_long"} | watch.trouble
     return msgspec.structs.replace(watch, trouble=trouble)
 
 
-def started_anew(job: Job, watch: Watch, at: datetime, *, resumed: bool) -> Watch:
+def watch_after_job_change(job: Job, watch: Watch, at: datetime, *, resumed: bool) -> Watch:
     """Return the alert state of a job after it was saved, paused or resumed."""
     trouble = {
         place: kind

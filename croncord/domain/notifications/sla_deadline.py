@@ -9,7 +9,7 @@ from typing import Final
 
 from croncord.domain.model import SECONDS_MAX
 from croncord.schedule import zone_info
-from croncord.text.parsing import seconds_in
+from croncord.text.parsing import parse_seconds
 
 _CLOCK: Final = re.compile(r"([01]?[0-9]|2[0-3]):([0-5][0-9])", re.ASCII)
 
@@ -27,7 +27,7 @@ def deadline(must_end_by: str, timezone: str, due: datetime) -> datetime:
             it.astimezone(due.tzinfo) for it in instants if it.timestamp() > due.timestamp()
         )
     try:
-        seconds = seconds_in(must_end_by)
+        seconds = parse_seconds(must_end_by)
     except ValueError:
         seconds = 0
     if not 0 < seconds <= SECONDS_MAX:

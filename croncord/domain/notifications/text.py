@@ -36,7 +36,7 @@ _DROPPED_BECAUSE = {
     "permission_revoked": "its requester is no longer allowed to run the job",
     "expired": "it expired before it could start",
 }
-_CALLS_MANY = re.compile(r"@(?=(?:all|channel|everyone|here)\b)", re.IGNORECASE)
+_BROADCAST_MENTION = re.compile(r"@(?=(?:all|channel|everyone|here)\b)", re.IGNORECASE)
 """Mentions that notify a whole channel in chats that do not require `<!channel>`."""
 
 
@@ -44,7 +44,7 @@ def headline(notice: Notice) -> str:
     """Return one sentence without a final period, suitable as an email subject."""
     job = notice.job or "a job"
     sentences = {
-        "failure": f"{job} {_HOW.get(notice.state, 'failed')}{_ending(notice)}{_row(notice)}",
+        "failure": f"{job} {_HOW.get(notice.state, 'failed')}{_ending(notice)}{_streak(notice)}",
         "recovery": f"{job} recovered{_still(notice)}",
         "success": f"{job} succeeded{_still(notice)}",
         "missed": _missed(job, notice) + (f", and {notice.more} more" if notice.more else ""),
@@ -76,8 +76,8 @@ def text(notice: Notice, link: str = "") -> str:
     lines = [f"CronCord: {headline(notice)}.", *circumstances(notice)]
     if link:
         lines.append(link)
-    if said := output(notice):
-        lines += ["", "Last lines of the logs:", said]
+    if excerpt_text := output(notice):
+        lines += ["", "Last lines of the logs:", excerpt_text]
     return readable("\n".join(lines))
 
 
@@ -157,14 +157,14 @@ def payload(delivery_id: str, notice: Notice, *, cluster_id: str, url: str) -> d
     }
 
 
-def calls_nobody(words: str) -> str:
+def disable_mentions(words: str) -> str:
     """Disable `@channel` and similar mentions by inserting a zero-width space."""
-    return _CALLS_MANY.sub("@\u200b", words)
+    return _BROADCAST_MENTION.sub("@\u200b", words)
 
 
 def slack_escaped(words: str) -> str:
     """Escape text so that Slack displays it literally."""
-    return calls_nobody(words).replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")
+    return disable_mentions(words).replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")
 
 
 def _iso(instant: datetime | None) -> str | None:
@@ -183,7 +183,7 @@ def _ending(notice: Notice) -> str:
     return _because(notice)
 
 
-def _row(notice: Notice) -> str:
+def _streak(notice: Notice) -> str:
     return f", {notice.failures} times in a row" if notice.failures > 1 else ""
 
 

@@ -30,14 +30,14 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
 
 def explain_run(run: Run, spec: JobSpec | None) -> list[Step]:
     """Return the timeline of a run. `spec` is the job definition that the run pinned."""
-    told = [_due(run, spec), _decision(run, spec)]
+    timeline = [_due(run, spec), _decision(run, spec)]
     if run.approval is not None and run.approval.at is not None:
         text = f"{actor(run.approval.by)} approved the run."
-        told.append(Step(at=run.approval.at, text=text, rule="approver"))
+        timeline.append(Step(at=run.approval.at, text=text, rule="approver"))
     for attempt in run.attempts:
-        told += _attempt(attempt, spec)
-    told += _standing(run, spec)
-    return told
+        timeline += _attempt(attempt, spec)
+    timeline += _current_attempt(run, spec)
+    return timeline
 
 
 def when(instant: datetime) -> str:
@@ -126,7 +126,7 @@ def _decision(run: Run, spec: JobSpec | None) -> Step:
         return Step(at=run.decided_at, text=text, rule="after")
     at_once = run.finished_at == run.decided_at and run.claimed_at is None and not run.attempts
     if at_once and run.reason is not None and run.kill is None:
-        text = _capital(f"{actor(run.decided_by)} recorded the run as {_said(run.state)}")
+        text = _capital(f"{actor(run.decided_by)} recorded the run as {_state_text(run.state)}")
         return Step(at=run.decided_at, text=f"{text}.", node=node, term=term)
     late = (run.decided_at - run.nominal_time).total_seconds()
     text = f"{actor(run.decided_by)} decided to start the run"
@@ -152,7 +152,7 @@ def _attempt(attempt: Attempt, spec: JobSpec | None) -> Iterator[Step]:
     )
 
 
-def _standing(run: Run, spec: JobSpec | None) -> Iterator[Step]:
+def _current_attempt(run: Run, spec: JobSpec | None) -> Iterator[Step]:
     attempt = f"attempt {run.attempt} " if run.attempts else ""
     if run.assigned_at is not None and run.node is not None:
         yield Step(
@@ -239,7 +239,7 @@ _ENDINGS = MappingProxyType(
 )
 
 
-def _said(state: RunState) -> str:
+def _state_text(state: RunState) -> str:
     return str(state).replace("_", " ")
 
 
@@ -376,6 +376,6 @@ RULES: MappingProxyType[Reason, str] = MappingProxyType(
 )
 
 
-def step_json(told: Step) -> dict[str, object]:
-    fields: dict[str, object] = msgspec.structs.asdict(told)
-    return fields | {"at": None if told.at is None else iso_utc(told.at)}
+def step_json(timeline: Step) -> dict[str, object]:
+    fields: dict[str, object] = msgspec.structs.asdict(timeline)
+    return fields | {"at": None if timeline.at is None else iso_utc(timeline.at)}

@@ -7,8 +7,8 @@ from aiohttp import web
 
 from croncord.protocol.artifacts import KeptFile, LeftOutFile, StoredFiles
 from croncord.service.schemas import Json
-from croncord.web.api.endpoint import Call, Endpoint, ReadQuery, json_answer
-from croncord.web.api.logs import Count, when_begun
+from croncord.web.api.endpoint import Call, Endpoint, ReadQuery, json_response
+from croncord.web.api.logs import Count, prefetch_first
 from croncord.web.stream import send_bytes
 
 FILES = "/api/v1/runs/{run}/files"
@@ -34,7 +34,7 @@ class FileList(msgspec.Struct, frozen=True, kw_only=True):
 async def list_files(call: Call[FilesQuery]) -> web.Response:
     stored, _ = await _find(call)
     listing = await stored.listing()
-    return json_answer(FileList(items=listing.files, left_out=listing.left_out))
+    return json_response(FileList(items=listing.files, left_out=listing.left_out))
 
 
 async def download(call: Call[FilesQuery]) -> web.StreamResponse:
@@ -53,7 +53,7 @@ async def download(call: Call[FilesQuery]) -> web.StreamResponse:
     if call.request.method == "HEAD":
         await response.prepare(call.request)
         return response
-    pieces = await when_begun(stored.contents(file, at))
+    pieces = await prefetch_first(stored.contents(file, at))
     attempt = run["attempt"] if call.query.attempt is None else call.query.attempt
     what = f"artifact {file.name} of attempt {attempt}" if attempt else f"input file {file.name}"
     await call.services.audit_events.record_download(call.caller, run, what)
@@ -61,7 +61,7 @@ async def download(call: Call[FilesQuery]) -> web.StreamResponse:
         call.request,
         response,
         pieces,
-        check=lambda: call.services.runs.check_reach(call.caller, run["id"], run["job_id"]),
+        check=lambda: call.services.runs.require_visible(call.caller, run["id"], run["job_id"]),
     )
 
 

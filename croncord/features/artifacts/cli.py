@@ -7,14 +7,14 @@ import os
 from pathlib import Path
 from typing import Any, Final
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.calling import connected
-from croncord.cli.output import Column, note, say, say_json, say_table
+from croncord.cli.output import Column, echo, note, print_json, print_table
 from croncord.cli.parser import Verbs, add_old_name, add_verb, whole_number
 from croncord.client.http import Client
 from croncord.client.wire import path_of
 from croncord.errors import ConfigError, NotFound, Unreachable
-from croncord.protocol.artifacts import make_executable, place_below
+from croncord.protocol.artifacts import make_executable, path_below
 from croncord.text.os_errors import os_error_text
 
 _QUIET_SECONDS: Final = 60
@@ -47,7 +47,7 @@ async def show_files(client: Client, args: argparse.Namespace) -> None:
     wanted = [file for file in found["items"] if not args.names or file["name"] in args.names]
     missing = set(args.names) - {file["name"] for file in wanted}
     if missing:
-        names = ", ".join(map(words.cell, sorted(missing)))
+        names = ", ".join(map(fmt.cell, sorted(missing)))
         raise NotFound(
             f"artifact not found: {names}",
             hint="Run the command without names to list the run's artifacts.",
@@ -56,28 +56,28 @@ async def show_files(client: Client, args: argparse.Namespace) -> None:
         for file in wanted:
             await _download(client, args, file)
     if args.json:
-        say_json(found | {"items": wanted})
+        print_json(found | {"items": wanted})
         return
     if args.to is None:
         columns = [
-            Column("NAME", lambda file: words.cell(file["name"])),
-            Column("SIZE", lambda file: words.size(file["size"]), align="right"),
+            Column("NAME", lambda file: fmt.cell(file["name"])),
+            Column("SIZE", lambda file: fmt.size(file["size"]), align="right"),
         ]
-        say_table(columns, wanted, "The run has no artifacts.")
+        print_table(columns, wanted, "The run has no artifacts.")
     else:
-        say(f"Downloaded {words.plural(len(wanted), 'file')} to {args.to}.")
+        echo(f"Downloaded {fmt.plural(len(wanted), 'file')} to {args.to}.")
     for file in found["left_out"]:
-        note(f"not stored: {words.cell(file['name'])}: {file['reason']}")
+        note(f"not stored: {fmt.cell(file['name'])}: {file['reason']}")
 
 
 async def _download(client: Client, args: argparse.Namespace, file: dict[str, Any]) -> None:
     """Download to a temporary file, verify its digest, then replace the destination."""
-    place = place_below(args.to, file["name"])
-    draft = place.with_name(f".croncord-{os.getpid()}")
+    destination = path_below(args.to, file["name"])
+    temporary = destination.with_name(f".croncord-{os.getpid()}")
     digest = hashlib.sha256()
     try:
-        place.parent.mkdir(parents=True, exist_ok=True)
-        with draft.open("wb") as target:
+        destination.parent.mkdir(parents=True, exist_ok=True)
+        with temporary.open("wb") as target:
             async with client.stream(
                 path_of("runs", args.run, "files", file["name"]),
                 {"attempt": args.attempt},
@@ -92,10 +92,10 @@ async def _download(client: Client, args: argparse.Namespace, file: dict[str, An
                 f"the download of {file['name']} is incomplete or corrupt", hint="Try again."
             )
         if file.get("executable"):
-            make_executable(draft)
-        draft.replace(place)
+            make_executable(temporary)
+        temporary.replace(destination)
     except OSError as error:
-        raise ConfigError(f"{place}: {os_error_text(error)}") from error
+        raise ConfigError(f"{destination}: {os_error_text(error)}") from error
     finally:
         with contextlib.suppress(OSError):
-            draft.unlink()
+            temporary.unlink()

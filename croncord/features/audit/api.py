@@ -18,7 +18,7 @@ from croncord.domain.model import Value
 from croncord.features.audit.verification import Verification
 from croncord.service.schemas import Json, Time, View
 from croncord.text.printable import printable
-from croncord.web.api.endpoint import Call, Endpoint, json_answer
+from croncord.web.api.endpoint import Call, Endpoint, json_response
 from croncord.web.stream import send_bytes
 
 NDJSON, CSV = "application/x-ndjson", "text/csv"
@@ -116,12 +116,12 @@ async def list_entries(call: Call[AuditQuery]) -> web.StreamResponse:
     page = await call.services.audit.page(
         call.caller, where, limit=query.limit, cursor=query.cursor
     )
-    return json_answer(page)
+    return json_response(page)
 
 
 async def verify(call: Call[VerifyQuery]) -> web.Response:
     anchors = [parse_anchor(text) for text in call.query.anchor]
-    return json_answer(await call.services.audit_verifier.verify(call.caller, anchors))
+    return json_response(await call.services.audit_verifier.verify(call.caller, anchors))
 
 
 def _accepted(request: web.Request) -> str:

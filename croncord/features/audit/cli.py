@@ -3,9 +3,9 @@
 import argparse
 from typing import Any
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.calling import connected
-from croncord.cli.output import Column, note, say_bytes, say_json, say_table
+from croncord.cli.output import Column, note, print_bytes, print_json, print_table
 from croncord.cli.parser import Nouns, SingleValue, add_verb, at_least_one
 from croncord.cli.since_until import add_since_and_until, since_and_until
 from croncord.client.http import Client
@@ -75,7 +75,7 @@ async def show_audit(client: Client, args: argparse.Namespace) -> None:
         )
         async with opened as body:
             async for data in body:
-                say_bytes(data)
+                print_bytes(data)
         return
     items: list[dict[str, Any]] = []
     cursor = ""
@@ -89,21 +89,21 @@ async def show_audit(client: Client, args: argparse.Namespace) -> None:
         if not cursor or len(items) >= args.limit:
             break
     if args.json:
-        say_json({"items": items, "next_cursor": cursor or None})
+        print_json({"items": items, "next_cursor": cursor or None})
         return
     columns = [
         Column("TIME", lambda e: e["at"].partition(".")[0] + "Z"),
-        Column("ACTOR", lambda e: words.cell(e["by"]) or "-"),
-        Column("SOURCE", lambda e: words.cell(e["from"]) or "-"),
-        Column("ACTION", lambda e: words.cell(e["action"])),
-        Column("SUBJECT", lambda e: words.cell(e["subject"])),
-        Column("DETAILS", _what),
+        Column("ACTOR", lambda e: fmt.cell(e["by"]) or "-"),
+        Column("SOURCE", lambda e: fmt.cell(e["from"]) or "-"),
+        Column("ACTION", lambda e: fmt.cell(e["action"])),
+        Column("SUBJECT", lambda e: fmt.cell(e["subject"])),
+        Column("DETAILS", _details),
     ]
-    say_table(columns, items, "No audit log entries match.")
+    print_table(columns, items, "No audit log entries match.")
     if cursor:
         note(f"Showing the newest {len(items)}. Use --limit or --export to see more entries.")
 
 
-def _what(entry: dict[str, Any]) -> str:
+def _details(entry: dict[str, Any]) -> str:
     refused = "" if entry["outcome"] == "done" else f"rejected: {entry['outcome']}"
-    return words.cell("; ".join(filter(None, (refused, entry["detail"])))) or "-"
+    return fmt.cell("; ".join(filter(None, (refused, entry["detail"])))) or "-"

@@ -8,9 +8,9 @@ from typing import Any
 
 import msgspec
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.calling import connected
-from croncord.cli.output import note, say, say_json
+from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import SingleValue, Verbs, add_verb
 from croncord.client.http import Client
 from croncord.client.wire import path_of
@@ -65,11 +65,11 @@ def verify(args: argparse.Namespace) -> int:
     report = msgspec.to_builtins(_verify_file(args.file, anchors))
     intact = not report["problem_count"]
     if args.json:
-        say_json({"intact": intact, "anchor": report["anchor"], "report": report})
+        print_json({"intact": intact, "anchor": report["anchor"], "report": report})
     else:
         _print_report(str(args.file), report)
         if intact:
-            say(f"anchor: {report['anchor']}")
+            echo(f"anchor: {report['anchor']}")
     return 0 if intact else _ALTERED
 
 
@@ -80,15 +80,15 @@ async def _verify_cluster(client: Client, args: argparse.Namespace) -> int:
     reports = [member["report"] for member in result["members"] if member["report"]]
     is_altered = any(report["problem_count"] for report in reports)
     if args.json:
-        say_json(result)
+        print_json(result)
     else:
         for member in result["members"]:
             if member["report"]:
                 _print_report(member["node"], member["report"])
             else:
-                say(words.printable(f"{member['node']}: not verified: {member['error']}"))
+                echo(fmt.printable(f"{member['node']}: not verified: {member['error']}"))
         if result["intact"]:
-            say(f"anchor: {result['anchor']}")
+            echo(f"anchor: {result['anchor']}")
             note("Keep the anchor outside the cluster, and pass it with --anchor next time.")
         elif is_altered:
             note("hint: See docs/audit.md, 'If verification fails'.")
@@ -97,14 +97,14 @@ async def _verify_cluster(client: Client, args: argparse.Namespace) -> int:
 
 def _print_report(name: str, report: dict[str, Any]) -> None:
     count = report["problem_count"]
-    result = f"FAILED, {words.plural(count, 'problem')}" if count else "intact"
+    result = f"FAILED, {fmt.plural(count, 'problem')}" if count else "intact"
     span = f"entries {report['first']} to {report['last']}" if report["entries"] else "no entries"
     older = f"; {report['unchained']} from before the hash chain" if report["unchained"] else ""
-    say(words.printable(f"{name}: {result} ({span}{older})"))
+    echo(fmt.printable(f"{name}: {result} ({span}{older})"))
     for problem in report["problems"]:
-        say(words.printable(f"  {problem['kind']}: {problem['message']}"))
+        echo(fmt.printable(f"  {problem['kind']}: {problem['message']}"))
     if count > len(report["problems"]):
-        say(f"  and {count - len(report['problems'])} more")
+        echo(f"  and {count - len(report['problems'])} more")
 
 
 def _verify_file(path: Path, anchors: Sequence[Anchor]) -> ChainReport:

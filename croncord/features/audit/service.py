@@ -38,11 +38,11 @@ class AuditService:
         """
         caller.require("viewer")
         check_limit(limit)
-        agreed = await self._state_client.read()
+        state = await self._state_client.read()
         items: list[Json] = []
         for _ in range(_PAGES_MAX):
             entries, cursor = self._stored(where, limit - len(items), cursor)
-            items += [_json(caller, entry) for entry in entries if _sees(agreed, caller, entry)]
+            items += [_json(caller, entry) for entry in entries if _sees(state, caller, entry)]
             if not cursor or len(items) == limit:
                 break
             await checkpoint()
@@ -65,8 +65,8 @@ class AuditService:
         return self._trail.page(where, limit=limit, before=before)
 
 
-def _sees(agreed: ClusterState, caller: Caller, entry: AuditEntry) -> bool:
-    return caller.may("admin") or bool(entry.job_id and sees_job_id(agreed, caller, entry.job_id))
+def _sees(state: ClusterState, caller: Caller, entry: AuditEntry) -> bool:
+    return caller.may("admin") or bool(entry.job_id and sees_job_id(state, caller, entry.job_id))
 
 
 def _json(caller: Caller, entry: AuditEntry) -> Json:

@@ -4,9 +4,9 @@ import argparse
 import uuid
 from typing import Any
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.calling import connected
-from croncord.cli.output import Column, say, say_json, say_table
+from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import SingleValue, Verbs, add_verb, at_least_one, moment
 from croncord.client.http import Client
 from croncord.client.wire import path_of
@@ -62,7 +62,7 @@ async def backfill(client: Client, args: argparse.Namespace) -> None:
     if args.cancel:
         query = {"kill": "true" if args.kill else None}
         await client.delete(path_of("jobs", args.job, "backfill", args.cancel), query)
-        say(f"Canceled backfill {words.cell(args.cancel)}.")
+        echo(f"Canceled backfill {fmt.cell(args.cancel)}.")
     elif args.since or args.until:
         missing = [name for name in ("since", "until") if getattr(args, name) is None]
         if missing:
@@ -80,27 +80,29 @@ async def backfill(client: Client, args: argparse.Namespace) -> None:
             "fire_dependents": args.dependents,
             "idempotency_key": uuid.uuid4().hex,
         }
-        _say_started(await client.post(path, body, repeatable=True), as_json=args.json)
+        _print_started(await client.post(path, body, repeatable=True), as_json=args.json)
     else:
-        _say_all((await client.get(path))["items"], as_json=args.json)
+        _print_backfills((await client.get(path))["items"], as_json=args.json)
 
 
-def _say_started(made: dict[str, Any], *, as_json: bool) -> None:
+def _print_started(created: dict[str, Any], *, as_json: bool) -> None:
     if as_json:
-        say_json(made)
+        print_json(created)
     else:
-        say(f"Backfill {made['id']}: {words.plural(made['waiting'] + made['running'], 'run')}.")
+        echo(
+            f"Backfill {created['id']}: {fmt.plural(created['waiting'] + created['running'], 'run')}."
+        )
 
 
-def _say_all(found: list[dict[str, Any]], *, as_json: bool) -> None:
+def _print_backfills(found: list[dict[str, Any]], *, as_json: bool) -> None:
     if as_json:
-        say_json(found)
+        print_json(found)
         return
     columns = [
-        Column("BACKFILL", lambda b: words.cell(b["id"])),
+        Column("BACKFILL", lambda b: fmt.cell(b["id"])),
         Column("QUEUED", lambda b: str(b["waiting"]), align="right"),
         Column("RUNNING", lambda b: str(b["running"]), align="right"),
-        Column("FROM", lambda b: words.cell(b["since"])),
-        Column("TO", lambda b: words.cell(b["until"])),
+        Column("FROM", lambda b: fmt.cell(b["since"])),
+        Column("TO", lambda b: fmt.cell(b["until"])),
     ]
-    say_table(columns, found, "There are no active backfills.")
+    print_table(columns, found, "There are no active backfills.")

@@ -107,10 +107,10 @@ class BackfillService:
 
     async def list(self, caller: Caller, ref: str, *, stale: bool = False) -> Rows:
         """Return a job's unfinished backfills."""
-        agreed = await self._state_client.read(stale=stale)
-        job = find_job(agreed, caller, ref)
-        names = {run.backfill for run in agreed.runs_of_job(job.id)}
-        keys = (run.inherited.backfill.partition("/") for run in agreed.open_runs.values())
+        state = await self._state_client.read(stale=stale)
+        job = find_job(state, caller, ref)
+        names = {run.backfill for run in state.runs_of_job(job.id)}
+        keys = (run.inherited.backfill.partition("/") for run in state.open_runs.values())
         names |= {name for job_id, _, name in keys if job_id == job.id}
         return [found for name in sorted(names - {""}) if (found := self._find(job.id, name))]
 

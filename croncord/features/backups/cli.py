@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.calling import connected
-from croncord.cli.output import note, say, say_facts, say_json
+from croncord.cli.output import echo, note, print_fields, print_json
 from croncord.cli.parser import Verbs, add_verb
 from croncord.cli.progress import Progress
 from croncord.client.http import Client
@@ -49,7 +49,7 @@ async def take_backup(client: Client, args: argparse.Namespace) -> None:
     reader = BackupReader("the backup received from the node")
     size = 0
     body = {"ledger": args.ledger or args.output, "output": args.output}
-    with _aside(path, replace=args.force) as file, Progress("backup") as progress:
+    with _atomic_write(path, replace=args.force) as file, Progress("backup") as progress:
         async with client.stream(
             path_of("cluster", "backup"),
             {},
@@ -63,15 +63,15 @@ async def take_backup(client: Client, args: argparse.Namespace) -> None:
                     pass
                 file.write(piece)
                 size += len(piece)
-                progress.tell(done_of(reader), words.size(size))
+                progress.tell(done_of(reader), fmt.size(size))
         reader.finish()
     header = reader.header
     assert header is not None, "a file with an end has a header"
     if args.json:
-        say_json({"file": str(path), "bytes": size, **described(header, reader)})
+        print_json({"file": str(path), "bytes": size, **described(header, reader)})
         return
-    say(f"{path}: {words.size(size)}, verified.")
-    say_backup(header, reader)
+    echo(f"{path}: {fmt.size(size)}, verified.")
+    print_backup(header, reader)
 
 
 def done_of(reader: BackupReader) -> float | None:
@@ -82,8 +82,8 @@ def done_of(reader: BackupReader) -> float | None:
     passes = 1 + header.output
     seen = reader.items.get("rows", 0)
     # Run records follow all logs. Log frames count the records that were scanned for them.
-    looked = header.rows_expected if seen else reader.items.get("output", 0)
-    return (looked * header.output + seen) / (passes * header.rows_expected)
+    scanned = header.rows_expected if seen else reader.items.get("output", 0)
+    return (scanned * header.output + seen) / (passes * header.rows_expected)
 
 
 def described(header: Header, reader: BackupReader) -> dict[str, Any]:
@@ -111,21 +111,21 @@ def described(header: Header, reader: BackupReader) -> dict[str, Any]:
     }
 
 
-def say_backup(header: Header, reader: BackupReader) -> None:
-    rows = words.plural(reader.items.get("rows", 0), "run record")
+def print_backup(header: Header, reader: BackupReader) -> None:
+    rows = fmt.plural(reader.items.get("rows", 0), "run record")
     access = ", ".join(
         [
-            words.plural(header.users, "user"),
-            words.plural(header.tokens, "token"),
-            words.plural(header.secrets, "secret"),
+            fmt.plural(header.users, "user"),
+            fmt.plural(header.tokens, "token"),
+            fmt.plural(header.secrets, "secret"),
         ]
     )
-    changes = words.plural(reader.items.get("audit", 0), "change")
-    say_facts(
+    changes = fmt.plural(reader.items.get("audit", 0), "change")
+    print_fields(
         [
             ("created", f"{iso_utc(header.at)} on {header.node}, at Raft index {header.index}"),
             ("cluster", f"{header.cluster_id}, nodes: {', '.join(header.nodes) or 'none'}"),
-            ("jobs", f"{header.jobs}, {words.plural(header.open_runs, 'active run')}"),
+            ("jobs", f"{header.jobs}, {fmt.plural(header.open_runs, 'active run')}"),
             ("access", access),
             ("history", f"{rows}, {changes} in the audit log" if header.ledger else "no"),
             ("logs", "yes" if header.output else "no"),
@@ -139,16 +139,16 @@ def say_backup(header: Header, reader: BackupReader) -> None:
 
 
 @contextlib.contextmanager
-def _aside(path: Path, *, replace: bool) -> Iterator[BinaryIO]:
+def _atomic_write(path: Path, *, replace: bool) -> Iterator[BinaryIO]:
     """Write to a temporary file, then sync it and rename it to `path` on success."""
     if path.exists() and not replace:
         raise Conflict(
             f"{path} already exists", hint="Choose another name, or use --force to overwrite it."
         )
-    aside = path.with_name(f".{path.name}.part")
+    temporary = path.with_name(f".{path.name}.part")
     try:
-        aside.unlink(missing_ok=True)
-        descriptor = os.open(aside, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+        temporary.unlink(missing_ok=True)
+        descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     except OSError as error:
         raise ConfigError(f"{path}: {error.strerror}", hint="Choose another location.") from None
     try:
@@ -156,7 +156,7 @@ def _aside(path: Path, *, replace: bool) -> Iterator[BinaryIO]:
             yield file
             file.flush()
             os.fsync(file.fileno())
-        aside.replace(path)
+        temporary.replace(path)
     except BaseException:
-        aside.unlink(missing_ok=True)
+        temporary.unlink(missing_ok=True)
         raise

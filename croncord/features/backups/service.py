@@ -197,7 +197,7 @@ class BackupService:
         async for source in self._sources(key, replicas):
             offset = 0
             try:
-                async for data in _larger(source):
+                async for data in _merged_chunks(source):
                     yield msgspec.structs.replace(begin, offset=offset, data=data)
                     offset += len(data)
             except CronCordError as error:
@@ -220,12 +220,12 @@ class BackupService:
             node = nodes.get(name)
             if self._peers is None or node is None or not node.up or name == self._name:
                 continue
-            if await self._is_whole(self._peers, node.http, key):
+            if await self._is_complete(self._peers, node.http, key):
                 yield self._peers.log_stream(node.http, key, offset=0, follow=False)
         if own is not None and not own.complete:
             yield self._logs.frames(key)
 
-    async def _is_whole(self, peers: Peers, address: str, key: LogKey) -> bool:
+    async def _is_complete(self, peers: Peers, address: str, key: LogKey) -> bool:
         try:
             status = await peers.log_status(address, key)
         except CronCordError as error:
@@ -236,7 +236,7 @@ class BackupService:
         return status is not None and status.complete
 
 
-async def _larger(source: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+async def _merged_chunks(source: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
     """Merge small chunks to reduce frame header overhead."""
     waiting = bytearray()
     async for data in source:

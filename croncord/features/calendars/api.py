@@ -10,7 +10,7 @@ from croncord.errors import FieldError, Invalid
 from croncord.features.calendars.ical_files import BYTES_MAX
 from croncord.features.calendars.service import CalendarView
 from croncord.web.api.answers import CalendarList
-from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_answer, no_content
+from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_response, no_content
 
 CALENDARS = "/api/v1/calendars"
 CALENDAR = CALENDARS + "/{calendar}"
@@ -32,17 +32,17 @@ class ImportBody(Value, frozen=True, kw_only=True):
 
 async def list_calendars(call: Call[ReadQuery]) -> web.Response:
     stale = bool(call.query.stale)
-    return json_answer({"items": await call.services.calendars.list(call.caller, stale=stale)})
+    return json_response({"items": await call.services.calendars.list(call.caller, stale=stale)})
 
 
 async def get(call: Call[ReadQuery]) -> web.Response:
     name, stale = call.part("calendar"), bool(call.query.stale)
-    return json_answer(await call.services.calendars.get(call.caller, name, stale=stale))
+    return json_response(await call.services.calendars.get(call.caller, name, stale=stale))
 
 
 async def put(call: Call[NoQuery]) -> web.Response:
     name, fields = call.part("calendar"), await call.fields()
-    return json_answer(await call.services.calendars.put(call.caller, name, fields))
+    return json_response(await call.services.calendars.put(call.caller, name, fields))
 
 
 async def import_file(call: Call[NoQuery]) -> web.Response:
@@ -56,7 +56,7 @@ async def import_file(call: Call[NoQuery]) -> web.Response:
     else:
         data = body.text.encode(errors="replace")
         calendar = await calendars.import_file(call.caller, name, data, fields)
-    return json_answer(calendar)
+    return json_response(calendar)
 
 
 async def delete(call: Call[NoQuery]) -> web.Response:

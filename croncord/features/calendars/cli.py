@@ -3,9 +3,9 @@
 import argparse
 from typing import Any
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.calling import connected
-from croncord.cli.output import Column, say, say_facts, say_json, say_table
+from croncord.cli.output import Column, echo, print_fields, print_json, print_table
 from croncord.cli.parser import Nouns, add_noun, add_verb, existing_path
 from croncord.client.http import Client
 from croncord.client.wire import path_of
@@ -89,7 +89,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
     follow = add_verb(
         verbs,
         "follow",
-        connected(follow_address),
+        connected(follow_url),
         "create or replace a calendar that is synced every hour from an HTTPS iCalendar URL",
         example="croncord calendar follow holidays --tz Europe/Berlin",
     )
@@ -124,49 +124,51 @@ def _add_kind(verb: argparse.ArgumentParser) -> None:
 async def list_calendars(client: Client, args: argparse.Namespace) -> None:
     calendars = (await client.get(path_of("calendars")))["items"]
     if args.json:
-        say_json(calendars)
+        print_json(calendars)
         return
     columns = [
-        Column("NAME", lambda c: words.cell(c["name"])),
+        Column("NAME", lambda c: fmt.cell(c["name"])),
         Column("TYPE", lambda c: c["kind"]),
-        Column("TIME ZONE", lambda c: words.cell(c["timezone"])),
+        Column("TIME ZONE", lambda c: fmt.cell(c["timezone"])),
         Column("TIMES", _summary),
-        Column("JOBS", lambda c: words.cell(c["jobs"])),
+        Column("JOBS", lambda c: fmt.cell(c["jobs"])),
     ]
-    say_table(columns, calendars, "There are no calendars yet.")
+    print_table(columns, calendars, "There are no calendars yet.")
 
 
 def _summary(calendar: dict[str, Any]) -> str:
-    parts = [words.cell(calendar[name]) for name in _PARTS if calendar[name]]
+    parts = [fmt.cell(calendar[name]) for name in _PARTS if calendar[name]]
     if calendar["periods"]:
-        parts.append(words.plural(len(calendar["periods"]), "period"))
+        parts.append(fmt.plural(len(calendar["periods"]), "period"))
     if source := calendar.get("source"):
         parts.append("sync failed" if source["error"] else f"from {source['address']}")
     return "; ".join(parts)
 
 
 async def show_calendar(client: Client, args: argparse.Namespace) -> None:
-    _say(await client.get(path_of("calendars", args.calendar)), as_json=args.json)
+    _print_calendar(await client.get(path_of("calendars", args.calendar)), as_json=args.json)
 
 
-def _say(calendar: dict[str, Any], *, as_json: bool) -> None:
+def _print_calendar(calendar: dict[str, Any], *, as_json: bool) -> None:
     if as_json:
-        say_json(calendar)
+        print_json(calendar)
         return
     rule = "do not run during" if calendar["kind"] == "blackout" else "run only during"
-    say(f"{words.cell(calendar['name'])}: jobs {rule} these times.")
-    facts = [(name, words.cell(calendar[name])) for name in ("description", "timezone", *_PARTS)]
+    echo(f"{fmt.cell(calendar['name'])}: jobs {rule} these times.")
+    facts = [(name, fmt.cell(calendar[name])) for name in ("description", "timezone", *_PARTS)]
     facts += [("period", f"{p['start']} to {p['end']}") for p in calendar["periods"]]
     if source := calendar.get("source"):
         facts.append(("synced from", f"{source['address']} at {source['read_at']}"))
-        facts.append(("sync error", words.cell(source["error"])))
-    say_facts([*facts, ("jobs", words.cell(calendar["jobs"]))])
+        facts.append(("sync error", fmt.cell(source["error"])))
+    print_fields([*facts, ("jobs", fmt.cell(calendar["jobs"]))])
 
 
 async def set_calendar(client: Client, args: argparse.Namespace) -> None:
     fields = {name: getattr(args, name) for name in ("kind", "description", *_PARTS)}
     fields["timezone"] = args.tz
-    _say(await client.put(path_of("calendars", args.calendar), fields), as_json=args.json)
+    _print_calendar(
+        await client.put(path_of("calendars", args.calendar), fields), as_json=args.json
+    )
 
 
 async def import_file(client: Client, args: argparse.Namespace) -> None:
@@ -177,21 +179,21 @@ async def import_file(client: Client, args: argparse.Namespace) -> None:
     try:
         calendar = await client.post(path, body, repeatable=True)
     except Invalid as invalid:
-        wrong = ((name if it.field == "text" else it.field, it.message) for it in invalid.errors)
-        raise Invalid([FieldError(*it) for it in wrong], hint=invalid.hint) from None
-    _say(calendar, as_json=args.json)
+        problems = ((name if it.field == "text" else it.field, it.message) for it in invalid.errors)
+        raise Invalid([FieldError(*it) for it in problems], hint=invalid.hint) from None
+    _print_calendar(calendar, as_json=args.json)
 
 
-async def follow_address(client: Client, args: argparse.Namespace) -> None:
+async def follow_url(client: Client, args: argparse.Namespace) -> None:
     """Create or replace a calendar that is synced from a URL."""
     url = read_value(args.file, "URL: ").strip()
     if not url:
         raise Invalid([FieldError("address", "is empty")])
     body = {"url": url, "kind": args.kind, "timezone": args.tz}
     path = path_of("calendars", args.calendar, "import")
-    _say(await client.post(path, body, repeatable=True), as_json=args.json)
+    _print_calendar(await client.post(path, body, repeatable=True), as_json=args.json)
 
 
 async def delete_calendar(client: Client, args: argparse.Namespace) -> None:
     await client.delete(path_of("calendars", args.calendar), {})
-    say(f"Deleted {words.cell(args.calendar)}.")
+    echo(f"Deleted {fmt.cell(args.calendar)}.")

@@ -16,8 +16,8 @@ from croncord.domain.notifications.model import CALENDAR_SEAL
 from croncord.errors import CronCordError, FieldError, Invalid, NotReady, StoreError
 from croncord.features.calendars.ical_files import BYTES_MAX
 from croncord.features.calendars.ical_reader import CalendarReader
-from croncord.net.addresses import is_private_way
-from croncord.net.http_client import CallError, call, read_body, shown_url, wrong_url
+from croncord.net.addresses import is_secure_url
+from croncord.net.http_client import CallError, call, read_body, redacted_url, url_error
 from croncord.protocol.ports import Vault
 from croncord.service.state_client import StateClient
 from croncord.state.calendars_apply import READ_AGAIN
@@ -49,8 +49,8 @@ class CalendarFeeds:
     ) -> tuple[tuple[Period, ...], CalendarSource]:
         """Fetch a feed for the first time. Raises Invalid, NotReady."""
         url = f"https{url[6:]}" if url.lower().startswith("webcal:") else url
-        if wrong := wrong_url(url) or ("" if is_private_way(url) else "must start with https://"):
-            raise Invalid([FieldError("url", wrong)])
+        if error := url_error(url) or ("" if is_secure_url(url) else "must start with https://"):
+            raise Invalid([FieldError("url", error)])
         if self._vault is None:
             raise NotReady("this node has no encryption key, so it cannot store the calendar URL")
         try:
@@ -59,7 +59,7 @@ class CalendarFeeds:
             raise Invalid([FieldError("url", str(error))]) from None
         now = self._state_client.now()
         return periods, CalendarSource(
-            shown=shown_url(url),
+            shown=redacted_url(url),
             sealed=self._vault.seal(f"{CALENDAR_SEAL}{calendar}", url),
             key_id=self._vault.key_id,
             read_at=now,
@@ -70,7 +70,7 @@ class CalendarFeeds:
         """Refresh the due feeds while this node is the leader, until cancelled."""
         while True:
             try:
-                await self._look()
+                await self._refresh_due()
             except CronCordError as error:
                 # No quorum, or the calendar has changed. The next check finds what is still due.
                 log.warning(
@@ -78,16 +78,16 @@ class CalendarFeeds:
                 )
             await self._state_client.clock.sleep(LOOK_SECONDS)
 
-    async def _look(self) -> None:
+    async def _refresh_due(self) -> None:
         replica = self._state_client.replica
         status = replica.status()
         if status.role != "leader" or not status.has_quorum:
             return
         for calendar in [*replica.state.calendars.values()]:
             if calendar.source is not None and _is_due(calendar.source, self._state_client.now()):
-                await self._read_again(calendar, calendar.source, status.term)
+                await self._refresh(calendar, calendar.source, status.term)
 
-    async def _read_again(self, calendar: Calendar, source: CalendarSource, term: int) -> None:
+    async def _refresh(self, calendar: Calendar, source: CalendarSource, term: int) -> None:
         name, periods, error = calendar.spec.name, None, ""
         try:
             url = self._open(name, source.sealed)
@@ -126,7 +126,7 @@ class CalendarFeeds:
             "GET", url, _read_response, seconds=ANSWER_SECONDS, decompress=True
         )
         if 300 <= status < 400:
-            redirect = f"{shown_url(url)} responded with a redirect (HTTP {status})"
+            redirect = f"{redacted_url(url)} responded with a redirect (HTTP {status})"
             if _ERROR_PAGE.search(location.partition("?")[0]):
                 raise CallError(
                     f"{redirect} to an error or sign-in page; check that the calendar is public. "
@@ -134,7 +134,7 @@ class CalendarFeeds:
                 )
             raise CallError(f"{redirect}; specify the final URL")
         if status != 200:
-            raise CallError(f"{shown_url(url)} responded with HTTP {status}")
+            raise CallError(f"{redacted_url(url)} responded with HTTP {status}")
         try:
             return await self._reader.periods(data, timezone, self._state_client.now())
         except Invalid as invalid:

@@ -27,14 +27,14 @@ from icalendar.timezone.zoneinfo import ZONEINFO
 from croncord.domain.model import PERIODS_MAX, Period
 from croncord.errors import FieldError, Invalid, ScheduleError
 from croncord.schedule import zone_info
-from croncord.text.files import plain_lines
+from croncord.text.files import normalize_newlines
 
 BACK: Final = timedelta(days=366)
 AHEAD: Final = timedelta(days=5 * 366)
 
 _DAY = timedelta(days=1)
 _LONGEST = timedelta(days=100 * 366)
-_COUNTING = frozenset(
+_RELEVANT_PROPERTIES = frozenset(
     {
         "TZID",
         "UID",
@@ -123,7 +123,7 @@ def read_periods(text: str, timezone: str, now: datetime) -> tuple[Period, ...]:
     `timezone` applies to times without a zone and to all-day events. Beyond `PERIODS_MAX`, the
     oldest past periods are dropped. Raises Invalid with the line number.
     """
-    text = plain_lines(text.removeprefix("\ufeff"))
+    text = normalize_newlines(text.removeprefix("\ufeff"))
     if not text.strip():
         raise Invalid([FieldError("text", "is empty")])
     components = list(_components(text))
@@ -136,13 +136,13 @@ def read_periods(text: str, timezone: str, now: datetime) -> tuple[Period, ...]:
     for event in events:
         if any(line.range for line in event.properties.get("RECURRENCE-ID", ())):
             changes[event.text("UID")].append(event)
-        with _placing(event):
+        with _reporting_line(event):
             replaced[event.text("UID")].update(calendar.named(event, "RECURRENCE-ID"))
             excluded[event.text("UID")].update(calendar.named(event, "EXDATE"))
     past: set[Period] = set()
-    to_come: set[Period] = set()
+    upcoming: set[Period] = set()
     for event in events:
-        with _placing(event):
+        with _reporting_line(event):
             instead_of = calendar.named(event, "RECURRENCE-ID")
             is_gone = not excluded[event.text("UID")].isdisjoint(instead_of)
             if is_gone or event.is_cancelled:
@@ -150,23 +150,23 @@ def read_periods(text: str, timezone: str, now: datetime) -> tuple[Period, ...]:
             series = () if instead_of else replaced[event.text("UID")]
             later = () if instead_of else changes[event.text("UID")]
             for period in calendar.periods(event, series, later):
-                (to_come if period.end > now else past).add(period)
-                if len(to_come) > PERIODS_MAX:
-                    raise _wrong(event.line, _TOO_MANY)
-    room = PERIODS_MAX - len(to_come)
+                (upcoming if period.end > now else past).add(period)
+                if len(upcoming) > PERIODS_MAX:
+                    raise _line_error(event.line, _TOO_MANY)
+    room = PERIODS_MAX - len(upcoming)
     kept = sorted(past, key=attrgetter("end"))[max(0, len(past) - room) :]
-    return tuple(sorted((*kept, *to_come), key=attrgetter("start", "end")))
+    return tuple(sorted((*kept, *upcoming), key=attrgetter("start", "end")))
 
 
 @contextmanager
-def _placing(event: _Component) -> Iterator[None]:
+def _reporting_line(event: _Component) -> Iterator[None]:
     """Convert errors to Invalid, with the line on which the event begins."""
     try:
         yield
     except TimeoutError:
-        raise _wrong(event.line, _ENDLESS) from None
+        raise _line_error(event.line, _ENDLESS) from None
     except _UNREADABLE as error:
-        raise _wrong(
+        raise _line_error(
             event.line, f"cannot determine the time of this event: {str(error)[:100]}"
         ) from None
 
@@ -175,26 +175,28 @@ def _components(text: str) -> Iterator[_Component]:
     """Yield each component at its END line, with only the relevant properties."""
     inside: list[_Component] = []
     number = 1
-    for number, line in _whole_lines(text):
+    for number, line in _unfolded_lines(text):
         name = line.partition(":")[0].partition(";")[0].strip().upper()
         kind = line.partition(":")[2].strip().upper() if name in {"BEGIN", "END"} else ""
         if not inside and (name, kind) != ("BEGIN", "VCALENDAR"):
-            raise _wrong(
+            raise _line_error(
                 number, "a calendar must begin with BEGIN:VCALENDAR; is this an iCalendar file?"
             )
         if name == "BEGIN":
             inside.append(_Component(kind, number, defaultdict(list)))
         elif name == "END":
             if inside[-1].kind != kind:
-                raise _wrong(number, f"expected END:{inside[-1].kind[:32]}, found END:{kind[:32]}")
+                raise _line_error(
+                    number, f"expected END:{inside[-1].kind[:32]}, found END:{kind[:32]}"
+                )
             yield inside.pop()
-        elif name in _COUNTING:
+        elif name in _RELEVANT_PROPERTIES:
             inside[-1].properties[name].append(_property(number, line))
     if inside:
-        raise _wrong(number, "the file is truncated: END:VCALENDAR is missing")
+        raise _line_error(number, "the file is truncated: END:VCALENDAR is missing")
 
 
-def _whole_lines(text: str) -> Iterator[tuple[int, str]]:
+def _unfolded_lines(text: str) -> Iterator[tuple[int, str]]:
     """Yield each non-empty unfolded line with its number."""
     whole, first = "", 1
     for number, line in enumerate(text.split("\n"), 1):
@@ -209,7 +211,7 @@ def _whole_lines(text: str) -> Iterator[tuple[int, str]]:
 
 
 def _property(number: int, line: str) -> _Property:
-    _, parameters, value = _told(number, line, Contentline(line).raw_parts)  # type: ignore[no-untyped-call]
+    _, parameters, value = _parse(number, line, Contentline(line).raw_parts)  # type: ignore[no-untyped-call]
     zone = str(parameters.get("TZID", ""))
     return _Property(number, value.strip(), zone, str(parameters.get("RANGE", "")).upper())
 
@@ -283,10 +285,10 @@ class _Calendar:
         """Return the dates and times of a property. Raises Invalid."""
         if line.range not in {"", "THISANDFUTURE"}:
             message = f"an override with a range other than THISANDFUTURE (RANGE={line.range[:32]})"
-            raise _wrong(line.line, f"{message} is not supported")
+            raise _line_error(line.line, f"{message} is not supported")
         found = [value for value in self._values(line) if isinstance(value, date)]
         if not found:
-            raise _wrong(line.line, f"{line.value[:64]!r} is not a valid date or time")
+            raise _line_error(line.line, f"{line.value[:64]!r} is not a valid date or time")
         return found
 
     def _begin(self, line: _Property) -> _Begin:
@@ -306,7 +308,9 @@ class _Calendar:
         elif (lasts := event.first("DURATION")) is not None:
             value = self._values(lasts)[0]
             if not isinstance(value, timedelta):
-                raise _wrong(lasts.line, f"{lasts.value[:64]!r} is not a duration such as PT2H")
+                raise _line_error(
+                    lasts.line, f"{lasts.value[:64]!r} is not a duration such as PT2H"
+                )
             length = value
         # Some programs give an all-day event no length, and some events no real end.
         return min(max(length, _DAY if begin.is_day else timedelta(0)), _LONGEST)
@@ -323,7 +327,7 @@ class _Calendar:
             high = min(high, end)
         if high < low or high < begin.start:
             return
-        rule = _told(line.line, line.value, lambda: _rule(fields, begin.start, low))
+        rule = _parse(line.line, line.value, lambda: _rule(fields, begin.start, low))
         for start in rule:
             if start > high:
                 return
@@ -337,7 +341,7 @@ class _Calendar:
             # Dates have no zone, and a time that ends in Z is in UTC.
             is_local = text[:1].isdigit() and "T" in text and not text.endswith("Z")
             zone = self._zone(line) if line.zone and is_local else None
-            found.append(_told(line.line, text, partial(vDDDTypes.from_ical, text, timezone=zone)))
+            found.append(_parse(line.line, text, partial(vDDDTypes.from_ical, text, timezone=zone)))
         return found
 
     def _zone(self, line: _Property) -> tzinfo:
@@ -348,10 +352,10 @@ class _Calendar:
                 warnings.simplefilter("ignore")  # it warns when it matches a suffix of the name
                 found = _KNOWN_ZONES.timezone(name)
             if found is None and name in self._own_zones:
-                found = _told(self._own_zones[name], name, lambda: self._own_zone(name))
+                found = _parse(self._own_zones[name], name, lambda: self._own_zone(name))
             if found is None:
                 message = f"the time zone {name[:64]!r} is unknown and is not defined in the file"
-                raise _wrong(line.line, message)
+                raise _line_error(line.line, message)
             self._zones[name] = found
         return self._zones[name]
 
@@ -394,13 +398,13 @@ def _rule(fields: dict[str, str], start: datetime, low: datetime) -> Iterable[da
     return rule
 
 
-def _told(line: int, text: str, read: Callable[[], _T]) -> _T:
+def _parse(line: int, text: str, read: Callable[[], _T]) -> _T:
     """Call `read`, and convert a parser error to Invalid with the line number."""
     try:
         return read()
     except _UNREADABLE as error:
-        raise _wrong(line, f"{text[:64]!r} cannot be parsed: {str(error)[:100]}") from None
+        raise _line_error(line, f"{text[:64]!r} cannot be parsed: {str(error)[:100]}") from None
 
 
-def _wrong(line: int, message: str) -> Invalid:
+def _line_error(line: int, message: str) -> Invalid:
     return Invalid([FieldError("text", f"line {line}: {message}")])

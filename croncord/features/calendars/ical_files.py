@@ -8,7 +8,7 @@ import msgspec
 
 from croncord.domain.model import Period
 from croncord.errors import FieldError
-from croncord.text.files import decode_text, plain_lines
+from croncord.text.files import decode_text, normalize_newlines
 
 BYTES_MAX: Final = 16 * 2**20
 """Enough for 10,000 events with descriptions and attendees. Past events count only by size."""
@@ -36,4 +36,4 @@ def calendar_text(data: bytes, name: str) -> str:
 
     Lines may be folded in the middle of a multi-byte character.
     """
-    return plain_lines(decode_text(_SPLIT_CHARACTER.sub(rb"\1\3\2", data), name))
+    return normalize_newlines(decode_text(_SPLIT_CHARACTER.sub(rb"\1\3\2", data), name))

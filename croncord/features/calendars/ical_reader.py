@@ -44,18 +44,18 @@ class CalendarReader:
             )
             try:
                 async with asyncio.timeout(PATIENCE_SECONDS):
-                    said, _ = await process.communicate(msgspec.msgpack.encode(request))
+                    output, _ = await process.communicate(msgspec.msgpack.encode(request))
             except TimeoutError:
-                said = b""
+                output = b""
             finally:
                 if process.returncode is None:
                     process.kill()
                     await process.wait()
-        if not said:
+        if not output:
             raise Invalid(
                 [FieldError("text", "parsing the calendar file exceeded the time or memory limit")]
             )
-        answer = msgspec.msgpack.decode(said, type=Answer)
+        answer = msgspec.msgpack.decode(output, type=Answer)
         if answer.errors:
             raise Invalid(answer.errors, hint=answer.hint)
         return answer.periods

@@ -108,35 +108,37 @@ class CalendarPages:
     async def edit(self, request: web.Request) -> web.Response:
         caller = auth.caller(request)
         caller.require("operator")
-        held = await self._calendars.get(caller, request.match_info["name"])
-        lists = {name: "\n".join(held[name]) for name in _LISTS}
-        typed = held | lists | {"forget": False, "periods": ""}
-        return await self._form(request, typed, held=held)
+        existing = await self._calendars.get(caller, request.match_info["name"])
+        lists = {name: "\n".join(existing[name]) for name in _LISTS}
+        typed = existing | lists | {"forget": False, "periods": ""}
+        return await self._form(request, typed, existing=existing)
 
     async def create(self, request: web.Request) -> web.Response:
         """Create a calendar. An existing one with the same name is not replaced."""
-        return await self._take(request, None)
+        return await self._submit(request, None)
 
     async def save(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]
-        return await self._take(request, await self._calendars.get(auth.caller(request), name))
+        return await self._submit(request, await self._calendars.get(auth.caller(request), name))
 
-    async def _take(self, request: web.Request, held: Typed | None) -> web.Response:
+    async def _submit(self, request: web.Request, existing: Typed | None) -> web.Response:
         """Save the submitted form, or only preview the result."""
         caller, typed = auth.caller(request), await _typed(request)
         caller.require("operator")
-        name = typed["name"] if held is None else held["name"]
+        name = typed["name"] if existing is None else existing["name"]
         try:
-            if held is None and name in {it["name"] for it in await self._calendars.list(caller)}:
+            if existing is None and name in {
+                it["name"] for it in await self._calendars.list(caller)
+            }:
                 raise Invalid([FieldError("name", "a calendar with this name already exists")])
             if typed["file"] and typed["file"].size > FILES_BYTES_MAX:
                 raise Invalid([FieldError("file", _TOO_LARGE % typed["file"].filename)])
             if (await form_of(request)).get("then") == "look":
-                spec = await self._look(caller, name, typed, held)
-                return await self._form(request, typed, held=held, spec=spec)
-            return self._done(await self._put(caller, name, typed, held))
+                spec = await self._preview(caller, name, typed, existing)
+                return await self._form(request, typed, existing=existing, spec=spec)
+            return self._done(await self._put(caller, name, typed, existing))
         except CronCordError as error:
-            return await self._form(request, typed, held=held, error=error)
+            return await self._form(request, typed, existing=existing, error=error)
 
     async def delete(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]
@@ -149,7 +151,7 @@ class CalendarPages:
         return see_other("/calendars", f"Calendar {name} deleted.")
 
     async def _put(
-        self, caller: Caller, name: str, typed: Typed, held: Typed | None
+        self, caller: Caller, name: str, typed: Typed, existing: Typed | None
     ) -> dict[str, Any]:
         """Save the calendar. Its periods are kept unless a file or URL replaces them."""
         fields = _fields(typed)
@@ -157,10 +159,10 @@ class CalendarPages:
             return await self._calendars.import_file(caller, name, typed["file"].data, fields)
         if typed["url"]:
             return await self._calendars.import_address(caller, name, typed["url"], fields)
-        return await self._calendars.put(caller, name, fields | _kept(typed, held))
+        return await self._calendars.put(caller, name, fields | _kept(typed, existing))
 
-    async def _look(
-        self, caller: Caller, name: str, typed: dict[str, Any], held: Typed | None
+    async def _preview(
+        self, caller: Caller, name: str, typed: dict[str, Any], existing: Typed | None
     ) -> CalendarSpec:
         """Return the calendar that would be saved.
 
@@ -168,7 +170,7 @@ class CalendarPages:
         """
         fields = _fields(typed) | {"name": name}
         if not typed["file"]:
-            kept = _kept(typed, held)
+            kept = _kept(typed, existing)
             is_followed = bool(kept.pop("source", None) or typed["url"])
             return read_calendar(fields | kept, may_be_empty=is_followed)
         spec = await self._calendars.read_file(caller, name, typed["file"].data, fields)
@@ -195,17 +197,17 @@ class CalendarPages:
         request: web.Request,
         typed: Typed,
         *,
-        held: Typed | None = None,
+        existing: Typed | None = None,
         error: CronCordError | None = None,
         spec: CalendarSpec | None = None,
     ) -> web.Response:
         errors: dict[str, list[str]] = {}
-        for wrong in error.errors if isinstance(error, Invalid) else ():
-            name = {"text": "file", "url": "value"}.get(wrong.field, wrong.field)
-            errors.setdefault(name if name in _NAMES else "", []).append(wrong.message)
+        for field_error in error.errors if isinstance(error, Invalid) else ():
+            name = {"text": "file", "url": "value"}.get(field_error.field, field_error.field)
+            errors.setdefault(name if name in _NAMES else "", []).append(field_error.message)
         context = {
             "typed": typed,
-            "held": held,
+            "held": existing,
             "error": error,
             "errors": errors,
             "kinds": KINDS,
@@ -230,14 +232,14 @@ def _fields(typed: Typed) -> dict[str, Any]:
     return fields | {key: _SEPARATOR.split(typed[key]) if typed[key] else [] for key in _LISTS}
 
 
-def _kept(typed: Typed, held: Typed | None) -> dict[str, Any]:
+def _kept(typed: Typed, existing: Typed | None) -> dict[str, Any]:
     """Return the periods of the previewed file, or else the calendar's existing ones."""
     if typed["periods"]:
         pairs = (period.partition("/") for period in typed["periods"].split())
         return {"periods": [{"start": start, "end": end} for start, _, end in pairs]}
-    if held is None or typed["forget"]:
+    if existing is None or typed["forget"]:
         return {}
-    return {"periods": held["periods"], "source": held["source"]}
+    return {"periods": existing["periods"], "source": existing["source"]}
 
 
 def _end(end: datetime) -> str:

@@ -76,8 +76,8 @@ class CalendarService:
 
     async def list(self, caller: Caller, *, stale: bool = False) -> Rows:
         caller.require("viewer")
-        agreed = await self._state_client.read(stale=stale)
-        return await self._views(caller, [it for _, it in sorted(agreed.calendars.items())])
+        state = await self._state_client.read(stale=stale)
+        return await self._views(caller, [it for _, it in sorted(state.calendars.items())])
 
     async def get(self, caller: Caller, name: str, *, stale: bool = False) -> Json:
         caller.require("viewer")
@@ -202,8 +202,8 @@ class CalendarService:
         return fields
 
 
-def _find(agreed: ClusterState, name: str) -> Calendar:
-    calendar = agreed.calendars.get(name)
+def _find(state: ClusterState, name: str) -> Calendar:
+    calendar = state.calendars.get(name)
     if calendar is None:
         raise NotFound(
             f"calendar {name[:128]!r} not found",

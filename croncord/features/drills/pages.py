@@ -23,7 +23,7 @@ _ROWS_MAX = 1000
 _BY_SCHEDULE = frozenset({"schedule", "catch_up", "every_node"})
 
 
-class Account(NamedTuple):
+class DrillResult(NamedTuple):
     """Outcome of the runs scheduled during the drill's minute."""
 
     rows: list[dict[str, Any]]
@@ -104,7 +104,7 @@ class DrillPage:
         return address("/cluster/drill", {}, since=utc_now_text(services.clock.now()), **where)
 
 
-def account(rows: Iterable[Mapping[str, Any]], *, is_partial: bool) -> Account:
+def account(rows: Iterable[Mapping[str, Any]], *, is_partial: bool) -> DrillResult:
     """Summarize the scheduled runs among the run records."""
     shown = [dict(row) for row in rows if row["trigger"] in _BY_SCHEDULE]
     states = Counter(row["state"] for row in shown)
@@ -113,7 +113,7 @@ def account(rows: Iterable[Mapping[str, Any]], *, is_partial: bool) -> Account:
     )
     late = [row["lateness_ms"] for row in shown if row["lateness_ms"] is not None]
     not_run = states["skipped"] + states["missed"]
-    return Account(
+    return DrillResult(
         rows=shown,
         launched=len(shown) - states["pending"] - not_run,
         waiting=states["pending"],

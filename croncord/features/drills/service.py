@@ -35,8 +35,8 @@ class DrillService:
         """
         caller.require("admin")
         order = FreezeOrder(seconds=read_fields(Freeze, fields).seconds, by=caller.name)
-        agreed = await self._state_client.read()
-        node = agreed.nodes.get(name)
+        state = await self._state_client.read()
+        node = state.nodes.get(name)
         if node is None:
             raise NotFound(
                 f"node {name[:64]!r} not found", hint="List nodes with `croncord node list`."
@@ -48,15 +48,15 @@ class DrillService:
             )
         if not node.up:
             raise Conflict(f"node {name} is already down")
-        self.check_majority_without(name)
-        freeze = self._way_to(name, node.http)
+        self.check_quorum_without(name)
+        freeze = self._freezer_for(name, node.http)
         await self._state_client.propose(
             lambda at: FreezeNode(at=at, by=caller.name, name=name, seconds=order.seconds)
         )
         await freeze(order)
         return {"node": name, "seconds": order.seconds}
 
-    def _way_to(self, name: str, http: str) -> Freezer:
+    def _freezer_for(self, name: str, http: str) -> Freezer:
         """Return the function that freezes the node. Raises Unreachable."""
         if name == self._name and self._freeze is not None:
             return self._freeze
@@ -64,7 +64,7 @@ class DrillService:
             return partial(self._peers.freeze, http)
         raise Unreachable(f"this node cannot freeze {name} for a failover drill")
 
-    def check_majority_without(self, name: str) -> None:
+    def check_quorum_without(self, name: str) -> None:
         """Raise Conflict if the other reachable voters are not a quorum."""
         voters = self._state_client.replica.status().members
         nodes = self._state_client.state.nodes

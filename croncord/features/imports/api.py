@@ -3,12 +3,12 @@
 from aiohttp import web
 
 from croncord.features.imports.service import ImportAnswer, ImportWish
-from croncord.web.api.endpoint import Call, Endpoint, NoQuery, json_answer
+from croncord.web.api.endpoint import Call, Endpoint, NoQuery, json_response
 
 
 async def take(call: Call[NoQuery]) -> web.Response:
-    wish = await call.body(ImportWish)
-    return json_answer(await call.services.imports.take(call.caller, wish))
+    body = await call.body(ImportWish)
+    return json_response(await call.services.imports.take(call.caller, body))
 
 
 ENDPOINTS = (

@@ -9,11 +9,11 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.calling import connected
 from croncord.cli.jobs.batch_save import CHANGED, Step, save_each
-from croncord.cli.jobs.checks import note_refusals
-from croncord.cli.output import note, paint, say, say_json
+from croncord.cli.jobs.checks import record_rejections
+from croncord.cli.output import echo, note, paint, print_json
 from croncord.cli.parser import Nouns, Verbs, add_noun, add_verb, at_least_one
 from croncord.client.http import Client
 from croncord.client.wire import path_of
@@ -21,7 +21,7 @@ from croncord.clock import SystemClock
 from croncord.domain.fields import write_fields
 from croncord.domain.model import JobSpec, Origin
 from croncord.errors import CronCordError
-from croncord.features.imports.cli_targets import say_without_node, without_node
+from croncord.features.imports.cli_targets import print_without_node, without_node
 from croncord.features.imports.imported_jobs import ImportedJob, compare, in_order, read_found
 from croncord.features.imports.sources import Found, read_cronicle, read_dkron
 from croncord.features.imports.unmatched_targets import unmatched_warning
@@ -106,11 +106,11 @@ def _import(args: argparse.Namespace, reader: Reader, differs: str) -> int:
         else:
             note("note: to also check the jobs against a cluster, pass --url or set CRONCORD_URL")
         if args.json:
-            say_json([_json(item) for item in items])
+            print_json([_json(item) for item in items])
         else:
-            _say_understood(items, differs)
-            _say_outcome([item for item in items if item.spec])
-            say(_count(items))
+            _print_parsed_jobs(items, differs)
+            _print_outcome([item for item in items if item.spec])
+            echo(_count(items))
         return 1 if any(item.refusal for item in items) else 0
     return connected(lambda client, _: _create(client, items, differs, as_json=args.json))(args)
 
@@ -120,16 +120,16 @@ async def _create(client: Client, items: list[ImportedJob], differs: str, *, as_
     await _compare(client, items)
     unmatched = await _note_unmatched(client, items)
     if not as_json:
-        _say_understood(items, differs)
+        _print_parsed_jobs(items, differs)
     await _save(client, items)
     if as_json:
-        say_json([_json(item) for item in items])
+        print_json([_json(item) for item in items])
     else:
-        _say_outcome(items)
-        say(_count(items))
-        say_without_node(unmatched)
+        _print_outcome(items)
+        echo(_count(items))
+        print_without_node(unmatched)
         if waits:
-            say(
+            echo(
                 "The jobs are paused, and the old scheduler is still active. Stop it, then import again "
                 "without --paused."
             )
@@ -151,7 +151,7 @@ async def _check(client: Client, items: Sequence[ImportedJob]) -> None:
     try:
         await _compare(client, drafts)
         await _note_unmatched(client, drafts)
-        await note_refusals(client, [item for item in drafts if item.change != "unchanged"])
+        await record_rejections(client, [item for item in drafts if item.change != "unchanged"])
     except CronCordError as error:
         note(f"note: the jobs were not checked against the cluster: {error.message}")
     for item, draft in zip(items, drafts, strict=True):
@@ -183,30 +183,30 @@ async def _note_unmatched(client: Client, items: Sequence[ImportedJob]) -> list[
     return names
 
 
-def _say_understood(items: Sequence[ImportedJob], differs: str) -> None:
+def _print_parsed_jobs(items: Sequence[ImportedJob], differs: str) -> None:
     shared = _shared_remarks(items)
     for item in items:
-        say(paint(words.printable(item.label), "bold"))
+        echo(paint(fmt.printable(item.label), "bold"))
         if item.spec is None:
-            say(paint(f"  not imported: {words.printable(item.refusal)}", "red"))
+            echo(paint(f"  not imported: {fmt.printable(item.refusal)}", "red"))
             continue
         for expression in item.spec.schedule:
             when = explain(expression)
             zone = f", {item.spec.timezone}" if expression[0] != "@" else ""
-            say(f"  job {item.spec.name}: {expression}{zone} ({when})")
+            echo(f"  job {item.spec.name}: {expression}{zone} ({when})")
         after = ", ".join(f"{entry.job} ({entry.on})" for entry in item.spec.after)
         if after:
-            say(f"  depends on {words.printable(after)}")
-        if surroundings := _surroundings(item.spec):
-            say(f"  {words.printable(surroundings)}")
-        _say_times(item)
+            echo(f"  depends on {fmt.printable(after)}")
+        if context := _describe_context(item.spec):
+            echo(f"  {fmt.printable(context)}")
+        _print_times(item)
         for remark in item.remarks:
             if remark not in shared:
-                say(paint(f"  note: {words.printable(remark)}", "yellow"))
+                echo(paint(f"  note: {fmt.printable(remark)}", "yellow"))
     for remark in shared:
-        say(paint(f"note for all jobs: {words.printable(remark)}", "yellow"))
-    say(paint(f"note: {differs}", "yellow"))
-    say()
+        echo(paint(f"note for all jobs: {fmt.printable(remark)}", "yellow"))
+    echo(paint(f"note: {differs}", "yellow"))
+    echo()
 
 
 def _shared_remarks(items: Sequence[ImportedJob]) -> list[str]:
@@ -215,54 +215,54 @@ def _shared_remarks(items: Sequence[ImportedJob]) -> list[str]:
     return [remark for remark in first if others and all(remark in each for each in others)]
 
 
-def _surroundings(spec: JobSpec) -> str:
-    told = {
+def _describe_context(spec: JobSpec) -> str:
+    parts = {
         "user": spec.user,
         "working directory": spec.working_directory,
         "variables": ", ".join(spec.environment),
         "nodes": ", ".join(spec.target.nodes),
     }
-    return "; ".join(f"{word}: {value}" for word, value in told.items() if value)
+    return "; ".join(f"{word}: {value}" for word, value in parts.items() if value)
 
 
-def _say_times(item: ImportedJob) -> None:
-    new = _told(item.new)
+def _print_times(item: ImportedJob) -> None:
+    new = _format_times(item.new)
     when = "paused; after resuming: " if item.spec and item.spec.paused else ""
     if item.old is None:
-        say(f"  new runs  {when}{new or 'none scheduled'}")
+        echo(f"  new runs  {when}{new or 'none scheduled'}")
     elif item.old == item.new:
-        say(f"  runs      {when}{new or 'none scheduled'} (same as in the old scheduler)")
+        echo(f"  runs      {when}{new or 'none scheduled'} (same as in the old scheduler)")
     else:
-        say(paint(f"  old runs  {_told(item.old) or 'none scheduled'}", "yellow"))
-        say(paint(f"  new runs  {when}{new or 'none scheduled'}", "yellow"))
+        echo(paint(f"  old runs  {_format_times(item.old) or 'none scheduled'}", "yellow"))
+        echo(paint(f"  new runs  {when}{new or 'none scheduled'}", "yellow"))
 
 
-def _told(times: Sequence[datetime]) -> str:
+def _format_times(times: Sequence[datetime]) -> str:
     return ", ".join(f"{moment:%Y-%m-%d %H:%M:%S}Z" for moment in times)
 
 
-def _say_outcome(items: Sequence[ImportedJob]) -> None:
+def _print_outcome(items: Sequence[ImportedJob]) -> None:
     for item in items:
         if item.refusal:
-            label = words.printable(item.label)
-            say(f"{paint('rejected     ', 'red')} {label}: {words.printable(item.refusal)}")
+            label = fmt.printable(item.label)
+            echo(f"{paint('rejected     ', 'red')} {label}: {fmt.printable(item.refusal)}")
         elif item.spec and item.change:
-            say(f"{paint(f'{CHANGED[item.change]:<13}', 'green')} {item.spec.name}")
+            echo(f"{paint(f'{CHANGED[item.change]:<13}', 'green')} {item.spec.name}")
 
 
 def _count(items: Sequence[ImportedJob]) -> str:
     kept = [item for item in items if item.spec and not item.refusal]
-    told = [words.plural(len(kept), "job")]
+    parts = [fmt.plural(len(kept), "job")]
     changes = [item.change for item in kept if item.change]
-    told += [f"{changes.count(kind)} {CHANGED[kind]}" for kind in CHANGED if kind in changes]
+    parts += [f"{changes.count(kind)} {CHANGED[kind]}" for kind in CHANGED if kind in changes]
     differing = sum(item.old is not None and item.old != item.new for item in kept)
     if differing:
-        told.append(f"{differing} with different run times")
+        parts.append(f"{differing} with different run times")
     noted = sum(bool(item.remarks) for item in kept)
     if noted:
-        told.append(f"{noted} with notes")
+        parts.append(f"{noted} with notes")
     refused = sum(bool(item.refusal) for item in items)
-    return f"{', '.join(told)}; {refused} rejected."
+    return f"{', '.join(parts)}; {refused} rejected."
 
 
 def _json(item: ImportedJob) -> dict[str, Any]:

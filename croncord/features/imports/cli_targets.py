@@ -4,8 +4,8 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from croncord.cli import format as words
-from croncord.cli.output import note, paint, say
+from croncord.cli import format as fmt
+from croncord.cli.output import echo, note, paint
 from croncord.client.http import Client
 from croncord.client.wire import path_of
 from croncord.domain.fields import write_fields
@@ -34,9 +34,7 @@ async def without_node(client: Client, specs: Iterable[JobSpec]) -> list[str]:
     return names
 
 
-def say_without_node(names: Sequence[str]) -> None:
+def print_without_node(names: Sequence[str]) -> None:
     """Print the jobs that no node can run, if any."""
     if names:
-        say(
-            paint(f"No node can run these jobs yet: {', '.join(map(words.cell, names))}.", "yellow")
-        )
+        echo(paint(f"No node can run these jobs yet: {', '.join(map(fmt.cell, names))}.", "yellow"))

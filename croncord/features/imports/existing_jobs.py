@@ -8,7 +8,7 @@ from croncord.domain.jobs.validation import composed
 from croncord.domain.model import Job, script_sha256
 from croncord.features.imports.crontab.origin import may_come_from
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.redaction import job_in_reach
+from croncord.service.auth.redaction import redact_job
 from croncord.service.lookup import seen_jobs
 from croncord.service.schemas import Json, spec_json
 from croncord.state.state import ClusterState
@@ -30,7 +30,7 @@ class ExistingJobs(Mapping[str, Json]):
         spellings: dict[str, str] = {}
         async for job in paced(seen_jobs(state, caller)):
             name = job.name
-            jobs[name] = job_in_reach(state, caller, job)
+            jobs[name] = redact_job(state, caller, job)
             spellings[composed(name)] = max(name, spellings.get(composed(name), name))
         return cls(jobs, spellings)
 

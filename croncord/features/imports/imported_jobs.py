@@ -15,7 +15,7 @@ from croncord.features.imports.crontab.origin import digest_of, is_imported
 from croncord.features.imports.source_job import Found
 from croncord.jobfiles.plan import ChangeKind, merged
 
-_WAITS: Final = {"paused": digest_of(True)}
+_PAUSED_BY_IMPORT: Final = {"paused": digest_of(True)}
 """Marker in the origin of a job that was imported with --paused."""
 
 
@@ -43,18 +43,18 @@ class ImportedJob:
     @property
     def waits(self) -> bool:
         """Whether the job is paused by --paused, not by the source scheduler."""
-        return self.spec is not None and self.spec.origin.imported == _WAITS
+        return self.spec is not None and self.spec.origin.imported == _PAUSED_BY_IMPORT
 
-    def told_of(self, job: Mapping[str, Any]) -> Sequence[str]:
+    def fields_to_update(self, job: Mapping[str, Any]) -> Sequence[str]:
         """Return the fields to overwrite in an existing job.
 
         The pause state is preserved, except that a job paused by an earlier import with --paused is
         resumed.
         """
         assert self.spec is not None
-        told = [name for name in self.said if name not in {"paused", "origin"}]
-        waited = job["paused"] and (job.get("origin") or {}).get("imported") == _WAITS
-        return [*told, "paused", "origin"] if waited and not self.spec.paused else told
+        names = [name for name in self.said if name not in {"paused", "origin"}]
+        waited = job["paused"] and (job.get("origin") or {}).get("imported") == _PAUSED_BY_IMPORT
+        return [*names, "paused", "origin"] if waited and not self.spec.paused else names
 
 
 def read_found(
@@ -72,7 +72,7 @@ def _read(each: Found, prefix: str, paused: bool, now: datetime, count: int) -> 
     if "after" in fields:
         fields["after"] = [{**entry, "job": prefix + entry["job"]} for entry in fields["after"]]
     if paused and not fields["paused"]:
-        fields |= {"paused": True, "origin": {**fields["origin"], "imported": _WAITS}}
+        fields |= {"paused": True, "origin": {**fields["origin"], "imported": _PAUSED_BY_IMPORT}}
     try:
         item.spec = read_job_without_patterns(fields)
     except Invalid as error:
@@ -109,7 +109,9 @@ def compare(items: Iterable[ImportedJob], current: Mapping[str, dict[str, Any]])
             )
             item.spec = None
         else:
-            item.change, item.spec, item.version = merged(item.spec, item.told_of(job), job)
+            item.change, item.spec, item.version = merged(
+                item.spec, item.fields_to_update(job), job
+            )
 
 
 class HasSpec(Protocol):

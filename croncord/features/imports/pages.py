@@ -12,7 +12,7 @@ from croncord.features.imports.crontab import CRONS
 from croncord.features.imports.service import JOBS_MAX, ImportAnswer, ImportWish
 from croncord.schedule import zone_names
 from croncord.text.files import decode_text
-from croncord.text.parsing import pairs_in, words_in
+from croncord.text.parsing import parse_list, parse_pairs
 from croncord.web import auth
 from croncord.web.forms import FILES_BYTES_MAX, Upload, form_of
 from croncord.web.pages.frame import Frame
@@ -61,11 +61,13 @@ class ImportPage:
             _take_upload(typed, post.get("upload"))
             if then == "back":
                 return await self._form(request, typed)
-            wish = _wish(typed, post.getall("job", []) if then == "make" else None)
-            found = await self._frame.services.imports.take(caller, wish)
+            import_request = _import_request(
+                typed, post.getall("job", []) if then == "make" else None
+            )
+            found = await self._frame.services.imports.take(caller, import_request)
         except CronCordError as error:
             return await self._form(request, typed, error)
-        return await self._found(request, typed, found, is_done=not wish.dry_run)
+        return await self._found(request, typed, found, is_done=not import_request.dry_run)
 
     async def _found(
         self, request: web.Request, typed: Mapping[str, Any], found: ImportAnswer, *, is_done: bool
@@ -90,9 +92,9 @@ class ImportPage:
         self, request: web.Request, typed: Mapping[str, Any], error: CronCordError | None = None
     ) -> web.Response:
         errors: dict[str, list[str]] = {}
-        for wrong in error.errors if isinstance(error, Invalid) else ():
-            errors.setdefault(wrong.field if wrong.field in _TEXTS else "", []).append(
-                wrong.message
+        for field_error in error.errors if isinstance(error, Invalid) else ():
+            errors.setdefault(field_error.field if field_error.field in _TEXTS else "", []).append(
+                field_error.message
             )
         nodes = await self._frame.services.cluster.nodes(stale=True)
         context = {
@@ -112,14 +114,14 @@ class ImportPage:
         return await self._frame.page(request, "import.html", context, status=status)
 
 
-def _wish(typed: Mapping[str, Any], chosen: Sequence[object] | None) -> ImportWish:
+def _import_request(typed: Mapping[str, Any], chosen: Sequence[object] | None) -> ImportWish:
     """Build the import request, a dry run if `chosen` is None. Raises Invalid."""
     try:
-        labels = pairs_in(typed["labels"])
+        labels = parse_pairs(typed["labels"])
     except ValueError as error:
         raise Invalid([FieldError("labels", str(error))]) from None
-    said = {**typed, "tags": words_in(typed["tags"]), "labels": labels}
-    return read_fields(ImportWish, {**said, "jobs": chosen, "dry_run": chosen is None})
+    fields = {**typed, "tags": parse_list(typed["tags"]), "labels": labels}
+    return read_fields(ImportWish, {**fields, "jobs": chosen, "dry_run": chosen is None})
 
 
 def _may_choose(change: str | None, refused: str) -> bool:

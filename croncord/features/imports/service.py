@@ -41,7 +41,7 @@ from croncord.service.jobs.matching_nodes import eligible_nodes, placement
 from croncord.service.jobs.service import JobService
 from croncord.service.schemas import Time, View
 from croncord.service.state_client import StateClient
-from croncord.text.files import plain_lines
+from croncord.text.files import normalize_newlines
 
 JOBS_MAX: Final = 500
 """Maximum jobs or crontab lines per import. A typical host has a few dozen."""
@@ -182,31 +182,31 @@ class ImportService:
         self._jobs = jobs
         self._slots = Slots("imports", 1)
 
-    async def take(self, caller: Caller, wish: ImportWish) -> ImportAnswer:
+    async def take(self, caller: Caller, request: ImportWish) -> ImportAnswer:
         """Preview an import and, unless it is a dry run, save the jobs.
 
         Raises Invalid if the text cannot be parsed or has too many entries.
         """
         caller.require_some_job("edit")
         state = await self._state_client.read()
-        if wish.node and wish.node not in state.nodes:
-            raise Invalid([FieldError("node", f"node {wish.node[:128]!r} not found")])
-        zone_info(wish.timezone)
+        if request.node and request.node not in state.nodes:
+            raise Invalid([FieldError("node", f"node {request.node[:128]!r} not found")])
+        zone_info(request.timezone)
         async with self._slots.hold(caller.name):  # the scheduler needs the CPU too
             state = self._state_client.state
-            around = Around(
+            context = Around(
                 await ExistingJobs.read(state, caller), state.level, self._state_client.now()
             )
-            kind, read_as, items = await asyncio.to_thread(read_text, wish, around)
+            kind, read_as, items = await asyncio.to_thread(read_text, request, context)
         is_job_file = kind in {"toml", "json"}
         async for item in paced(items):
-            self._complete(item, wish)
+            self._complete(item, request)
             if not is_job_file:
                 self._note_unmatched(item)
-        await self._check(caller, items, wish.jobs, with_warnings=is_job_file)
-        if not wish.dry_run:
+        await self._check(caller, items, request.jobs, with_warnings=is_job_file)
+        if not request.dry_run:
             with handling_repetition():  # a repeated import finds its jobs unchanged
-                await self._make(caller, items, wish.jobs)
+                await self._make(caller, items, request.jobs)
         shown = [self._view(item) async for item in paced(items)]
         notes = [NOT_CONSIDERED] if kind in {"crontab", "system-crontab"} else []
         return ImportAnswer(kind=kind, read_as=read_as, notes=notes, items=shown)
@@ -216,13 +216,13 @@ class ImportService:
         if item.spec and not eligible_nodes(state, item.spec, None):
             item.notes = [*item.notes, unmatched_warning(item.spec.target)]
 
-    def _complete(self, item: _Item, wish: ImportWish) -> None:
+    def _complete(self, item: _Item, request: ImportWish) -> None:
         """Add the request's tags and labels to a new job, and restore a preserved script."""
         if item.spec is None or item.change == "unchanged":
             return
         if item.change == "create":
-            target = replace(item.spec.target, labels=item.spec.target.labels | wish.labels)
-            item.spec = replace(item.spec, tags=(*item.spec.tags, *wish.tags), target=target)
+            target = replace(item.spec.target, labels=item.spec.target.labels | request.labels)
+            item.spec = replace(item.spec, tags=(*item.spec.tags, *request.tags), target=target)
         if "script" in item.kept:
             job = self._state_client.state.job_named(item.name)
             item.spec = replace(item.spec, script=job.spec.script if job else "")
@@ -295,24 +295,24 @@ class ImportService:
         )
 
 
-def read_text(wish: ImportWish, around: Around) -> tuple[TextKind, str, list[_Item]]:
+def read_text(request: ImportWish, context: Around) -> tuple[TextKind, str, list[_Item]]:
     """Parse the text. Return its kind, a description and its entries. Raises Invalid."""
-    text = plain_lines(wish.text)
+    text = normalize_newlines(request.text)
     if not text.strip():
         raise Invalid([FieldError("text", "is empty")])
     try:
-        kind = wish.kind or kind_of(text)
+        kind = request.kind or kind_of(text)
         if kind in {"crontab", "system-crontab"}:
-            read_as, items = _crontab(wish, text, around, system=kind == "system-crontab")
+            read_as, items = _crontab(request, text, context, system=kind == "system-crontab")
         else:
             read_as = _READ_AS[kind]
             reader = _files if kind in {"toml", "json"} else _others
-            items = list(reader(wish, text, kind, around))
+            items = list(reader(request, text, kind, context))
     except ConfigError as error:
         raise Invalid([FieldError("text", error.message)], hint=error.hint) from None
     for item in items:
         if item.spec is not None:
-            ticks = ticks_after(item.spec, item.name, around.now, around.now)
+            ticks = ticks_after(item.spec, item.name, context.now, context.now)
             item.next = list(islice(ticks, _TIMES))
     return kind, read_as, items
 
@@ -324,37 +324,41 @@ def _bounded(count: int, what: str) -> None:
 
 
 def _crontab(
-    wish: ImportWish, text: str, around: Around, *, system: bool
+    request: ImportWish, text: str, context: Around, *, system: bool
 ) -> tuple[str, list[_Item]]:
     text = text.rstrip("\n") + "\n"  # pasted text often lacks the final newline
-    telling = (line.strip() for line in text.split("\n"))
-    _bounded(sum(bool(line) and line[0] != "#" for line in telling), "lines")
-    user = "" if system else wish.user
-    cron = CRONS[wish.cron] if wish.cron else cron_of(text, system=system, likely=CRONS["debian"])
-    place = f"crontab of {user}" if user else wish.file or UNNAMED
-    crontab = Crontab(wish.file or UNNAMED, text, system, user, cron, place)
-    home = Home(wish.node, wish.prefix)
+    stripped = (line.strip() for line in text.split("\n"))
+    _bounded(sum(bool(line) and line[0] != "#" for line in stripped), "lines")
+    user = "" if system else request.user
+    cron = (
+        CRONS[request.cron]
+        if request.cron
+        else cron_of(text, system=system, likely=CRONS["debian"])
+    )
+    place = f"crontab of {user}" if user else request.file or UNNAMED
+    crontab = Crontab(request.file or UNNAMED, text, system, user, cron, place)
+    home = Home(request.node, request.prefix)
     lines = read_lines(
         [crontab],
         home=home,
-        timezone=wish.timezone,
-        node=wish.node,
-        is_bound=bool(wish.node),
-        paused=wish.paused,
+        timezone=request.timezone,
+        node=request.node,
+        is_bound=bool(request.node),
+        paused=request.paused,
     )
-    if around.level < _LEVEL_OF_ORIGINS:
+    if context.level < _LEVEL_OF_ORIGINS:
         for line in lines:
             if line.spec and isinstance(line.line, Entry):
                 line.spec = as_0_1(line.spec, crontab.path, line.line)
-    candidates = around.jobs.of_crontab(home.name(crontab))
-    stale = compare_crontabs([crontab], lines, home, around.jobs, candidates=candidates)
+    candidates = context.jobs.of_crontab(home.name(crontab))
+    stale = compare_crontabs([crontab], lines, home, context.jobs, candidates=candidates)
     items = [_line(line) for line in lines]
     for job in stale:
         notes = [job.doubt or "the job's line is no longer in the crontab"]
         change: Literal["unchanged", "delete"] = "unchanged" if job.doubt else "delete"
         items.append(_Item("", notes=notes, change=change, version=job.version, gone=job.name))
-    whose = f"Crontab of {user}" if user else "System crontab" if system else "Crontab"
-    return f"{whose}, parsed with the rules of {cron.name}", items
+    title = f"Crontab of {user}" if user else "System crontab" if system else "Crontab"
+    return f"{title}, parsed with the rules of {cron.name}", items
 
 
 def _line(line: ImportedLine) -> _Item:
@@ -365,30 +369,32 @@ def _line(line: ImportedLine) -> _Item:
     return item
 
 
-def _others(wish: ImportWish, text: str, kind: TextKind, around: Around) -> Iterator[_Item]:
+def _others(request: ImportWish, text: str, kind: TextKind, context: Around) -> Iterator[_Item]:
     """Yield the jobs of a Cronicle or Dkron export."""
     reader: Callable[..., list[Any]] = read_cronicle if kind == "cronicle" else read_dkron
     found = reader(
-        text.encode(errors="replace"), name=wish.file or "the input", timezone=wish.timezone
+        text.encode(errors="replace"), name=request.file or "the input", timezone=request.timezone
     )
     _bounded(len(found), "jobs")
-    jobs = read_found(found, prefix=wish.prefix, paused=wish.paused, now=around.now, count=_TIMES)
-    if around.level < _LEVEL_OF_ORIGINS:
+    jobs = read_found(
+        found, prefix=request.prefix, paused=request.paused, now=context.now, count=_TIMES
+    )
+    if context.level < _LEVEL_OF_ORIGINS:
         for job in jobs:
             job.spec = job.spec and replace(job.spec, origin=Origin())
-    compare(jobs, around.jobs)
+    compare(jobs, context.jobs)
     for job in jobs:
         item = _Item(job.label, "", job.spec, job.refusal, job.remarks, old=job.old)
         item.change, item.version = job.change, job.version
         if job.spec and job.change == "update":
-            [change] = plan([job.spec], around.jobs.named(job.spec.name), prune=False)
+            [change] = plan([job.spec], context.jobs.named(job.spec.name), prune=False)
             item.differences = change.differences
         yield item
 
 
-def _files(wish: ImportWish, text: str, kind: TextKind, around: Around) -> Iterator[_Item]:
+def _files(request: ImportWish, text: str, kind: TextKind, context: Around) -> Iterator[_Item]:
     """Yield the jobs of a file as `job apply` reads it."""
-    name, form = wish.file or "the input", kind.upper()
+    name, form = request.file or "the input", kind.upper()
     try:
         described = jobs_in(parse(text, form), name)
     except ValueError as error:
@@ -403,14 +409,14 @@ def _files(wish: ImportWish, text: str, kind: TextKind, around: Around) -> Itera
                 "`croncord job apply`"
             )
         else:
-            _take_file(item, dict(fields), wish, around, taken)
+            _read_job_entry(item, dict(fields), request, context, taken)
         yield item
 
 
-def _take_file(
-    item: _Item, fields: dict[str, Any], wish: ImportWish, around: Around, taken: set[str]
+def _read_job_entry(
+    item: _Item, fields: dict[str, Any], request: ImportWish, context: Around, taken: set[str]
 ) -> None:
-    if wish.paused:
+    if request.paused:
         fields["paused"] = True
     try:
         spec = read_job_without_patterns(fields)  # see ImportService._check
@@ -421,6 +427,6 @@ def _take_file(
         item.refusal = "another job in this file has the same name"
         return
     taken.add(spec.name)
-    [change] = plan([spec], around.jobs.named(spec.name), prune=False)
+    [change] = plan([spec], context.jobs.named(spec.name), prune=False)
     item.spec, item.change, item.version = change.spec, change.kind, change.version
     item.differences = change.differences

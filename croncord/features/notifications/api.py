@@ -16,7 +16,7 @@ from croncord.web.api.endpoint import (
     Endpoint,
     NoQuery,
     ReadQuery,
-    json_answer,
+    json_response,
     no_content,
 )
 
@@ -59,7 +59,7 @@ class ChannelList(View, frozen=True, kw_only=True):
 
 async def list_notifications(call: Call[NotificationQuery]) -> web.Response:
     query = call.query
-    return json_answer(
+    return json_response(
         await call.services.notifications.list(
             call.caller,
             job=query.job,
@@ -74,12 +74,12 @@ async def list_notifications(call: Call[NotificationQuery]) -> web.Response:
 async def list_channels(call: Call[ReadQuery]) -> web.Response:
     service = call.services.notifications
     items = await service.channels(call.caller, stale=bool(call.query.stale))
-    return json_answer({"items": items, "reports_failures": service.reports_failures()})
+    return json_response({"items": items, "reports_failures": service.reports_failures()})
 
 
 async def put_channel(call: Call[NoQuery]) -> web.Response:
     name, fields = call.part("channel"), await call.fields()
-    return json_answer(await call.services.notifications.put_channel(call.caller, name, fields))
+    return json_response(await call.services.notifications.put_channel(call.caller, name, fields))
 
 
 async def delete_channel(call: Call[NoQuery]) -> web.Response:
@@ -88,17 +88,17 @@ async def delete_channel(call: Call[NoQuery]) -> web.Response:
 
 
 async def test_channel(call: Call[NoQuery]) -> web.Response:
-    made = await call.services.notifications.test(call.caller, call.part("channel"))
-    return json_answer(made, status=202)
+    notification = await call.services.notifications.test(call.caller, call.part("channel"))
+    return json_response(notification, status=202)
 
 
 async def settings(call: Call[ReadQuery]) -> web.Response:
     stale = bool(call.query.stale)
-    return json_answer(await call.services.notifications.settings(call.caller, stale=stale))
+    return json_response(await call.services.notifications.settings(call.caller, stale=stale))
 
 
 async def put_settings(call: Call[NoQuery]) -> web.Response:
-    return json_answer(
+    return json_response(
         await call.services.notifications.put_settings(call.caller, await call.fields())
     )
 

@@ -4,10 +4,10 @@ import argparse
 from datetime import UTC, datetime
 from typing import Any, get_args
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.calling import connected
 from croncord.cli.notify_warning import list_of_channels, warn_of_unreported_failures
-from croncord.cli.output import Column, say, say_json, say_table
+from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import Nouns, SingleValue, Verbs, add_noun, add_verb, at_least_one, entries
 from croncord.client.http import Client
 from croncord.client.wire import path_of
@@ -135,21 +135,21 @@ async def list_notifications(client: Client, args: argparse.Namespace) -> None:
     query = {"job": args.job, "state": args.state, "limit": str(args.limit)}
     answer = await client.get(path_of("notifications"), query)
     if args.json:
-        say_json(answer)
+        print_json(answer)
         return
     now = datetime.now(UTC)
     columns = [
-        Column("CREATED", lambda n: words.relative(n["created_at"], now)),
-        Column("MESSAGE", lambda n: words.cell(n["text"])),
-        Column("CHANNEL", lambda n: words.cell(n["channel"])),
+        Column("CREATED", lambda n: fmt.relative(n["created_at"], now)),
+        Column("MESSAGE", lambda n: fmt.cell(n["text"])),
+        Column("CHANNEL", lambda n: fmt.cell(n["channel"])),
         Column("STATE", lambda n: n["state"]),
         Column("ATTEMPTS", lambda n: str(n["tries"]), align="right"),
-        Column("LAST RESPONSE", lambda n: words.cell(_last_answer(n)) or "-"),
+        Column("LAST RESPONSE", lambda n: fmt.cell(_last_response(n)) or "-"),
     ]
-    say_table(columns, answer["items"], "No notifications found.")
+    print_table(columns, answer["items"], "No notifications found.")
 
 
-def _last_answer(notification: dict[str, Any]) -> str:
+def _last_response(notification: dict[str, Any]) -> str:
     if notification.get("awaits_confirmation"):
         return "sent; waiting for the SMTP server to confirm"
     attempts = notification["attempts"]
@@ -162,20 +162,20 @@ def _last_answer(notification: dict[str, Any]) -> str:
 async def list_channels(client: Client, args: argparse.Namespace) -> None:
     answer = await list_of_channels(client)
     if args.json:
-        say_json(answer)
+        print_json(answer)
         return
     columns = [
-        Column("NAME", lambda c: words.cell(c["name"])),
+        Column("NAME", lambda c: fmt.cell(c["name"])),
         Column("TYPE", lambda c: c["kind"]),
-        Column("DESTINATION", lambda c: words.cell(c["shown"])),
+        Column("DESTINATION", lambda c: fmt.cell(c["shown"])),
         Column("DEFAULT", lambda c: "yes" if c["is_default"] else "-"),
-        Column("USED BY", lambda c: words.cell(", ".join(c["jobs"])) or "-"),
+        Column("USED BY", lambda c: fmt.cell(", ".join(c["jobs"])) or "-"),
         Column(
             "READABLE",
             lambda c: "yes" if c["is_readable"] else "no (cannot decrypt; set the channel again)",
         ),
     ]
-    say_table(columns, answer["items"], "There are no channels.")
+    print_table(columns, answer["items"], "There are no channels.")
     warn_of_unreported_failures(answer)
 
 
@@ -203,41 +203,39 @@ async def set_channel(client: Client, args: argparse.Namespace) -> None:
         path_of("notifications", "channels", args.name), {"kind": args.kind} | given
     )
     if args.json:
-        say_json(channel)
+        print_json(channel)
         return
-    say(
-        f"Saved channel {words.cell(channel['name'])}. Destination: {words.cell(channel['shown'])}."
-    )
+    echo(f"Saved channel {fmt.cell(channel['name'])}. Destination: {fmt.cell(channel['shown'])}.")
     if channel.get("hint"):
-        say(f"Hint: {words.cell(channel['hint'])}.")
+        echo(f"Hint: {fmt.cell(channel['hint'])}.")
     if args.default:
-        say("It is a default channel.")
+        echo("It is a default channel.")
     warn_of_unreported_failures(await list_of_channels(client))
 
 
 async def delete_channel(client: Client, args: argparse.Namespace) -> None:
     await client.delete(path_of("notifications", "channels", args.name))
-    say(f"Deleted channel {words.cell(args.name)}.")
+    echo(f"Deleted channel {fmt.cell(args.name)}.")
 
 
 async def test_channel(client: Client, args: argparse.Namespace) -> None:
-    made = await client.post(path_of("notifications", "channels", args.name, "test"), {})
-    name, attempts = words.cell(args.name), made["attempts"]
+    delivery = await client.post(path_of("notifications", "channels", args.name, "test"), {})
+    name, attempts = fmt.cell(args.name), delivery["attempts"]
     if args.json:
-        say_json(made)
-    elif made.get("awaits_confirmation"):
-        say(
+        print_json(delivery)
+    elif delivery.get("awaits_confirmation"):
+        echo(
             f"Sent the test notification to {name}, but the SMTP server has not confirmed it yet. "
             "See `croncord notification list`."
         )
     elif not attempts:
-        say(f"Queued a test notification for {name}. See `croncord notification list`.")
+        echo(f"Queued a test notification for {name}. See `croncord notification list`.")
     elif error := attempts[-1]["error"]:
         raise CronCordError(
-            f"the test notification to {name} failed: {words.cell(error)}",
+            f"the test notification to {name} failed: {fmt.cell(error)}",
             hint="Delivery will be retried. See `croncord notification list`.",
         )
     else:
-        say(
-            f"Delivered the test notification to {name}. Response: {words.cell(attempts[-1].get('answer') or 'empty')}"
+        echo(
+            f"Delivered the test notification to {name}. Response: {fmt.cell(attempts[-1].get('answer') or 'empty')}"
         )

@@ -3,17 +3,17 @@
 import argparse
 from typing import Any
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.calling import connected
 from croncord.cli.notify_warning import list_of_channels, warn_of_unreported_failures
-from croncord.cli.output import Column, say_json, say_table
+from croncord.cli.output import Column, print_json, print_table
 from croncord.cli.parser import Verbs, add_verb, at_least_one, duration, entries
 from croncord.client.http import Client
 from croncord.client.wire import path_of
 from croncord.domain.notifications.model import DEFAULT_SMTP_PORTS, JOB_KINDS, WEEKDAYS
 from croncord.errors import FieldError, Invalid
 from croncord.features.secrets.cli import read_value
-from croncord.text.parsing import route_entries, routes_in
+from croncord.text.parsing import parse_routes, route_entries
 
 _SECURITY = ("starttls", "tls", "none")
 
@@ -147,14 +147,14 @@ async def settings(client: Client, args: argparse.Namespace) -> None:
     if changes:
         shown = await client.put(path, _merged(shown, changes))
     if args.json:
-        say_json(shown)
+        print_json(shown)
         return
     columns = [
         Column("SETTING", lambda row: row["name"]),
         Column("VALUE", lambda row: row["value"]),
     ]
     rows = [{"name": name, "value": value} for name, value in _rows(shown)]
-    say_table(columns, rows, "")
+    print_table(columns, rows, "")
     warn_of_unreported_failures(await list_of_channels(client))
 
 
@@ -208,7 +208,7 @@ def _routes(typed: list[str] | None) -> list[dict[str, Any]] | None:
     if typed is None:
         return None
     try:
-        return [] if typed == ["none"] else routes_in(typed)
+        return [] if typed == ["none"] else parse_routes(typed)
     except ValueError as error:
         raise Invalid([FieldError("route", str(error))]) from None
 
@@ -261,14 +261,14 @@ def _rows(shown: dict[str, Any]) -> list[tuple[str, str]]:
         mail = f"{smtp['host']}:{smtp['port']} ({smtp['security']}){user}, from {smtp['sender']}"
     beat = "none"
     if heartbeat["shown"]:
-        beat = f"{heartbeat['shown']} every {words.span(heartbeat['every_seconds'])}"
+        beat = f"{heartbeat['shown']} every {fmt.span(heartbeat['every_seconds'])}"
     return [
-        ("default events", words.cell(", ".join(shown["on"])) or "none"),
-        ("default channels", words.cell(", ".join(shown["channels"])) or "none"),
-        ("routes", words.cell(", ".join(route_entries(shown.get("routes", []))) or "none")),
-        ("weekly report", words.cell(_report(shown.get("report", {})) or "none")),
+        ("default events", fmt.cell(", ".join(shown["on"])) or "none"),
+        ("default channels", fmt.cell(", ".join(shown["channels"])) or "none"),
+        ("routes", fmt.cell(", ".join(route_entries(shown.get("routes", []))) or "none")),
+        ("weekly report", fmt.cell(_report(shown.get("report", {})) or "none")),
         ("quorum loss alert", "on" if shown["no_quorum"] else "off"),
-        ("SMTP server", words.cell(mail)),
-        ("cluster heartbeat", words.cell(beat)),
-        ("base URL for links", words.cell(shown["url"]) or "-"),
+        ("SMTP server", fmt.cell(mail)),
+        ("cluster heartbeat", fmt.cell(beat)),
+        ("base URL for links", fmt.cell(shown["url"]) or "-"),
     ]

@@ -26,7 +26,7 @@ class Heartbeat:
         self._clock = clock
         self._beat = beat
         self._next_at = 0.0
-        self._trouble = ""
+        self._last_error = ""
 
     async def run(self) -> None:
         """Send heartbeats until cancelled."""
@@ -41,15 +41,15 @@ class Heartbeat:
 
     async def _call(self, state: ClusterState) -> None:
         """Send one heartbeat without retrying, and log only if the error status changes."""
-        trouble = ""
+        error = ""
         try:
             await self._beat(state)
         except DeliveryError as failure:
-            trouble = str(failure)
-        if trouble != self._trouble:
+            error = str(failure)
+        if error != self._last_error:
             log.warning(
                 "the cluster heartbeat %s",
-                f"is failing: {trouble}" if trouble else "is working again",
+                f"is failing: {error}" if error else "is working again",
                 extra={"action": "heartbeat"},
             )
-        self._trouble = trouble
+        self._last_error = error

@@ -81,7 +81,7 @@ log = logging.getLogger(__name__)
 
 ALARM_SECONDS = 5.0
 RETRY_SECONDS = 1.0
-_IN_A_ROW = 20
+_DELIVERIES_PER_TASK = 20
 _RESULTS_MAX = 200
 
 _APART_SECONDS = 1.1
@@ -100,17 +100,17 @@ class Notifier:
         self._replica = replica
         self._clock = clock
         self._send = send
-        self._news = asyncio.Event()
+        self._wakeup = asyncio.Event()
         self._term = 0
         self._known = 0
-        self._look_at = 0.0
+        self._next_check_at = 0.0
         self._expectations = Expectations()
         self._deadlines = Deadlines()
         self._busy: dict[str, asyncio.Task[None]] = {}
         """The sending task of each channel. One task per channel preserves the order."""
         self._backoff: dict[str, tuple[int, float]] = {}
         """Unreachable channels: the failure count and the monotonic time of the next retry."""
-        self._hurried: set[str] = set()
+        self._rate_limited: set[str] = set()
         """Channels that have responded with a rate limit."""
         self._results: dict[str, DeliveryResult] = {}
         """Uncommitted results, by delivery ID."""
@@ -120,7 +120,7 @@ class Notifier:
     async def run(self) -> None:
         """Deliver notifications until cancelled."""
         unsubscribe = self._replica.subscribe(self._on_applied)
-        unwatch = self._replica.on_status_change(lambda _: self._news.set())
+        unwatch = self._replica.on_status_change(lambda _: self._wakeup.set())
         try:
             while True:
                 await self._round()
@@ -130,11 +130,11 @@ class Notifier:
             await self._forget()
 
     async def _round(self) -> None:
-        self._news.clear()
+        self._wakeup.clear()
         status = self._replica.status()
         if status.role != "leader":
             await self._forget()
-            await self._news.wait()
+            await self._wakeup.wait()
             return
         try:
             wait_seconds = await self._tick(status)
@@ -155,21 +155,21 @@ class Notifier:
             await self._forget()
             await self._replica.barrier()
             self._term = status.term
-        if self._clock.monotonic() >= self._look_at:
+        if self._clock.monotonic() >= self._next_check_at:
             await self._raise_alarms()
         await self._record()
         self._known = len(self._replica.state.deliveries)
         return self._dispatch()
 
     async def _raise_alarms(self) -> None:
-        self._look_at = self._clock.monotonic() + ALARM_SECONDS
+        self._next_check_at = self._clock.monotonic() + ALARM_SECONDS
         state, now = self._replica.state, self._clock.now()
         command = alarms(
             state, now, self._expectations, self._deadlines, term=self._term, by=self._by
         )
         if self._deadlines.next_at is not None:
             seconds = max(RETRY_SECONDS, (self._deadlines.next_at - now).total_seconds())
-            self._look_at = min(self._look_at, self._clock.monotonic() + seconds)
+            self._next_check_at = min(self._next_check_at, self._clock.monotonic() + seconds)
         if command is not None:
             await self._propose(command)
         if checks := tuple(islice(ping_url_checks(self._replica.state, now), BATCH)):
@@ -206,7 +206,7 @@ class Notifier:
         Return seconds until the next check.
         """
         now, ticks = self._clock.now(), self._clock.monotonic()
-        wait_seconds = max(0.0, self._look_at - ticks)
+        wait_seconds = max(0.0, self._next_check_at - ticks)
         due: dict[str, list[Delivery]] = {}
         for delivery in self._replica.state.deliveries.values():
             name = delivery.channel
@@ -221,7 +221,7 @@ class Notifier:
             else:
                 due.setdefault(name, []).append(delivery)
         for name, deliveries in due.items():
-            task = asyncio.create_task(self._serve(name, deliveries[:_IN_A_ROW]))
+            task = asyncio.create_task(self._serve(name, deliveries[:_DELIVERIES_PER_TASK]))
             self._busy[name] = task
         return wait_seconds
 
@@ -235,12 +235,12 @@ class Notifier:
                     await self._clock.sleep(apart_seconds)
         finally:
             del self._busy[name]
-            self._news.set()
+            self._wakeup.set()
 
     def _apart_seconds(self, name: str) -> float:
         channel = self._replica.state.channels.get(name)
         usual = KINDS[channel.kind].apart_seconds if channel is not None else 0.0
-        return max(usual, _APART_SECONDS) if name in self._hurried else usual
+        return max(usual, _APART_SECONDS) if name in self._rate_limited else usual
 
     async def _try(self, name: str, delivery: Delivery) -> bool:
         channel = self._replica.state.channels.get(name)
@@ -257,15 +257,15 @@ class Notifier:
             log.exception("internal error while sending a notification to %s", name)
             message = "internal error while sending the notification; see the daemon log"
             failure = DeliveryError(message, reached=True)
-        for told in filter(None, (receipt.refused, failure and (str(failure) or "unknown"))):
+        for problem in filter(None, (receipt.refused, failure and (str(failure) or "unknown"))):
             log.warning(
                 "could not deliver a notification to %s: %s",
                 name,
-                told,
+                problem,
                 extra={"action": "undelivered"},
             )
         self._note(delivery, failure, receipt)
-        return self._may_go_on(name, failure)
+        return self._may_continue(name, failure)
 
     async def _attempt(self, channel: Channel, delivery: Delivery) -> Receipt:
         """Send the notification, or first count the copy that an earlier leader left unconfirmed."""
@@ -280,7 +280,7 @@ class Notifier:
         def on_sent() -> None:
             if self._replica.state.level >= 4:
                 self._sent.add(delivery.id)
-                self._news.set()
+                self._wakeup.set()
 
         return await self._send(self._replica.state, channel, delivery, on_sent)
 
@@ -306,9 +306,9 @@ class Notifier:
             answer=receipt.answer,
             is_unconfirmed=is_unconfirmed and self._replica.state.level >= 4,
         )
-        self._news.set()
+        self._wakeup.set()
 
-    def _may_go_on(self, name: str, failure: DeliveryError | None) -> bool:
+    def _may_continue(self, name: str, failure: DeliveryError | None) -> bool:
         """Return whether the channel can take the next delivery now. If not, back off."""
         if failure is None or failure.reached:
             self._backoff.pop(name, None)
@@ -319,7 +319,7 @@ class Notifier:
             now = self._clock.now()
             seconds = (next_try(now, times, reached=False) - now).total_seconds()
         else:
-            self._hurried.add(name)
+            self._rate_limited.add(name)
         seconds = min(max(seconds, _APART_SECONDS), LONGEST_DELAY_SECONDS)
         self._backoff[name] = (times, self._clock.monotonic() + seconds)
         return False
@@ -328,7 +328,7 @@ class Notifier:
         """Wait for a wakeup, for at most `seconds` on the injected clock."""
         waits = {
             asyncio.create_task(self._clock.sleep(seconds)),
-            asyncio.create_task(self._news.wait()),
+            asyncio.create_task(self._wakeup.wait()),
         }
         try:
             await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
@@ -345,9 +345,9 @@ class Notifier:
         self._results.clear()
         self._sent.clear()
         self._backoff.clear()
-        self._hurried.clear()
+        self._rate_limited.clear()
         self._term = 0
 
     def _on_applied(self, _index: int, _command: AnyCommand, _outcome: Outcome) -> None:
         if len(self._replica.state.deliveries) > self._known:
-            self._news.set()
+            self._wakeup.set()

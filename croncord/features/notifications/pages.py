@@ -9,7 +9,7 @@ from croncord.domain.notifications.body_template import NAMES
 from croncord.domain.notifications.channel_kinds import KINDS
 from croncord.domain.notifications.model import DEFAULT_SMTP_PORTS, JOB_KINDS, WEEKDAYS
 from croncord.errors import Conflict, CronCordError, FieldError, Invalid
-from croncord.text.parsing import route_entries, routes_in, seconds_in, words_in
+from croncord.text.parsing import parse_list, parse_routes, parse_seconds, route_entries
 from croncord.web import auth
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, see_other
@@ -64,7 +64,7 @@ class NotificationPages:
         if settings and typed is not None and section == "settings":
             settings = _as_typed(settings, typed)
         job = request.query.get("job", "")
-        told = await self._notifications.list(caller, job=job, limit=SHOWN)
+        result = await self._notifications.list(caller, job=job, limit=SHOWN)
         sees_channels = caller.may_some_job("edit")
         reports_failures = self._notifications.reports_failures()
         is_retyped = typed is not None and section == "channels"
@@ -72,8 +72,8 @@ class NotificationPages:
             "reports_failures": reports_failures,
             "make_default": "make_default" in (typed or {}) if is_retyped else not reports_failures,
             "job": job,
-            "told": told["items"],
-            "pending": told["pending"],
+            "told": result["items"],
+            "pending": result["pending"],
             "is_admin": caller.may("admin"),
             "channels": await self._notifications.channels(caller) if sees_channels else [],
             "settings": settings,
@@ -98,7 +98,7 @@ class NotificationPages:
         fields: dict[str, Any] = {"kind": kind, "make_default": "make_default" in post}
         if url := _text(post, "value"):
             fields["url"] = url
-        if receivers := words_in(_text(post, "to")):
+        if receivers := parse_list(_text(post, "to")):
             fields["to"] = receivers
         for field in ("key", "chat", "command", "body"):
             if typed := _text(post, field):
@@ -111,21 +111,21 @@ class NotificationPages:
 
     async def test_channel(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]
-        made = await self._notifications.test(auth.caller(request), name)
-        attempts = made["attempts"]
-        if made["awaits_confirmation"]:
-            told = f"Test notification sent to {name}. The SMTP server has not confirmed it yet."
+        notification = await self._notifications.test(auth.caller(request), name)
+        attempts = notification["attempts"]
+        if notification["awaits_confirmation"]:
+            result = f"Test notification sent to {name}. The SMTP server has not confirmed it yet."
         elif not attempts:
-            told = f"Test notification queued for {name}."
-        elif said := attempts[-1]["error"]:
+            result = f"Test notification queued for {name}."
+        elif delivery_error := attempts[-1]["error"]:
             error = Conflict(
-                f"could not deliver the test notification to {name}: {said}",
+                f"could not deliver the test notification to {name}: {delivery_error}",
                 hint="Delivery will be retried.",
             )
             return await self._show(request, section="channels", error=error)
         else:
-            told = f"Test notification delivered to {name}: {attempts[-1]['answer'] or 'empty response'}"
-        return see_other(HERE, told)
+            result = f"Test notification delivered to {name}: {attempts[-1]['answer'] or 'empty response'}"
+        return see_other(HERE, result)
 
     async def delete_channel(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]
@@ -204,11 +204,11 @@ def _settings_from(post: Any) -> dict[str, Any]:
     """Convert the settings form to API fields. Raises Invalid."""
     smtp = _smtp_from(post)
     try:
-        every_seconds = seconds_in(_text(post, "heartbeat.every_seconds") or "60")
+        every_seconds = parse_seconds(_text(post, "heartbeat.every_seconds") or "60")
     except ValueError as error:
         raise Invalid([FieldError("heartbeat.every_seconds", str(error))]) from None
     try:
-        routes = routes_in(words_in(_text(post, "routes")))
+        routes = parse_routes(parse_list(_text(post, "routes")))
     except ValueError as error:
         raise Invalid([FieldError("routes", str(error))]) from None
     hour = _text(post, "report.hour")[:2] or "8"

@@ -8,8 +8,8 @@ from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Value
 from croncord.domain.notifications.channel_kinds import KINDS, service_at
 from croncord.domain.notifications.model import (
+    DEFAULT_KINDS,
     MICROSOFT_SMTP_SCOPE,
-    USUAL_KINDS,
     Channel,
     ChannelKind,
     Channels,
@@ -123,7 +123,7 @@ class NotifySettingsBody(Value, frozen=True, kw_only=True):
     They apply to cluster alerts and to jobs that do not override them.
     """
 
-    on: Kinds = USUAL_KINDS
+    on: Kinds = DEFAULT_KINDS
     channels: Channels = ()
     """Default channels, for cluster alerts and for jobs that specify no channel."""
     routes: Annotated[tuple[Route, ...], msgspec.Meta(max_length=200)] | None = None

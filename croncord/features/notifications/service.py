@@ -12,7 +12,7 @@ import msgspec
 from croncord.clock import to_milliseconds
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.fields import read_fields, write_fields
-from croncord.domain.notifications.body_template import wrong_body
+from croncord.domain.notifications.body_template import body_template_error
 from croncord.domain.notifications.channel_kinds import KINDS, ChannelField
 from croncord.domain.notifications.model import (
     CHANNEL_SEAL,
@@ -40,7 +40,7 @@ from croncord.features.notifications.schemas import (
     without_responses,
 )
 from croncord.features.notifications.smtp_settings import smtp_errors, updated_smtp
-from croncord.net.http_client import mail_address_error, shown_url, wrong_url
+from croncord.net.http_client import mail_address_error, redacted_url, url_error
 from croncord.protocol.ports import Vault
 from croncord.schedule.zones import zone_info
 from croncord.service.auth.rbac import Caller
@@ -89,16 +89,16 @@ class NotificationService:
     ) -> Json:
         """Return a page of pending and recently finished deliveries, newest first."""
         caller.require("viewer")
-        agreed = await self._state_client.read(stale=stale)
-        job_id = find_job(agreed, caller, job).id if job else ""
+        cluster_state = await self._state_client.read(stale=stale)
+        job_id = find_job(cluster_state, caller, job).id if job else ""
         states = values_of(state)
         found = [
             delivery
-            for table in (agreed.deliveries, agreed.delivered)
+            for table in (cluster_state.deliveries, cluster_state.delivered)
             for delivery in table.values()
             if (not job_id or delivery.notice.job_id == job_id)
             and (not states or delivery.state in states)
-            and sees_job_id(agreed, caller, delivery.notice.job_id)
+            and sees_job_id(cluster_state, caller, delivery.notice.job_id)
         ]
         shown, next_cursor = page(
             ((milliseconds(it.created_at), it.id, it) for it in found),
@@ -120,15 +120,15 @@ class NotificationService:
     async def channels(self, caller: Caller, *, stale: bool = False) -> Rows:
         """Return the channels, sorted by name, to callers who can edit a job."""
         caller.require_some_job("edit")
-        agreed = await self._state_client.read(stale=stale)
-        return await self._views(caller, *(it for _, it in sorted(agreed.channels.items())))
+        state = await self._state_client.read(stale=stale)
+        return await self._views(caller, *(it for _, it in sorted(state.channels.items())))
 
     async def put_channel(self, caller: Caller, name: str, fields: Json) -> Json:
         caller.require("admin")
         _check_name(name)
         body = read_fields(ChannelBody, fields)
-        agreed = await self._state_client.read()
-        old = agreed.channels.get(name)
+        state = await self._state_client.read()
+        old = state.channels.get(name)
         is_secret = "url" in (*KINDS[body.kind].needs, *KINDS[body.kind].takes)
         is_kept = (
             old is not None and old.kind == body.kind and is_secret and not (body.url or body.key)
@@ -136,7 +136,7 @@ class NotificationService:
         errors = _channel_errors(body, is_kept=is_kept)
         if is_secret and not is_kept and not errors:
             errors += self._host_errors("url", urlsplit(body.url or KINDS[body.kind].url).hostname)
-        if body.make_default and len({*agreed.notify_rule.channels, name}) > CHANNELS_LISTED_MAX:
+        if body.make_default and len({*state.notify_rule.channels, name}) > CHANNELS_LISTED_MAX:
             message = (
                 f"there can be at most {CHANNELS_LISTED_MAX} default channels; remove one first"
             )
@@ -148,7 +148,7 @@ class NotificationService:
             sealed, key_id, shown = old.sealed, old.key_id, old.shown
         elif is_secret:
             sealed, key_id = self._seal(f"{CHANNEL_SEAL}{name}", _secret_of(body))
-            shown = shown_url(body.url or KINDS[body.kind].url)
+            shown = redacted_url(body.url or KINDS[body.kind].url)
 
         def command(at: datetime) -> PutChannel:
             channel = Channel(
@@ -183,20 +183,20 @@ class NotificationService:
 
     def reports_failures(self) -> bool:
         """Whether any channel receives job failures, according to this node's copy of the state."""
-        agreed = self._state_client.state
-        rule = agreed.notify_rule
+        state = self._state_client.state
+        rule = state.notify_rule
         if "failure" in rule.on and (rule.channels or rule.routes):
             return True
-        return bool(agreed.channels) and any(
+        return bool(state.channels) and any(
             "failure" in kinds_of(job, rule) and channels_of(job, rule)
-            for job in agreed.jobs.values()
+            for job in state.jobs.values()
             if job.spec.notify.channels or job.spec.notify.on
         )
 
     def recipients(self, caller: Caller, job: str) -> Recipients:
         """Return the channels and events that apply to a job. Raises NotFound."""
-        agreed = self._state_client.state
-        found, rule = find_job(agreed, caller, job), agreed.notify_rule
+        state = self._state_client.state
+        found, rule = find_job(state, caller, job), state.notify_rule
         return Recipients(channels_of(found, rule), kinds_of(found, rule))
 
     async def delete_channel(self, caller: Caller, name: str) -> None:
@@ -214,18 +214,18 @@ class NotificationService:
         delivery = await self._state_client.propose(
             lambda at: SendTest(at=at, by=caller.name, delivery_id=key, channel=name)
         )
-        delivery = await self._tried(delivery)
+        delivery = await self._wait_for_attempt(delivery)
         shown: Json = write_fields(notification_view(delivery, headline(delivery.notice)))
         return shown
 
-    async def _tried(self, delivery: Delivery) -> Delivery:
+    async def _wait_for_attempt(self, delivery: Delivery) -> Delivery:
         """Return the delivery after the leader's first attempt, or unchanged after a timeout."""
         clock = self._state_client.clock
         until = clock.monotonic() + ANSWER_SECONDS
         while delivery.tries == 0 and clock.monotonic() < until:
             await clock.sleep(0.1)
-            agreed = self._state_client.state
-            known = agreed.deliveries.get(delivery.id) or agreed.delivered.get(delivery.id)
+            state = self._state_client.state
+            known = state.deliveries.get(delivery.id) or state.delivered.get(delivery.id)
             delivery = known or delivery
         return delivery
 
@@ -239,8 +239,8 @@ class NotificationService:
         """Replace the cluster-wide settings. Omitted secrets are preserved."""
         caller.require("admin")
         body = read_fields(NotifySettingsBody, fields)
-        agreed = await self._state_client.read()
-        old = agreed.notify_rule
+        state = await self._state_client.read()
+        old = state.notify_rule
         errors = [*smtp_errors(body.smtp, old.smtp), *_url_errors(body), *_route_errors(body)]
         errors += _report_errors(body.report)
         if not errors:
@@ -286,7 +286,7 @@ class NotificationService:
             return Heartbeat(every_seconds=every)
         sealed, key_id = self._seal(HEARTBEAT_SEAL, body.url)
         return Heartbeat(
-            shown=shown_url(body.url), sealed=sealed, key_id=key_id, every_seconds=every
+            shown=redacted_url(body.url), sealed=sealed, key_id=key_id, every_seconds=every
         )
 
     def _seal(self, name: str, value: str) -> tuple[bytes, str]:
@@ -302,11 +302,11 @@ class NotificationService:
         return [self._channel(caller, it, jobs.get(it.name, ())) for it in channels]
 
     def _channel(self, caller: Caller, channel: Channel, jobs: Iterable[str]) -> Json:
-        agreed = self._state_client.state
+        state = self._state_client.state
         is_sealed_for_us = self._vault is not None and self._vault.opens(channel.key_id)
         view: ChannelView = channel_view(
             channel,
-            is_default=channel.name in agreed.notify_rule.channels,
+            is_default=channel.name in state.notify_rule.channels,
             jobs=[*jobs],
             is_readable=not channel.sealed or is_sealed_for_us,
             shows_body=caller.may("admin"),
@@ -352,34 +352,34 @@ def _channel_errors(body: ChannelBody, *, is_kept: bool) -> list[FieldError]:
         "command": body.command,
         "body": body.body,
     }
-    wrong = [
+    errors = [
         FieldError(field, f"is not supported for {body.kind} channels")
         for field, value in given.items()
         if value and field not in (*kind.needs, *kind.takes)
     ]
-    wrong += [
+    errors += [
         FieldError(field, f"is required for {body.kind} channels: {kind.get}")
         for field in kind.needs
         if not given[field] and not (is_kept and field in ("url", "key"))
     ]
-    if body.url and (message := wrong_url(body.url)):
-        wrong.append(FieldError("url", message))
+    if body.url and (message := url_error(body.url)):
+        errors.append(FieldError("url", message))
     elif body.url and body.kind == "ntfy" and not urlsplit(body.url).path.strip("/"):
-        wrong.append(FieldError("url", "must end with a topic, such as https://ntfy.sh/backups"))
+        errors.append(FieldError("url", "must end with a topic, such as https://ntfy.sh/backups"))
     elif body.key and body.kind == "alertmanager" and "@" in urlsplit(body.url).netloc:
         message = "cannot be combined with a username and password in the URL; remove one of them"
-        wrong.append(FieldError("key", message))
+        errors.append(FieldError("key", message))
     if not body.key.isascii() or not body.key.isprintable() or " " in body.key:
-        wrong.append(
+        errors.append(
             FieldError(
                 "key",
                 "must be printable ASCII without spaces; copy the key exactly as the service shows it",
             )
         )
-    wrong += [FieldError("to", message) for to in body.to if (message := mail_address_error(to))]
-    if body.body and (message := wrong_body(body.body)):
-        wrong.append(FieldError("body", message))
-    return wrong
+    errors += [FieldError("to", message) for to in body.to if (message := mail_address_error(to))]
+    if body.body and (message := body_template_error(body.body)):
+        errors.append(FieldError("body", message))
+    return errors
 
 
 def _url_errors(body: NotifySettingsBody) -> list[FieldError]:
@@ -387,7 +387,7 @@ def _url_errors(body: NotifySettingsBody) -> list[FieldError]:
     return [
         FieldError(field, message)
         for field, url in urls.items()
-        if url and (message := wrong_url(url))
+        if url and (message := url_error(url))
     ]
 
 

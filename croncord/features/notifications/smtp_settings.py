@@ -14,7 +14,7 @@ from croncord.domain.notifications.model import (
 )
 from croncord.errors import FieldError
 from croncord.features.notifications.schemas import SmtpBody, SmtpOAuthBody
-from croncord.net.http_client import mail_address_error, wrong_url
+from croncord.net.http_client import mail_address_error, url_error
 
 
 class _Sender(msgspec.Struct):
@@ -64,7 +64,7 @@ def _oauth_errors(body: SmtpBody, oauth: SmtpOAuthBody) -> Iterator[FieldError]:
 
 
 def _is_token_url(url: str) -> bool:
-    if wrong_url(url):
+    if url_error(url):
         return False
     parts = urlsplit(url)
     return parts.scheme == "https" and "@" not in parts.netloc and not parts.query

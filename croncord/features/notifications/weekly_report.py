@@ -84,10 +84,10 @@ def words(week: Week, before: Week, until: datetime, failing: Sequence[str] = ()
     if failing:
         counted += f", {_count(len(failing), 'job')} not recovered"
     lines = [f"weekly report up to {_time(until)}: {counted}"]
-    lines += _part("Not recovered", failing)
-    lines += _part("Failed", _failures(week))
-    lines += _part("Took longer than the week before", _longer(week, before))
-    lines += _part("Ran", (f"{name}: {_ran(week[name])}" for name in sorted(week)))
+    lines += _section("Not recovered", failing)
+    lines += _section("Failed", _failures(week))
+    lines += _section("Took longer than the week before", _longer(week, before))
+    lines += _section("Ran", (f"{name}: {_ran(week[name])}" for name in sorted(week)))
     return "\n".join(lines)
 
 
@@ -123,7 +123,7 @@ def _ran(tally: Tally) -> str:
     return f"{_count(tally.runs, 'run')}{took}"
 
 
-def _part(title: str, found: Iterable[str]) -> list[str]:
+def _section(title: str, found: Iterable[str]) -> list[str]:
     lines = [*found]
     if not lines:
         return []

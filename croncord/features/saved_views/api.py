@@ -8,7 +8,7 @@ from aiohttp import web
 from croncord.domain.model import QUERY_CHARACTERS_MAX, Value
 from croncord.errors import NotFound
 from croncord.service.schemas import View
-from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_answer, no_content
+from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_response, no_content
 
 VIEWS = "/api/v1/views"
 VIEW = VIEWS + "/{listing}/{view}"
@@ -44,13 +44,13 @@ class SavedViewList(View, frozen=True, kw_only=True):
 async def list_views(call: Call[ListQuery]) -> web.Response:
     stale = bool(call.query.stale)
     found = await call.services.views.list(call.caller, listing=call.query.listing, stale=stale)
-    return json_answer({"items": found})
+    return json_response({"items": found})
 
 
 async def put(call: Call[NoQuery]) -> web.Response:
     body = await call.body(ViewBody)
     listing = _listing(call)
-    return json_answer(
+    return json_response(
         await call.services.views.put(call.caller, listing, call.part("view"), body.query)
     )
 

@@ -37,7 +37,7 @@ async def views_of(frame: Frame, caller: Caller, listing: str, query: Mapping[st
     now = kept_query(listing, query.items())
     found = await frame.services.views.list(caller, listing=listing, stale=True)
     items = [(v["name"], view_path(listing, v["query"]), v["query"] == now) for v in found]
-    is_new = bool(now) and not any(is_it for _, _, is_it in items)
+    is_new = bool(now) and not any(is_current for _, _, is_current in items)
     manage = address("/views", {}, listing=listing)
     return Views(items, address("/views", {}, listing=listing, query=now) if is_new else "", manage)
 
@@ -96,13 +96,13 @@ class SavedViewPages:
         found = await self._frame.services.views.list(
             auth.caller(request), listing=listing, stale=True
         )
-        wrong = [each.message for each in getattr(error, "errors", ())]
+        messages = [each.message for each in getattr(error, "errors", ())]
         context = {
             "listing": listing,
             "view_query": query,
             "terms": parse_qsl(query),
             "typed": fields.get("name", ""),
-            "problem": "; ".join(wrong) or (error.message if error else ""),
+            "problem": "; ".join(messages) or (error.message if error else ""),
             "views": [
                 (v["name"], view_path(listing, v["query"]), parse_qsl(v["query"])) for v in found
             ],

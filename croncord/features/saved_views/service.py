@@ -18,8 +18,8 @@ class SavedViewService:
     async def list(self, caller: Caller, *, listing: str = "", stale: bool = False) -> Rows:
         """Return the caller's views, sorted by list and name."""
         caller.require("viewer")
-        agreed = await self._state_client.read(stale=stale)
-        mine = agreed.views.get(caller.name, ())
+        state = await self._state_client.read(stale=stale)
+        mine = state.views.get(caller.name, ())
         return [write_fields(v) for v in mine if listing in ("", v.listing)]
 
     async def put(self, caller: Caller, listing: str, name: str, query: str) -> Json:

@@ -9,7 +9,7 @@ import msgspec
 from aiohttp import web
 
 from croncord.service.schemas import Json, Time, View
-from croncord.web.api.endpoint import Call, Endpoint, ReadQuery, json_answer
+from croncord.web.api.endpoint import Call, Endpoint, ReadQuery, json_response
 from croncord.web.stream import send_bytes
 
 NDJSON = "application/x-ndjson"
@@ -91,7 +91,7 @@ async def search(call: Call[SearchQuery]) -> web.StreamResponse:
             response = web.StreamResponse(headers={"Content-Type": NDJSON})
             return await send_bytes(call.request, response, _lines(first, hits))
         found = [first, *[hit async for hit in hits]]
-    return json_answer({"items": found[:-1], **found[-1]})
+    return json_response({"items": found[:-1], **found[-1]})
 
 
 async def _lines(first: Json, hits: AsyncGenerator[Json, None]) -> AsyncGenerator[bytes, None]:

@@ -3,9 +3,9 @@
 import argparse
 from typing import Any
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.calling import connected
-from croncord.cli.output import note, say, say_json
+from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import SingleValue, Verbs, add_verb, at_least_one
 from croncord.cli.since_until import add_since_and_until, since_and_until
 from croncord.client.http import Client
@@ -69,17 +69,17 @@ async def search_output(client: Client, args: argparse.Namespace) -> int:
         if not cursor or len(items) >= args.limit:
             break
     if args.json:
-        say_json({**page, "items": items})
-    _remark(page)
+        print_json({**page, "items": items})
+    _print_notes(page)
     return 0 if items else 1
 
 
 def _show(hits: list[dict[str, Any]]) -> None:
     for hit in hits:
-        say(f"{hit['run']} {words.cell(hit['job'])}:{hit['line']}: {words.printable(hit['text'])}")
+        echo(f"{hit['run']} {fmt.cell(hit['job'])}:{hit['line']}: {fmt.printable(hit['text'])}")
 
 
-def _remark(page: dict[str, Any]) -> None:
+def _print_notes(page: dict[str, Any]) -> None:
     if page["next_cursor"]:
         note("note: there may be more matches; increase --limit to see them")
     if page["nodes_not_answering"]:
@@ -88,5 +88,5 @@ def _remark(page: dict[str, Any]) -> None:
         )
     if page["runs_not_searched"]:
         note(
-            f"note: the logs of {words.plural(page['runs_not_searched'], 'run')} could not be searched"
+            f"note: the logs of {fmt.plural(page['runs_not_searched'], 'run')} could not be searched"
         )

@@ -138,7 +138,7 @@ class LogSearch:
         yield before.encode()
         block: list[Json] = [first]
         found = "run" in first
-        trouble: CronCordError | None = None
+        search_error: CronCordError | None = None
         try:
             async with aclosing(hits):
                 async for hit in hits:
@@ -147,15 +147,17 @@ class LogSearch:
                         block = []
                     block.append(hit)
         except CronCordError as error:
-            trouble = error  # shown after the partial results
-        if trouble is not None and "run" in block[0]:
+            search_error = error  # shown after the partial results
+        if search_error is not None and "run" in block[0]:
             yield self._block(request, block)
-        onward = block[0].get("next_cursor") if trouble is None else None
+        next_cursor = block[0].get("next_cursor") if search_error is None else None
         end = {
-            "found": trouble is None and found,
-            "summary": block[0] if trouble is None else None,
-            "trouble": trouble,
-            "onward": address("/logs", dict(request.query), cursor=onward) if onward else "",
+            "found": search_error is None and found,
+            "summary": block[0] if search_error is None else None,
+            "trouble": search_error,
+            "onward": address("/logs", dict(request.query), cursor=next_cursor)
+            if next_cursor
+            else "",
         }
         yield self._render(request, "logs_end.html", end)
         yield after.encode()

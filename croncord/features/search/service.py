@@ -17,12 +17,12 @@ from croncord.errors import CronCordError, FieldError, Invalid
 from croncord.protocol.ports import (
     Ledger,
     LogKey,
+    LogSearchRequest,
     Peers,
     RunFilter,
     RunLogs,
     SearchAnswer,
     SearchHit,
-    SearchOrder,
 )
 from croncord.service.auth.rbac import Caller
 from croncord.service.concurrency_limit import Slots
@@ -44,7 +44,7 @@ PAGE_SECONDS: Final = 20.0
 _CURSOR = re.compile(r"([0-9a-v]{24})\.(\d{1,5})\.(\d{1,15})")
 
 
-class _Place(msgspec.Struct, frozen=True):
+class _Cursor(msgspec.Struct, frozen=True):
     """Search cursor: an offset in an attempt's logs. Attempt 0 means the whole run is done."""
 
     run_id: str
@@ -60,7 +60,7 @@ class _Place(msgspec.Struct, frozen=True):
         return f"{self.run_id}.{self.attempt}.{self.offset}"
 
 
-class _Wanted(msgspec.Struct):
+class _SearchTarget(msgspec.Struct):
     """A log to search, and the nodes that can still be queried for it."""
 
     run: Run
@@ -116,47 +116,47 @@ class SearchService:
         _check_length(pattern)
         if regex and (error := await self._patterns.search_error(caller, pattern)):
             raise Invalid([FieldError("q", error)])
-        place = _place(cursor)
-        agreed = await self._state_client.read(stale=stale)
+        position = _parse_cursor(cursor)
+        state = await self._state_client.read(stale=stale)
         where = RunFilter(node=node, since=since, until=until)
-        order = SearchOrder((), pattern, regex, stream, limit)
+        order = LogSearchRequest((), pattern, regex, stream, limit)
         slot = partial(self._slots.hold, caller.name)
-        search = _Search(self, agreed, order, slot)
+        search = _Search(self, state, order, slot)
         if run:
-            outputs = _outputs([self._runs.row(agreed, caller, run)], place)
-            async for hit in search.through(outputs, place):
+            outputs = _attempt_logs([self._runs.row(state, caller, run)], position)
+            async for hit in search.through(outputs, position):
                 yield hit
             yield search.summary()
             return
-        before = place.before if place is not None else ""
+        before = position.before if position is not None else ""
         give_up_at = self._state_client.clock.monotonic() + PAGE_SECONDS
         async with slot():
             await checkpoint()
-            scan = RunScan(agreed, self._ledger, caller, where, job=job, before=before)
+            scan = RunScan(state, self._ledger, caller, where, job=job, before=before)
         while True:
             async with slot():
                 await checkpoint()  # skipping runs without logs never yields to the event loop
                 rows = await scan.next_batch(ROWS_AT_ONCE)
-            async for hit in search.through(_outputs(rows or (), place), place):
+            async for hit in search.through(_attempt_logs(rows or (), position), position):
                 yield hit
             if search.is_full or rows is None:
                 break
             if self._state_client.clock.monotonic() > give_up_at:
-                search.end = _Place(scan.before, 0, 0)
+                search.end = _Cursor(scan.before, 0, 0)
                 break
         yield search.summary()
 
-    def holders(self, agreed: ClusterState, key: LogKey, replicas: Sequence[str]) -> list[str]:
+    def holders(self, state: ClusterState, key: LogKey, replicas: Sequence[str]) -> list[str]:
         """Return the nodes to query in order of preference, omitting those that are down."""
-        names = dict.fromkeys((*replicas, *keepers(key.run_id, replicas, members_of(agreed))))
-        up = [name for name in names if name in agreed.nodes and agreed.nodes[name].up]
+        names = dict.fromkeys((*replicas, *keepers(key.run_id, replicas, members_of(state))))
+        up = [name for name in names if name in state.nodes and state.nodes[name].up]
         if self._name in names and self._logs.status(key) is not None:
             return [self._name, *(name for name in up if name != self._name)]
         # Runs from one node share their first replica, so rotate the list to spread the load.
         turn = hash(key.run_id) % len(up) if up else 0
         return up[turn:] + up[:turn]
 
-    async def ask(self, name: str, order: SearchOrder) -> SearchAnswer | None:
+    async def ask(self, name: str, order: LogSearchRequest) -> SearchAnswer | None:
         """Run the search on a node. Return None if it does not respond."""
         if name == self._name:
             return await self._logs.search(order)
@@ -175,49 +175,49 @@ class _Search:
     def __init__(
         self,
         service: SearchService,
-        agreed: ClusterState,
-        order: SearchOrder,
+        state: ClusterState,
+        order: LogSearchRequest,
         slot: Callable[[], AbstractAsyncContextManager[None]],
     ) -> None:
         self._service = service
         self._slot = slot
-        self._agreed = agreed
+        self._agreed = state
         self._order = order
-        self._left = order.limit
-        self._silent: set[str] = {node.name for node in agreed.nodes.values() if not node.up}
+        self._remaining = order.limit
+        self._unreachable: set[str] = {node.name for node in state.nodes.values() if not node.up}
         self._searched = 0
         self._unsearched = 0
-        self.end: _Place | None = None
+        self.end: _Cursor | None = None
 
     @property
     def is_full(self) -> bool:
-        return self._left == 0
+        return self._remaining == 0
 
     def summary(self) -> Json:
         return {
             "next_cursor": None if self.end is None else str(self.end),
             "runs_searched": self._searched,
             "runs_not_searched": self._unsearched,
-            "nodes_not_answering": sorted(self._silent),
+            "nodes_not_answering": sorted(self._unreachable),
         }
 
     async def through(
-        self, outputs: Iterator[tuple[Run, LogKey, Sequence[str]]], place: _Place | None
+        self, outputs: Iterator[tuple[Run, LogKey, Sequence[str]]], position: _Cursor | None
     ) -> AsyncGenerator[Json, None]:
         """Search these logs and yield the hits in order."""
-        wanted = [
-            _Wanted(run, key, self._service.holders(self._agreed, key, replicas))
+        targets = [
+            _SearchTarget(run, key, self._service.holders(self._agreed, key, replicas))
             for run, key, replicas in outputs
         ]
-        if not wanted:
+        if not targets:
             return
-        rank = {each.key: n for n, each in enumerate(wanted)}
+        rank = {each.key: n for n, each in enumerate(targets)}
         async with self._slot():
-            hits = await self._gather(wanted, place)
+            hits = await self._gather(targets, position)
         hits.sort(key=lambda hit: (rank[hit.key], hit.offset))
-        for hit in hits[: self._left]:
-            run = wanted[rank[hit.key]].run
-            self.end = _Place(hit.key.run_id, hit.key.attempt, hit.offset)
+        for hit in hits[: self._remaining]:
+            run = targets[rank[hit.key]].run
+            self.end = _Cursor(hit.key.run_id, hit.key.attempt, hit.offset)
             yield {
                 "run": run.id,
                 "job": run.job,
@@ -230,14 +230,16 @@ class _Search:
                 "before": list(hit.before),
                 "after": list(hit.after),
             }
-        self._left -= min(self._left, len(hits))
-        if self._left:
+        self._remaining -= min(self._remaining, len(hits))
+        if self._remaining:
             self.end = None
 
-    async def _gather(self, wanted: list[_Wanted], place: _Place | None) -> list[SearchHit]:
+    async def _gather(
+        self, targets: list[_SearchTarget], position: _Cursor | None
+    ) -> list[SearchHit]:
         hits: list[SearchHit] = []
-        found = {each.key: each for each in wanted}
-        pending = list(wanted)
+        found = {each.key: each for each in targets}
+        pending = list(targets)
         while pending:
             groups: dict[str, list[LogKey]] = {}
             for each in pending:
@@ -246,12 +248,15 @@ class _Search:
                 else:
                     self._unsearched += 1
             answers = await asyncio.gather(
-                *(self._service.ask(name, self._part(keys, place)) for name, keys in groups.items())
+                *(
+                    self._service.ask(name, self._part(keys, position))
+                    for name, keys in groups.items()
+                )
             )
             pending = []
             for (name, keys), answer in zip(groups.items(), answers, strict=True):
                 if answer is None:
-                    self._silent.add(name)
+                    self._unreachable.add(name)
                 elif answer.problem:
                     raise Invalid([FieldError("q", answer.problem)])
                 done = 0 if answer is None else answer.searched
@@ -261,22 +266,26 @@ class _Search:
                 for key in absent:
                     found[key].holders.remove(name)
                     pending.append(found[key])
-                if answer is not None and len(answer.hits) < self._left:
+                if answer is not None and len(answer.hits) < self._remaining:
                     pending += [found[key] for key in keys[done:]]
         return hits
 
-    def _part(self, keys: list[LogKey], place: _Place | None) -> SearchOrder:
-        is_first = place is not None and keys[0] == LogKey(place.run_id, place.attempt)
-        after = place.offset if place is not None and is_first else -1
-        return msgspec.structs.replace(self._order, keys=tuple(keys), limit=self._left, after=after)
+    def _part(self, keys: list[LogKey], position: _Cursor | None) -> LogSearchRequest:
+        is_first = position is not None and keys[0] == LogKey(position.run_id, position.attempt)
+        after = position.offset if position is not None and is_first else -1
+        return msgspec.structs.replace(
+            self._order, keys=tuple(keys), limit=self._remaining, after=after
+        )
 
 
-def _outputs(
-    rows: Sequence[Run], place: _Place | None
+def _attempt_logs(
+    rows: Sequence[Run], position: _Cursor | None
 ) -> Iterator[tuple[Run, LogKey, Sequence[str]]]:
     """Yield the logs of these runs, latest attempt first, starting at the cursor."""
     for run in rows:
-        last = place.attempt if place is not None and place.run_id == run.id else run.attempt
+        last = (
+            position.attempt if position is not None and position.run_id == run.id else run.attempt
+        )
         if last >= run.attempt and (run.log.bytes or (run.is_open and run.claimed_at)):
             yield run, LogKey(run.id, run.attempt), run.replicas
         for attempt in reversed(run.attempts):
@@ -286,14 +295,14 @@ def _outputs(
 
 def _check_length(pattern: str) -> None:
     if not 1 <= len(pattern) <= PATTERN_CHARACTERS_MAX or "\n" in pattern:
-        said = f"must be a single line of 1 to {PATTERN_CHARACTERS_MAX} characters"
-        raise Invalid([FieldError("q", said)])
+        message = f"must be a single line of 1 to {PATTERN_CHARACTERS_MAX} characters"
+        raise Invalid([FieldError("q", message)])
 
 
-def _place(cursor: str) -> _Place | None:
+def _parse_cursor(cursor: str) -> _Cursor | None:
     if not cursor:
         return None
     found = _CURSOR.fullmatch(cursor)
     if found is None:
         raise Invalid([FieldError("cursor", "is not a valid search cursor")])
-    return _Place(found[1], int(found[2]), int(found[3]))
+    return _Cursor(found[1], int(found[2]), int(found[3]))

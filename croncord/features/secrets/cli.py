@@ -6,9 +6,9 @@ import sys
 from datetime import UTC, datetime
 from typing import Any
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.calling import connected
-from croncord.cli.output import Column, say, say_json, say_table
+from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import Nouns, add_noun, add_verb, entries
 from croncord.client.http import Client
 from croncord.client.wire import path_of
@@ -88,9 +88,11 @@ async def set_secret(client: Client, args: argparse.Namespace) -> None:
     body |= {"all_jobs": True} if args.all_jobs else {}
     secret = await client.put(path_of("secrets", args.name), body)
     if args.json:
-        say_json(secret)
+        print_json(secret)
     else:
-        say(f"Saved secret {words.cell(secret['name'])}. It is available to {_whom(secret)}.")
+        echo(
+            f"Saved secret {fmt.cell(secret['name'])}. It is available to {_describe_scope(secret)}."
+        )
 
 
 def read_value(source: str | None, prompt: str = "Value: ") -> str:
@@ -108,26 +110,26 @@ def read_value(source: str | None, prompt: str = "Value: ") -> str:
 async def list_secrets(client: Client, args: argparse.Namespace) -> None:
     answer = await client.get(path_of("secrets"))
     if args.json:
-        say_json(answer)
+        print_json(answer)
         return
     now = datetime.now(UTC)
     columns = [
-        Column("NAME", lambda s: words.cell(s["name"])),
-        Column("AVAILABLE TO", lambda s: words.cell(", ".join(s["tags"]) or "all jobs")),
-        Column("USED BY", lambda s: words.cell(", ".join(s["jobs"])) or "-"),
-        Column("UPDATED", lambda s: words.relative(s["updated_at"], now)),
-        Column("UPDATED BY", lambda s: words.cell(s["updated_by"])),
+        Column("NAME", lambda s: fmt.cell(s["name"])),
+        Column("AVAILABLE TO", lambda s: fmt.cell(", ".join(s["tags"]) or "all jobs")),
+        Column("USED BY", lambda s: fmt.cell(", ".join(s["jobs"])) or "-"),
+        Column("UPDATED", lambda s: fmt.relative(s["updated_at"], now)),
+        Column("UPDATED BY", lambda s: fmt.cell(s["updated_by"])),
         Column(
             "READABLE",
             lambda s: "yes" if s["is_readable"] else "no (cannot decrypt; set the secret again)",
         ),
     ]
-    say_table(columns, answer["items"], "There are no secrets.")
+    print_table(columns, answer["items"], "There are no secrets.")
 
 
-def _whom(secret: dict[str, Any]) -> str:
+def _describe_scope(secret: dict[str, Any]) -> str:
     tags = secret["tags"]
-    return f"jobs tagged {words.cell(' or '.join(tags))}" if tags else "all jobs"
+    return f"jobs tagged {fmt.cell(' or '.join(tags))}" if tags else "all jobs"
 
 
 async def reseal(client: Client, args: argparse.Namespace) -> int:
@@ -135,19 +137,19 @@ async def reseal(client: Client, args: argparse.Namespace) -> int:
     report = await client.post("/api/v1/secrets:reseal", {})
     lost, locked_out = report["unreadable"], report.get("unreadable_workers", [])
     if args.json:
-        say_json(report)
+        print_json(report)
     else:
-        say(
-            f"Re-encrypted {words.plural(report['resealed'], 'secret')}; "
+        echo(
+            f"Re-encrypted {fmt.plural(report['resealed'], 'secret')}; "
             f"{report['current']} already used the current cluster secret."
         )
         if keys := report.get("resealed_worker_keys"):
-            say(f"Re-encrypted {words.plural(keys, 'worker key')}.")
+            echo(f"Re-encrypted {fmt.plural(keys, 'worker key')}.")
         for name in lost:
-            say(f"Cannot decrypt {words.cell(name)}. Set its value again.")
+            echo(f"Cannot decrypt {fmt.cell(name)}. Set its value again.")
         if locked_out:
-            say(
-                f"Cannot decrypt the keys of these workers: {words.cell(locked_out)}. Restart this node with "
+            echo(
+                f"Cannot decrypt the keys of these workers: {fmt.cell(locked_out)}. Restart this node with "
                 "--accept-secret-file and the old cluster secret, then run this command again."
             )
     return 1 if lost or locked_out else 0
@@ -156,4 +158,4 @@ async def reseal(client: Client, args: argparse.Namespace) -> int:
 async def delete_secret(client: Client, args: argparse.Namespace) -> None:
     query = {"force": "true"} if args.force else None
     await client.delete(path_of("secrets", args.name), query)
-    say(f"Deleted secret {words.cell(args.name)}.")
+    echo(f"Deleted secret {fmt.cell(args.name)}.")

@@ -97,11 +97,11 @@ async def _reseal_values(
         changes.append(Resealed(name=name, old=sealed, new=new))
     done = 0
     for batch in _batches(changes):
-        done += await _agree(state_client, by, vault.key_id, batch)
+        done += await _commit(state_client, by, vault.key_id, batch)
     return done, unreadable
 
 
-async def _agree(
+async def _commit(
     state_client: StateClient, by: str, key_id: str, values: tuple[Resealed, ...]
 ) -> int:
     replaced: int = await state_client.propose(

@@ -65,8 +65,8 @@ class SecretService:
     async def list(self, caller: Caller) -> Rows:
         """Return the metadata of the secrets that the caller's jobs may use, sorted by name."""
         caller.require_some_job("edit")
-        agreed = await self._state_client.read()
-        usable = [it for _, it in sorted(agreed.secrets.items()) if may_use_secret(caller, it)]
+        state = await self._state_client.read()
+        usable = [it for _, it in sorted(state.secrets.items()) if may_use_secret(caller, it)]
         return await self._views(caller, *usable)
 
     async def put(self, caller: Caller, name: str, fields: Json) -> Json:
@@ -160,5 +160,5 @@ def _value_errors(value: str) -> list[FieldError]:
             "in logs"
         )
         return [FieldError("value", message)]
-    wrong: list[Any] = list(environment_errors({"value": value}))
-    return [FieldError("value", error.message) for error in wrong]
+    errors: list[Any] = list(environment_errors({"value": value}))
+    return [FieldError("value", error.message) for error in errors]

@@ -22,8 +22,14 @@ def is_complete(claims: Mapping[str, Any], settings: Settings) -> bool:
 def person_from(claims: Mapping[str, Any], settings: Settings) -> Person:
     """Return the user. Raises Forbidden if there is no valid name or no role."""
     name = _name(claims, settings.oidc_name_claim)
-    told = claims.get(settings.oidc_groups_claim, ())
-    groups = [told] if isinstance(told, str) else told if isinstance(told, list) else []
+    claimed_groups = claims.get(settings.oidc_groups_claim, ())
+    groups = (
+        [claimed_groups]
+        if isinstance(claimed_groups, str)
+        else claimed_groups
+        if isinstance(claimed_groups, list)
+        else []
+    )
     default = None if settings.oidc_default_role == "none" else settings.oidc_default_role
     reach = reach_of([str(group) for group in groups], settings.group_roles, default)
     if reach is None:

@@ -17,7 +17,7 @@ LEEWAY_SECONDS: Final = 60
 """Allowed clock skew between the provider and the node."""
 Key = dict[str, Any]
 _REQUIRED: Final = ("iss", "sub", "aud", "exp", "iat", "nonce")
-_ALSO_CALLED: Final = {"https://accounts.google.com": "accounts.google.com"}
+_ISSUER_ALIASES: Final = {"https://accounts.google.com": "accounts.google.com"}
 """Alternative issuer value that Google documents for its tokens."""
 
 
@@ -60,7 +60,7 @@ def read_signed(
             _key(jwt.get_unverified_header(token), keys),
             algorithms=ALGORITHMS,
             audience=client_id,
-            issuer=[issuer, _ALSO_CALLED.get(issuer, issuer)],
+            issuer=[issuer, _ISSUER_ALIASES.get(issuer, issuer)],
             leeway=LEEWAY_SECONDS,
             options={"require": list(required)},
         )

@@ -21,7 +21,7 @@ DESCRIPTION_SECONDS: Final = 300.0
 provider."""
 
 
-class _Description(msgspec.Struct):
+class _Metadata(msgspec.Struct):
     """Provider metadata (OpenID Connect Discovery, 3)."""
 
     issuer: str
@@ -59,7 +59,7 @@ class OidcProvider:
         self._clock = clock
         path = settings.oidc_client_secret_file
         self._secret = read_secret(path, "oidc_client_secret_file").decode() if path else ""
-        self._described: tuple[float, _Description] | None = None
+        self._cached_metadata: tuple[float, _Metadata] | None = None
 
     @property
     def name(self) -> str:
@@ -68,10 +68,10 @@ class OidcProvider:
 
     async def address(self, auth_request: AuthRequest) -> str:
         """Return the authorization URL to redirect the browser to. Raises ProviderFailed."""
-        described = await self._describe()
+        metadata = await self._discover()
         digest = hashlib.sha256(auth_request.verifier.encode()).digest()
         return str(
-            URL(described.authorization_endpoint).update_query(
+            URL(metadata.authorization_endpoint).update_query(
                 response_type="code",
                 client_id=self._settings.oidc_client_id,
                 redirect_uri=auth_request.return_to,
@@ -88,10 +88,10 @@ class OidcProvider:
 
         Raises ProviderFailed, Unauthenticated, Forbidden.
         """
-        described = await self._describe()
-        tokens = await self._exchange(described, auth_request, code)
+        metadata = await self._discover()
+        tokens = await self._exchange(metadata, auth_request, code)
         # Fetched on every sign-in, so that revoked keys are rejected immediately.
-        keys = (await ask(described.jwks_uri)).read(_KeySet).keys
+        keys = (await ask(metadata.jwks_uri)).read(_KeySet).keys
         claims = read_id_token(
             tokens.id_token,
             keys,
@@ -101,30 +101,28 @@ class OidcProvider:
         )
         groups_claim = self._settings.oidc_groups_claim
         if self._settings.oidc_group and has_too_many_groups(claims, groups_claim):
-            claims[groups_claim] = await all_groups(described.graph, tokens.access_token)
-        if described.userinfo_endpoint and not is_complete(claims, self._settings):
-            claims = await self._more(described, tokens, claims, keys)
+            claims[groups_claim] = await all_groups(metadata.graph, tokens.access_token)
+        if metadata.userinfo_endpoint and not is_complete(claims, self._settings):
+            claims = await self._with_userinfo(metadata, tokens, claims, keys)
         return person_from(claims, self._settings)
 
-    async def _describe(self) -> _Description:
+    async def _discover(self) -> _Metadata:
         now = self._clock.monotonic()
-        if self._described is not None and now < self._described[0]:
-            return self._described[1]
+        if self._cached_metadata is not None and now < self._cached_metadata[0]:
+            return self._cached_metadata[1]
         issuer = self._settings.oidc_issuer
         url = f"{issuer.rstrip('/')}/.well-known/openid-configuration"
-        described = (await ask(url)).read(_Description)
-        if described.issuer != issuer:
+        metadata = (await ask(url)).read(_Metadata)
+        if metadata.issuer != issuer:
             raise ProviderFailed(
-                f"the identity provider reports its issuer as {described.issuer[:200]!r}, but oidc_issuer is "
+                f"the identity provider reports its issuer as {metadata.issuer[:200]!r}, but oidc_issuer is "
                 f"{issuer!r}"
             )
-        require_private(described.authorization_endpoint)
-        self._described = (now + DESCRIPTION_SECONDS, described)
-        return described
+        require_private(metadata.authorization_endpoint)
+        self._cached_metadata = (now + DESCRIPTION_SECONDS, metadata)
+        return metadata
 
-    async def _exchange(
-        self, described: _Description, auth_request: AuthRequest, code: str
-    ) -> _Tokens:
+    async def _exchange(self, metadata: _Metadata, auth_request: AuthRequest, code: str) -> _Tokens:
         form = {
             "grant_type": "authorization_code",
             "code": code,
@@ -132,35 +130,35 @@ class OidcProvider:
             "code_verifier": auth_request.verifier,
         }
         client_id, headers = self._settings.oidc_client_id, {}
-        ways = described.token_endpoint_auth_methods_supported
+        auth_methods = metadata.token_endpoint_auth_methods_supported
         if not self._secret:
             form["client_id"] = client_id
-        elif "client_secret_post" in ways and "client_secret_basic" not in ways:
+        elif "client_secret_post" in auth_methods and "client_secret_basic" not in auth_methods:
             form |= {"client_id": client_id, "client_secret": self._secret}
         else:
             # RFC 6749, 2.3.1: both are form-encoded before they are joined.
             pair = f"{quote_plus(client_id)}:{quote_plus(self._secret)}"
             headers["Authorization"] = f"Basic {base64.b64encode(pair.encode()).decode()}"
-        return (await ask(described.token_endpoint, form=form, headers=headers)).read(_Tokens)
+        return (await ask(metadata.token_endpoint, form=form, headers=headers)).read(_Tokens)
 
-    async def _more(
+    async def _with_userinfo(
         self,
-        described: _Description,
+        metadata: _Metadata,
         tokens: _Tokens,
         claims: dict[str, Any],
         keys: list[Key],
     ) -> dict[str, Any]:
         """Add the claims from the UserInfo endpoint, unless they are for a different subject."""
         bearer = {"Authorization": f"Bearer {tokens.access_token}"}
-        answer = await ask(described.userinfo_endpoint, headers=bearer)
+        answer = await ask(metadata.userinfo_endpoint, headers=bearer)
         if answer.media == "application/jwt":  # a signed response (OpenID Connect Core, 5.3.2)
             settings = self._settings
-            told = read_signed(
+            userinfo = read_signed(
                 answer.body.decode(errors="replace"),
                 keys,
                 issuer=settings.oidc_issuer,
                 client_id=settings.oidc_client_id,
             )
         else:
-            told = answer.read(dict[str, Any])
-        return told | claims if told.get("sub") == claims["sub"] else claims
+            userinfo = answer.read(dict[str, Any])
+        return userinfo | claims if userinfo.get("sub") == claims["sub"] else claims

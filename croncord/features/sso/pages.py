@@ -5,7 +5,7 @@ from typing import Final
 from aiohttp import web
 
 from croncord.errors import CronCordError
-from croncord.features.sso.service import ERRAND_SECONDS
+from croncord.features.sso.service import AUTH_REQUEST_SECONDS
 from croncord.web import auth
 from croncord.web.pages.auth.sign_in_form import show_sign_in
 from croncord.web.pages.frame import Frame, see_other
@@ -15,7 +15,7 @@ from croncord.web.request_origin import visit_of
 CALLBACK: Final = "/login/oidc/callback"
 
 
-class ProviderDoor:
+class SsoPages:
     """Handlers for `/login/oidc` and its callback."""
 
     def __init__(self, frame: Frame) -> None:
@@ -23,19 +23,19 @@ class ProviderDoor:
         self._sign_in = frame.services.provider_sign_in
 
     def routes(self) -> list[web.RouteDef]:
-        return [web.get("/login/oidc", self.leave), web.get(CALLBACK, self.come_back)]
+        return [web.get("/login/oidc", self.redirect_to_provider), web.get(CALLBACK, self.callback)]
 
-    async def leave(self, request: web.Request) -> web.Response:
+    async def redirect_to_provider(self, request: web.Request) -> web.Response:
         next_path = local_path(request.query.get("next", ""))
         try:
-            url, cookie = await self._sign_in.begin(_return_to(request), next_path)
+            url, cookie = await self._sign_in.begin(_callback_url(request), next_path)
         except CronCordError as error:
             return await show_sign_in(self._frame, request, error=error)
         response = see_other(url)
         response.set_cookie(
             _cookie_name(request),
             cookie,
-            max_age=ERRAND_SECONDS,
+            max_age=AUTH_REQUEST_SECONDS,
             path="/",
             httponly=True,
             samesite="Lax",  # must be sent on the redirect from the provider
@@ -43,13 +43,13 @@ class ProviderDoor:
         )
         return response
 
-    async def come_back(self, request: web.Request) -> web.Response:
+    async def callback(self, request: web.Request) -> web.Response:
         """Start a session or show the error. The sign-in cookie is deleted in both cases."""
         cookie = request.cookies.get(_cookie_name(request), "")
         next_path = self._sign_in.next_path(cookie)
         try:
             _, session = await self._sign_in.end(
-                cookie, request.query, _return_to(request), auth.address_of(request)
+                cookie, request.query, _callback_url(request), auth.address_of(request)
             )
         except CronCordError as error:
             response = await show_sign_in(
@@ -65,7 +65,7 @@ class ProviderDoor:
         return response
 
 
-def _return_to(request: web.Request) -> str:
+def _callback_url(request: web.Request) -> str:
     """Return the callback URL on the browser's current origin, which has its cookies."""
     return f"{visit_of(request).url}{CALLBACK}"
 

@@ -8,7 +8,7 @@ import aiohttp
 import msgspec
 
 from croncord.domain.auth.identity_provider import ProviderFailed
-from croncord.net.addresses import is_private_way
+from croncord.net.addresses import is_secure_url
 from croncord.net.http_client import CallError, call, read_body
 
 ANSWER_SECONDS: Final = 10.0
@@ -31,7 +31,7 @@ class Answer(NamedTuple):
             raise ProviderFailed(f"{self.host} sent an invalid response: {error}") from None
 
 
-class _Refusal(msgspec.Struct):
+class _ErrorResponse(msgspec.Struct):
     """An OAuth error response (RFC 6749, 5.2)."""
 
     error: str = ""
@@ -40,7 +40,7 @@ class _Refusal(msgspec.Struct):
 
 def require_private(url: str) -> None:
     """Raise ProviderFailed unless the URL uses HTTPS or a loopback address."""
-    if not is_private_way(url):
+    if not is_secure_url(url):
         raise ProviderFailed(
             f"the identity provider uses the endpoint {url[:200]!r}, which is not an HTTPS URL"
         )
@@ -87,9 +87,9 @@ async def _read(response: aiohttp.ClientResponse) -> tuple[str, bytes]:
 
 def _reason(body: bytes) -> str:
     try:
-        refusal = msgspec.json.decode(body, type=_Refusal)
+        rejection = msgspec.json.decode(body, type=_ErrorResponse)
     except msgspec.MsgspecError:
         return ""
-    about = refusal.error_description.partition("\n")[0].strip()[:300]
-    told = [text for text in (refusal.error[:100], about) if text and text.isprintable()]
-    return "".join(f": {text}" for text in told)
+    about = rejection.error_description.partition("\n")[0].strip()[:300]
+    parts = [text for text in (rejection.error[:100], about) if text and text.isprintable()]
+    return "".join(f": {text}" for text in parts)

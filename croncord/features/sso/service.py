@@ -21,7 +21,7 @@ from croncord.service.auth.sessions import derive, read_signed, sign
 from croncord.service.auth.throttle import Throttle
 from croncord.service.state_client import StateClient
 
-ERRAND_SECONDS: Final = 600
+AUTH_REQUEST_SECONDS: Final = 600
 NEXT_BYTES_MAX: Final = 2000
 """Browsers drop cookies over 4 KB, and encoding makes the path longer."""
 _PURPOSE: Final = "auth_request"
@@ -31,7 +31,7 @@ _ERROR: Final = re.compile(r"[a-z_]{1,50}")
 _log = logging.getLogger(__name__)
 
 
-class _Begun(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class _PendingSignIn(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The cookie of an authorization request. Its secrets are derived from `id` and the key."""
 
     id: str
@@ -40,7 +40,7 @@ class _Begun(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Unix seconds."""
 
 
-class Departure(NamedTuple):
+class SignInRedirect(NamedTuple):
     """The redirect URL, and the cookie that the browser must send with the callback."""
 
     url: str
@@ -63,19 +63,19 @@ class ProviderSignIn:
         """The provider's display name; empty without a provider."""
         return self._provider.name if self._provider else ""
 
-    async def begin(self, return_to: str, next_path: str) -> Departure:
+    async def begin(self, return_to: str, next_path: str) -> SignInRedirect:
         """Start a sign-in that returns to `next_path`. Raises NotFound, ProviderFailed."""
         provider, key = self._present()
-        expires = int(self._state_client.now().timestamp()) + ERRAND_SECONDS
+        expires = int(self._state_client.now().timestamp()) + AUTH_REQUEST_SECONDS
         kept = next_path if len(next_path.encode()) <= NEXT_BYTES_MAX else "/"
-        begun = _Begun(secrets.token_urlsafe(16), kept, expires)
-        url = await provider.address(_errand(begun, key, return_to))
-        return Departure(url, sign(begun, key, _PURPOSE))
+        pending = _PendingSignIn(secrets.token_urlsafe(16), kept, expires)
+        url = await provider.address(_auth_request(pending, key, return_to))
+        return SignInRedirect(url, sign(pending, key, _PURPOSE))
 
     def next_path(self, cookie: str) -> str:
         """Return the page to open after sign-in; empty if the cookie is invalid or expired."""
-        begun = self._read(cookie)
-        return begun.next if begun else ""
+        pending = self._read(cookie)
+        return pending.next if pending else ""
 
     async def end(
         self, cookie: str, answer: Mapping[str, str], return_to: str, address: str
@@ -90,8 +90,8 @@ class ProviderSignIn:
             word = answer.get("error", "")
             reason = f": {word}" if _ERROR.fullmatch(word) else ""
             raise Unauthenticated(f"{provider.name} denied the sign-in{reason}")
-        begun = self._read(cookie)
-        auth_request = _errand(begun, key, return_to) if begun else None
+        pending = self._read(cookie)
+        auth_request = _auth_request(pending, key, return_to) if pending else None
         state = answer.get("state", "").encode(errors="replace")
         if auth_request is None or not hmac.compare_digest(state, auth_request.state.encode()):
             raise Unauthenticated(
@@ -125,13 +125,17 @@ class ProviderSignIn:
             raise NotReady("the cluster is still being set up", hint="Try again in a few seconds.")
         return self._provider, key
 
-    def _read(self, cookie: str) -> _Begun | None:
-        begun = read_signed(cookie, self._state_client.state.session_key, _PURPOSE, _Begun)
-        return begun if begun and begun.expires > self._state_client.now().timestamp() else None
+    def _read(self, cookie: str) -> _PendingSignIn | None:
+        pending = read_signed(
+            cookie, self._state_client.state.session_key, _PURPOSE, _PendingSignIn
+        )
+        return (
+            pending if pending and pending.expires > self._state_client.now().timestamp() else None
+        )
 
 
-def _errand(begun: _Begun, key: bytes, return_to: str) -> AuthRequest:
+def _auth_request(pending: _PendingSignIn, key: bytes, return_to: str) -> AuthRequest:
     state, nonce, verifier = (
-        derive(key, f"{_PURPOSE} {part}", begun.id) for part in ("state", "nonce", "verifier")
+        derive(key, f"{_PURPOSE} {part}", pending.id) for part in ("state", "nonce", "verifier")
     )
     return AuthRequest(return_to, state, nonce, verifier)

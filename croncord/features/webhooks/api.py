@@ -20,7 +20,7 @@ from croncord.service.runs.input_files import Files, GivenFile
 from croncord.service.schemas import View
 from croncord.web import auth
 from croncord.web.api.body import read_bytes
-from croncord.web.api.endpoint import Call, Endpoint, NoQuery, json_answer, no_content
+from croncord.web.api.endpoint import Call, Endpoint, NoQuery, json_response, no_content
 from croncord.web.api.jobs import JOB
 from croncord.web.api.waiting import WaitQuery, wait_for_end
 from croncord.web.forms import (
@@ -85,14 +85,16 @@ class StartBody(Value, frozen=True, kw_only=True):
 
 
 async def list_addresses(call: Call[NoQuery]) -> web.Response:
-    return json_answer({"items": await call.services.addresses.list(call.caller, call.part("job"))})
+    return json_response(
+        {"items": await call.services.addresses.list(call.caller, call.part("job"))}
+    )
 
 
 async def create(call: Call[NoQuery]) -> web.Response:
-    made = await call.services.addresses.create(
+    created = await call.services.addresses.create(
         call.caller, call.part("job"), await call.fields(), site_of(call.request)
     )
-    return json_answer(made, status=201)
+    return json_response(created, status=201)
 
 
 async def withdraw(call: Call[NoQuery]) -> web.Response:
@@ -108,7 +110,7 @@ async def start(call: Call[ResultQuery]) -> web.Response:
         return await _outcome(call, await _start_generic(call, webhook))
     event, payload, key = await read_delivery(call.request, hook.sender, webhook.secret)
     if reason := why_ignored(hook, event):
-        return json_answer(IgnoredDelivery(ignored=True, summary=f"no run started: {reason}"))
+        return json_response(IgnoredDelivery(ignored=True, summary=f"no run started: {reason}"))
     started = await addresses.start_for_event(webhook, remote, event, payload, key)
     return await _outcome(call, started)
 
@@ -116,14 +118,15 @@ async def start(call: Call[ResultQuery]) -> web.Response:
 async def _start_generic(call: Call[ResultQuery], webhook: Webhook) -> Started:
     request = call.request
     try:
-        wanted, files = await _wanted(call, webhook.parameters)
+        start_body, files = await _read_body(call, webhook.parameters)
         return await call.services.addresses.start(
             webhook,
             auth.address_of(request),
-            environment=wanted.environment,
-            parameters=wanted.parameters,
+            environment=start_body.environment,
+            parameters=start_body.parameters,
             files=files,
-            idempotency_key=wanted.idempotency_key or request.headers.get("Idempotency-Key", ""),
+            idempotency_key=start_body.idempotency_key
+            or request.headers.get("Idempotency-Key", ""),
         )
     except (Invalid, Forbidden, TooLarge) as error:
         if sender := sender_of(request):
@@ -135,7 +138,7 @@ async def _start_generic(call: Call[ResultQuery], webhook: Webhook) -> Started:
         raise
 
 
-async def look_again(call: Call[ResultQuery]) -> web.Response:
+async def get_outcome(call: Call[ResultQuery]) -> web.Response:
     return await _outcome(call, Started(call.part("run_id"), call.part("proof")))
 
 
@@ -152,7 +155,7 @@ async def _outcome(call: Call[ResultQuery], started: Started) -> web.Response:
         outcome = await read()
     if kept := [f"{name}=true" for name in ("workflow", "require_success") if getattr(query, name)]:
         outcome = msgspec.structs.replace(outcome, again=f"{outcome.again}?{'&'.join(kept)}")
-    return json_answer(outcome, status=_status(outcome, query))
+    return json_response(outcome, status=_status(outcome, query))
 
 
 def _status(outcome: RunOutcome, query: ResultQuery) -> HTTPStatus:
@@ -163,10 +166,12 @@ def _status(outcome: RunOutcome, query: ResultQuery) -> HTTPStatus:
     return HTTPStatus.OK if outcome.state == "succeeded" else HTTPStatus.FAILED_DEPENDENCY
 
 
-async def _wanted(call: Call[ResultQuery], asked: Sequence[Parameter]) -> tuple[StartBody, Files]:
+async def _read_body(
+    call: Call[ResultQuery], declared: Sequence[Parameter]
+) -> tuple[StartBody, Files]:
     """Parse the body of a webhook request: JSON, a form, or a single input file."""
     request = call.request
-    names = [it.name for it in asked if it.kind == "file"]
+    names = [it.name for it in declared if it.kind == "file"]
     if request.content_type == MULTIPART:
         if not names:
             limit_form(request, NO_FILES_LIMIT)
@@ -261,7 +266,7 @@ ENDPOINTS = (
     Endpoint(
         method="GET",
         path="/api/v1/started/{job_id}/{run_id}/{proof}",
-        handler=look_again,
+        handler=get_outcome,
         summary="Get the status of a run that a webhook started. The webhook's response contains "
         "the URL of this endpoint in the field `again`",
         role=None,

@@ -4,9 +4,9 @@ import argparse
 from datetime import UTC, datetime
 from typing import Any
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.calling import connected
-from croncord.cli.output import Column, note, say, say_json, say_table
+from croncord.cli.output import Column, echo, note, print_json, print_table
 from croncord.cli.parser import Nouns, add_noun, add_old_name, add_verb
 from croncord.client.http import Client
 from croncord.client.wire import path_of
@@ -74,7 +74,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
     withdraw = add_verb(
         verbs,
         "revoke",
-        connected(withdraw_address),
+        connected(revoke_webhook),
         "revoke a webhook or ping URL",
         example="croncord webhook revoke deploy gitlab",
         prints_data=False,
@@ -98,15 +98,15 @@ async def create_address(client: Client, args: argparse.Namespace) -> None:
     given = {
         name: value for name, value in options.items() if value
     }  # older nodes reject these fields
-    made = await client.post(
+    created = await client.post(
         path_of("jobs", args.job, "addresses"), {"name": args.name, "purpose": purpose} | given
     )
     if args.json:
-        say_json(made)
+        print_json(created)
         return
-    say(made["url"])
-    if made.get("secret"):
-        say(made["secret"])
+    echo(created["url"])
+    if created.get("secret"):
+        echo(created["secret"])
         note(
             "Enter the URL (first line) and the secret (second line) in the repository's webhook "
             "settings. They will not be shown again."
@@ -114,7 +114,7 @@ async def create_address(client: Client, args: argparse.Namespace) -> None:
         return
     does = "reports a successful run of" if args.report else "starts"
     note(
-        f"A POST request to this URL {does} {words.cell(args.job)}. The URL will not be shown again."
+        f"A POST request to this URL {does} {fmt.cell(args.job)}. The URL will not be shown again."
     )
 
 
@@ -122,25 +122,25 @@ async def list_addresses(client: Client, args: argparse.Namespace) -> None:
     """List a job's webhooks and ping URLs. The secret URLs themselves are not available."""
     found = await client.get(path_of("jobs", args.job, "addresses"))
     if args.json:
-        say_json(found)
+        print_json(found)
         return
     now = datetime.now(UTC)
     columns = [
         Column("ID", lambda it: it["id"]),
-        Column("NAME", lambda it: words.cell(it["name"])),
+        Column("NAME", lambda it: fmt.cell(it["name"])),
         Column("TYPE", _type),
-        Column("OPTIONS", lambda it: words.cell(_options(it))),
-        Column("CREATED", lambda it: words.relative(it["created_at"], now)),
-        Column("CREATED BY", lambda it: words.cell(it["created_by"])),
-        Column("LAST USED", lambda it: words.relative(it["used_at"], now).replace("-", "never")),
-        Column("PROBLEM", lambda it: words.cell(it["problem"] or _throttling(it, now))),
+        Column("OPTIONS", lambda it: fmt.cell(_options(it))),
+        Column("CREATED", lambda it: fmt.relative(it["created_at"], now)),
+        Column("CREATED BY", lambda it: fmt.cell(it["created_by"])),
+        Column("LAST USED", lambda it: fmt.relative(it["used_at"], now).replace("-", "never")),
+        Column("PROBLEM", lambda it: fmt.cell(it["problem"] or _throttling(it, now))),
     ]
-    say_table(columns, found["items"], "The job has no webhooks or ping URLs.")
+    print_table(columns, found["items"], "The job has no webhooks or ping URLs.")
 
 
 def _throttling(address: dict[str, Any], now: datetime) -> str:
     at = address.get("throttled_at")
-    return f"rate limit exceeded {words.relative(at, now)}" if at else ""
+    return f"rate limit exceeded {fmt.relative(at, now)}" if at else ""
 
 
 def _type(address: dict[str, Any]) -> str:
@@ -160,7 +160,7 @@ def _options(address: dict[str, Any]) -> str:
     return "; ".join(options)
 
 
-async def withdraw_address(client: Client, args: argparse.Namespace) -> None:
+async def revoke_webhook(client: Client, args: argparse.Namespace) -> None:
     path = path_of("jobs", args.job, "addresses")
     items = (await client.get(path))["items"]
     found = next((it for it in items if args.address_ref in (it["name"], it["id"])), None)
@@ -170,4 +170,4 @@ async def withdraw_address(client: Client, args: argparse.Namespace) -> None:
             hint="See `croncord webhook list JOB`.",
         )
     await client.delete(path_of("jobs", args.job, "addresses", found["id"]))
-    say(f"Revoked {words.cell(found['name'])}.")
+    echo(f"Revoked {fmt.cell(found['name'])}.")

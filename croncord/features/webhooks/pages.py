@@ -38,10 +38,10 @@ class JobAddressesPage:
         post = await form_of(request)
         typed = {field: str(post.get(field, "")).strip() for field in _FIELDS}
         try:
-            made = await self._addresses.create(caller, ref, _request(typed), site_of(request))
+            created = await self._addresses.create(caller, ref, _request(typed), site_of(request))
         except (Invalid, Conflict) as error:
             return await self._page(request, typed, error)
-        return await self._page(request, made=made)
+        return await self._page(request, created=created)
 
     async def withdraw(self, request: web.Request) -> web.Response:
         caller, ref = auth.caller(request), request.match_info["job"]
@@ -56,7 +56,7 @@ class JobAddressesPage:
         typed: dict[str, str] | None = None,
         error: CronCordError | None = None,
         *,
-        made: Json | None = None,
+        created: Json | None = None,
     ) -> web.Response:
         caller, ref = auth.caller(request), request.match_info["job"]
         errors: dict[str, list[str]] = {}
@@ -69,7 +69,7 @@ class JobAddressesPage:
             "typed": typed or {"respect_pauses": "true" if can_respect_pauses else ""},
             "error": error,
             "errors": errors,
-            "made": made,
+            "made": created,
         }
         status = error.status if error else 200
         return await self._frame.page(request, "job_addresses.html", context, status=status)

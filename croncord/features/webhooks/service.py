@@ -31,7 +31,7 @@ from croncord.service.auth.approval_permissions import may_report, require_ping_
 from croncord.service.auth.authentication import AccessService
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.sessions import derive
-from croncord.service.auth.throttle import Throttle, guess_from
+from croncord.service.auth.throttle import Throttle, address_throttle_key
 from croncord.service.auth.users import sha256
 from croncord.service.idempotency import handling_repetition
 from croncord.service.jobs.service import JobService
@@ -133,9 +133,9 @@ class JobAddressService:
 
     async def list(self, caller: Caller, ref: str) -> Rows:
         """Return a job's webhooks and ping URLs without their keys, oldest first."""
-        agreed = await self._state_client.read()
-        job = find_job(agreed, caller, ref, "run")
-        return [self._view(job, address) for address in agreed.addresses.get(job.id, ())]
+        state = await self._state_client.read()
+        job = find_job(state, caller, ref, "run")
+        return [self._view(job, address) for address in state.addresses.get(job.id, ())]
 
     async def create(self, caller: Caller, ref: str, fields: Json, site: str) -> Json:
         """Create a webhook or ping URL. Only this response contains its `url` and `secret`.
@@ -277,25 +277,25 @@ class JobAddressService:
         `site` is the base URL for links. Raises as `webhook` does.
         """
         run_id, proof = started
-        guess = guess_from(remote, run_id)
+        guess = address_throttle_key(remote, run_id)
         self._throttle.check(guess.key)
-        agreed = await self._state_client.read()
-        for address in agreed.addresses.get(job_id, ()):
+        state = await self._state_client.read()
+        for address in state.addresses.get(job_id, ()):
             if hmac.compare_digest(
                 _proof(address, run_id).encode(), proof.encode(errors="replace")
             ):
                 self._throttle.succeeded(guess.key)
                 caller = self.caller_of(job_id, address, remote)
-                self._runs.row(agreed, caller, run_id)  # NotFound after retention has deleted it
+                self._runs.row(state, caller, run_id)  # NotFound after retention has deleted it
                 links = Links(
                     again=f"{site}/api/v1/started/{job_id}/{run_id}/{proof}",
                     page=f"{site}/runs/{run_id}",
                 )
                 group = self._flows.group(run_id)
                 steps = self._flows.workflow(run_id) if workflow else None
-                return webhook_result(agreed, caller, run_id, links, group=group, workflow=steps)
+                return webhook_result(state, caller, run_id, links, group=group, workflow=steps)
         self._throttle.attempt(*guess)
-        raise self._refused(job_id, remote)
+        raise self._unknown_url(job_id, remote)
 
     async def find(self, job_id: str, key: str, remote: str, purpose: AddressPurpose) -> JobAddress:
         """Look up a webhook or ping URL by key, and apply its rate limit.
@@ -303,19 +303,19 @@ class JobAddressService:
         A GitHub or GitLab delivery counts only after authentication and filtering. Raises NotFound,
         Throttled.
         """
-        guess = guess_from(remote, job_id)
+        guess = address_throttle_key(remote, job_id)
         self._throttle.check(guess.key)
-        agreed, digest = await self._state_client.read(), sha256(key)
-        for address in agreed.addresses.get(job_id, ()):
+        state, digest = await self._state_client.read(), sha256(key)
+        for address in state.addresses.get(job_id, ()):
             if address.purpose == purpose and hmac.compare_digest(address.sha256, digest):
                 self._throttle.succeeded(guess.key)
                 if address.repository is None:
                     await self._limits.admit(job_id, address)
                 return address
         self._throttle.attempt(*guess)
-        raise self._refused(job_id, remote)
+        raise self._unknown_url(job_id, remote)
 
-    def _refused(self, job_id: str, remote: str) -> NotFound:
+    def _unknown_url(self, job_id: str, remote: str) -> NotFound:
         # In a mistyped URL, the key can be in the place of the job ID.
         job = job_id if job_id in self._state_client.state.jobs else "unknown job"
         _log.warning("address refused: %r from %s", job, remote, extra={"address": remote})

@@ -6,7 +6,7 @@ from aiohttp import web
 from croncord.domain.model import Value
 from croncord.service.runs.workflows import FlowView
 from croncord.service.schemas import RunView
-from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_answer
+from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_response
 from croncord.web.api.runs import RUN, RUNS
 from croncord.web.api.start_body import read_start
 from croncord.web.api.waiting import WaitSeconds, wait_for_end
@@ -32,19 +32,19 @@ async def get(call: Call[FlowQuery]) -> web.Response:
     if call.query.wait and flow["state"] == "running":
         await wait_for_end(call, run_id, call.query.wait, workflow=True)
         flow = await flows.get(call.caller, run_id, stale=stale)
-    return json_answer(flow)
+    return json_response(flow)
 
 
-async def go_on(call: Call[NoQuery]) -> web.Response:
-    wanted, files = await read_start(call, ContinueBody)
+async def continue_workflow(call: Call[NoQuery]) -> web.Response:
+    body, files = await read_start(call, ContinueBody)
     run = await call.services.reruns.resume(
         call.caller,
         call.part("run"),
-        environment=wanted.environment,
-        parameters=wanted.parameters,
+        environment=body.environment,
+        parameters=body.parameters,
         files=files,
     )
-    return json_answer(run, status=202, headers={"Location": f"{RUNS}/{run['id']}"})
+    return json_response(run, status=202, headers={"Location": f"{RUNS}/{run['id']}"})
 
 
 ENDPOINTS = (
@@ -60,7 +60,7 @@ ENDPOINTS = (
     Endpoint(
         method="POST",
         path=RUN + "/continue",
-        handler=go_on,
+        handler=continue_workflow,
         summary="Retry a workflow from a step that did not succeed. The step runs again, "
         "followed by its downstream steps. Input files are reused. To replace them, upload "
         "new files in the same way as with `POST /api/v1/jobs/{job}/run`",

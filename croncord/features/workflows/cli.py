@@ -3,9 +3,9 @@
 import argparse
 from typing import Any
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.calling import connected
-from croncord.cli.output import Column, note, say, say_json, say_table, state_colour
+from croncord.cli.output import Column, echo, note, print_json, print_table, state_colour
 from croncord.cli.parser import Verbs, add_old_name, add_verb, pair
 from croncord.cli.runs.start import start
 from croncord.cli.runs.wait_for_workflow import wait_for_workflow
@@ -24,16 +24,16 @@ def add_verbs_flow(verbs: Verbs[Any]) -> None:
     flow.add_argument("run", metavar="RUN", help="run ID")
     add_wait_option(flow)
     add_old_name(verbs, "flow", of="workflow")
-    go_on = add_verb(
+    continue_parser = add_verb(
         verbs,
         "continue",
         connected(continue_flow),
         "retry a workflow from a step that did not succeed; the downstream steps run afterward",
         example="croncord run continue 06kh1v7qbs8n2g5m9k3d0r4c --env DAY=2026-11-24",
     )
-    go_on.add_argument("run", metavar="RUN", help="run ID")
-    add_wait_option(go_on)
-    go_on.add_argument(
+    continue_parser.add_argument("run", metavar="RUN", help="run ID")
+    add_wait_option(continue_parser)
+    continue_parser.add_argument(
         "--param",
         action="append",
         default=[],
@@ -41,7 +41,7 @@ def add_verbs_flow(verbs: Verbs[Any]) -> None:
         metavar="NAME=VALUE",
         help="override a parameter; use NAME=@PATH for an input file; repeatable",
     )
-    go_on.add_argument(
+    continue_parser.add_argument(
         "--env",
         action="append",
         type=pair,
@@ -74,16 +74,16 @@ async def show_flow(client: Client, args: argparse.Namespace) -> int:
         return await report_workflow(client, args.run, as_json=args.json)
     flow = await client.get(path_of("flows", args.run))
     if args.json:
-        say_json(flow)
+        print_json(flow)
     else:
-        _say_steps(flow)
+        _print_steps(flow)
         if "outcome" in flow:  # older servers do not send it
-            say(_result(flow))
+            echo(_result(flow))
     return 0
 
 
 def _result(flow: dict[str, Any]) -> str:
-    return f"Workflow {flow['outcome']}: {words.printable(flow['summary'])}."
+    return f"Workflow {flow['outcome']}: {fmt.printable(flow['summary'])}."
 
 
 async def report_workflow(
@@ -98,10 +98,10 @@ async def report_workflow(
     if quiet:
         note(result)
     elif as_json:
-        say_json(flow)
+        print_json(flow)
     else:
-        _say_steps(flow)
-        say(result)
+        _print_steps(flow)
+        echo(result)
     return 0 if flow["outcome"] == "succeeded" else 1
 
 
@@ -113,28 +113,28 @@ async def report_retry(
         note(message)
         return await report_workflow(client, run["id"], as_json=args.json)
     if args.json:
-        say_json(run)
+        print_json(run)
     else:
-        say(message)
+        echo(message)
     return 0
 
 
-def _say_steps(flow: dict[str, Any]) -> None:
+def _print_steps(flow: dict[str, Any]) -> None:
     rows = [
-        {**part, **(run or {}), "told": _told(part, run)}
+        {**part, **(run or {}), "told": _step_details(part, run)}
         for part in flow["parts"]
         for run in _lines(part)
     ]
     columns = [
-        Column("JOB", lambda r: words.cell(r["job"])),
+        Column("JOB", lambda r: fmt.cell(r["job"])),
         Column("STATE", lambda r: r["state"], colour=state_colour),
-        Column("RUN", lambda r: words.cell(r.get("id"))),
-        Column("NODE", lambda r: words.cell(r.get("node"))),
-        Column("TYPICAL DURATION", lambda r: words.took(r["usual_ms"]), align="right"),
-        Column("DEPENDS ON", lambda r: words.cell(r["after"])),
-        Column("DETAILS", lambda r: words.cell(r["told"])),
+        Column("RUN", lambda r: fmt.cell(r.get("id"))),
+        Column("NODE", lambda r: fmt.cell(r.get("node"))),
+        Column("TYPICAL DURATION", lambda r: fmt.took(r["usual_ms"]), align="right"),
+        Column("DEPENDS ON", lambda r: fmt.cell(r["after"])),
+        Column("DETAILS", lambda r: fmt.cell(r["told"])),
     ]
-    say_table(columns, rows, "")
+    print_table(columns, rows, "")
 
 
 def _lines(part: dict[str, Any]) -> list[dict[str, Any] | None]:
@@ -143,7 +143,7 @@ def _lines(part: dict[str, Any]) -> list[dict[str, Any] | None]:
     return [*to_come, *part["runs"]]
 
 
-def _told(part: dict[str, Any], run: dict[str, Any] | None) -> str:
+def _step_details(part: dict[str, Any], run: dict[str, Any] | None) -> str:
     if part["text"] and run is _lines(part)[0]:
         return str(part["text"])
     if run is None or run["state"] == "succeeded":
@@ -160,7 +160,7 @@ def _told(part: dict[str, Any], run: dict[str, Any] | None) -> str:
 async def rerun(client: Client, args: argparse.Namespace) -> int:
     """Run a run's job again with the same inputs."""
     run = await client.post(path_of("runs", args.run, "rerun"))
-    message = f"Rerunning {words.cell(run['job'])} as run {run['id']}."
+    message = f"Rerunning {fmt.cell(run['job'])} as run {run['id']}."
     return await report_retry(client, args, run, message)
 
 
@@ -172,7 +172,7 @@ async def continue_flow(client: Client, args: argparse.Namespace) -> int:
     failed = await client.get(path_of("runs", args.run)) if args.param else {"job_id": ""}
     run = await start(client, path_of("runs", args.run, "continue"), body, job=failed["job_id"])
     message = (
-        f"Retrying {words.cell(run['job'])} as run {run['id']}. Its downstream steps will follow."
+        f"Retrying {fmt.cell(run['job'])} as run {run['id']}. Its downstream steps will follow."
     )
     if run["finished_at"]:
         message = (

@@ -9,7 +9,7 @@ BOX_WIDTH, BOX_HEIGHT = 120, 44
 _GAP, _DROP, _PASSING = 10, 28, 12
 PARTS_MAX: Final = 100
 """Workflows with more steps get no graph."""
-_LETTERS: Final = 14
+_LABEL_CHARACTERS: Final = 14
 """Characters that fit in a box."""
 
 
@@ -60,7 +60,7 @@ def flow_picture(parts: Sequence[Part]) -> Picture | None:
     width = max(_width(row) for row in rows)
     middles: dict[_Key, int] = {}
     for row in rows:
-        row.sort(key=lambda place: _wanted(place, middles))
+        row.sort(key=lambda place: _preferred_x(place, middles))
         x = (width - _width(row)) // 2
         for place in row:
             middles[place.key] = x + place.width // 2
@@ -77,7 +77,9 @@ def flow_picture(parts: Sequence[Part]) -> Picture | None:
                 lines.append(f"M{start} {y - _DROP}C{start} {bend} {middle} {bend} {middle} {y}")
             if place.is_box:
                 name = place.key[0]
-                words = name if len(name) <= _LETTERS else name[: _LETTERS - 1] + "…"
+                words = (
+                    name if len(name) <= _LABEL_CHARACTERS else name[: _LABEL_CHARACTERS - 1] + "…"
+                )
                 boxes.append(Box(middle - BOX_WIDTH // 2, y, words, by_name[name]))
             else:
                 lines.append(f"M{middle} {y}v{BOX_HEIGHT}")
@@ -114,6 +116,6 @@ def _width(row: Sequence[_Place]) -> int:
     return sum(place.width + _GAP for place in row) - _GAP
 
 
-def _wanted(place: _Place, middles: Mapping[_Key, int]) -> float:
+def _preferred_x(place: _Place, middles: Mapping[_Key, int]) -> float:
     """Return the preferred x position: the mean of the predecessors' centers."""
     return sum(middles[each] for each in place.before) / max(1, len(place.before))

@@ -16,7 +16,7 @@ class FlowPage:
     def routes(self) -> list[web.RouteDef]:
         return [
             web.get("/flows/{flow}", self.show),
-            web.post("/runs/{run}/continue", self.go_on),
+            web.post("/runs/{run}/continue", self.retry_step),
         ]
 
     async def show(self, request: web.Request) -> web.Response:
@@ -25,7 +25,7 @@ class FlowPage:
         context = {"flow": flow, "picture": flow_picture(flow["parts"])}
         return await self._frame.page(request, "flow.html", context)
 
-    async def go_on(self, request: web.Request) -> web.Response:
+    async def retry_step(self, request: web.Request) -> web.Response:
         """Retry a step and redirect to its workflow."""
         caller = auth.caller(request)
         run = await self._frame.services.reruns.resume(caller, request.match_info["run"])

@@ -62,17 +62,17 @@ class TakenBackRows:
                 continue
             at = job.set_back.at
             if self._done.get(job.id) != at or now - at < SETTLES:
-                await self._take_out(job, job.set_back)
+                await self._delete_retracted(job, job.set_back)
                 self._done[job.id] = at
                 await checkpoint()
 
-    async def _take_out(self, job: Job, back: SetBack) -> None:
+    async def _delete_retracted(self, job: Job, back: SetBack) -> None:
         where = RunFilter(job_id=job.id, since=back.at + _MOMENT, until=back.until + _MOMENT)
         before = ""
         while rows := self._ledger.page(where, limit=_AT_ONCE, before=before):
             before = rows[-1].id
-            if untrue := [row.id for row in rows if _is_taken_back(job, row)]:
-                await self._ledger.delete(untrue)
+            if retracted := [row.id for row in rows if _is_taken_back(job, row)]:
+                await self._ledger.delete(retracted)
             await asyncio.sleep(0)
 
 

@@ -71,9 +71,9 @@ _DEFAULTS = {
 
 def pack_run(run: Run) -> bytes:
     """Encode a run record, omitting the fields that have their default value."""
-    told = {name: getattr(run, name) for name in _DEFAULTS}
+    values = {name: getattr(run, name) for name in _DEFAULTS}
     return with_check(
-        _encoder.encode({name: value for name, value in told.items() if value != _DEFAULTS[name]})
+        _encoder.encode({name: value for name, value in values.items() if value != _DEFAULTS[name]})
     )
 
 

@@ -142,17 +142,17 @@ class Query:
     def _intersection(self, where: RunFilter, high: bytes) -> Iterator[Step]:
         """Find the ids that are in all of a filter's indexes, with one step per lookup."""
         indexes = wanted_prefixes(where) or [(ROWS, b"")]
-        agreed = 0
+        state = 0
         for table, prefix in cycle(indexes):
             found = self._below(table, prefix, high)
             if found is None:
                 return
-            agreed = agreed + 1 if high == found + b"\0" else 1
-            if agreed == len(indexes):
-                high, agreed = found, 0
+            state = state + 1 if high == found + b"\0" else 1
+            if state == len(indexes):
+                high, state = found, 0
             else:
                 high = found + b"\0"
-            yield found, not agreed
+            yield found, not state
 
     def _below(self, table: str, prefix: bytes, high: bytes) -> bytes | None:
         """Return the newest ID below `high` in one index, if it is within the query's range."""

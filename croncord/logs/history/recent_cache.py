@@ -15,7 +15,7 @@ JOBS_MAX: Final = 300
 """Five pages of jobs, about 4 MB."""
 
 
-class _Kept(NamedTuple):
+class _CacheEntry(NamedTuple):
     limit: int
     rows: dict[str, RunSummary]
     """By run ID; fewer than `limit` if the job has no more."""
@@ -27,30 +27,30 @@ class NewestRows:
     def __init__(self, read: Callable[[str, int], Iterable[Run]]) -> None:
         """`read(job_id, n)` returns a job's `n` newest run records."""
         self._read = read
-        self._jobs: OrderedDict[str, _Kept] = OrderedDict()
+        self._jobs: OrderedDict[str, _CacheEntry] = OrderedDict()
 
     def of(self, job_id: str, limit: int) -> list[RunSummary]:
         """Return up to `limit` run summaries of a job, newest first."""
-        kept = self._jobs.get(job_id)
-        if kept is None or kept.limit < limit:
+        entry = self._jobs.get(job_id)
+        if entry is None or entry.limit < limit:
             rows = {run.id: summary_of(run) for run in self._read(job_id, limit)}
-            kept = self._jobs[job_id] = _Kept(limit, rows)
+            entry = self._jobs[job_id] = _CacheEntry(limit, rows)
         self._jobs.move_to_end(job_id)
         if len(self._jobs) > JOBS_MAX:
             self._jobs.popitem(last=False)
-        return [kept.rows[run_id] for run_id in sorted(kept.rows, reverse=True)[:limit]]
+        return [entry.rows[run_id] for run_id in sorted(entry.rows, reverse=True)[:limit]]
 
     def put(self, run: Run) -> None:
         """Add or replace a run if its job is cached."""
-        kept = self._jobs.get(run.job_id)
-        if kept is not None:
-            kept.rows[run.id] = summary_of(run)
-            if len(kept.rows) > kept.limit:
-                del kept.rows[min(kept.rows)]
+        entry = self._jobs.get(run.job_id)
+        if entry is not None:
+            entry.rows[run.id] = summary_of(run)
+            if len(entry.rows) > entry.limit:
+                del entry.rows[min(entry.rows)]
 
     def delete(self, run_ids: Iterable[str]) -> None:
         """Invalidate the jobs whose cached runs were deleted."""
         gone = set(run_ids)
-        for job_id, kept in tuple(self._jobs.items()):
-            if not gone.isdisjoint(kept.rows):
+        for job_id, entry in tuple(self._jobs.items()):
+            if not gone.isdisjoint(entry.rows):
                 del self._jobs[job_id]

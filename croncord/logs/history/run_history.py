@@ -115,9 +115,9 @@ class RunLedger(DayStore[Run | None]):
             return None
         with self._store.read() as reading:
             value = reading.get(ROWS, key)
-        return None if value is None else self._sound(value)
+        return None if value is None else self._decode_or_none(value)
 
-    def _sound(self, value: bytes) -> Run | None:
+    def _decode_or_none(self, value: bytes) -> Run | None:
         """Decode a record. A corrupted one counts as missing and is fetched from another node."""
         try:
             return unpack_run(value)
@@ -161,7 +161,7 @@ class RunLedger(DayStore[Run | None]):
             with self._store.read() as reading:
                 keys = (key for key in query.advance(reading) if key not in recent)
                 values = (reading.get(ROWS, key) for key in keys)
-                runs = (self._sound(value) for value in values if value is not None)
+                runs = (self._decode_or_none(value) for value in values if value is not None)
                 batch = list(islice((run for run in runs if run is not None), limit))
             limit -= len(batch)
             yield batch
@@ -282,7 +282,7 @@ class RunLedger(DayStore[Run | None]):
     async def rows_from(self, first: str, last: str) -> list[Run]:
         """Return one page of records on disk with IDs from `first` to `last` (exclusive)."""
         rows = await asyncio.to_thread(self.rows, first.encode(), last.encode(), PAGE_ROWS)
-        return [run for _, value in rows if (run := self._sound(value)) is not None]
+        return [run for _, value in rows if (run := self._decode_or_none(value)) is not None]
 
     def job_ids(self) -> list[str]:
         """Return the IDs of the jobs that have records on disk."""

@@ -77,23 +77,23 @@ class LedgerFiller(Filler):
     async def _fill_range(self, address: str, first: str, last: str) -> int:
         taken = 0
         while rows := await self._peers.ledger_rows(address, first, last):
-            lacking = [run for run in rows if self._is_news(run)]
+            lacking = [run for run in rows if self._is_newer(run)]
             self._ledger.put(lacking)
             await self._ledger.flush()
             taken += len(lacking)
             first = rows[-1].id + "0"
         return taken
 
-    def _is_news(self, run: Run) -> bool:
+    def _is_newer(self, run: Run) -> bool:
         held = self._ledger.get(run.id)
         if held is None or (held.state is RunState.LOST and run.state is not RunState.LOST):
             return True
         # Records can change within a state: a run can be lost again, a kill can be requested, and
         # its logs are committed later.
-        return held.state is run.state and _age(run) > _age(held)
+        return held.state is run.state and _version_key(run) > _version_key(held)
 
 
-def _age(run: Run) -> tuple[datetime, bool, int, int]:
+def _version_key(run: Run) -> tuple[datetime, bool, int, int]:
     """Return a key that orders two versions of a run record with the same state."""
     logs = [run.log, *(attempt.log for attempt in run.attempts)]
     ended_at = run.finished_at or run.decided_at

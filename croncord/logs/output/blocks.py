@@ -62,20 +62,20 @@ class BlockHeader(NamedTuple):
     lines: int
 
 
-class _Packers(threading.local):
+class _Compressors(threading.local):
     """One compressor per thread: creating one takes longer than compressing most logs."""
 
     def __init__(self) -> None:
         self.own = zstd.ZstdCompressor(options=_OPTIONS)
 
 
-_PACKERS: Final = _Packers()
+_COMPRESSORS: Final = _Compressors()
 
 
 def compress(raw: bytes) -> bytes:
     """Compress with zstd, including a checksum."""
-    packer = _PACKERS.own
-    packed: bytes = packer.compress(raw, packer.FLUSH_FRAME)
+    compressor = _COMPRESSORS.own
+    packed: bytes = compressor.compress(raw, compressor.FLUSH_FRAME)
     return packed
 
 

@@ -12,10 +12,10 @@ def output_bytes(frames: Sequence[Frame]) -> bytes:
     return b"".join([frame.payload for frame in frames if frame.is_output])
 
 
-def is_same_output(held: LogInfo, agreed: LogInfo) -> bool:
+def is_same_output(held: LogInfo, state: LogInfo) -> bool:
     """Compare two logs by digest and completeness; the digest omits the end frame."""
-    is_equal = held.sha256 == agreed.sha256 and bool(agreed.sha256)
-    return is_equal and held.complete == agreed.complete
+    is_equal = held.sha256 == state.sha256 and bool(state.sha256)
+    return is_equal and held.complete == state.complete
 
 
 class Tally:

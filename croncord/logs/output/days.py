@@ -81,7 +81,7 @@ class Days:
                 self.set_aside(name, generation, error.message)
             raise
         finally:
-            self._give_back(store)
+            self._release(store)
 
     def _is_on_disk(self, name: str) -> bool:
         """Check that a day's directory exists, and close the day if not. Requires the lock."""
@@ -104,7 +104,7 @@ class Days:
         self._users[store] = self._users.get(store, 0) + 1
         return store, self._generations[name]
 
-    def _give_back(self, store: Store) -> None:
+    def _release(self, store: Store) -> None:
         with self._lock:
             self._users[store] -= 1
             if not self._users[store]:

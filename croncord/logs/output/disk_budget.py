@@ -29,28 +29,28 @@ class Budget:
         self._disk = disk
         self._bytes_max = bytes_max
         self._shortage = ""
-        self._look_at = 0.0
+        self._next_check_at = 0.0
 
     @property
     def bytes_max(self) -> int:
-        room = os.statvfs(self._disk.root)
-        return self._bytes_max or int(room.f_frsize * room.f_blocks * FRACTION)
+        stats = os.statvfs(self._disk.root)
+        return self._bytes_max or int(stats.f_frsize * stats.f_blocks * FRACTION)
 
     def shortage(self) -> str:
         """Return why there is no space for logs, or "" if there is. Cached for one second."""
         now = time.monotonic()
-        if now >= self._look_at:
-            self._shortage = self._look()
-            self._look_at = now + LOOK_SECONDS
+        if now >= self._next_check_at:
+            self._shortage = self._check()
+            self._next_check_at = now + LOOK_SECONDS
         return self._shortage
 
-    def look_again(self) -> None:
+    def invalidate_cache(self) -> None:
         """Invalidate the cached result after a deletion."""
-        self._look_at = 0.0
+        self._next_check_at = 0.0
 
-    def _look(self) -> str:
-        room = os.statvfs(self._disk.root)
-        free, total = room.f_frsize * room.f_bavail, room.f_frsize * room.f_blocks
+    def _check(self) -> str:
+        stats = os.statvfs(self._disk.root)
+        free, total = stats.f_frsize * stats.f_bavail, stats.f_frsize * stats.f_blocks
         if free < min(FREE_BYTES, FREE_FRACTION * total):
             return f"the disk has only {free >> 20} MiB free"
         used, bytes_max = self._disk.file_bytes(), self.bytes_max

@@ -51,7 +51,7 @@ class LiveLog:
         self._partial = b""
         self.dropped_bytes = 0
         """Total log bytes dropped for lack of disk space."""
-        self._untold_bytes = 0
+        self._pending_gap_bytes = 0
         self._changed = asyncio.Event()
 
     @property
@@ -102,7 +102,7 @@ class LiveLog:
         return self.end - before
 
     def _keep(self, frames: Sequence[Frame], data: bytes) -> None:
-        if frames and self._untold_bytes:
+        if frames and self._pending_gap_bytes:
             self._note_gap(frames[0].milliseconds)
         batch: list[Frame] = []
         start = end = 0
@@ -127,25 +127,27 @@ class LiveLog:
                 self._keep([frame], encode_frame(END, frame.payload, frame.milliseconds))
                 continue
             size = len(output_bytes([frame]))
-            if size and not self._untold_bytes:
-                self._remark(f"logs are dropped from this point: {reason}", frame.milliseconds)
+            if size and not self._pending_gap_bytes:
+                self._add_system_message(
+                    f"logs are dropped from this point: {reason}", frame.milliseconds
+                )
             self._source += frame.size
-            self._untold_bytes += size
+            self._pending_gap_bytes += size
             self.dropped_bytes += size
 
-    def _remark(self, text: str, milliseconds: int) -> None:
+    def _add_system_message(self, text: str, milliseconds: int) -> None:
         remark = encode_frame(SYSTEM, text.encode(), milliseconds)
         self._add(decode_frames(remark)[0], remark, 0)
 
     def _note_gap(self, milliseconds: int) -> None:
-        gap = encode_gap(self._untold_bytes, milliseconds)
-        self._untold_bytes = 0
+        gap = encode_gap(self._pending_gap_bytes, milliseconds)
+        self._pending_gap_bytes = 0
         frames, _ = decode_frames(gap)
         self._add(frames, gap, 0)
 
     def finish(self) -> None:
         """Close the log, adding a gap frame for any data that was dropped last."""
-        if self._untold_bytes:
+        if self._pending_gap_bytes:
             self._note_gap(0)
         self._partial = b""
         self.finished = True

@@ -154,11 +154,11 @@ class LiveLogs:
             if log.finished:
                 rows[log.raw_key] = _sealed_row(log)
             blocks += [(log.raw_key, block) for block in cut]
-            to_note = rest if cut else new
-            if to_note and not log.finished:
-                one = join(to_note)
+            to_journal = rest if cut else new
+            if to_journal and not log.finished:
+                one = join(to_journal)
                 records.append(Record(log.raw_key, one.offset, one.source_end, one.data))
-            self._needs_entry(log, is_noted=bool(to_note), has_blocks=bool(cut))
+            self._needs_entry(log, is_journaled=bool(to_journal), has_blocks=bool(cut))
             if new or cut or log.is_ending:
                 self._in_flight.append(_Cut(log, end, log.is_ending, log.finished, log.tally.bytes))
         if not (records or blocks or rows or self._deleting or self._in_flight or cuts or floor):
@@ -192,12 +192,12 @@ class LiveLogs:
         since = log.tail_since
         return since is not None and self._now() - since >= TAIL_AGE_SECONDS
 
-    def _needs_entry(self, log: LiveLog, *, is_noted: bool, has_blocks: bool) -> None:
-        if log.finished or (has_blocks and not is_noted):
+    def _needs_entry(self, log: LiveLog, *, is_journaled: bool, has_blocks: bool) -> None:
+        if log.finished or (has_blocks and not is_journaled):
             log.first_entry = log.tail_since = None
         elif has_blocks:
             log.first_entry, log.tail_since = self._sequence, self._now()
-        elif is_noted and log.first_entry is None:
+        elif is_journaled and log.first_entry is None:
             log.first_entry = self._sequence
 
     def settle(self) -> None:

@@ -55,7 +55,7 @@ class LocalLogs(HeldLogs):
         self._room_bytes = room_bytes
         self.budget = Budget(disk, disk_bytes)
         self.gaps = Gaps(disk.index)
-        self._told_shortage = ""
+        self._logged_shortage = ""
         self._is_recovered = is_recovered
         self._floor = disk.floor()
         self.closing = False
@@ -68,9 +68,9 @@ class LocalLogs(HeldLogs):
             relieve=self._relief,
             retry_seconds=retry_seconds,
         )
-        self._housekeeping = asyncio.create_task(self._keep_house(), name="logs-housekeeping")
+        self._housekeeping = asyncio.create_task(self._run_housekeeping(), name="logs-housekeeping")
 
-    async def _keep_house(self) -> None:
+    async def _run_housekeeping(self) -> None:
         while True:
             await asyncio.sleep(TAIL_AGE_SECONDS)
             self._writer.kick()
@@ -187,7 +187,7 @@ class LocalLogs(HeldLogs):
                     is_new = True
                     live = LiveLog(raw_key, self._live.new_row(started_ms), Position(), Tally())
                 self._live.add(live, is_new=is_new)
-                self._damage.mended(raw_key)  # any stored data was just verified
+                self._damage.mark_repaired(raw_key)  # any stored data was just verified
             if live.row.fenced and not (is_own or repairs):
                 raise _fenced(key)
             live.is_fenced = False
@@ -207,7 +207,7 @@ class LocalLogs(HeldLogs):
         except DamagedError:
             _log.exception("log %s is corrupted; writing it again from the start", unpack(raw_key))
             self._live.delete(raw_key)
-            self._damage.mended(raw_key)
+            self._damage.mark_repaired(raw_key)
             return None
         return LiveLog(raw_key, row, held, tally)
 
@@ -241,11 +241,11 @@ class LocalLogs(HeldLogs):
         shortage = self.budget.shortage()
         if self.failure is not None and self._live.unwritten_bytes > self._room_bytes:
             shortage = f"cannot write to disk: {self.failure}"
-        if shortage and not self._told_shortage:
+        if shortage and not self._logged_shortage:
             _log.error("dropping run logs: %s", shortage)
-        elif self._told_shortage and not shortage:
+        elif self._logged_shortage and not shortage:
             _log.warning("this node has resumed storing run logs")
-        self._told_shortage = shortage
+        self._logged_shortage = shortage
         return shortage
 
     @property
@@ -280,7 +280,7 @@ class LocalLogs(HeldLogs):
         if not live.finished:
             self._live.finish(live)
         info = live.tally.final()
-        await self._flush_patiently(f"log {key}")
+        await self._flush_with_timeout(f"log {key}")
         return info
 
     async def take_whole(self, taken: Mapping[LogKey, tuple[bytes, LogInfo]]) -> set[LogKey]:
@@ -296,20 +296,20 @@ class LocalLogs(HeldLogs):
                 if not self._shortage() and self._add_whole(pack(key), *taken[key])
             }
         if held:
-            await self._flush_patiently(f"{len(held)} log copies")
+            await self._flush_with_timeout(f"{len(held)} log copies")
         return held
 
-    def _add_whole(self, raw_key: bytes, data: bytes, agreed: LogInfo) -> bool:
+    def _add_whole(self, raw_key: bytes, data: bytes, state: LogInfo) -> bool:
         if len(data) > INLINE_BYTES_MAX:
             return False
         live = LiveLog(raw_key, self._live.new_row(started_ms=0), Position(), Tally())
         live.feed(0, data)
-        if live.end != len(data) or not is_same_output(live.tally.final(), agreed):
+        if live.end != len(data) or not is_same_output(live.tally.final(), state):
             return False
         self._live.add_whole(live)
         return True
 
-    async def _flush_patiently(self, what: str) -> None:
+    async def _flush_with_timeout(self, what: str) -> None:
         try:
             async with asyncio.timeout(SEAL_PATIENCE_SECONDS):
                 await self._writer.flush()
@@ -399,15 +399,15 @@ class LocalLogs(HeldLogs):
         for key in keys:
             raw_key = pack(key)
             self._live.delete(raw_key, with_day=with_day)
-            self._damage.mended(raw_key)
+            self._damage.mark_repaired(raw_key)
         await self._writer.flush_relief()
 
     async def drop_day(self, name: str) -> int:
         """Delete a day in small batches and free its space; return the number of its logs."""
         first, count = day_start(name), 0
         while True:
-            bite = await self.in_thread(lambda: self._disk.outputs(first, DELETED_AT_ONCE))
-            keys = [raw_key for raw_key, _ in bite if day_of(raw_key) == name]
+            rows = await self.in_thread(lambda: self._disk.outputs(first, DELETED_AT_ONCE))
+            keys = [raw_key for raw_key, _ in rows if day_of(raw_key) == name]
             if not keys:
                 break
             await self._delete([unpack(raw_key) for raw_key in keys], with_day=True)
@@ -431,11 +431,11 @@ class LocalLogs(HeldLogs):
         row = self._row(raw_key)
         if self._live.get(raw_key) is None and row is not None and row.sealed:
             size = 0 if row.inline else row.size
-            sound = await self.in_thread(lambda: self._disk.first_damage(raw_key, size))
-            _log.info("log %s is intact up to byte %d of %d", key, sound, row.size)
-            self._live.cut_back(raw_key, row, sound)
+            intact_bytes = await self.in_thread(lambda: self._disk.first_damage(raw_key, size))
+            _log.info("log %s is intact up to byte %d of %d", key, intact_bytes, row.size)
+            self._live.cut_back(raw_key, row, intact_bytes)
             await self.flush()
-        self._damage.mended(raw_key)
+        self._damage.mark_repaired(raw_key)
 
 
 def _fenced(key: LogKey) -> Conflict:

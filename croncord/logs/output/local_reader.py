@@ -74,7 +74,7 @@ class Damage:
         for listener in self._listeners:
             listener(key)
 
-    def mended(self, raw_key: bytes) -> None:
+    def mark_repaired(self, raw_key: bytes) -> None:
         """Mark a log as repaired or deleted."""
         self._raw_keys.discard(raw_key)
 
@@ -195,7 +195,7 @@ class HeldLogs:
                 data = unpack_inline(row)
                 return from_frame(data, offset) if offset < len(data) else b""
             data = await self.in_thread(lambda: read_blocks(self._disk, raw_key, offset))
-            if not data and await self._should_be_there(raw_key, offset):
+            if not data and await self._expects_blocks(raw_key, offset):
                 message = (
                     f"the log of run {key.run_id} is corrupted: data is missing at offset {offset}"
                 )
@@ -205,7 +205,7 @@ class HeldLogs:
             raise
         return data
 
-    async def _should_be_there(self, raw_key: bytes, offset: int) -> bool:
+    async def _expects_blocks(self, raw_key: bytes, offset: int) -> bool:
         """After an empty read, check whether blocks should exist at `offset`."""
         live = self._live.get(raw_key)
         if live is not None:

@@ -23,7 +23,7 @@ from croncord.logs.output import regex_worker
 from croncord.logs.output.local import LocalLogs
 from croncord.logs.output.reading import local_frames
 from croncord.protocol.log_frames import STDERR, STDOUT, decode_frames
-from croncord.protocol.ports import LogKey, SearchAnswer, SearchHit, SearchOrder
+from croncord.protocol.ports import LogKey, LogSearchRequest, SearchAnswer, SearchHit
 
 BUDGET_SECONDS: Final = 2.0
 PATIENCE_SECONDS: Final = 2.0
@@ -52,15 +52,15 @@ class LocalSearch:
 
     def __init__(self, local: LocalLogs) -> None:
         self._local = local
-        self._turn = asyncio.Semaphore(AT_ONCE)
+        self._semaphore = asyncio.Semaphore(AT_ONCE)
 
-    async def search(self, order: SearchOrder) -> SearchAnswer:
+    async def search(self, order: LogSearchRequest) -> SearchAnswer:
         """Search logs in the given order; see `SearchAnswer`."""
         hits: list[SearchHit] = []
         absent: list[LogKey] = []
         searched = 0
         problem = ""
-        async with self._turn, AsyncExitStack() as stack:
+        async with self._semaphore, AsyncExitStack() as stack:
             matcher = await self._matcher(order, stack)
             give_up_at = time.monotonic() + BUDGET_SECONDS
             for key in order.keys:
@@ -78,7 +78,7 @@ class LocalSearch:
                 searched += 1
         return SearchAnswer(tuple(hits), tuple(absent), searched, problem)
 
-    async def _matcher(self, order: SearchOrder, stack: AsyncExitStack) -> Matcher:
+    async def _matcher(self, order: LogSearchRequest, stack: AsyncExitStack) -> Matcher:
         if order.regex:
             worker = await _Worker.start(order.pattern.encode())
             stack.push_async_callback(worker.stop)
@@ -91,7 +91,12 @@ class LocalSearch:
         return match
 
     async def _search_one(
-        self, key: LogKey, order: SearchOrder, after: int, matcher: Matcher, hits: list[SearchHit]
+        self,
+        key: LogKey,
+        order: LogSearchRequest,
+        after: int,
+        matcher: Matcher,
+        hits: list[SearchHit],
     ) -> None:
         """Add one log's hits. Raises NotFound or StoreError if there is no intact copy."""
         if self._local.status(key) is None:

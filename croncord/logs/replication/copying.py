@@ -19,7 +19,7 @@ from croncord.logs.output.reading import closing, framed_prefix_sha256
 from croncord.protocol.ports import LogKey, Peers
 
 PAUSE_SECONDS_MAX: Final = 10.0
-AGREED_SECONDS: Final = 1.0
+COMMIT_WAIT_SECONDS: Final = 1.0
 NOT_BEGUN_SECONDS: Final = 1.0
 """Poll interval for a run that is still waiting on a busy node. Its end is signalled anyway."""
 ROUNDS_UNTIL_MISSING: Final = 5
@@ -28,7 +28,7 @@ ROUNDS_UNTIL_MISSING: Final = 5
 _log = logging.getLogger(__name__)
 
 
-class Wish(NamedTuple):
+class CopyRequest(NamedTuple):
     """A request to copy one log."""
 
     sources: tuple[str, ...]
@@ -49,9 +49,11 @@ class Reach(NamedTuple):
 class Copying:
     """Copies one log until it is complete. Start `run` as a separate task."""
 
-    def __init__(self, key: LogKey, wish: Wish, local: LocalLogs, reach: Reach) -> None:
+    def __init__(
+        self, key: LogKey, copy_request: CopyRequest, local: LocalLogs, reach: Reach
+    ) -> None:
         self.key = key
-        self.wish = wish
+        self.copy_request = copy_request
         self._local = local
         self._reach = reach
         self._changed = asyncio.Event()
@@ -61,10 +63,10 @@ class Copying:
         self.is_missing = False
         """Whether the run has ended and no reachable source has its complete log."""
 
-    def change(self, wish: Wish) -> None:
+    def change(self, copy_request: CopyRequest) -> None:
         """Replace the request, interrupting any pause between rounds."""
-        if wish != self.wish:
-            self.wish = wish
+        if copy_request != self.copy_request:
+            self.copy_request = copy_request
             self._failures = 0
             self.is_missing = False
             self._changed.set()
@@ -74,9 +76,9 @@ class Copying:
         try:
             while True:
                 self._changed.clear()
-                limit = limits[self.wish.closed is None]
+                limit = limits[self.copy_request.closed is None]
                 # An active run without a free slot is retried later, or when it ends.
-                if self.wish.closed is not None or not limit.locked():
+                if self.copy_request.closed is not None or not limit.locked():
                     async with limit:
                         if await self._round() and not self._needs_repair():
                             return
@@ -84,7 +86,7 @@ class Copying:
                             await self._note_if_missing()
                 longest = min(pause_seconds * 2**self._failures, PAUSE_SECONDS_MAX)
                 held = self._local.status(self.key)
-                if self.wish.closed is None and (held is None or held.size == 0):
+                if self.copy_request.closed is None and (held is None or held.size == 0):
                     longest = max(longest, NOT_BEGUN_SECONDS)
                 self._failures = min(self._failures + 1, 10)
                 with suppress(TimeoutError):
@@ -95,22 +97,24 @@ class Copying:
             self._local.rest(self.key)
 
     async def _round(self) -> bool:
-        wish = self.wish
-        if self._is_whole(wish) or (
-            wish.closed is not None and await self._close_here(wish.closed)
+        copy_request = self.copy_request
+        if self._is_whole(copy_request) or (
+            copy_request.closed is not None and await self._close_here(copy_request.closed)
         ):
             return True
         # The writer of an active run has the most data; the others are only a fallback.
-        is_first = wish.closed is None and not self._failures
-        for place, name in enumerate(wish.sources[:1] if is_first else wish.sources):
+        is_first = copy_request.closed is None and not self._failures
+        for place, name in enumerate(
+            copy_request.sources[:1] if is_first else copy_request.sources
+        ):
             address = self._reach.address_of(name)
-            if address is None or self.wish != wish:
+            if address is None or self.copy_request != copy_request:
                 continue  # if the request changed, the next round starts at once
             try:
-                if wish.closed is None:
+                if copy_request.closed is None:
                     is_whole = await self._follow(address, follow=place == 0)
                 else:
-                    is_whole = await self._complete(address, wish.closed)
+                    is_whole = await self._complete(address, copy_request.closed)
             except CronCordError as error:
                 # The next source or round resumes where this one stopped.
                 level = logging.DEBUG if self._failures else logging.INFO
@@ -124,33 +128,41 @@ class Copying:
             else:
                 if is_whole:
                     return True
-        return wish == self.wish and wish.closed is not None and not wish.closed.sha256
+        return (
+            copy_request == self.copy_request
+            and copy_request.closed is not None
+            and not copy_request.closed.sha256
+        )
 
     def _needs_repair(self) -> bool:
         """Check for corruption reported during the round, which starts no separate copy."""
-        closed = self.wish.closed
+        closed = self.copy_request.closed
         return closed is not None and bool(closed.sha256) and self._local.is_damaged(self.key)
 
     async def _note_if_missing(self) -> None:
         """Set `is_missing` if the sources lack the log, as opposed to a local failure."""
-        closed = self.wish.closed
+        closed = self.copy_request.closed
         self.is_missing = closed is not None and not await self._has_source(closed)
 
     async def _has_source(self, closed: LogInfo) -> bool:
-        for address in filter(None, map(self._reach.address_of, self.wish.sources)):
+        for address in filter(None, map(self._reach.address_of, self.copy_request.sources)):
             with suppress(CronCordError):  # an unreachable node is no source
-                there = await self._reach.peers.log_status(address, self.key)
-                if there is not None and there.complete and is_same_output(there.info, closed):
+                remote_status = await self._reach.peers.log_status(address, self.key)
+                if (
+                    remote_status is not None
+                    and remote_status.complete
+                    and is_same_output(remote_status.info, closed)
+                ):
                     return True
         return False
 
-    def _is_whole(self, wish: Wish) -> bool:
+    def _is_whole(self, copy_request: CopyRequest) -> bool:
         status = self._local.status(self.key)
         if status is None or not status.complete:
             return False
-        if wish.closed is None:
-            return not wish.again
-        return is_same_output(status.info, wish.closed)
+        if copy_request.closed is None:
+            return not copy_request.again
+        return is_same_output(status.info, copy_request.closed)
 
     async def _follow(self, address: str, *, follow: bool) -> bool:
         """Stream the log; return True if the source is sealed and the digests match."""
@@ -158,7 +170,7 @@ class Copying:
         # The stream ended, so the run's result is about to be committed. It includes the digest,
         # which saves a request to the source.
         with suppress(TimeoutError):
-            async with asyncio.timeout(AGREED_SECONDS):
+            async with asyncio.timeout(COMMIT_WAIT_SECONDS):
                 await self._changed.wait()
             return False
         status = await self._reach.peers.log_status(address, self.key)
@@ -173,24 +185,32 @@ class Copying:
         the source has a complete one.
         """
         if self._local.is_damaged(self.key):
-            sound = await self._reach.peers.log_check(address, self.key)
-            if sound is None or not sound.complete or not is_same_output(sound.info, closed):
+            verified = await self._reach.peers.log_check(address, self.key)
+            if (
+                verified is None
+                or not verified.complete
+                or not is_same_output(verified.info, closed)
+            ):
                 return False
             await self._local.cut_back(self.key)
-        here = self._local.status(self.key)
-        if here is None or not (here.complete or self._is_stuck):
-            if here is not None and await self._seal_if(closed):
+        local_status = self._local.status(self.key)
+        if local_status is None or not (local_status.complete or self._is_stuck):
+            if local_status is not None and await self._seal_if(closed):
                 return True
             self._is_stuck = True
             await self._take(address, follow=False)
             self._is_stuck = False
             if await self._seal_if(closed):
                 return True
-        there = await self._reach.peers.log_status(address, self.key)
-        if there is None or not there.complete or not is_same_output(there.info, closed):
+        remote_status = await self._reach.peers.log_status(address, self.key)
+        if (
+            remote_status is None
+            or not remote_status.complete
+            or not is_same_output(remote_status.info, closed)
+        ):
             return False
-        here = self._local.status(self.key)
-        if here is not None and await self._is_prefix(address, here.size):
+        local_status = self._local.status(self.key)
+        if local_status is not None and await self._is_prefix(address, local_status.size):
             await self._local.reopen(self.key)  # more was committed after it was sealed here
         else:
             _log.warning(
@@ -208,17 +228,17 @@ class Copying:
 
     async def _close_here(self, closed: LogInfo) -> bool:
         """Seal a recovered log without fetching if the local copy matches the committed one."""
-        here = self._local.status(self.key)
-        held_bytes = 0 if here is None else here.info.bytes
+        local_status = self._local.status(self.key)
+        held_bytes = 0 if local_status is None else local_status.info.bytes
         if not closed.recovered or held_bytes != closed.bytes:
             return False
-        if self._local.is_damaged(self.key) or (here is not None and here.complete):
+        if self._local.is_damaged(self.key) or (local_status is not None and local_status.complete):
             return False
         await self._local.begin(self.key, behind=True, repairs=True)
         return await self._seal_if(closed)
 
     async def _take(self, address: str, *, follow: bool) -> None:
-        if self.wish.again:
+        if self.copy_request.again:
             await self._local.reopen(self.key)
         status = self._local.status(self.key)
         offset = status.size if status is not None else 0
@@ -227,7 +247,7 @@ class Copying:
             self._local.begin,
             self.key,
             behind=not follow or offset == 0,
-            repairs=self.wish.again or self.wish.closed is not None,
+            repairs=self.copy_request.again or self.copy_request.closed is not None,
         )
         # Create no copy of a finished log before the source responds: it may have deleted it.
         is_begun = follow or status is not None

@@ -79,11 +79,11 @@ class Confirming:
         found: dict[LogKey, int] = {}
         try:
             for start in range(0, len(keys), AT_ONCE):
-                some = keys[start : start + AT_ONCE]
-                statuses = await self._peers.logs_held(address, some)
+                batch = keys[start : start + AT_ONCE]
+                statuses = await self._peers.logs_held(address, batch)
                 found |= {
                     key: status.durable_bytes
-                    for key, status in zip(some, statuses, strict=False)
+                    for key, status in zip(batch, statuses, strict=False)
                     if status is not None
                 }
         except CronCordError:

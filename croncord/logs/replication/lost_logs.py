@@ -84,10 +84,10 @@ class OutputCloser:
         # Oldest last: those are waiting for a node and must not delay the others.
         found.sort(key=lambda item: -self._since[item[0]])
         closures = await asyncio.gather(*(self._recover(*item) for item in found[:AT_ONCE]))
-        agreed = tuple(closure for closure in closures if closure is not None)
-        if agreed:
+        state = tuple(closure for closure in closures if closure is not None)
+        if state:
             by = f"node:{self._name}"
-            await self._replica.propose(CloseLogs(at=self._clock.now(), by=by, closures=agreed))
+            await self._replica.propose(CloseLogs(at=self._clock.now(), by=by, closures=state))
 
     async def _recover(self, key: LogKey, replicas: tuple[str, ...]) -> LogClosure | None:
         answers = await asyncio.gather(*(self._fence(name, key) for name in replicas))

@@ -70,9 +70,9 @@ class Returning:
                 await self._settle(LogKey(run.id, run.attempt), run, run.log)
             await asyncio.sleep(0)
 
-    async def _settle(self, key: LogKey, run: Run, agreed: LogInfo) -> None:
+    async def _settle(self, key: LogKey, run: Run, state: LogInfo) -> None:
         status = self._local.status(key)
-        if status is not None and status.complete and status.info.sha256 == agreed.sha256:
+        if status is not None and status.complete and status.info.sha256 == state.sha256:
             if not status.info.complete:
                 return
         elif self._local.is_written(key) or key in self._follower.wanted:
@@ -83,28 +83,26 @@ class Returning:
             await self._local.begin(key, is_own=True)
             await self._local.seal(key)
             status = self._local.status(key)
-        if status is not None and await self._goes_beyond(key, status.info, agreed):
-            await self._propose(key, agreed, status.info)
+        if status is not None and await self._goes_beyond(key, status.info, state):
+            await self._propose(key, state, status.info)
         elif not self._local.gaps.of_run(run.id):  # the survey follows up on gaps
             others = tuple(name for name in run.replicas if name != self._name)
-            self._follower.want(key, others, agreed)
+            self._follower.want(key, others, state)
 
-    async def _goes_beyond(self, key: LogKey, own: LogInfo, agreed: LogInfo) -> bool:
-        is_more = (own.bytes, own.complete) > (agreed.bytes, agreed.complete)
-        return (
-            is_more and await output_prefix_sha256(self._local, key, agreed.bytes) == agreed.sha256
-        )
+    async def _goes_beyond(self, key: LogKey, own: LogInfo, state: LogInfo) -> bool:
+        is_more = (own.bytes, own.complete) > (state.bytes, state.complete)
+        return is_more and await output_prefix_sha256(self._local, key, state.bytes) == state.sha256
 
-    async def _propose(self, key: LogKey, agreed: LogInfo, own: LogInfo) -> None:
+    async def _propose(self, key: LogKey, state: LogInfo, own: LogInfo) -> None:
         _log.info(
             "this node has %d more bytes of logs for run %s than the cluster; asking the cluster to use this node's copy",
-            own.bytes - agreed.bytes,
+            own.bytes - state.bytes,
             key.run_id,
         )
         if not own.complete:
-            own = msgspec.structs.replace(own, recovered=agreed.recovered)
+            own = msgspec.structs.replace(own, recovered=state.recovered)
         closure = LogClosure(
-            run_id=key.run_id, attempt=key.attempt, expect_sha256=agreed.sha256, log=own
+            run_id=key.run_id, attempt=key.attempt, expect_sha256=state.sha256, log=own
         )
         by = f"node:{self._name}"
         await self._replica.propose(CloseLogs(at=self._clock.now(), by=by, closures=(closure,)))

@@ -18,8 +18,8 @@ from typing import Final
 from croncord.domain.runs.record import LogInfo
 from croncord.logs.output.local import LocalLogs
 from croncord.logs.replication.bundles import Bundles
-from croncord.logs.replication.copying import Copying, Reach, Wish
-from croncord.logs.replication.start_polling import Beginnings
+from croncord.logs.replication.copying import Copying, CopyRequest, Reach
+from croncord.logs.replication.start_polling import StartPoller
 from croncord.protocol.ports import LogKey, Peers
 
 PAUSE_SECONDS: Final = 0.2
@@ -55,7 +55,7 @@ class Replicator:
             True: asyncio.Semaphore(FOLLOWING_MAX),
             False: asyncio.Semaphore(PULLING_MAX),
         }
-        self._beginnings = Beginnings(self._reach, begun=self._copy)
+        self._start_poller = StartPoller(self._reach, begun=self._copy)
         self._bundles = Bundles(local, self._reach, one_by_one=self._copy)
         self._copying: dict[LogKey, tuple[Copying, asyncio.Task[None]]] = {}
         self._ending: dict[LogKey, asyncio.Task[None]] = {}
@@ -79,27 +79,27 @@ class Replicator:
         if closed is None and source_nodes and source_nodes[0] == self._node:
             return
         sources = tuple(name for name in source_nodes if name != self._node)
-        wish = Wish(sources, closed, again=again)
+        copy_request = CopyRequest(sources, closed, again=again)
         if closed is not None:
-            self._beginnings.forget(key)
+            self._start_poller.forget(key)
         if self._is_copied(key) or again:
-            self._copy(key, wish)
-        elif closed is None and wish.sources:
-            self._beginnings.watch(key, wish, in_seconds=starts_in_seconds)
-        elif not self._bundles.take(key, wish):
-            self._copy(key, wish)
+            self._copy(key, copy_request)
+        elif closed is None and copy_request.sources:
+            self._start_poller.watch(key, copy_request, in_seconds=starts_in_seconds)
+        elif not self._bundles.take(key, copy_request):
+            self._copy(key, copy_request)
 
     def _is_copied(self, key: LogKey) -> bool:
         _, task = self._copying.get(key, (None, None))
         return task is not None and not task.done()
 
-    def _copy(self, key: LogKey, wish: Wish) -> None:
+    def _copy(self, key: LogKey, copy_request: CopyRequest) -> None:
         """Copy a log individually."""
         copying, task = self._copying.get(key, (None, None))
         if copying is not None and task is not None and not task.done():
-            copying.change(wish)
+            copying.change(copy_request)
             return
-        copying = Copying(key, wish, self._local, self._reach)
+        copying = Copying(key, copy_request, self._local, self._reach)
         task = asyncio.create_task(self._run(copying, self._ending.get(key)))
         self._copying[key] = (copying, task)
         task.add_done_callback(lambda done: self._forget(key, done))
@@ -111,7 +111,7 @@ class Replicator:
 
     def drop(self, key: LogKey) -> None:
         """Stop copying a log. The stored data remains readable."""
-        self._beginnings.forget(key)
+        self._start_poller.forget(key)
         self._bundles.drop(key)
         _, task = self._copying.pop(key, (None, None))
         if task is not None and not task.done():
@@ -121,13 +121,15 @@ class Replicator:
     @property
     def wanted(self) -> frozenset[LogKey]:
         """The logs that are still being copied."""
-        return frozenset(self._copying) | self._beginnings.watched | self._bundles.wanted
+        return frozenset(self._copying) | self._start_poller.watched | self._bundles.wanted
 
     @property
     def fetching(self) -> set[LogKey]:
         """The closed logs that are being copied, except those that are `missing`."""
         copies = (copying for copying, _ in self._copying.values() if not copying.is_missing)
-        return {it.key for it in copies if it.wish.closed is not None} | self._bundles.wanted
+        return {
+            it.key for it in copies if it.copy_request.closed is not None
+        } | self._bundles.wanted
 
     @property
     def missing(self) -> set[LogKey]:
@@ -135,7 +137,7 @@ class Replicator:
         return {key for key, (copying, _) in self._copying.items() if copying.is_missing}
 
     async def stop(self) -> None:
-        await self._beginnings.stop()
+        await self._start_poller.stop()
         await self._bundles.stop()
         for key in list(self._copying):
             self.drop(key)

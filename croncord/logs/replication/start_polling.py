@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from croncord.domain.runs.record import LogInfo
 from croncord.errors import CronCordError
-from croncord.logs.replication.copying import Reach, Wish
+from croncord.logs.replication.copying import CopyRequest, Reach
 from croncord.protocol.ports import LogKey, LogStatus
 
 LOOK_SECONDS: Final = 0.5
@@ -28,42 +28,46 @@ BURST: Final = 20
 
 SEALED_LOOKS: Final = 10
 
-_SOMETHING: Final = LogStatus(size=1, complete=False, info=LogInfo(bytes=1))
+_ASSUMED_STARTED: Final = LogStatus(size=1, complete=False, info=LogInfo(bytes=1))
 _log = logging.getLogger(__name__)
 
 
 class _Watched(NamedTuple):
     """A run that is not followed yet."""
 
-    wish: Wish
-    asks_at: float
+    copy_request: CopyRequest
+    poll_at: float
     """Event loop time of the next poll."""
-    looks: int = 0
+    polls: int = 0
     """Consecutive polls that found the run worth following."""
 
 
-class Beginnings:
+class StartPoller:
     """Watches other nodes' active runs until their logs start. Event loop only."""
 
-    def __init__(self, reach: Reach, *, begun: Callable[[LogKey, Wish], None]) -> None:
+    def __init__(self, reach: Reach, *, begun: Callable[[LogKey, CopyRequest], None]) -> None:
         """`begun` is called when a log is ready to follow, or its writer does not respond."""
         self._reach = reach
         self._begun = begun
         self._runs: dict[str, dict[LogKey, _Watched]] = {}
         """Watched runs by node."""
-        self._looking: dict[str, asyncio.Task[None]] = {}
+        self._poll_tasks: dict[str, asyncio.Task[None]] = {}
         self._changed = asyncio.Event()
 
-    def watch(self, key: LogKey, wish: Wish, *, in_seconds: float) -> None:
+    def watch(self, key: LogKey, copy_request: CopyRequest, *, in_seconds: float) -> None:
         """Start polling for a log after `in_seconds`. Idempotent."""
-        name = wish.sources[0]
+        name = copy_request.sources[0]
         due = asyncio.get_running_loop().time() + in_seconds
         runs = self._runs.setdefault(name, {})
         known = runs.get(key)
-        runs[key] = known._replace(wish=wish) if known else _Watched(wish, due)
+        runs[key] = (
+            known._replace(copy_request=copy_request) if known else _Watched(copy_request, due)
+        )
         self._changed.set()
-        if name not in self._looking:
-            self._looking[name] = asyncio.create_task(self._look(name), name=f"beginnings-{name}")
+        if name not in self._poll_tasks:
+            self._poll_tasks[name] = asyncio.create_task(
+                self._poll(name), name=f"beginnings-{name}"
+            )
 
     def forget(self, key: LogKey) -> None:
         """Stop polling for a log."""
@@ -76,30 +80,30 @@ class Beginnings:
         return {key for runs in self._runs.values() for key in runs}
 
     async def stop(self) -> None:
-        tasks = list(self._looking.values())
+        tasks = list(self._poll_tasks.values())
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _look(self, name: str) -> None:
+    async def _poll(self, name: str) -> None:
         runs = self._runs[name]
         loop = asyncio.get_running_loop()
         try:
             while runs:
                 self._changed.clear()
-                wait = min(run.asks_at for run in runs.values()) - loop.time()
+                wait = min(run.poll_at for run in runs.values()) - loop.time()
                 if wait > 0:
                     with suppress(TimeoutError):
                         async with asyncio.timeout(wait):
                             await self._changed.wait()
                     continue
                 until = loop.time() + TOGETHER_SECONDS
-                due = [key for key, run in runs.items() if run.asks_at <= until]
-                some = due[:AT_ONCE]
-                found = await self._held(name, some)
+                due = [key for key, run in runs.items() if run.poll_at <= until]
+                batch = due[:AT_ONCE]
+                found = await self._held(name, batch)
                 self._note(runs, found, is_burst=len(runs) > BURST)
         finally:
-            del self._looking[name], self._runs[name]
+            del self._poll_tasks[name], self._runs[name]
 
     def _note(
         self,
@@ -108,35 +112,35 @@ class Beginnings:
         *,
         is_burst: bool,
     ) -> None:
-        asks_at = asyncio.get_running_loop().time() + LOOK_SECONDS
+        poll_at = asyncio.get_running_loop().time() + LOOK_SECONDS
         for key, status in found.items():
             run = runs.get(key)
             if run is None:
                 continue  # it ended meanwhile
-            wanted = 0 if status is None else _looks(status, is_burst=is_burst)
-            if wanted and run.looks + 1 >= wanted:
+            wanted = 0 if status is None else _polls_needed(status, is_burst=is_burst)
+            if wanted and run.polls + 1 >= wanted:
                 del runs[key]
-                self._begun(key, run.wish)
+                self._begun(key, run.copy_request)
             else:
-                runs[key] = _Watched(run.wish, asks_at, run.looks + 1 if wanted else 0)
+                runs[key] = _Watched(run.copy_request, poll_at, run.polls + 1 if wanted else 0)
 
     async def _held(self, name: str, keys: Sequence[LogKey]) -> Mapping[LogKey, LogStatus | None]:
         """Return a node's status for each log. If it is unreachable, assume that all have data."""
-        silent = dict.fromkeys(keys, _SOMETHING)
+        fallback = dict.fromkeys(keys, _ASSUMED_STARTED)
         address = self._reach.address_of(name)
         if address is None:
-            return silent
+            return fallback
         try:
             statuses = await self._reach.peers.logs_held(address, keys)
         except CronCordError as error:
             # The individual copies report further failures.
             _log.info("could not ask %s which of %d runs have started: %s", name, len(keys), error)
-            return silent
+            return fallback
         nothing: dict[LogKey, LogStatus | None] = dict.fromkeys(keys)
         return nothing | dict(zip(keys, statuses, strict=False))
 
 
-def _looks(status: LogStatus, *, is_burst: bool) -> int:
+def _polls_needed(status: LogStatus, *, is_burst: bool) -> int:
     """Return the consecutive polls with this status needed before following; 0 for never."""
     if not is_burst:
         return 1

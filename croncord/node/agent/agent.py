@@ -28,11 +28,11 @@ from croncord.errors import Conflict, CronCordError, NotFound, StoreError
 from croncord.node.agent.encrypted_outputs import audience
 from croncord.node.agent.journal import AgentJournal, Note
 from croncord.node.agent.result_queue import ResultQueue, result_of, unstarted
-from croncord.node.agent.starter import AssignmentRevoked, Starter, was_claimed_along
+from croncord.node.agent.starter import AssignmentRevoked, Starter, was_claimed_on_assignment
 from croncord.protocol.ports import LaunchRequest, LogKey, Runner, Vault
 from croncord.state.commands import Claim, ClaimRuns, ReconnectRuns, ReportKill, RunResult
 from croncord.state.overlapping import running_beside
-from croncord.state.port import AgreedState
+from croncord.state.port import ReplicatedState
 from croncord.state.reconnecting import lost_attempt
 from croncord.state.worker_orders import was_given_to_worker
 
@@ -60,7 +60,7 @@ class Agent:
         self,
         *,
         name: str,
-        replica: AgreedState,
+        replica: ReplicatedState,
         runner: Runner,
         clock: Clock,
         journal: AgentJournal,
@@ -89,13 +89,13 @@ class Agent:
         self._offset = offset
         self._vault = vault
         self._pressure = pressure
-        self._told_pressure = ""
+        self._logged_pressure = ""
         self._results = ResultQueue(
             name=name,
             replica=replica,
             clock=clock,
             leader_now=self._leader_now,
-            on_agreed=self._forget,
+            on_committed=self._forget,
         )
         self._starter = Starter(
             name=name,
@@ -108,7 +108,7 @@ class Agent:
             vault=vault,
             ended_run=ended_run,
         )
-        self._news = asyncio.Event()
+        self._wakeup = asyncio.Event()
         self._tasks: dict[LogKey, asyncio.Task[None]] = {}
         """The attempts that this node tracks, until their results are committed."""
         self._launched: set[LogKey] = set()
@@ -138,16 +138,16 @@ class Agent:
     async def run(self) -> None:
         """Manage this node's runs until cancelled. Scripts keep running after that."""
         self._spawn(self._results.run())
-        unsubscribe = self._replica.subscribe(lambda *_: self._news.set())
+        unsubscribe = self._replica.subscribe(lambda *_: self._wakeup.set())
         try:
             for key in await self._runner.start():
                 self._launched.add(key)
                 self._start_task(key, self._follow(key))
             self._spawn(self._catch_up())
             while True:
-                self._news.clear()
+                self._wakeup.clear()
                 self._reconcile()
-                await self._news.wait()
+                await self._wakeup.wait()
         finally:
             unsubscribe()
             tasks = {*self._tasks.values(), *self._background}
@@ -203,13 +203,13 @@ class Agent:
             else:
                 break
         # After a disk rollback, notes may show runs as unstarted that have started since.
-        is_believed = not self._replica.status().rolled_back
-        current = set(self._mine()) if is_believed else set()
+        is_trusted = not self._replica.status().rolled_back
+        current = set(self._mine()) if is_trusted else set()
         await self._journal.forget(set(self._journal.keys()) - current - self._tasks.keys())
-        if not (is_believed and self._journal.is_whole):
+        if not (is_trusted and self._journal.is_whole):
             await self._note_unknown()
         self._is_caught_up = True
-        self._news.set()
+        self._wakeup.set()
 
     async def _note_unknown(self) -> None:
         """Mark the runs that may have started without a trace on this disk as `unknown`."""
@@ -219,7 +219,7 @@ class Agent:
                 for key, run in self._mine().items()
                 if run.state is not RunState.PENDING
                 # A run claimed with its assignment may have started despite a `claiming` note.
-                and (self._journal.note(key) is None or was_claimed_along(run))
+                and (self._journal.note(key) is None or was_claimed_on_assignment(run))
             } - self._tasks.keys()
             try:
                 await self._journal.make_whole(sorted(unknown))
@@ -291,9 +291,9 @@ class Agent:
         me = self._replica.state.nodes.get(self._name)
         # A leader that has not heard from this node would mark them as lost again.
         if me is not None and me.up and self._reconnecting is None:
-            self._reconnecting = self._spawn(self._say_that_they_run(keys[:CLAIMS]))
+            self._reconnecting = self._spawn(self._propose_reconnect(keys[:CLAIMS]))
 
-    async def _say_that_they_run(self, keys: Sequence[LogKey]) -> None:
+    async def _propose_reconnect(self, keys: Sequence[LogKey]) -> None:
         log.info("%d runs that were marked as lost are still running on this node", len(keys))
         command = ReconnectRuns(
             at=self._leader_now(), by=f"node:{self._name}", node=self._name, claims=_claims(keys)
@@ -308,7 +308,7 @@ class Agent:
             await self._clock.sleep(_RETRY_SECONDS)
         finally:
             self._reconnecting = None
-            self._news.set()
+            self._wakeup.set()
 
     def _claim_due(self, pending: dict[LogKey, Run]) -> None:
         if self._alarm is not None:
@@ -329,24 +329,24 @@ class Agent:
             and not self._is_held(run)
             and not (me is not None and was_given_to_worker(run, me))
         ]
-        short_of = self._short_of() if due else ""
-        may_claim = self._is_caught_up and not self._is_draining and not short_of
+        shortage = self._check_pressure() if due else ""
+        may_claim = self._is_caught_up and not self._is_draining and not shortage
         if due and may_claim and self._claiming is None:
             self._claiming = self._spawn(self._claim(due[:CLAIMS]))
         later = [seconds for seconds in early.values() if seconds > ahead]
         waits = [min(later) - ahead] if later else []
-        if short_of:
+        if shortage:
             waits.append(PRESSURE_LOOK_SECONDS)
         if waits:
             # Sleep in short steps: the clock may be corrected or the host suspended.
             self._alarm = self._spawn(self._wake_in(min(*waits, LOOK_SECONDS)))
 
-    def _short_of(self) -> str:
-        short_of = self._pressure()
-        if short_of != self._told_pressure:
-            self._told_pressure = short_of
-            log.warning("this node is %s", short_of or "accepting new runs again")
-        return short_of
+    def _check_pressure(self) -> str:
+        shortage = self._pressure()
+        if shortage != self._logged_pressure:
+            self._logged_pressure = shortage
+            log.warning("this node is %s", shortage or "accepting new runs again")
+        return shortage
 
     def _is_too_late(self, run: Run, now: datetime) -> bool:
         """Check whether the run's start window has passed. The leader records that."""
@@ -364,7 +364,7 @@ class Agent:
 
     async def _wake_in(self, seconds: float) -> None:
         await self._clock.sleep(seconds)
-        self._news.set()
+        self._wakeup.set()
 
     async def _claim(self, keys: Sequence[LogKey]) -> None:
         command = ClaimRuns(
@@ -384,7 +384,7 @@ class Agent:
             await self._journal.forget(refused)
         finally:
             self._claiming = None
-            self._news.set()
+            self._wakeup.set()
 
     async def _note_claims(self, keys: Sequence[LogKey]) -> None:
         """Journal the claims. A run that starts at once gets its `starting` note directly."""
@@ -452,7 +452,7 @@ class Agent:
             self._starting.discard(request.key)
         run = self._replica.state.open_runs.get(request.key.run_id)
         if run is None or run.attempt != request.key.attempt:  # it may have been marked as lost
-            self._news.set()
+            self._wakeup.set()
 
     async def _follow(self, key: LogKey) -> RunResult:
         end = await self._runner.wait(key)
@@ -484,7 +484,7 @@ class Agent:
             log.warning("could not kill run %s: %s", key.run_id, error)
             await self._clock.sleep(_RETRY_SECONDS)
             self._ending.discard(key)
-            self._news.set()
+            self._wakeup.set()
             return
         command = ReportKill(
             at=self._leader_now(),
@@ -515,7 +515,7 @@ class Agent:
         except Conflict as error:  # `_run_attempt` gave up on it, and the next start adopts it
             log.warning("cannot clean up the directories of finished runs: %s", error.message)
         await self._journal.forget(keys)
-        self._news.set()
+        self._wakeup.set()
 
     def _drop(self, key: LogKey) -> None:
         self._tasks.pop(key, None)

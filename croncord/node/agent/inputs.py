@@ -18,7 +18,7 @@ from croncord.errors import CronCordError, NotFound, StoreError
 from croncord.node.agent.parameter_check import ParameterCheck, needs_check
 from croncord.node.agent.upstream_inputs import UpstreamInputs, cause_variables
 from croncord.protocol.ports import LogKey, Runner, UpstreamFiles, Vault
-from croncord.state.port import AgreedState
+from croncord.state.port import ReplicatedState
 from croncord.state.state import ClusterState
 from croncord.state.upstream_runs import FindRun, cause_chain, upstream_ids
 
@@ -60,7 +60,7 @@ class InputSource:
     def __init__(
         self,
         *,
-        replica: AgreedState,
+        replica: ReplicatedState,
         runner: Runner,
         clock: Clock,
         vault: Vault | None,
@@ -86,7 +86,9 @@ class InputSource:
                 await self._gather_upstream(key, run, spec, inputs)
             if run.given is not None:
                 try:
-                    given = await self._retried(key, lambda: self._runner.fetch_given(key, run))
+                    given = await self._retried(
+                        key, lambda: self._runner.fetch_input_files(key, run)
+                    )
                 except (CronCordError, OSError) as error:
                     raise NotStarted(f"could not fetch the run's input files: {error}") from error
                 inputs.given_files = given

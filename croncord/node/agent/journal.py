@@ -137,7 +137,7 @@ class FileJournal:
                 self._read(self._path.read_bytes())
             self._rewrite(self._text())
         except OSError as error:
-            raise self._refusal(error) from error
+            raise self._store_error(error) from error
 
     def close(self) -> None:
         if self._file >= 0:
@@ -186,7 +186,7 @@ class FileJournal:
             try:
                 await asyncio.to_thread(self._keep, text, whole)
             except OSError as error:
-                raise self._refusal(error) from error
+                raise self._store_error(error) from error
             for line in lines:  # before the next flush, which may rewrite the file
                 self._take(line, is_present=True)
 
@@ -253,7 +253,7 @@ class FileJournal:
             self._notes[key] = Note(words[0])
             (self._earlier.discard if is_present else self._earlier.add)(key)
 
-    def _refusal(self, error: OSError) -> StoreError:
+    def _store_error(self, error: OSError) -> StoreError:
         return StoreError(
             f"cannot write the record of started runs to {self._path}: {error.strerror}",
             hint="Free up space on that disk or repair it. Until then, this node starts no runs.",

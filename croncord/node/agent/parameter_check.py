@@ -71,16 +71,16 @@ def _read(parameter: Parameter, run: Run, secrets: Mapping[str, str]) -> str | N
         raise ValueError("does not accept a file")
     if parameter.kind == "file" and text:
         raise ValueError("must be an uploaded file")
-    if name in run.inherited.withheld and not has_file and text == parameter.usual_value:
+    if name in run.inherited.withheld and not has_file and text == parameter.default_value:
         raise ValueError(
             "was not passed on: this job shares no tag with an upstream job, or a retry replaced "
             "only some of the input files"
         )
     accepted = parameter.kind if parameter.kind in ("secret", "file") else "text"
     offered = _inherited_kind(run, name) or accepted
-    if offered != accepted and not has_file and text == parameter.usual_value:
+    if offered != accepted and not has_file and text == parameter.default_value:
         raise ValueError(f"is a {parameter.kind} parameter, but the workflow has a {offered} value")
-    if has_file or (text and text == parameter.usual_value):  # checked when the job was saved
+    if has_file or (text and text == parameter.default_value):  # checked when the job was saved
         return None
     if name not in secrets:
         return read_value(parameter, text)

@@ -14,7 +14,7 @@ from croncord.errors import CronCordError
 from croncord.node.agent.encrypted_outputs import sealed_messages
 from croncord.protocol.ports import LogKey, ProcessEnd, Vault
 from croncord.state.commands import COMMAND_BYTES_MAX, FinishRuns, RunResult
-from croncord.state.port import AgreedState
+from croncord.state.port import ReplicatedState
 
 DETAIL_CHARACTERS: Final = 1000
 
@@ -92,17 +92,17 @@ class ResultQueue:
         self,
         *,
         name: str,
-        replica: AgreedState,
+        replica: ReplicatedState,
         clock: Clock,
         leader_now: Callable[[], datetime],
-        on_agreed: Callable[[Sequence[RunResult]], Awaitable[None]],
+        on_committed: Callable[[Sequence[RunResult]], Awaitable[None]],
     ) -> None:
-        """`on_agreed` is called with the results that no longer need to be stored."""
+        """`on_committed` is called with the results that no longer need to be stored."""
         self._name = name
         self._replica = replica
         self._clock = clock
         self._leader_now = leader_now
-        self._on_agreed = on_agreed
+        self._on_committed = on_committed
         self._results: list[RunResult] = []
         self._arrived = asyncio.Event()
 
@@ -137,7 +137,7 @@ class ResultQueue:
                     "the cluster rejected %d run results: %s", len(batch), outcome.refusal.message
                 )
             pause_seconds = FIRST_PAUSE_SECONDS
-            await self._on_agreed(batch)
+            await self._on_committed(batch)
             del self._results[: len(batch)]
             if not self._results:
                 self._arrived.clear()

@@ -22,22 +22,22 @@ from croncord.node.agent.result_queue import unstarted
 from croncord.node.pace import Pace
 from croncord.protocol.ports import LaunchRequest, LogKey, Runner, Vault
 from croncord.state.commands import RunResult
-from croncord.state.port import AgreedState
+from croncord.state.port import ReplicatedState
 
 LATE_SECONDS: Final = 5.0
 """A start that is later than this, e.g. after a suspend or restart, is first confirmed with the
 cluster."""
 HEAD_START_SECONDS: Final = 0.4
 """Lead time for journaling a start and creating its shim, which then waits for the start time."""
-CROWD_HEAD_START_SECONDS: Final = 2.0
+BURST_HEAD_START_SECONDS: Final = 2.0
 """Lead time for a run in a burst, here or on nodes that may share this host. In effect, it is
 prepared as soon as it is claimed."""
-GIVEN_EARLY_SECONDS: Final = 1.5
+ASSIGNED_EARLY_SECONDS: Final = 1.5
 """A run assigned earlier than this is part of a burst, because the leader assigns those sooner."""
 SET_BACK_SECONDS: Final = 10.0
 """Runs are claimed two seconds ahead, so a longer wait than this means a clock was set back."""
 
-_LOOK_SECONDS = 1.0
+_POLL_SECONDS = 1.0
 _RETRY_SECONDS = 0.5
 
 
@@ -52,7 +52,7 @@ class Starter:
         self,
         *,
         name: str,
-        replica: AgreedState,
+        replica: ReplicatedState,
         clock: Clock,
         leader_now: Callable[[], datetime],
         journal: AgentJournal,
@@ -122,7 +122,7 @@ class Starter:
     async def _start_with(self, key: LogKey, job: Job, inputs: Inputs) -> RunResult | None:
         run = self._current(key)
         note = self._journal.note(key)
-        needs_no_note = note is Note.STARTING or (note is None and was_claimed_along(run))
+        needs_no_note = note is Note.STARTING or (note is None and was_claimed_on_assignment(run))
         if run.kill is None and not needs_no_note:
             try:
                 await self._journal.write(Note.STARTING, [key])
@@ -173,13 +173,13 @@ class Starter:
             wait_seconds = round(max(by_leader, by_machine) - head_start_seconds(run), 3)
             if wait_seconds > 0:
                 # Sleep in short steps, because the clock or its offset may be corrected meanwhile.
-                await self._clock.sleep(min(wait_seconds, _LOOK_SECONDS))
+                await self._clock.sleep(min(wait_seconds, _POLL_SECONDS))
             elif not is_confirmed and _lateness_seconds(run, by_leader) > LATE_SECONDS:
-                is_confirmed = await self._ask_again()
+                is_confirmed = await self._catch_up()
             else:
                 return run
 
-    async def _ask_again(self) -> bool:
+    async def _catch_up(self) -> bool:
         """Catch up with the replicated state, and return whether that succeeded."""
         try:
             await self._replica.barrier()
@@ -210,7 +210,7 @@ def _lateness_seconds(run: Run, early_seconds: float) -> float:
     return -early_seconds - max(0.0, claimed_late.total_seconds())
 
 
-def was_claimed_along(run: Run) -> bool:
+def was_claimed_on_assignment(run: Run) -> bool:
     """Check whether a due run was assigned and claimed at once, so it needs no journal entry."""
     return run.claimed_at is not None and run.due_at <= run.claimed_at == run.assigned_at
 
@@ -218,9 +218,9 @@ def was_claimed_along(run: Run) -> bool:
 def head_start_seconds(run: Run) -> float:
     """Return how long before its start time a run is prepared."""
     # Not `due_at`, because jitter or a delay shifts it, and such a run is not part of a burst.
-    given_ahead = run.nominal_time - (run.assigned_at or run.nominal_time)
-    is_one_of_many = given_ahead.total_seconds() > GIVEN_EARLY_SECONDS
-    return CROWD_HEAD_START_SECONDS if is_one_of_many else HEAD_START_SECONDS
+    assigned_ahead = run.nominal_time - (run.assigned_at or run.nominal_time)
+    is_in_burst = assigned_ahead.total_seconds() > ASSIGNED_EARLY_SECONDS
+    return BURST_HEAD_START_SECONDS if is_in_burst else HEAD_START_SECONDS
 
 
 def _request(run: Run, job: Job, node: str, inputs: Inputs) -> LaunchRequest:

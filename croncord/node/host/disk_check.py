@@ -8,7 +8,7 @@ from croncord.domain.health import HealthCheck
 from croncord.errors import StoreError
 from croncord.state.port import Replica
 
-TOLD_SECONDS: Final = 3600.0
+ROLLBACK_WARNING_SECONDS: Final = 3600.0
 """How long a disk rollback is reported after the resync, which itself takes only seconds."""
 
 
@@ -44,8 +44,8 @@ class DiskCheck:
             if error := failure():
                 refusals[name] = f"{error.message}. {error.hint}"
         if refusals:
-            told = f"cannot write the {' and the '.join(refusals)} to disk"
-            yield HealthCheck("disks", "bad", told, next(iter(refusals.values())))
+            message_text = f"cannot write the {' and the '.join(refusals)} to disk"
+            yield HealthCheck("disks", "bad", message_text, next(iter(refusals.values())))
         elif shortage := self._no_room():
             advice = "Raise the node's log storage limit (--output-bytes), free up disk space, or reduce log retention."
             yield HealthCheck("disks", "warning", f"run logs are being dropped: {shortage}", advice)
@@ -54,14 +54,16 @@ class DiskCheck:
         now = self._clock.monotonic()
         if not status.is_settled or self._filled_at is None:
             self._filled_at = now
-        if now - self._filled_at <= TOLD_SECONDS:
-            told = "the node's data was rolled back, for example by restoring a VM snapshot; "
+        if now - self._filled_at <= ROLLBACK_WARNING_SECONDS:
+            message_text = (
+                "the node's data was rolled back, for example by restoring a VM snapshot; "
+            )
             if not status.is_settled:
-                told += "the node is resyncing from the cluster and does not vote until it has caught up"
+                message_text += "the node is resyncing from the cluster and does not vote until it has caught up"
             else:
-                told += "the node has resynced from the cluster"
+                message_text += "the node has resynced from the cluster"
             advice = (
                 "No committed data was lost. Next time, start the node with an empty data directory instead of "
                 "restoring a snapshot."
             )
-            yield HealthCheck("disks", "warning", told, advice)
+            yield HealthCheck("disks", "warning", message_text, advice)

@@ -21,7 +21,7 @@ def own_addresses() -> list[str]:
 
 def is_held_through(file: Path, host: str, port: int) -> bool:
     """Check that the port is in use, and only by processes that have `file` open."""
-    in_the_way = [
+    conflicting = [
         listener.pid
         for listener in psutil.net_connections("tcp")
         if listener.status == psutil.CONN_LISTEN
@@ -29,7 +29,7 @@ def is_held_through(file: Path, host: str, port: int) -> bool:
         and listener.laddr.port == port
         and (listener.laddr.ip == host or is_wildcard(host) or is_wildcard(listener.laddr.ip))
     ]
-    return bool(in_the_way) and all(pid and _holds(pid, file.resolve()) for pid in in_the_way)
+    return bool(conflicting) and all(pid and _holds(pid, file.resolve()) for pid in conflicting)
 
 
 def _holds(pid: int, file: Path) -> bool:

@@ -25,7 +25,7 @@ from croncord.errors import (
 )
 from croncord.net.peer_auth import PeerSigner
 from croncord.protocol.peer_status import PeerStatus
-from croncord.protocol.ports import LogKey, LogStatus, SearchAnswer, SearchOrder
+from croncord.protocol.ports import LogKey, LogSearchRequest, LogStatus, SearchAnswer
 from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.text.os_errors import os_error_text
 from croncord.tls.node_certificate import NodeTls
@@ -48,7 +48,7 @@ ROWS_BYTES_MAX: Final = 64 * 1024 * 1024
 _Answer = TypeVar("_Answer")
 
 _decode_reading = msgspec.msgpack.Decoder(ClockReading).decode
-_decode_sightings = msgspec.msgpack.Decoder(tuple[NodeReport, ...]).decode
+_decode_reports = msgspec.msgpack.Decoder(tuple[NodeReport, ...]).decode
 _decode_status = msgspec.msgpack.Decoder(LogStatus).decode
 _decode_flags = msgspec.msgpack.Decoder(list[bool]).decode
 _decode_statuses = msgspec.msgpack.Decoder(list[LogStatus | None]).decode
@@ -93,7 +93,7 @@ class HttpPeers:
         """Send vitals to the leader and return its reports of all nodes. Raises Unreachable."""
         body = msgspec.msgpack.encode(vitals)
         answer = await self._call("POST", leader_http, "vitals", body=body)
-        return _decoded(_decode_sightings, answer, leader_http)
+        return _decoded(_decode_reports, answer, leader_http)
 
     async def status(self, node_http: str) -> PeerStatus:
         """Return a node's status. Raises Unreachable, or NotFound for an older release."""
@@ -114,7 +114,7 @@ class HttpPeers:
             ) as response:
                 return response.status == 200
         except (aiohttp.ClientError, OSError) as error:
-            raise Unreachable(f"{node_http} is not responding: {_why(error)}") from error
+            raise Unreachable(f"{node_http} is not responding: {_error_text(error)}") from error
 
     async def clock(self, node_http: str) -> ClockReading:
         """Read a node's clock. Raises Unreachable, or NotFound for an older release."""
@@ -181,7 +181,7 @@ class HttpPeers:
         answer = await self._call("POST", node_http, "logs/whole", body=body)
         return _decoded(_decode_outputs, answer, node_http)
 
-    async def log_search(self, node_http: str, order: SearchOrder) -> SearchAnswer:
+    async def log_search(self, node_http: str, order: LogSearchRequest) -> SearchAnswer:
         """Search the logs stored on another node. Raises Unreachable."""
         answer = await self._call(
             "POST",
@@ -267,7 +267,7 @@ class HttpPeers:
                     async for data in response.content.iter_chunked(STREAM_BYTES):
                         offset += len(data)
                         yield data
-            except _QuietError:
+            except _ReadTimeoutError:
                 if not (follow and has_answered):
                     raise
             else:
@@ -338,13 +338,13 @@ class HttpPeers:
                 allow_redirects=False,
             ) as response:
                 if response.status != 200:
-                    raise await _refusal(response, node_http)
+                    raise await _response_error(response, node_http)
                 yield response
         except aiohttp.SocketTimeoutError as error:
-            raise _QuietError(f"{node_http} sent no data for {read_seconds:g} s") from error
+            raise _ReadTimeoutError(f"{node_http} sent no data for {read_seconds:g} s") from error
         except (aiohttp.ClientError, OSError) as error:
             # A connect timeout raises TimeoutError, which is an OSError.
-            raise Unreachable(f"{node_http} is not responding: {_why(error)}") from error
+            raise Unreachable(f"{node_http} is not responding: {_error_text(error)}") from error
 
     def _secured(self, url: URL) -> URL:
         if self._tls is None or not self._tls.required or url.scheme == "https":
@@ -362,17 +362,17 @@ class RefusedCall(Unreachable):
         self.reason = reason
 
 
-class _QuietError(Unreachable):
+class _ReadTimeoutError(Unreachable):
     """No data arrived within the read timeout."""
 
 
-def _why(error: Exception) -> str:
+def _error_text(error: Exception) -> str:
     if isinstance(error, aiohttp.ClientConnectorCertificateError):
         return f"its TLS certificate is invalid: {error.certificate_error}"
     return os_error_text(error)
 
 
-async def _refusal(response: aiohttp.ClientResponse, node_http: str) -> CronCordError:
+async def _response_error(response: aiohttp.ClientResponse, node_http: str) -> CronCordError:
     detail = (await response.content.read(1000)).decode(errors="replace")
     if response.status == 404:
         return NotFound(f"{node_http} does not have the requested data")

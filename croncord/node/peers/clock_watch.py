@@ -35,7 +35,7 @@ class ClockWatch:
         self._name = name
         self._replica = replica
         self._clock = clock
-        self._book = book
+        self._reports = book
         self._ask = ask
         self._asked_at: dict[str, float] = {}
 
@@ -82,8 +82,8 @@ class ClockWatch:
         leader = self._replica.status().leader
         if leader == self._name or leader is None:
             leaders = self._clock.now()
-        elif (told := self._clock.time_of(leader)) is not None:
-            leaders = told
+        elif (reported := self._clock.time_of(leader)) is not None:
+            leaders = reported
         else:  # a leader on an older release measures the offset for us
-            return self._book.offsets_ms().get(self._name, 0)
+            return self._reports.offsets_ms().get(self._name, 0)
         return round((self._clock.machine.now() - leaders).total_seconds() * 1000)

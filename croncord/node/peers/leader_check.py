@@ -17,7 +17,7 @@ PERIOD_SECONDS: Final = 1.0
 ANSWER_SECONDS: Final = 2.0
 
 
-class Asker(Protocol):
+class PeerStatusClient(Protocol):
     """The subset of `HttpPeers` that `PeerCheck` uses."""
 
     async def status(self, node_http: str) -> PeerStatus:
@@ -36,7 +36,7 @@ class PeerCheck:
         name: str,
         replica: Replica,
         clock: Clock,
-        peers: Asker,
+        peers: PeerStatusClient,
         seeds: Sequence[str] = (),
         hint: Callable[[str, str], None] = lambda _name, _raft: None,
     ) -> None:
@@ -65,7 +65,7 @@ class PeerCheck:
 
     async def look(self) -> None:
         """Poll all other nodes once, unless there is a leader with a quorum."""
-        if _is_led(self._replica.status()):
+        if _has_leader(self._replica.status()):
             self._answers = {}
             return
         nodes = self._replica.state.nodes.values()
@@ -74,12 +74,12 @@ class PeerCheck:
         answers = await asyncio.gather(*map(self._ask, urls))
         found: dict[str, PeerAnswer] = {}
         for url, answer in zip(urls, answers, strict=True):
-            name = self._meet(answer.status) or expected.get(url)
+            name = self._identify(answer.status) or expected.get(url)
             if name is not None and (answer.status is not None or name not in found):
                 found[name] = answer
-        self._answers = {} if _is_led(self._replica.status()) else found
+        self._answers = {} if _has_leader(self._replica.status()) else found
 
-    def _meet(self, status: PeerStatus | None) -> str | None:
+    def _identify(self, status: PeerStatus | None) -> str | None:
         """Return the responder's name if it belongs to this cluster, and report Raft addresses."""
         if status is None or status.name in ("", self._name):
             return None
@@ -110,5 +110,5 @@ class PeerCheck:
         return PeerAnswer(PeerStatus(has_leader=await self._peers.is_ready(http)), problem)
 
 
-def _is_led(status: ReplicaStatus) -> bool:
+def _has_leader(status: ReplicaStatus) -> bool:
     return status.leader is not None and status.has_quorum

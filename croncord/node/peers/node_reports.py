@@ -48,7 +48,7 @@ class NodeReports:
         for worker in vitals.workers:
             self._note(worker)
         self._note(msgspec.structs.replace(vitals, workers=()) if vitals.workers else vitals)
-        self._tell_progress(before)
+        self._notify_progress(before)
         return self.table()
 
     def record_registration(self, name: str) -> None:
@@ -109,7 +109,7 @@ class NodeReports:
         self._registered_at.clear()
         before = self._progress()
         self._latest = {report.vitals.name: (now - report.age_seconds, report) for report in table}
-        self._tell_progress(before)
+        self._notify_progress(before)
 
     def table(self) -> tuple[NodeReport, ...]:
         """Return all reports with their current ages."""
@@ -129,12 +129,12 @@ class NodeReports:
             del self._registered_at[gone]
 
     def _progress(self) -> dict[str, float]:
-        told: dict[str, float] = {}
+        by_key: dict[str, float] = {}
         for _, report in self._latest.values():
-            told |= report.vitals.progress
-        return told
+            by_key |= report.vitals.progress
+        return by_key
 
-    def _tell_progress(self, before: dict[str, float]) -> None:
+    def _notify_progress(self, before: dict[str, float]) -> None:
         changed = dict(self._progress().items() - before.items())
         if changed and self._on_progress is not None:
             self._on_progress(changed)
@@ -164,8 +164,8 @@ class NodeReports:
 
     def pressed(self) -> dict[str, str]:
         """Return the nodes under resource pressure, each with its shortage."""
-        told = {name: seen.vitals.pressure for name, (_, seen) in self._latest.items()}
-        return {name: pressure for name, pressure in told.items() if pressure}
+        by_key = {name: seen.vitals.pressure for name, (_, seen) in self._latest.items()}
+        return {name: pressure for name, pressure in by_key.items() if pressure}
 
     def holding_cpu(self) -> frozenset[str]:
         """Return the nodes that can enforce `limits.cpu_percent`."""

@@ -41,15 +41,15 @@ class Reporter:
         self._name = name
         self._replica = replica
         self._clock = clock
-        self._book = book
+        self._reports = book
         self._peers = peers
         self._measure = measure
         self._is_caught_up = is_caught_up
         self._reached_leader = True
-        self._told: str | None = None
+        self._last_leader: str | None = None
         """The leader that the last report was addressed to."""
         self._new_leader = asyncio.Event()
-        self._patience: asyncio.Timeout | None = None
+        self._report_timeout: asyncio.Timeout | None = None
         """Timeout of the report in progress."""
 
     async def run(self) -> None:
@@ -65,10 +65,10 @@ class Reporter:
             unwatch()
 
     def _on_status(self, status: ReplicaStatus) -> None:
-        if status.leader not in (None, self._told):
+        if status.leader not in (None, self._last_leader):
             self._new_leader.set()
-            if self._patience is not None and not self._patience.expired():
-                self._patience.reschedule(0)  # stop waiting for the previous leader
+            if self._report_timeout is not None and not self._report_timeout.expired():
+                self._report_timeout.reschedule(0)  # stop waiting for the previous leader
 
     async def _leader_changes_before(self, monotonic: float) -> bool:
         """Wait for a leader change until the deadline, so that regular reports stay on schedule."""
@@ -82,19 +82,19 @@ class Reporter:
         self._new_leader.clear()
         status = self._replica.status()
         # A node with a failing disk loses its leader, but must still report the failure.
-        self._told = status.leader or (self._told if status.refusal else None)
+        self._last_leader = status.leader or (self._last_leader if status.refusal else None)
         state = self._replica.state
         vitals = self._measure(state.load_of(self._name), status.applied_index)
         vitals = msgspec.structs.replace(vitals, is_caught_up=self._is_caught_up())
         if status.role == "leader":
-            self._book.record(vitals)
+            self._reports.record(vitals)
             return
-        leader = state.nodes.get(self._told or "")
+        leader = state.nodes.get(self._last_leader or "")
         if leader is None or self._peers is None:
             return
         try:
-            async with asyncio.timeout(2 * PERIOD_SECONDS) as self._patience:
-                self._book.adopt(await self._peers.send_vitals(leader.http, vitals))
+            async with asyncio.timeout(2 * PERIOD_SECONDS) as self._report_timeout:
+                self._reports.adopt(await self._peers.send_vitals(leader.http, vitals))
         except (CronCordError, TimeoutError) as error:
             # The leader detects missed heartbeats itself, and the next report is the retry.
             if self._reached_leader:
@@ -107,4 +107,4 @@ class Reporter:
         else:
             self._reached_leader = True
         finally:
-            self._patience = None
+            self._report_timeout = None

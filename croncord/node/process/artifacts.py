@@ -42,8 +42,8 @@ DEPTH_MAX: Final = 32
 NAME_BYTES_MAX: Final = 2000
 """Keeps an artifact's URL within the HTTP request line, even if every byte is percent-encoded."""
 NAMED_MAX: Final = 100
-"""Omitted files named in the artifact listing. The run record names `TOLD_MAX` of them."""
-TOLD_MAX: Final = 3
+"""Omitted files named in the artifact listing. The run record names `NAMED_IN_RECORD_MAX` of them."""
+NAMED_IN_RECORD_MAX: Final = 3
 
 _STORED_AT_ONCE = 4 * (HEADER_BYTES + PAYLOAD_BYTES_MAX)
 _CREATE = os.O_CREAT | os.O_WRONLY | os.O_TRUNC
@@ -57,7 +57,7 @@ async def keep_files(
 
     Idempotent. The run's result does not wait for a failing store.
     """
-    if not _left_something(order.get("files")):  # earlier releases provided no directory
+    if not _has_artifacts(order.get("files")):  # earlier releases provided no directory
         return NO_FILES, ""
     packed = None
     try:
@@ -81,7 +81,7 @@ async def keep_files(
     return files, packed["told"]
 
 
-def _left_something(directory: str | None) -> bool:
+def _has_artifacts(directory: str | None) -> bool:
     if not directory:
         return False
     try:
@@ -94,7 +94,7 @@ def _left_something(directory: str | None) -> bool:
 async def _store(logs: ScriptOutputs, key: LogKey, packed: Path, started_at: datetime) -> LogInfo:
     while True:
         try:
-            info = await _hand_over(logs, key, packed, started_at)
+            info = await _upload(logs, key, packed, started_at)
         except OutputBehind:
             continue
         if info.truncated_bytes or not info.complete:
@@ -103,9 +103,7 @@ async def _store(logs: ScriptOutputs, key: LogKey, packed: Path, started_at: dat
         return info
 
 
-async def _hand_over(
-    logs: ScriptOutputs, key: LogKey, packed: Path, started_at: datetime
-) -> LogInfo:
+async def _upload(logs: ScriptOutputs, key: LogKey, packed: Path, started_at: datetime) -> LogInfo:
     at = await logs.open(key.files, started_at=started_at)
     descriptor = os.open(packed, os.O_RDONLY)
     try:
@@ -192,30 +190,30 @@ class _Packer:
         except OSError as error:
             raise _LeftOut(os_error_text(error)) from error
         try:
-            about = os.fstat(source)
-            size, sha256 = self._copy(source, about)
+            file_stat = os.fstat(source)
+            size, sha256 = self._copy(source, file_stat)
         finally:
             os.close(source)
         self._names.add(found.name)
-        executable = bool(about.st_mode & stat.S_IXUSR)
+        executable = bool(file_stat.st_mode & stat.S_IXUSR)
         self.files.append(
             KeptFile(name=found.name, size=size, sha256=sha256, executable=executable)
         )
-        self.modified_ns[found.name] = about.st_mtime_ns
+        self.modified_ns[found.name] = file_stat.st_mtime_ns
         self.bytes += size
 
-    def _copy(self, source: int, about: os.stat_result) -> tuple[int, str]:
-        if not stat.S_ISREG(about.st_mode):
+    def _copy(self, source: int, file_stat: os.stat_result) -> tuple[int, str]:
+        if not stat.S_ISREG(file_stat.st_mode):
             raise _LeftOut(SPECIAL_FILE)
-        if self._uid not in (None, about.st_uid):
+        if self._uid not in (None, file_stat.st_uid):
             raise _LeftOut("owned by another user")
-        if self.bytes + about.st_size > self._bytes_max:
+        if self.bytes + file_stat.st_size > self._bytes_max:
             raise _LeftOut(
                 f"total artifact size would exceed {self._bytes_max} bytes (limits.files_bytes)"
             )
         digest, size = hashlib.sha256(), 0
         # Ignore data appended from now on.
-        while piece := os.read(source, min(_STORED_AT_ONCE, about.st_size - size)):
+        while piece := os.read(source, min(_STORED_AT_ONCE, file_stat.st_size - size)):
             digest.update(piece)
             size += len(piece)
             self.write(piece)
@@ -265,20 +263,20 @@ def _pack(directory: Path, order: Mapping[str, Any]) -> dict[str, Any]:
         "count": len(packer.files),
         "bytes": packer.bytes,
         "left_out": count,
-        "told": _told(left_out, count),
+        "told": _omitted_message(left_out, count),
     }
     rundir.write_json(str(directory), rundir.PACKED, packed)
     return packed
 
 
-def _told(left_out: list[LeftOutFile], count: int) -> str:
+def _omitted_message(left_out: list[LeftOutFile], count: int) -> str:
     """Return the run record's message about omitted artifacts."""
     if not count:
         return ""
     named = "; ".join(
         f"{json.dumps(file.name[:100], ensure_ascii=False)}: {file.reason}"
-        for file in left_out[:TOLD_MAX]
+        for file in left_out[:NAMED_IN_RECORD_MAX]
     )
-    more = f" and {count - TOLD_MAX} more" if count > TOLD_MAX else ""
+    more = f" and {count - NAMED_IN_RECORD_MAX} more" if count > NAMED_IN_RECORD_MAX else ""
     files = "1 artifact was" if count == 1 else f"{count} artifacts were"
     return f"{files} not stored ({named}{more})"

@@ -20,12 +20,12 @@ class Crowd:
     def __init__(self, instant: float) -> None:
         self._instant = instant
         self._unstarted = 0
-        self._dispersed = asyncio.Event()
-        self._patience: asyncio.TimerHandle | None = None
+        self._released = asyncio.Event()
+        self._timer: asyncio.TimerHandle | None = None
 
     def joined_by(self, instant: float) -> "Crowd":
         """Add a script and return its burst: this one or a new one."""
-        is_open = not self._dispersed.is_set() and abs(instant - self._instant) < TOGETHER_SECONDS
+        is_open = not self._released.is_set() and abs(instant - self._instant) < TOGETHER_SECONDS
         if not is_open:
             return Crowd(instant).joined_by(instant)
         self._unstarted += 1
@@ -35,14 +35,14 @@ class Crowd:
         """Record that one script has started or never will."""
         self._unstarted -= 1
         if not self._unstarted:
-            self._dispersed.set()
-            if self._patience is not None:
-                self._patience.cancel()
-        elif self._patience is None:
+            self._released.set()
+            if self._timer is not None:
+                self._timer.cancel()
+        elif self._timer is None:
             seconds = max(0.0, self._instant - time.monotonic()) + PATIENCE_SECONDS
-            self._patience = asyncio.get_running_loop().call_later(seconds, self._dispersed.set)
+            self._timer = asyncio.get_running_loop().call_later(seconds, self._released.set)
 
     async def all_started(self) -> None:
         """Wait until all have started or the wait times out; return at once before the due time."""
         if time.monotonic() >= self._instant:
-            await self._dispersed.wait()
+            await self._released.wait()

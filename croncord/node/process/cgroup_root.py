@@ -151,11 +151,11 @@ def _find_home(label: str, proc: Path, systemd: Path) -> CgroupRoot:
             lacking = f"the cgroup {unified.own} is not delegated to the daemon"
         else:
             places[MEMBERS], own = base / name, unified.own
-            enabled, lacking = _hand_on(base, base / name)
+            enabled, lacking = _enable_controllers(base, base / name)
             places |= dict.fromkeys(enabled, base / name)
     if os.geteuid() == 0:
-        handed = _handed_version_1(found, is_systemd=systemd.exists())
-        places |= _version_1(handed, places, name)
+        delegated = _delegated_version_1(found, is_systemd=systemd.exists())
+        places |= _version_1(delegated, places, name)
     if set(_CONTROLLERS) <= places.keys():
         lacking = ""
     return CgroupRoot(places, lacking, own)
@@ -170,7 +170,7 @@ def _base(own: Path, *, is_systemd: bool) -> Path | None:
     return None
 
 
-def _hand_on(base: Path, home: Path) -> tuple[list[str], str]:
+def _enable_controllers(base: Path, home: Path) -> tuple[list[str], str]:
     """Enable the controllers for `home`; return the enabled ones and why any is missing."""
     offered = (base / "cgroup.controllers").read_text().split()
     enabled: list[str] = []
@@ -199,7 +199,7 @@ def _enable(controller: str, group: Path) -> None:
         control.write_text(f"+{controller}")
 
 
-def _handed_version_1(found: list[Hierarchy], *, is_systemd: bool) -> list[Hierarchy]:
+def _delegated_version_1(found: list[Hierarchy], *, is_systemd: bool) -> list[Hierarchy]:
     controlled = [one for one in found if one.controllers and _is_writable(one.own)]
     if not is_systemd:
         return controlled
@@ -208,11 +208,11 @@ def _handed_version_1(found: list[Hierarchy], *, is_systemd: bool) -> list[Hiera
     return [one for one in controlled if one.inner in marked]
 
 
-def _version_1(handed: list[Hierarchy], known: Mapping[str, Path], name: str) -> dict[str, Path]:
+def _version_1(delegated: list[Hierarchy], known: Mapping[str, Path], name: str) -> dict[str, Path]:
     """Return v1 directories for the controllers, and for membership, that `known` lacks."""
     homes: dict[str, Path] = {}
     for role in (*_CONTROLLERS, *(() if MEMBERS in known else (_FREEZER,))):
-        own = next((one.own for one in handed if role in one.controllers), None)
+        own = next((one.own for one in delegated if role in one.controllers), None)
         if role not in known and own is not None:
             homes[role] = own / name  # created by the first run that needs it
     freezer = homes.pop(_FREEZER, None)

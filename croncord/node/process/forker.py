@@ -32,7 +32,7 @@ class Declined(Exception):
 
 
 @dataclass
-class _Wish:
+class _ForkRequest:
     request: bytes
     ready: asyncio.Future[Meta | None]
     sent_to: socket.socket | None = None
@@ -56,7 +56,7 @@ class Forker:
         self._process: subprocess.Popen[bytes] | None = None
         self._socket: socket.socket | None = None
         self._numbers = itertools.count(1)
-        self._waiting: dict[str, _Wish] = {}
+        self._waiting: dict[str, _ForkRequest] = {}
         self._reader: asyncio.Task[None] | None = None
         self._sending = asyncio.Lock()
         self._asking = threading.Lock()
@@ -82,15 +82,15 @@ class Forker:
         number = str(next(self._numbers))
         request = "".join(f"{field}\0" for field in (number, *fields))
         ready = self._reader.get_loop().create_future()
-        wish = _Wish(request.encode(errors="surrogateescape"), ready)
+        pending = _ForkRequest(request.encode(errors="surrogateescape"), ready)
         with (
             self._asking,
             contextlib.suppress(OSError),
         ):  # buffer full or zygote dead: `answer` sends it
-            self._waiting[number] = wish
+            self._waiting[number] = pending
             if (zygote := self._socket) is not None:
-                zygote.send(wish.request)
-                wish.sent_to = zygote
+                zygote.send(pending.request)
+                pending.sent_to = zygote
         return number
 
     async def answer(self, number: str) -> Meta | None:
@@ -99,13 +99,13 @@ class Forker:
         Raises StartRefused if no shim could be created and nothing was started, or Declined if
         another zygote must handle the request.
         """
-        wish = self._waiting[number]
+        pending = self._waiting[number]
         try:
-            if self.has_given_up and not wish.ready.done():
+            if self.has_given_up and not pending.ready.done():
                 raise Declined(_KEEPS_DYING)
-            if wish.sent_to is None:
-                await self._send(wish)
-            return await wish.ready
+            if pending.sent_to is None:
+                await self._send(pending)
+            return await pending.ready
         finally:
             del self._waiting[number]
 
@@ -145,17 +145,17 @@ class Forker:
             await asyncio.to_thread(self._process.wait)
         self._process = None
 
-    async def _send(self, wish: _Wish) -> None:
+    async def _send(self, pending: _ForkRequest) -> None:
         # If the zygote has died, the reader replaces it and resends the request.
         async with self._sending:
             with contextlib.suppress(ConnectionError):
-                if self._socket is not None and self._socket is not wish.sent_to:
-                    wish.sent_to = self._socket
-                    await asyncio.get_running_loop().sock_sendall(self._socket, wish.request)
+                if self._socket is not None and self._socket is not pending.sent_to:
+                    pending.sent_to = self._socket
+                    await asyncio.get_running_loop().sock_sendall(self._socket, pending.request)
 
-    def _unanswered(self) -> list[_Wish]:
+    def _unanswered(self) -> list[_ForkRequest]:
         with self._asking:
-            return [wish for wish in self._waiting.values() if not wish.ready.done()]
+            return [pending for pending in self._waiting.values() if not pending.ready.done()]
 
     async def _read(self) -> None:
         loop = asyncio.get_running_loop()
@@ -171,15 +171,15 @@ class Forker:
 
     def _on_message(self, message: dict[str, Any]) -> None:
         self._deaths = 0
-        wish = self._waiting.get(message["wish"])
-        if wish is None or wish.ready.done():
+        pending = self._waiting.get(message["wish"])
+        if pending is None or pending.ready.done():
             return
         if message["event"] == "failed":
-            wish.ready.set_exception(StartRefused(message["detail"]))
+            pending.ready.set_exception(StartRefused(message["detail"]))
         elif message["event"] == "declined":
-            wish.ready.set_exception(Declined(message["detail"]))
+            pending.ready.set_exception(Declined(message["detail"]))
         else:
-            wish.ready.set_result(message["meta"])
+            pending.ready.set_result(message["meta"])
 
     async def _replace(self) -> None:
         """Restart the zygote and resend the unanswered requests.
@@ -191,8 +191,8 @@ class Forker:
         self._deaths += 1
         if self._deaths >= _TRIES and self._is_optional:
             self.has_given_up = True
-            for wish in self._unanswered():
-                wish.ready.set_exception(Declined(_KEEPS_DYING))
+            for pending in self._unanswered():
+                pending.ready.set_exception(Declined(_KEEPS_DYING))
             log.warning(
                 "%s keeps crashing; using the Python shim (run supervisor) for all runs",
                 self._command[0],
@@ -200,14 +200,14 @@ class Forker:
             return
         log.warning("the process that starts scripts exited; restarting it")
         if self._deaths >= _TRIES:
-            for wish in self._unanswered():
-                wish.ready.set_exception(StartRefused(_KEEPS_DYING))
+            for pending in self._unanswered():
+                pending.ready.set_exception(StartRefused(_KEEPS_DYING))
             await asyncio.sleep(_PAUSE_SECONDS)
         try:
             self._spawn()
         except OSError as error:  # counts as a crash: the reader finds no socket and retries
             log.warning("cannot restart the process that starts scripts: %s", error)
             return
-        for wish in self._unanswered():
-            if not wish.ready.done():  # it may have been cancelled while earlier ones were sent
-                await self._send(wish)
+        for pending in self._unanswered():
+            if not pending.ready.done():  # it may have been cancelled while earlier ones were sent
+                await self._send(pending)

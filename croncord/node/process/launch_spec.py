@@ -210,7 +210,7 @@ def _write_outside(draft: Draft) -> None:
         _place_script(homes.script, account, draft.script)
         os.chown(homes.script, account.uid, account.gid)
     if homes.files:
-        _let_pass(homes.files, account)
+        _allow_traversal(homes.files, account)
         _place_files(homes.files, account, draft.request)
 
 
@@ -226,7 +226,7 @@ def _write_directory(draft: Draft) -> None:
     if draft.homes.script:  # keep a copy of the executed script here too
         _write(f"{here}/{rundir.SCRIPT}", draft.script, 0o500)
     else:
-        _let_pass(here, account)
+        _allow_traversal(here, account)
         _place_script(here, account, draft.script)
         _place_files(here, account, request)
     os.rename(here, draft.directory)
@@ -328,7 +328,7 @@ def _homes(runs: Path, directory: str, account: Account, request: LaunchRequest)
         return _Homes()
     place = next(filter(_is_open_to_all, usable_temp_dirs(SHARED_MEMORY)), None)
     if place is None:
-        closed = (str(path) for path in (runs, *runs.parents) if not _lets_pass(path))
+        closed = (str(path) for path in (runs, *runs.parents) if not _is_traversable(path))
         raise StartRefused(
             f"cannot store the script where the user {account.name} can read it: the user cannot access the data directory, "
             "and no writable temporary directory has free space; "
@@ -339,7 +339,7 @@ def _homes(runs: Path, directory: str, account: Account, request: LaunchRequest)
     return _Homes(outside(), "" if request.files_bytes is None else outside())
 
 
-def _let_pass(directory: str, account: Account) -> None:
+def _allow_traversal(directory: str, account: Account) -> None:
     if account.is_other:
         os.chmod(directory, 0o711)  # noqa: S103  what lies in it is that user's alone
 
@@ -354,15 +354,15 @@ def _named_files(request: LaunchRequest) -> dict[str, str]:
     """Return the environment variables that name files, with their relative paths."""
     if request.files_bytes is None:
         return {}
-    told = {"CRONCORD_FILES": rundir.FILES}
+    paths = {"CRONCORD_FILES": rundir.FILES}
     if request.upstream_files:
-        told["CRONCORD_UPSTREAM_FILES"] = rundir.UPSTREAM
+        paths["CRONCORD_UPSTREAM_FILES"] = rundir.UPSTREAM
     if request.upstream_runs:
-        told["CRONCORD_UPSTREAM_RUNS"] = rundir.UPSTREAM_RUNS
+        paths["CRONCORD_UPSTREAM_RUNS"] = rundir.UPSTREAM_RUNS
     if request.given_files:
         for file in request.given_files.glob("*/*"):
-            told[file.parent.name] = f"{rundir.GIVEN}/{file.parent.name}/{file.name}"
-    return told
+            paths[file.parent.name] = f"{rundir.GIVEN}/{file.parent.name}/{file.name}"
+    return paths
 
 
 def _place_files(here: str, account: Account, request: LaunchRequest) -> None:
@@ -384,10 +384,10 @@ def _place_files(here: str, account: Account, request: LaunchRequest) -> None:
 
 
 def _is_open_to_all(directory: Path) -> bool:
-    return all(map(_lets_pass, (directory, *directory.parents)))
+    return all(map(_is_traversable, (directory, *directory.parents)))
 
 
-def _lets_pass(directory: Path) -> bool:
+def _is_traversable(directory: Path) -> bool:
     return bool(directory.stat().st_mode & 0o001)
 
 

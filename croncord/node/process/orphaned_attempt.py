@@ -89,8 +89,8 @@ def _finder(
     directory: Path, key: LogKey, group: Cgroup | None, shim: Process | None = None
 ) -> Callable[[], Iterator[Process]]:
     marks = marks_of(key.run_id, key.attempt)
-    said = rundir.read_json(str(directory), rundir.MAIN)
-    main = (said["pid"], said["started"]) if said else None
+    main_info = rundir.read_json(str(directory), rundir.MAIN)
+    main = (main_info["pid"], main_info["started"]) if main_info else None
     roots = () if shim is None else (shim.pid,)
     return lambda: find_processes(marks, roots=roots, main=main, group=group)
 

@@ -35,7 +35,7 @@ log = logging.getLogger(__name__)
 PROGRESS_MAX: Final = 200
 """Maximum number of runs that report live progress, because the table is sent to every node."""
 
-STOPPED_LOOK_SECONDS: Final = 1.0
+STOPPED_CHECK_SECONDS: Final = 1.0
 """Interval of the check for stopped shims. A script can stop its own shim."""
 
 BEGINNING_SECONDS: Final = 0.003
@@ -74,7 +74,7 @@ class ProcessRunner:
         self._groups = groups
         self._forker = Launcher(python, runs)
         self._attempts: dict[LogKey, _Attempt] = {}
-        self._crowd = Crowd(0.0)
+        self._burst = Crowd(0.0)
         self._pace = Pace()
         self._watch: asyncio.Task[None] | None = None
 
@@ -95,14 +95,14 @@ class ProcessRunner:
 
     def progress(self) -> dict[str, float]:
         """Return the `::progress` percentage of running scripts, by run ID."""
-        told: dict[str, float] = {}
+        percentages: dict[str, float] = {}
         for key, attempt in self._attempts.items():
             percent = attempt.supervision.progress
             if percent is not None and not attempt.end.done():
-                told[key.run_id] = percent
-                if len(told) >= PROGRESS_MAX:
+                percentages[key.run_id] = percent
+                if len(percentages) >= PROGRESS_MAX:
                     break
-        return told
+        return percentages
 
     def script_seconds(self) -> dict[str, float]:
         """Return the elapsed time of each running script, by run ID."""
@@ -115,7 +115,7 @@ class ProcessRunner:
 
     async def start(self) -> list[LogKey]:
         """Start the zygote, then adopt and return the attempts from before a restart."""
-        keys = await asyncio.to_thread(self._survey)
+        keys = await asyncio.to_thread(self._recover_attempts)
         await self._forker.start()
         if not self._groups.is_used:
             log.info("runs will not use cgroups: %s", self._groups.lacking)
@@ -123,7 +123,7 @@ class ProcessRunner:
         for key in keys:
             supervision, launched = self._supervision(key), asyncio.Event()
             launched.set()
-            self._admit(supervision, launched, supervision.see_through())
+            self._admit(supervision, launched, supervision.supervise())
         return keys
 
     async def launch(self, request: LaunchRequest) -> None:
@@ -131,8 +131,8 @@ class ProcessRunner:
         attempt = self._attempts.get(request.key)
         if attempt is None:
             supervision, launched = self._supervision(request.key), asyncio.Event()
-            story = self._run(request, supervision, launched)
-            attempt = self._admit(supervision, launched, story)
+            lifecycle = self._run(request, supervision, launched)
+            attempt = self._admit(supervision, launched, lifecycle)
         await attempt.launched.wait()
 
     async def fetch_files(self, key: LogKey, before: Sequence[Run]) -> UpstreamFiles:
@@ -144,7 +144,7 @@ class ProcessRunner:
             await asyncio.to_thread(shutil.rmtree, place, ignore_errors=True)
             raise
 
-    async def fetch_given(self, key: LogKey, run: Run) -> Path:
+    async def fetch_input_files(self, key: LogKey, run: Run) -> Path:
         """Download the run's input files into a new directory and return its path.
 
         Each parameter gets a subdirectory. Raises CronCordError, OSError.
@@ -216,9 +216,9 @@ class ProcessRunner:
         self,
         supervision: Supervision,
         launched: asyncio.Event,
-        story: Coroutine[Any, Any, ProcessEnd],
+        lifecycle: Coroutine[Any, Any, ProcessEnd],
     ) -> _Attempt:
-        end = asyncio.create_task(story)
+        end = asyncio.create_task(lifecycle)
         end.add_done_callback(lambda _: supervision.close())
         attempt = self._attempts[supervision.key] = _Attempt(supervision, launched, end)
         return attempt
@@ -227,7 +227,7 @@ class ProcessRunner:
         self, request: LaunchRequest, supervision: Supervision, launched: asyncio.Event
     ) -> ProcessEnd:
         now_ms = milliseconds(self._clock.now())
-        crowd = self._crowd = self._crowd.joined_by(request.not_before)
+        crowd = self._burst = self._burst.joined_by(request.not_before)
         try:
             try:
                 ordering = partial(self._order, request, now_ms, supervision)
@@ -252,7 +252,7 @@ class ProcessRunner:
         await asyncio.sleep(BEGINNING_SECONDS)
         await crowd.all_started()
         await self._pace.turn()
-        return await supervision.see_through()
+        return await supervision.supervise()
 
     def _order(self, request: LaunchRequest, now_ms: int, supervision: Supervision) -> Answer:
         """Write the run directory and request a shim, without a round trip to the event loop."""
@@ -272,14 +272,14 @@ class ProcessRunner:
 
     async def _keep_awake(self) -> None:
         while True:
-            await asyncio.sleep(STOPPED_LOOK_SECONDS)
+            await asyncio.sleep(STOPPED_CHECK_SECONDS)
             for attempt in tuple(self._attempts.values()):
                 if not attempt.end.done():
                     # Possibly out of file descriptors. The next check retries.
                     with contextlib.suppress(OSError):
                         attempt.supervision.shim.keep_awake()
 
-    def _survey(self) -> list[LogKey]:
+    def _recover_attempts(self) -> list[LogKey]:
         """Return the attempts from before a restart, and remove those that never started."""
         self._runs.mkdir(mode=0o711, parents=True, exist_ok=True)
         launch_spec.remove_drafts(self._runs)

@@ -38,17 +38,17 @@ class ShimLink(asyncio.Protocol):
     def ask_for_news(self) -> None:
         """Request that `news` be set when the shim next writes to the spool."""
         self.news.clear()
-        self._say(b"r\n")
+        self._send(b"r\n")
 
     def ask_to_kill(self, grace_seconds: int) -> None:
         """Request a kill of the process tree. `signalled` is set once it has started."""
-        self._say(b"k %d\n" % grace_seconds)
+        self._send(b"k %d\n" % grace_seconds)
 
     def close(self) -> None:
         if self._transport is not None:
             self._transport.close()
 
-    def _say(self, line: bytes) -> None:
+    def _send(self, line: bytes) -> None:
         if isinstance(self._transport, asyncio.WriteTransport) and not self.is_lost:
             self._transport.write(line)
         elif self.is_lost:  # the shim can no longer set the event

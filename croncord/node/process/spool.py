@@ -42,17 +42,17 @@ class Spool:
         waiting = min(end, os.fstat(self._descriptor).st_size) - offset
         data = os.pread(self._descriptor, min(READ_BYTES, max(0, waiting)), offset)
         self.frames, _ = decode_frames(data)
-        sound = 0
+        valid_bytes = 0
         for count, frame in enumerate(self.frames):
             if frame.stream not in _STREAMS:  # zeros after a power failure
                 del self.frames[count:]
                 break
-            sound += frame.size
+            valid_bytes += frame.size
             if frame.stream == END:
                 self.result = frame.payload
                 del self.frames[count + 1 :]
                 break
-        return data[:sound]
+        return data[:valid_bytes]
 
     def ends_at(self, offset: int, result: bytes) -> bool:
         """Check whether the end frame with that payload ends at `offset`."""

@@ -92,7 +92,7 @@ class Supervision:
             self._spool = Spool(self._directory)
         return self._spool
 
-    async def see_through(self) -> ProcessEnd:
+    async def supervise(self) -> ProcessEnd:
         """Store and finalize the log, then return the attempt's result.
 
         Raises OSError. The caller must always call `close` afterwards.
@@ -108,7 +108,7 @@ class Supervision:
         except CronCordError as error:  # the result matters more than the log
             log.exception("could not store the logs of run %s", self.key.run_id)
             note = f"could not store the run's logs: {error.message}"
-        text = spool.result or self._written_result() or await self._settle(spool, None)
+        text = spool.result or self._written_result() or await self._ensure_result(spool, None)
         result: dict[str, Any] = json.loads(text)
         if self.shim.forced_at is not None and result["outcome"] == "exited":
             # The shim kept running and cannot know that the daemon killed the script.
@@ -131,7 +131,7 @@ class Supervision:
         """Return the messages and the unmasked outputs. The shim's record overrides the log."""
         if not is_log_read:  # the store rejected the log, so reading stopped early
             self._messages, self._excerpt = MessageReader(), Excerpt()
-            await self._listen_again(spool, sys.maxsize)
+            await self._replay(spool, sys.maxsize)
         messages = self._messages.end()
         if record := rundir.read_json(str(self._directory), rundir.OUTPUTS):
             recorded = {"outputs": record["outputs"], "rejected_outputs": record["rejected"]}
@@ -153,21 +153,21 @@ class Supervision:
         """Store and finalize the whole log. Raises the store's error if it persists."""
         while True:
             try:
-                await self._hand_over(spool)
+                await self._store_log(spool)
             except OutputBehind:
                 self._messages, self._excerpt = MessageReader(), Excerpt()
             else:
                 return
 
-    async def _hand_over(self, spool: Spool) -> None:
+    async def _store_log(self, spool: Spool) -> None:
         started_at = _instant(self.order.get("prepared_ms", 0))
         opening = functools.partial(self._logs.open, self.key, started_at=started_at)
-        at = await self._patiently(opening)
-        await self._listen_again(spool, at)
+        at = await self._with_retries(opening)
+        await self._replay(spool, at)
         result = self._written_result() if at else None
         if result is None or not spool.ends_at(at, result):
             await self._copy(spool, at)
-        self._log = await self._patiently(functools.partial(self._logs.close, self.key))
+        self._log = await self._with_retries(functools.partial(self._logs.close, self.key))
 
     async def _copy(self, spool: Spool, at: int) -> None:
         while True:
@@ -177,34 +177,34 @@ class Supervision:
             if link is not None:
                 link.ask_for_news()
             while frames := spool.read(at):
-                self._listen(spool)
+                self._parse_frames(spool)
                 appending = functools.partial(self._logs.append, self.key, at, frames)
-                at = await self._patiently(appending)
+                at = await self._with_retries(appending)
             if spool.result is not None:
                 return
             if not is_alive:
-                await self._settle(spool, at)
+                await self._ensure_result(spool, at)
             elif link is not None:
                 await link.news.wait()
             else:
                 await asyncio.sleep(_POLL_SECONDS)
 
-    async def _listen_again(self, spool: Spool, end: int) -> None:
+    async def _replay(self, spool: Spool, end: int) -> None:
         """Parse messages and the excerpt from the first `end` bytes of the spool."""
         at = 0
         while at < end and (frames := spool.read(at, end)):
-            self._listen(spool)
+            self._parse_frames(spool)
             at += len(frames)
             await asyncio.sleep(0)
         spool.result = None
 
-    def _listen(self, spool: Spool) -> None:
+    def _parse_frames(self, spool: Spool) -> None:
         self._excerpt.feed(spool.frames)
         for frame in spool.frames:
             if frame.is_output:
                 self._messages.feed(frame.stream, frame.payload)
 
-    async def _patiently(self, call: Callable[[], Awaitable[T]]) -> T:
+    async def _with_retries(self, call: Callable[[], Awaitable[T]]) -> T:
         """Retry a store call while the shim is running, and for `STORE_SECONDS` after it exits."""
         give_up_at = None
         while True:
@@ -220,7 +220,7 @@ class Supervision:
                     raise
                 await asyncio.sleep(_RETRY_SECONDS)
 
-    async def _settle(self, spool: Spool, at: int | None) -> bytes:
+    async def _ensure_result(self, spool: Spool, at: int | None) -> bytes:
         """Return the result, creating it if missing. With `at`, also write the end frame."""
         result = self._written_result()
         if result is None:

@@ -14,7 +14,7 @@ from typing import Final
 
 CHECK_SECONDS: Final = 2.0
 FINDINGS_MAX: Final = 20
-_AT_ONCE: Final = 2
+_CONCURRENCY_MAX: Final = 2
 _SHELL_ERROR = re.compile(rb"^[^\n]*?(?:line )?(\d{1,9}): (.*)$", re.MULTILINE)
 _PYTHON_CHECK = """
 import ast, sys, warnings
@@ -32,7 +32,7 @@ class SyntaxChecker:
     """Checks scripts, at most two at once."""
 
     def __init__(self) -> None:
-        self._turn = asyncio.Semaphore(_AT_ONCE)
+        self._slots = asyncio.Semaphore(_CONCURRENCY_MAX)
 
     async def check(self, script: str, language: str) -> Sequence[tuple[int, str]]:
         """Return (1-based line number, message) pairs, or nothing if the check is unavailable.
@@ -42,11 +42,11 @@ class SyntaxChecker:
         command = _command(language)
         if command is None:
             return []
-        async with self._turn:
-            said = await _read(command, script.encode(errors="replace"))
+        async with self._slots:
+            stderr_data = await _read(command, script.encode(errors="replace"))
         return [
             (int(line), message.decode(errors="replace").strip())
-            for line, message in _SHELL_ERROR.findall(said)[:FINDINGS_MAX]
+            for line, message in _SHELL_ERROR.findall(stderr_data)[:FINDINGS_MAX]
         ]
 
 
@@ -69,11 +69,11 @@ async def _read(command: Sequence[str], script: bytes) -> bytes:
     )
     try:
         async with asyncio.timeout(CHECK_SECONDS):
-            _, said = await process.communicate(script)
+            _, stderr_data = await process.communicate(script)
     except TimeoutError:
         return b""
     finally:
         if process.returncode is None:
             process.kill()
             await process.wait()
-    return said
+    return stderr_data

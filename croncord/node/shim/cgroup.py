@@ -60,11 +60,11 @@ class Cgroup:
         for directory in self._directories:
             make_group(directory)
         if order["memory_bytes"] is not None and self.holds_memory:
-            self._hold_memory(self._places[MEMORY], order["memory_bytes"])
+            self._limit_memory(self._places[MEMORY], order["memory_bytes"])
         if order["processes"] is not None and self.holds_processes:
             _write(self._places[PROCESSES], "pids.max", order["processes"])
         if order["cpu_percent"] is not None and CPU in self._places:
-            self._hold_cpu(self._places[CPU], order["cpu_percent"])
+            self._limit_cpu(self._places[CPU], order["cpu_percent"])
 
     def join(self) -> None:
         """Move this process, and thus its future children, into the cgroup. Raises OSError."""
@@ -116,9 +116,9 @@ class Cgroup:
         """
         if memory and self.holds_memory:
             place = self._places[MEMORY]
-            told = _counts(place, "memory.events", "memory.oom_control")
+            events = _counts(place, "memory.events", "memory.oom_control")
             # An OOM kill caused by the host or a parent cgroup is not this run's limit.
-            if told.get("oom_kill") and (told["oom"] if "oom" in told else _was_full(place)):
+            if events.get("oom_kill") and (events["oom"] if "oom" in events else _was_full(place)):
                 return "limit_memory"
         if (
             processes
@@ -150,10 +150,10 @@ class Cgroup:
                     continue
                 except OSError:  # still populated; a later cleanup retries
                     return False
-            _leave_nothing(os.path.dirname(directory))
+            _remove_parent_if_unused(os.path.dirname(directory))
         return True
 
-    def _hold_memory(self, place: str, limit: int) -> None:
+    def _limit_memory(self, place: str, limit: int) -> None:
         if os.path.exists(os.path.join(place, "memory.max")):
             _write(place, "memory.max", limit)
             # Kill the whole cgroup on OOM: a script that lost a child would produce wrong results.
@@ -165,7 +165,7 @@ class Cgroup:
         with contextlib.suppress(OSError):  # the kernel has no swap accounting
             _write(place, swap, none)
 
-    def _hold_cpu(self, place: str, percent: int) -> None:
+    def _limit_cpu(self, place: str, percent: int) -> None:
         quota = percent * CPU_PERIOD_MICROSECONDS // 100
         if os.path.exists(os.path.join(place, "cpu.max")):
             _write(place, "cpu.max", f"{quota} {CPU_PERIOD_MICROSECONDS}")
@@ -198,7 +198,7 @@ def make_group(directory: str) -> None:
     return os.makedirs(directory, mode=0o755, exist_ok=True)
 
 
-def _leave_nothing(home: str) -> None:
+def _remove_parent_if_unused(home: str) -> None:
     if not _read(home, "cgroup.subtree_control").strip():
         with contextlib.suppress(OSError):  # other runs are in it
             os.rmdir(home)

@@ -65,7 +65,7 @@ class Control:
         self._loop = loop
         self._on_kill = on_kill
         self._listeners: dict[int, socket.socket] = {}
-        self._told: set[int] = set()
+        self._notified: set[int] = set()
         """Listeners that were notified and have not sent `r` since."""
         self._owed: set[int] = set()
         """Notified listeners for which more data has been written since."""
@@ -73,12 +73,12 @@ class Control:
         self._server.setblocking(False)
         loop.add(self._server.fileno(), self._accept)
 
-    def tell_news(self) -> None:
+    def notify_listeners(self) -> None:
         """Notify the listeners that more log data has been written."""
-        self._owed |= self._told
-        for number in self._listeners.keys() - self._told:
-            self._told.add(number)
-            self._say(self._listeners[number], b"d")
+        self._owed |= self._notified
+        for number in self._listeners.keys() - self._notified:
+            self._notified.add(number)
+            self._send(self._listeners[number], b"d")
 
     def _accept(self) -> None:
         with contextlib.suppress(BlockingIOError, ConnectionError):
@@ -92,43 +92,43 @@ class Control:
         number = listener.fileno()
         self._listeners[number] = listener
         if is_told:
-            self._told.add(number)
+            self._notified.add(number)
         if is_owed:
             self._owed.add(number)
         self._loop.add(number, functools.partial(self._on_message, listener))
 
     def _on_message(self, listener: socket.socket) -> None:
         try:
-            said = listener.recv(4096)
+            received = listener.recv(4096)
         except BlockingIOError:
             return
         except ConnectionError:
-            said = b""
-        if not said:
+            received = b""
+        if not received:
             self._hang_up(listener)
-        for line in said.splitlines():
+        for line in received.splitlines():
             if line == b"r":
-                self._ask_again(listener)
+                self._rearm(listener)
             elif line.startswith(b"k ") and line[2:].isdigit():
                 self._on_kill(float(line[2:]))
-                self._say(listener, b"t")
+                self._send(listener, b"t")
 
     def _hang_up(self, listener: socket.socket) -> None:
         number = listener.fileno()
         self._loop.remove(number)
         del self._listeners[number]
-        self._told.discard(number)
+        self._notified.discard(number)
         self._owed.discard(number)
         listener.close()
 
-    def _ask_again(self, listener: socket.socket) -> None:
+    def _rearm(self, listener: socket.socket) -> None:
         if listener.fileno() in self._owed:
             self._owed.discard(listener.fileno())
-            self._say(listener, b"d")
+            self._send(listener, b"d")
         else:
-            self._told.discard(listener.fileno())
+            self._notified.discard(listener.fileno())
 
-    def _say(self, listener: socket.socket, word: bytes) -> None:
+    def _send(self, listener: socket.socket, word: bytes) -> None:
         # A listener that does not read harms only itself; `_on_message` detects disconnects.
         with contextlib.suppress(BlockingIOError, ConnectionError):
             listener.send(word)

@@ -204,7 +204,7 @@ def find_processes(
     is alive, because the ID may be reused afterwards. The caller, its ancestors and `roots` are
     never included. As in `below`, a process comes before its children.
     """
-    seen = {*roots, *_line_of(os.getpid())}
+    seen = {*roots, *_ancestry_of(os.getpid())}
     for pid in group.pids() if group else ():
         process = None if pid in seen else look_at_own(pid)
         if process is not None and process.is_alive:
@@ -229,7 +229,7 @@ def find_processes(
                 yield child
 
 
-def _line_of(pid: int) -> set[int]:
+def _ancestry_of(pid: int) -> set[int]:
     """Return the process and its ancestors."""
     line: set[int] = set()
     process = look(pid)
@@ -319,7 +319,7 @@ class Ending:
         """The number of processes that received SIGTERM."""
         self.is_over = False
         self.next_step_at = 0.0
-        self._ask()
+        self._terminate()
 
     def hasten(self, grace_seconds: float) -> None:
         """Shorten the grace period."""
@@ -354,7 +354,7 @@ class Ending:
         except OSError as error:
             self.unseen = f"could not list the script's processes: {error.strerror}"
 
-    def _ask(self) -> None:
+    def _terminate(self) -> None:
         # A second search finds processes forked during the first. Later ones get no SIGTERM,
         # because the script's own cleanup may have started them.
         asked: set[tuple[int, int]] = set()

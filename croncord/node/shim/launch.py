@@ -18,14 +18,14 @@ from croncord.node.shim.cgroup import Cgroup
 from croncord.node.shim.resource_limits import constrain
 from croncord.node.shim.spawn import (
     IGNORED,
+    SpawnError,
     Started,
-    Stumble,
     boottime,
     close_from,
     enter,
     is_plain,
     spawn,
-    wait_for_instant,
+    wait_for_start_time,
 )
 
 _STAGES: Final = {
@@ -40,7 +40,7 @@ _STAGES: Final = {
 }
 _FIRST_FREE_DESCRIPTOR = 3
 _NO_STATUS = 127
-_WORDS_BYTES = 65_536
+_STATUS_BYTES = 65_536
 
 
 class LaunchError(Exception):
@@ -76,11 +76,11 @@ def launch(order: dict[str, Any], group: Cgroup | None = None) -> Launched:
             started = start(order, group, out_write, err_write)
         except NotImplementedError:  # Python was built for a system older than 2017
             started = _fork(order, group, out_write, err_write)
-    except Stumble as stumble:
+    except SpawnError as spawn_error:
         os.close(out_read)
         os.close(err_read)
-        kind = JoinError if stumble.stage == "group" else LaunchError
-        raise kind(_sentence(order, stumble)) from stumble
+        kind = JoinError if spawn_error.stage == "group" else LaunchError
+        raise kind(_error_message(order, spawn_error)) from spawn_error
     finally:
         os.close(out_write)
         os.close(err_write)
@@ -88,44 +88,44 @@ def launch(order: dict[str, Any], group: Cgroup | None = None) -> Launched:
 
 
 def _fork(order: dict[str, Any], group: Cgroup | None, out: int, err: int) -> Started:
-    """Start a script that needs setup in its own process. Raises `Stumble`."""
-    word_read, word_write = os.pipe()
+    """Start a script that needs setup in its own process. Raises `SpawnError`."""
+    status_read, status_write = os.pipe()
     try:
         pid = os.fork()
     except OSError as error:
-        os.close(word_read)
-        raise Stumble("fork", error) from error
+        os.close(status_read)
+        raise SpawnError("fork", error) from error
     else:
         if pid == 0:
-            _become_script(order, group, out, err, word_write)
+            _become_script(order, group, out, err, status_write)
     finally:
-        os.close(word_write)
-    said = b""
+        os.close(status_write)
+    report = b""
     # Ends when exec closes the other end, or when the child exits.
-    while part := os.read(word_read, _WORDS_BYTES):
-        said += part
-    os.close(word_read)
-    note, _, failure = said.decode(errors="replace").partition("\0")
+    while part := os.read(status_read, _STATUS_BYTES):
+        report += part
+    os.close(status_read)
+    note, _, failure = report.decode(errors="replace").partition("\0")
     if failure:
         os.waitpid(pid, 0)
         stage, number, text = failure.split("\0", 2)
-        raise Stumble(stage, OSError(int(number), text) if int(number) else ValueError(text))
+        raise SpawnError(stage, OSError(int(number), text) if int(number) else ValueError(text))
     return Started(pid, note, boottime())
 
 
 def _become_script(
-    order: dict[str, Any], group: Cgroup | None, out: int, err: int, word: int
+    order: dict[str, Any], group: Cgroup | None, out: int, err: int, status_fd: int
 ) -> NoReturn:
     stage = "session"
     try:
         os.setsid()
         _reset_signals()
-        _place_descriptors(out, err, word)
-        word = _FIRST_FREE_DESCRIPTOR
+        _place_descriptors(out, err, status_fd)
+        status_fd = _FIRST_FREE_DESCRIPTOR
         stage = "group"
         if group is not None:
             group.join()
-        wait_for_instant(order)
+        wait_for_start_time(order)
         stage = "limits"
         constrain(order, group)
         stage = "user"
@@ -134,7 +134,7 @@ def _become_script(
             os.setgid(order["gid"])
             os.setuid(order["uid"])
         stage = "directory"
-        os.write(word, enter(order).encode(errors="replace"))
+        os.write(status_fd, enter(order).encode(errors="replace"))
         stage = "script"
         os.close(os.open(order["script"], os.O_RDONLY))
         stage = "interpreter"
@@ -144,7 +144,7 @@ def _become_script(
     except BaseException as error:  # noqa: BLE001
         number = error.errno if isinstance(error, OSError) and error.errno else 0
         with contextlib.suppress(OSError):
-            os.write(word, f"\0{stage}\0{number}\0{error}".encode(errors="replace"))
+            os.write(status_fd, f"\0{stage}\0{number}\0{error}".encode(errors="replace"))
     os._exit(_NO_STATUS)
 
 
@@ -155,22 +155,22 @@ def _reset_signals() -> None:
     signal.pthread_sigmask(signal.SIG_SETMASK, [])
 
 
-def _place_descriptors(out: int, err: int, word: int) -> None:
+def _place_descriptors(out: int, err: int, status_fd: int) -> None:
     """Set descriptor 0 to /dev/null, 1 and 2 to the pipes, 3 to the status pipe; close the rest."""
     # The shim keeps 0 to 2 open, so none of these descriptors collides with a target.
     nothing = os.open(os.devnull, os.O_RDONLY)
     for wanted, end in enumerate((nothing, out, err)):
         os.dup2(end, wanted)
-    os.dup2(word, _FIRST_FREE_DESCRIPTOR, inheritable=False)
+    os.dup2(status_fd, _FIRST_FREE_DESCRIPTOR, inheritable=False)
     close_from(_FIRST_FREE_DESCRIPTOR + 1)
 
 
-def _sentence(order: dict[str, Any], stumble: Stumble) -> str:
-    cause = os.strerror(stumble.number) if stumble.number else str(stumble)
+def _error_message(order: dict[str, Any], spawn_error: SpawnError) -> str:
+    cause = os.strerror(spawn_error.number) if spawn_error.number else str(spawn_error)
     interpreter = order["argv"][0]
-    if stumble.stage == "interpreter":
-        cause = _why_not(interpreter, stumble.number) or cause
-    what = _STAGES[stumble.stage].format(
+    if spawn_error.stage == "interpreter":
+        cause = _exec_failure_reason(interpreter, spawn_error.number) or cause
+    what = _STAGES[spawn_error.stage].format(
         user=order["user"],
         directory=order["directory"],
         script=order["script"],
@@ -179,7 +179,7 @@ def _sentence(order: dict[str, Any], stumble: Stumble) -> str:
     return f"{what}: {cause}"
 
 
-def _why_not(interpreter: str, number: int) -> str:
+def _exec_failure_reason(interpreter: str, number: int) -> str:
     if number == errno.ENOENT:
         if os.path.exists(interpreter):
             return "its dynamic loader is missing; it may be built for another platform"

@@ -10,13 +10,13 @@ Imported by the shim: standard library only.
 
 from typing import Final
 
-GLIMPSE_BYTES: Final = 1000
-GLIMPSE_LINES: Final = 5
+PREVIEW_TAIL_BYTES: Final = 1000
+PREVIEW_TAIL_LINES: Final = 5
 PAUSE_SECONDS: Final = 1.0
 RARER: Final = 64
 
 
-class Glimpses:
+class LogPreviews:
     """Schedules and builds previews. Times are seconds on a monotonic clock."""
 
     def __init__(self) -> None:
@@ -34,7 +34,7 @@ class Glimpses:
         """Record printed data that is over the log limit."""
         if self._began is None:
             self._began, self._due = now, now + PAUSE_SECONDS
-        self._newest = (self._newest + data[-GLIMPSE_BYTES:])[-GLIMPSE_BYTES:]
+        self._newest = (self._newest + data[-PREVIEW_TAIL_BYTES:])[-PREVIEW_TAIL_BYTES:]
         self._bytes += len(data)
 
     def take(self, now: float) -> bytes:
@@ -42,12 +42,12 @@ class Glimpses:
         if self._began is None or not self._newest or now < self._due:
             return b""
         lines = self._newest.rstrip(b"\n").split(b"\n")
-        if len(lines) > 1 and len(self._newest) == GLIMPSE_BYTES:
+        if len(lines) > 1 and len(self._newest) == PREVIEW_TAIL_BYTES:
             del lines[0]  # probably incomplete
-        told = b"\n".join(lines[-GLIMPSE_LINES:])
+        preview = b"\n".join(lines[-PREVIEW_TAIL_LINES:])
         self._newest = b""
         self._due = now + max(PAUSE_SECONDS, (now - self._began) / RARER)
         return b"Latest lines after %d more bytes of logs (not all are stored):\n%b" % (
             self._bytes,
-            told,
+            preview,
         )

@@ -8,7 +8,7 @@ import time
 from collections.abc import Iterator, Mapping
 from types import MappingProxyType
 
-from croncord.node.shim.live_preview import Glimpses
+from croncord.node.shim.live_preview import LogPreviews
 from croncord.node.shim.output_record import OutputRecorder
 from croncord.node.shim.secret_masking import Mask
 from croncord.node.shim.spawn import boottime
@@ -57,7 +57,7 @@ class Capture:
         self._started = boottime()
         self._size = 0
         self._missing = 0
-        self._glimpses = Glimpses()
+        self._previews = LogPreviews()
         self.dropped_bytes = 0
         """Total log bytes missing from the spool."""
 
@@ -107,14 +107,14 @@ class Capture:
             self._take_rest(stream, rest)
 
     @property
-    def glimpse_at(self) -> float | None:
+    def preview_due_at(self) -> float | None:
         """Monotonic time at which the next preview is due."""
-        return self._glimpses.due_at
+        return self._previews.due_at
 
     def glimpse(self) -> bool:
         """Write a preview of the dropped data if one is due; return whether it was written."""
-        told = self._glimpses.take(time.monotonic())
-        return bool(told) and self._write(SYSTEM, told)
+        preview = self._previews.take(time.monotonic())
+        return bool(preview) and self._write(SYSTEM, preview)
 
     def end(self, result: bytes) -> None:
         """Write the held-back data, any gap, the tail and the end frame."""
@@ -127,12 +127,12 @@ class Capture:
 
     def _take_rest(self, stream: int, rest: bytes) -> None:
         if not self._beyond_bytes:
-            self._write(SYSTEM, self._limit_told().encode())
+            self._write(SYSTEM, self._limit_message().encode())
         self._beyond_bytes += len(rest)
         if not self._tail_bytes:
             self._miss(len(rest))
             return
-        self._glimpses.note(rest, time.monotonic())
+        self._previews.note(rest, time.monotonic())
         before = self._tail.cut_bytes
         try:
             self._tail.push(encode_frame(stream, rest, self.milliseconds))
@@ -140,7 +140,7 @@ class Capture:
             self._miss(len(rest))
         self._miss(self._tail.cut_bytes - before)
 
-    def _limit_told(self) -> str:
+    def _limit_message(self) -> str:
         if not self._tail_bytes:
             return f"log limit of {self._head_bytes} bytes reached; the rest of the log is dropped"
         return (

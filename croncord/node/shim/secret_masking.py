@@ -38,18 +38,18 @@ class Mask:
         if self._pattern is None or not data:
             return data
         data = self._held + data
-        told: list[bytes] = []
+        parts: list[bytes] = []
         at = 0
         while True:
             open_at = self._open_at(data, at)
             found = self._pattern.search(data, at)
             if found is None or found.start() >= open_at:
                 break
-            told += (data[at : found.start()], STARS)
+            parts += (data[at : found.start()], STARS)
             at = found.end()
-        told.append(data[at:open_at])
+        parts.append(data[at:open_at])
         self._held = data[open_at:]
-        return b"".join(told)
+        return b"".join(parts)
 
     def end(self) -> bytes:
         """Return the held-back data, masked, at the end of the stream."""

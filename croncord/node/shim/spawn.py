@@ -30,7 +30,7 @@ FALLBACK_DIRECTORY: Final = "/"
 _OWN_UMASK = 0o077
 
 
-class Stumble(Exception):
+class SpawnError(Exception):
     """The script failed to start at the given `stage`. See `croncord.node.shim.launch`."""
 
     def __init__(self, stage: str, error: OSError | ValueError) -> None:
@@ -81,18 +81,18 @@ class Started(NamedTuple):
 
 
 def spawn(order: Mapping[str, Any], group: Cgroup | None, out: int, err: int) -> Started:
-    """Start the script at its start time. Requires `is_plain(order)`. Raises `Stumble`.
+    """Start the script at its start time. Requires `is_plain(order)`. Raises `SpawnError`.
 
     The script inherits the working directory, umask and cgroup, so this process switches to them
     temporarily. It may already be in the cgroup.
     """
-    is_guest = group is not None and not group.is_inside
+    must_leave_group = group is not None and not group.is_inside
     stage, note = "group", ""
     own = os.open(".", os.O_RDONLY | os.O_DIRECTORY)
     try:
         if group is not None:
             group.join()
-        wait_for_instant(order)
+        wait_for_start_time(order)
         os.umask(order["umask"])
         stage = "directory"
         note = enter(order)
@@ -115,9 +115,9 @@ def spawn(order: Mapping[str, Any], group: Cgroup | None, out: int, err: int) ->
         )
         at = boottime()
     except (OSError, ValueError) as error:  # e.g. a value with a NUL byte
-        raise Stumble(stage, error) from error
+        raise SpawnError(stage, error) from error
     finally:
-        if group is not None and is_guest:
+        if group is not None and must_leave_group:
             group.leave()
         os.umask(_OWN_UMASK)
         os.fchdir(own)
@@ -125,7 +125,7 @@ def spawn(order: Mapping[str, Any], group: Cgroup | None, out: int, err: int) ->
     return Started(pid, note, at)
 
 
-def wait_for_instant(order: Mapping[str, Any]) -> None:
+def wait_for_start_time(order: Mapping[str, Any]) -> None:
     """Wait until the script may start.
 
     Join the cgroup before calling this, because joining can take 20 ms or more.
@@ -143,6 +143,6 @@ def enter(order: Mapping[str, Any]) -> str:
         if order["directory_is_wanted"]:
             raise
         os.chdir(FALLBACK_DIRECTORY)
-        said = f"cannot change to the home directory {order['directory']} ({error.strerror}); "
-        return f"{said}the script ran in {FALLBACK_DIRECTORY}"
+        message = f"cannot change to the home directory {order['directory']} ({error.strerror}); "
+        return f"{message}the script ran in {FALLBACK_DIRECTORY}"
     return ""

@@ -48,21 +48,21 @@ _prctl = ctypes.CDLL(None, use_errno=True).prctl
 
 
 def become_shim(
-    directory: str, tell: Callable[[str, dict[str, Any]], None], *, is_inside: bool
+    directory: str, report: Callable[[str, dict[str, Any]], None], *, is_inside: bool
 ) -> NoReturn:
     """Turn this newly forked process into the shim of `directory`. Never returns.
 
     Ignored signals and the no-op SIGCHLD handler are inherited from the zygote. `is_inside` means
     that the process was created in the run's cgroup.
 
-    `tell` is called once: with "" and the shim's `meta` when the script is running or its start
+    `report` is called once: with "" and the shim's `meta` when the script is running or its start
     failure is recorded, or with an error message if no result can be written. If the directory is
     already taken, the process exits without calling it.
     """
     os.setsid()
     os.umask(0o077)
     _prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
-    take_name()
+    set_process_name()
     try:
         os.chdir(directory)
         redirect_descriptors()
@@ -70,26 +70,26 @@ def become_shim(
         meta = {"boot": boot_id(), "pid": os.getpid(), "started": me.started if me else 0}
         shim = _new_shim(is_inside=is_inside) if rundir.take(".", meta) else None
     except OSError as error:
-        tell(f"cannot use the run directory: {error.strerror}", {})
+        report(f"cannot use the run directory: {error.strerror}", {})
         os._exit(1)
     if shim is not None:
-        shim.see_through(lambda: tell("", meta))
+        shim.supervise(lambda: report("", meta))
     os._exit(0)
 
 
-def take_name() -> None:
+def set_process_name() -> None:
     """Set the process name shown by `ps` and `top`."""
     _prctl(_PR_SET_NAME, b"croncord-shim", 0, 0, 0)
 
 
 def redirect_descriptors() -> None:
     """Redirect stdin to /dev/null, and stdout and stderr to the shim's error file."""
-    nothing = os.open(os.devnull, os.O_RDONLY)
-    trouble = os.open(rundir.TROUBLE, os.O_CREAT | os.O_WRONLY | os.O_APPEND, 0o600)
-    for wanted, file in enumerate((nothing, trouble, trouble)):
+    null_device = os.open(os.devnull, os.O_RDONLY)
+    error_file = os.open(rundir.TROUBLE, os.O_CREAT | os.O_WRONLY | os.O_APPEND, 0o600)
+    for wanted, file in enumerate((null_device, error_file, error_file)):
         os.dup2(file, wanted)
-    os.close(nothing)
-    os.close(trouble)
+    os.close(null_device)
+    os.close(error_file)
 
 
 def _new_shim(*, is_inside: bool) -> "Shim":
@@ -155,7 +155,7 @@ class Shim:
         self._group: Cgroup | None = None
         self._gauge = Gauge(order["memory_bytes"], order["processes"])
 
-    def see_through(self, tell_ready: Callable[[], None]) -> None:
+    def supervise(self, report_ready: Callable[[], None]) -> None:
         """Start the script, supervise it until it exits, and write the result."""
         self._watch_children()
         self._begin(boottime())
@@ -169,42 +169,42 @@ class Shim:
         if launched is None:
             self._has_children = False
             self._write_result()
-            tell_ready()
+            report_ready()
             return
         self._begin(launched.at)
         self._adopt(launched)
-        tell_ready()
-        self._stay()
+        report_ready()
+        self._run_to_end()
 
-    def go_on(self, begun: dict[str, Any]) -> None:
+    def go_on(self, handoff: dict[str, Any]) -> None:
         """Take over a running script from the compiled shim (`hand_over` in `compiled/shim.c`)."""
         self._watch_children()
         self._group = group_of(self._order, is_inside=self._is_inside)
-        self._main = begun["main"]
-        self._started, self._started_ms = begun["started"], begun["started_ms"]
-        self._cpu_seconds = begun["cpu_seconds"]
-        self._max_rss_bytes = max(begun["max_rss_bytes"], begun["peak_bytes"])
-        if begun["has_ended"]:
-            self._status, self._ended = begun["status"], begun["ended"]
+        self._main = handoff["main"]
+        self._started, self._started_ms = handoff["started"], handoff["started_ms"]
+        self._cpu_seconds = handoff["cpu_seconds"]
+        self._max_rss_bytes = max(handoff["max_rss_bytes"], handoff["peak_bytes"])
+        if handoff["has_ended"]:
+            self._status, self._ended = handoff["status"], handoff["ended"]
         self._capture.go_on(
-            started=begun["capture_started"],
-            size=begun["spool_size"],
-            room=begun["room"],
-            missing=begun["missing"],
+            started=handoff["capture_started"],
+            size=handoff["spool_size"],
+            room=handoff["room"],
+            missing=handoff["missing"],
         )
-        for listener, is_told, is_owed in begun["listeners"]:
+        for listener, is_told, is_owed in handoff["listeners"]:
             connected = socket.socket(fileno=listener)
             self._control.welcome(connected, is_told=bool(is_told), is_owed=bool(is_owed))
         for name, stream in (("stdout", STDOUT), ("stderr", STDERR)):
-            if begun[name] >= 0:
-                self._follow(begun[name], stream)
+            if handoff[name] >= 0:
+                self._follow(handoff[name], stream)
         self._reap()
-        self._stay()
+        self._run_to_end()
 
-    def _stay(self) -> None:
+    def _run_to_end(self) -> None:
         while not self._is_over():
-            self._turn()
-        self._read_the_rest()
+            self._step()
+        self._drain_pipes()
         self._write_result()
 
     def _wait_ahead(self) -> None:
@@ -229,8 +229,8 @@ class Shim:
         except OSError as error:
             group.remove()
             if self._order["cpu_percent"] is not None:
-                told = f"cannot enforce limits.cpu_percent: {error.strerror}"
-                raise LaunchError(told) from error
+                message = f"cannot enforce limits.cpu_percent: {error.strerror}"
+                raise LaunchError(message) from error
             # Other features work without a cgroup, by polling and scanning the process tree.
             self._notes.append(f"the script ran without a cgroup: {error.strerror}")
             return
@@ -273,16 +273,16 @@ class Shim:
         data = os.read(pipe, _PIPE_BYTES)
         if data:
             self._capture.take(self._pipes[pipe], data)
-            self._control.tell_news()
+            self._control.notify_listeners()
             if self._capture.is_over_limit and self._order["on_limit"] == "kill":
-                self._break_limit("limit_log", self._order["kill_grace_seconds"])
+                self._enforce_limit("limit_log", self._order["kill_grace_seconds"])
         else:
             self._loop.remove(pipe)
             os.close(pipe)
             del self._pipes[pipe]
         return bool(data)
 
-    def _read_the_rest(self) -> None:
+    def _drain_pipes(self) -> None:
         """Drain the pipes without blocking, so that no data is lost if the host stalled."""
         for pipe in list(self._pipes):
             os.set_blocking(pipe, False)
@@ -293,15 +293,15 @@ class Shim:
 
     # Main loop and timers
 
-    def _turn(self) -> None:
+    def _step(self) -> None:
         self._loop.poll_once(self._wait_seconds())
         self._reap()
         if self._capture.glimpse():
-            self._control.tell_news()
+            self._control.notify_listeners()
         if self._is_watching and time.monotonic() >= self._gauge.next_at:
             broken = self._gauge.look()
             if broken:  # no grace period, to protect the host
-                self._break_limit(broken, 0.0)
+                self._enforce_limit(broken, 0.0)
         limit_at = self._limit_at()
         if limit_at is not None and boottime() >= limit_at:
             self._begin_ending("timed_out", self._order["kill_grace_seconds"])
@@ -317,8 +317,8 @@ class Shim:
             return self._ending.next_step_at - time.monotonic()
         if self._ended is not None:
             return self._ended + DRAIN_SECONDS - boottime()
-        looks = (self._gauge.next_at, self._capture.glimpse_at)
-        wait_seconds = min(at for at in looks if at is not None) - time.monotonic()
+        checks = (self._gauge.next_at, self._capture.preview_due_at)
+        wait_seconds = min(at for at in checks if at is not None) - time.monotonic()
         limit_at = self._limit_at()
         return wait_seconds if limit_at is None else min(wait_seconds, limit_at - boottime())
 
@@ -326,7 +326,7 @@ class Shim:
     def _is_watching(self) -> bool:
         return self._ending is None and self._ended is None
 
-    def _break_limit(self, outcome: str, grace_seconds: float) -> None:
+    def _enforce_limit(self, outcome: str, grace_seconds: float) -> None:
         if self._is_watching:
             self._begin_ending(outcome, grace_seconds)
             if self._gauge.detail:
@@ -368,9 +368,9 @@ class Shim:
             if pid == self._main:
                 self._status = status
                 self._ended = boottime()
-                self._explain_end()
+                self._check_kernel_limits()
 
-    def _explain_end(self) -> None:
+    def _check_kernel_limits(self) -> None:
         """Kill the tree if the kernel enforced a limit, even if only a child process hit it."""
         broken = self._gauge.ask() if self._ending is None else ""
         if broken:
@@ -415,7 +415,7 @@ class Shim:
             "finished_ms": self._milliseconds(ended),
             "exit_code": None,
             "signal": None,
-            "cpu_seconds": round(self._processor_seconds(), 3) if self._main else None,
+            "cpu_seconds": round(self._total_cpu_seconds(), 3) if self._main else None,
             "max_rss_bytes": self._peak_bytes() if self._main else None,
             "signalled_ms": self._signalled_ms,
             "survivors": survivors[:_NAMED_SURVIVORS],
@@ -447,7 +447,7 @@ class Shim:
             return False
         return rundir.read_json(".", rundir.OUTPUTS) is not None  # a full disk truncates the file
 
-    def _processor_seconds(self) -> float:
+    def _total_cpu_seconds(self) -> float:
         """Return the tree's CPU time from its cgroup, or else from the reaped processes."""
         counted = self._group.cpu_seconds() if self._group is not None else None
         return self._cpu_seconds if counted is None else max(counted, self._cpu_seconds)

@@ -28,15 +28,15 @@ class Tail:
         self._files: list[int] = []
         self._held = [0, 0]
         """Payload bytes in the older and the newer file."""
-        self._let_go_bytes = 0
+        self._discarded_bytes = 0
 
     def push(self, frame: bytes) -> None:
         """Add a frame. If the write fails, raises OSError and keeps the earlier frames."""
         if not self._files:
-            self._files = [_nameless(".tail-a"), _nameless(".tail-b")]
+            self._files = [_unlinked_file(".tail-a"), _unlinked_file(".tail-b")]
         if self._held[1] >= self._size:
             self._files.reverse()
-            self._let_go_bytes += self._held[0]
+            self._discarded_bytes += self._held[0]
             self._held = [self._held[1], 0]
             os.ftruncate(self._files[1], 0)
         file = self._files[1]
@@ -53,7 +53,7 @@ class Tail:
     @property
     def cut_bytes(self) -> int:
         """Number of payload bytes dropped before the tail."""
-        return self._let_go_bytes + self._surplus_bytes
+        return self._discarded_bytes + self._surplus_bytes
 
     @property
     def _surplus_bytes(self) -> int:
@@ -78,7 +78,7 @@ class Tail:
                 yield from frames
 
 
-def _nameless(name: str) -> int:
+def _unlinked_file(name: str) -> int:
     file = os.open(name, os.O_CREAT | os.O_EXCL | os.O_RDWR, 0o600)
     os.unlink(name)
     return file

@@ -13,32 +13,32 @@ import sys
 from typing import Any
 
 from croncord.node.shim import rundir
-from croncord.node.shim.supervisor import Files, Shim, redirect_descriptors, take_name
+from croncord.node.shim.supervisor import Files, Shim, redirect_descriptors, set_process_name
 
 
 def main() -> None:
     """Resume from the JSON state in the first argument."""
-    begun: dict[str, Any] = json.loads(sys.argv[1])
+    handoff: dict[str, Any] = json.loads(sys.argv[1])
     signal.signal(signal.SIGCHLD, lambda *_: None)
     signal.pthread_sigmask(signal.SIG_SETMASK, [])
-    take_name()
+    set_process_name()
     with contextlib.suppress(OSError):  # the script removed its directory
         redirect_descriptors()
-    order = rundir.read_json("/proc/self/fd", str(begun["order"]))
+    order = rundir.read_json("/proc/self/fd", str(handoff["order"]))
     assert order is not None
-    files = Files(begun["result"], begun["spool"], socket.socket(fileno=begun["server"]))
-    shim = Shim(order, files, is_inside=bool(begun["is_inside"]))
-    if begun["main"]:
-        shim.go_on(begun)
+    files = Files(handoff["result"], handoff["spool"], socket.socket(fileno=handoff["server"]))
+    shim = Shim(order, files, is_inside=bool(handoff["is_inside"]))
+    if handoff["main"]:
+        shim.go_on(handoff)
     else:
-        shim.see_through(lambda: _tell_ready(begun))
+        shim.supervise(lambda: _report_ready(handoff))
     os._exit(0)
 
 
-def _tell_ready(begun: dict[str, Any]) -> None:
+def _report_ready(handoff: dict[str, Any]) -> None:
     meta = rundir.read_json(".", rundir.META)
-    message = {"event": "ready", "wish": begun["wish"], "detail": "", "meta": meta}
-    with socket.socket(fileno=begun["daemon"]) as daemon:
+    message = {"event": "ready", "wish": handoff["wish"], "detail": "", "meta": meta}
+    with socket.socket(fileno=handoff["daemon"]) as daemon:
         try:
             daemon.send(json.dumps(message).encode())
         except ConnectionError:  # the daemon is gone, and finds the run directory after its restart

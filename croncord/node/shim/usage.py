@@ -17,9 +17,9 @@ from typing import Final, NamedTuple
 from croncord.node.shim.cgroup import Cgroup
 from croncord.node.shim.kill import below, look
 
-LIMIT_LOOK_SECONDS: Final = 0.1
+LIMIT_SAMPLE_SECONDS: Final = 0.1
 """Sampling interval for a run with limits."""
-FIRST_LOOK_SECONDS: Final = 0.25
+FIRST_SAMPLE_SECONDS: Final = 0.25
 LONGEST_PAUSE_SECONDS: Final = 10.0
 """For a run without limits, the sampling interval grows up to this value."""
 
@@ -89,7 +89,7 @@ class Gauge:
         self._has_limits = memory_bytes is not None or processes is not None
         self._started = time.monotonic()
         self.next_at = self._started + (
-            LIMIT_LOOK_SECONDS if self._has_limits else FIRST_LOOK_SECONDS
+            LIMIT_SAMPLE_SECONDS if self._has_limits else FIRST_SAMPLE_SECONDS
         )
         self.peak_bytes = 0
         """Highest sampled RSS of the tree."""
@@ -103,9 +103,9 @@ class Gauge:
         self.peak_bytes = max(self.peak_bytes, usage.resident_bytes)
         broken = self.ask() or self._broken(usage)
         now = time.monotonic()
-        pause = LIMIT_LOOK_SECONDS
+        pause = LIMIT_SAMPLE_SECONDS
         if not self._has_limits:
-            pause = min(max(FIRST_LOOK_SECONDS, (now - self._started) / 2), LONGEST_PAUSE_SECONDS)
+            pause = min(max(FIRST_SAMPLE_SECONDS, (now - self._started) / 2), LONGEST_PAUSE_SECONDS)
         self.next_at = now + max(pause, _COST_FACTOR * (now - begun))
         return broken
 

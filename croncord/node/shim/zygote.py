@@ -75,20 +75,22 @@ class Zygote:
             request = ""
         if not request:
             return False
-        wish, directory, *more = request.split("\0")
+        request_id, directory, *more = request.split("\0")
         group = more[0]
         try:
             pid, is_inside = _fork(group)
         except OSError as error:
-            self._tell("failed", wish, f"cannot create a process for the script: {error.strerror}")
+            self._send_event(
+                "failed", request_id, f"cannot create a process for the script: {error.strerror}"
+            )
             return True
         if pid:
-            self._children[pid] = wish
+            self._children[pid] = request_id
         else:
-            self._leave(wish, directory, is_inside=is_inside)
+            self._run_child(request_id, directory, is_inside=is_inside)
         return True
 
-    def _leave(self, wish: str, directory: str, *, is_inside: bool) -> None:
+    def _run_child(self, request_id: str, directory: str, *, is_inside: bool) -> None:
         """Become a shim in the forked child. Never returns."""
         signal.set_wakeup_fd(-1)
         try:
@@ -97,7 +99,11 @@ class Zygote:
             close_from(4)
             self._daemon.detach()
             self._daemon = socket.socket(fileno=3)
-            become_shim(directory, functools.partial(self._tell_last, wish), is_inside=is_inside)
+            become_shim(
+                directory,
+                functools.partial(self._send_final_event, request_id),
+                is_inside=is_inside,
+            )
         # The child must never return to the zygote's loop. The traceback goes to the shim's error
         # file.
         except BaseException:  # noqa: BLE001
@@ -105,19 +111,19 @@ class Zygote:
         finally:
             os._exit(1)
 
-    def _tell_last(self, wish: str, failure: str, meta: dict[str, Any]) -> None:
-        self._tell("failed" if failure else "ready", wish, failure, meta)
+    def _send_final_event(self, request_id: str, failure: str, meta: dict[str, Any]) -> None:
+        self._send_event("failed" if failure else "ready", request_id, failure, meta)
         self._daemon.close()
 
     def _reap(self) -> None:
         with contextlib.suppress(ChildProcessError):
             while (pid := os.waitpid(-1, os.WNOHANG)[0]) != 0:
-                self._tell("gone", self._children.pop(pid, ""))
+                self._send_event("gone", self._children.pop(pid, ""))
 
-    def _tell(
-        self, event: str, wish: str, detail: str = "", meta: dict[str, Any] | None = None
+    def _send_event(
+        self, event: str, request_id: str, detail: str = "", meta: dict[str, Any] | None = None
     ) -> None:
-        message = {"event": event, "wish": wish, "detail": detail, "meta": meta}
+        message = {"event": event, "wish": request_id, "detail": detail, "meta": meta}
         with contextlib.suppress(ConnectionError):  # the daemon is gone; the next recv detects it
             self._daemon.send(json.dumps(message).encode())
 

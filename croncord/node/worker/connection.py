@@ -29,6 +29,7 @@ from croncord.protocol.worker import (
     Decided,
     Dismissed,
     DuplicateNode,
+    MemberMessage,
     NextKey,
     Orders,
     Propose,
@@ -36,7 +37,6 @@ from croncord.protocol.worker import (
     RenewKey,
     Report,
     Revoked,
-    Told,
 )
 from croncord.state.commands import AnyCommand, encode_command
 from croncord.state.port import ReplicaStatus
@@ -62,13 +62,13 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 
-def _is_refusal(error: CronCordError) -> bool:
+def _is_rejection(error: CronCordError) -> bool:
     """Check whether the member is reachable but it or this worker rejects the other."""
     return not isinstance(error, Unreachable) or isinstance(error.__cause__, ssl.SSLError)
 
 
 class Attachment:
-    """Implements `AgreedState` over one connection at a time."""
+    """Implements `ReplicatedState` over one connection at a time."""
 
     def __init__(
         self,
@@ -93,11 +93,11 @@ class Attachment:
         self._clock = clock
         self._urls = tuple(urls)
         self._tls = tls
-        self._in_hand = in_hand
+        self._active_attempts = in_hand
         self._on_members = on_members
         self._on_dismissed = on_dismissed
         self._state = ClusterState()
-        self._before: dict[str, Run] = {}
+        self._upstream_runs: dict[str, Run] = {}
         self.members: dict[str, str] = {}
         """URLs of the nodes that store logs, by name."""
         self.member = ""
@@ -114,8 +114,8 @@ class Attachment:
         """Round-trip times, each with the measured clock offset in milliseconds."""
         self._logged: dict[str, str] = {}
         """The last warning about each URL since this worker was last connected."""
-        self._patience_seconds = REPORT_SECONDS
-        self._left = ""
+        self._give_up_seconds = REPORT_SECONDS
+        self._previous_url = ""
         """The URL of the previous connection."""
 
     # Replicated state
@@ -173,7 +173,7 @@ class Attachment:
 
     def ended_run(self, run_id: str) -> Run | None:
         """Return the record of an upstream run of one of this worker's runs."""
-        return self._before.get(run_id)
+        return self._upstream_runs.get(run_id)
 
     def ahead_of_leader_ms(self) -> int:
         """Return how far this host's clock is ahead of the leader's, as last measured."""
@@ -193,7 +193,7 @@ class Attachment:
             if self.link is not None:
                 await self.link.close()
 
-    def _in_turn(self) -> list[str]:
+    def _ordered_urls(self) -> list[str]:
         """Return the members' URLs in a per-worker order, which spreads workers over members.
 
         Unreachable members and the previous one come last, because connecting to them may time out.
@@ -204,13 +204,17 @@ class Attachment:
 
         now = sorted(self.members.values(), key=place)
         all_urls = dict.fromkeys((*now, *sorted(self._urls, key=place)))
-        return sorted(all_urls, key=lambda url: (url in self.unreachable, url == self._left))
+        return sorted(
+            all_urls, key=lambda url: (url in self.unreachable, url == self._previous_url)
+        )
 
     async def _attach(self) -> bool:
         """Try the members in turn; return whether one has accepted this worker."""
         refusal = ""
-        for url in self._in_turn():
-            greeting = msgspec.structs.replace(self._greeting, in_hand=tuple(self._in_hand()))
+        for url in self._ordered_urls():
+            greeting = msgspec.structs.replace(
+                self._greeting, in_hand=tuple(self._active_attempts())
+            )
             try:
                 self.link = await self._connect(url, greeting, self._take)
             except Revoked as error:
@@ -222,7 +226,7 @@ class Attachment:
                     log.warning(
                         "cannot connect to a cluster member: %s. %s", error.message, error.hint
                     )
-                if _is_refusal(error):
+                if _is_rejection(error):
                     refusal = error.message
                 if isinstance(error, DuplicateNode):  # the other members would reject it too
                     break
@@ -241,7 +245,7 @@ class Attachment:
         return await self._connect(url, greeting, lambda _: None)
 
     async def _connect(
-        self, url: str, greeting: Attach, on_told: Callable[[Told], None]
+        self, url: str, greeting: Attach, on_told: Callable[[MemberMessage], None]
     ) -> MemberLink:
         known = (*self.members.values(), *self._urls)
         hosts = dict.fromkeys(filter(None, (urlsplit(it).hostname for it in known)))
@@ -267,7 +271,7 @@ class Attachment:
         assert link is not None, "it was opened"
         credential = self._credentials.secret
         link.in_background(self._rotate_key(link))
-        give_up_at = self._clock.monotonic() + self._patience_seconds
+        give_up_at = self._clock.monotonic() + self._give_up_seconds
         while not link.is_closed:
             next_at = self._clock.monotonic() + PERIOD_SECONDS
             report = Report(vitals=measure(self._state.load_of(self._name), 0))
@@ -277,18 +281,18 @@ class Attachment:
             except CronCordError as error:
                 if self._clock.monotonic() >= give_up_at:
                     await link.close()
-                    self._patience_seconds = min(2 * self._patience_seconds, PATIENCE_SECONDS_MAX)
+                    self._give_up_seconds = min(2 * self._give_up_seconds, PATIENCE_SECONDS_MAX)
                 if link.is_closed:
                     log.warning("lost the connection to %s: %s", link.url, error.message)
             else:
-                self._patience_seconds = REPORT_SECONDS
+                self._give_up_seconds = REPORT_SECONDS
                 give_up_at = self._clock.monotonic() + REPORT_SECONDS
                 delay = self._clock.monotonic() - asked_at
                 self._offsets.append((delay, clock_ms + round(delay * 500) - leader_ms))
             await link.closed_within(next_at - self._clock.monotonic())
         self._connected.clear()
         is_rotated = credential != self._credentials.secret
-        self.link, self._left = None, "" if is_rotated else link.url
+        self.link, self._previous_url = None, "" if is_rotated else link.url
 
     async def _rotate_key(self, link: MemberLink) -> None:
         """Ask for the next key until the member issues one, then store it and reconnect with it."""
@@ -308,16 +312,16 @@ class Attachment:
         log.info("reconnecting with a new worker key")
         await link.close()
 
-    def _take(self, told: Told) -> None:
-        if isinstance(told, Dismissed):
-            self._on_dismissed(told)
-        if not isinstance(told, Orders):
+    def _take(self, incoming: MemberMessage) -> None:
+        if isinstance(incoming, Dismissed):
+            self._on_dismissed(incoming)
+        if not isinstance(incoming, Orders):
             return
-        self._state = state_of(told, self._state)
-        self.member = told.member
-        self._before = {run.id: run for run in told.before}
-        if told.members != self.members:
-            self.members = dict(told.members)
+        self._state = state_of(incoming, self._state)
+        self.member = incoming.member
+        self._upstream_runs = {run.id: run for run in incoming.before}
+        if incoming.members != self.members:
+            self.members = dict(incoming.members)
             self._on_members(self.members)
         for listener in tuple(self._listeners):
             listener()

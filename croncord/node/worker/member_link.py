@@ -27,11 +27,11 @@ from croncord.protocol.worker import (
     Asked,
     Attach,
     KeyClaim,
+    MemberMessage,
     Question,
     RevocationNotice,
     Revoked,
     Seal,
-    Told,
     error_of,
     length_of,
     revocation_of,
@@ -46,7 +46,7 @@ _PORTS: Final = {"http": 80, "https": 443}
 _REFUSAL_BYTES: Final = 2000
 
 _encode = msgspec.msgpack.Encoder().encode
-_decode_told = msgspec.msgpack.Decoder(Told).decode
+_decode_message = msgspec.msgpack.Decoder(MemberMessage).decode
 
 T = TypeVar("T")
 
@@ -62,7 +62,7 @@ class MemberLink:
         *,
         incoming: Seal,
         outgoing: Seal,
-        on_told: Callable[[Told], None],
+        on_told: Callable[[MemberMessage], None],
     ) -> None:
         self.url = url
         self._reader = reader
@@ -117,18 +117,18 @@ class MemberLink:
         self._listening.cancel()
         await asyncio.wait([self._listening])
 
-    async def _listen(self, on_told: Callable[[Told], None]) -> None:
+    async def _listen(self, on_told: Callable[[MemberMessage], None]) -> None:
         reason = "the connection was closed"
         try:
             while True:
                 length = length_of(await self._reader.read(4))
                 code, body = await self._reader.read(CODE_BYTES), await self._reader.read(length)
                 self._incoming.check(code, body)
-                told = _decode_told(body)
-                if not isinstance(told, Answer):
-                    on_told(told)
-                elif (waiting := self._waiting.get(told.number)) and not waiting.done():
-                    waiting.set_result(told)
+                received = _decode_message(body)
+                if not isinstance(received, Answer):
+                    on_told(received)
+                elif (waiting := self._waiting.get(received.number)) and not waiting.done():
+                    waiting.set_result(received)
         except (OSError, EOFError) as error:
             reason = os_error_text(error) if isinstance(error, OSError) else reason
         except (Unauthenticated, msgspec.MsgspecError, ValueError, CronCordError) as error:
@@ -156,7 +156,7 @@ async def connect(
     secret: bytes,
     claim: KeyClaim | None,
     now_ms: int,
-    on_told: Callable[[Told], None],
+    on_told: Callable[[MemberMessage], None],
 ) -> MemberLink:
     """Connect to a member and authenticate. `on_told` receives unsolicited messages.
 

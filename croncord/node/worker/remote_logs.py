@@ -37,7 +37,7 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 
-class _Feed:
+class _Upload:
     """State of one log upload."""
 
     def __init__(self, started_at: datetime) -> None:
@@ -52,33 +52,33 @@ class OutputsAtMembers:
 
     def __init__(self, attachment: Attachment) -> None:
         self._attachment = attachment
-        self._feeds: dict[LogKey, _Feed] = {}
+        self._uploads: dict[LogKey, _Upload] = {}
         self._links: dict[str, MemberLink] = {}
         """Dedicated log connections, by URL."""
         self._connecting = asyncio.Lock()
 
     async def open(self, key: LogKey, *, started_at: datetime) -> int:
         """Start or resume a log on a member, and return the offset to continue from."""
-        feed = self._feeds.setdefault(key, _Feed(started_at))
-        feed.end = 0
-        await self._begin(key, feed)
-        return feed.end
+        upload = self._uploads.setdefault(key, _Upload(started_at))
+        upload.end = 0
+        await self._begin(key, upload)
+        return upload.end
 
     async def append(self, key: LogKey, offset: int, frames: bytes) -> int:
         """Append framed bytes.
 
         Raises OutputBehind after a failover to a member that lacks earlier bytes.
         """
-        feed = self._feeds[key]
+        upload = self._uploads[key]
         question = AppendOutput(key=key, offset=offset, frames=frames)
-        feed.end = await self._ask(key, feed, question, int)
-        return feed.end
+        upload.end = await self._ask(key, upload, question, int)
+        return upload.end
 
     async def close(self, key: LogKey) -> LogInfo:
         """Finalize the log on the member. Raises OutputBehind, like `append`."""
-        feed = self._feeds[key]
-        info = await self._ask(key, feed, CloseOutput(key=key), LogInfo)
-        del self._feeds[key]
+        upload = self._uploads[key]
+        info = await self._ask(key, upload, CloseOutput(key=key), LogInfo)
+        del self._uploads[key]
         await self._close_idle_links()
         return info
 
@@ -116,33 +116,33 @@ class OutputsAtMembers:
             await link.close()
         self._links.clear()
 
-    async def _ask(self, key: LogKey, feed: _Feed, question: Question, kind: type[T]) -> T:
+    async def _ask(self, key: LogKey, upload: _Upload, question: Question, kind: type[T]) -> T:
         while True:
-            if feed.link is None or feed.link.is_closed:
-                had = feed.end
-                await self._begin(key, feed)
-                if feed.end < had:
+            if upload.link is None or upload.link.is_closed:
+                had = upload.end
+                await self._begin(key, upload)
+                if upload.end < had:
                     raise OutputBehind
-            assert feed.link is not None, "it was begun"
+            assert upload.link is not None, "it was begun"
             try:
-                return await feed.link.ask(question, kind)
+                return await upload.link.ask(question, kind)
             except CronCordError as error:
-                if not feed.link.is_closed:
+                if not upload.link.is_closed:
                     raise  # the store rejected the request
                 log.info(
                     "sending the logs of run %s to another member: %s", key.run_id, error.message
                 )
 
-    async def _begin(self, key: LogKey, feed: _Feed) -> None:
+    async def _begin(self, key: LogKey, upload: _Upload) -> None:
         """Retry until a member accepts the log. Raises Forbidden."""
-        question = OpenOutput(key=key, started_at=feed.started_at)
+        question = OpenOutput(key=key, started_at=upload.started_at)
         while True:
-            for url in self._homes(key):
+            for url in self._member_urls(key):
                 try:
-                    feed.link = await self._link_to(url)
-                    feed.end = await feed.link.ask(question, int)
+                    upload.link = await self._link_to(url)
+                    upload.end = await upload.link.ask(question, int)
                 except Forbidden:
-                    feed.link = None
+                    upload.link = None
                     raise
                 except CronCordError as error:
                     log.info("%s did not accept the logs of run %s: %s", url, key.run_id, error)
@@ -150,7 +150,7 @@ class OutputsAtMembers:
                     return
             await asyncio.sleep(RETRY_SECONDS)
 
-    def _homes(self, key: LogKey) -> list[str]:
+    def _member_urls(self, key: LogKey) -> list[str]:
         """Return the URLs of the log's replicas, then those of all other members."""
         state, members = self._attachment.state, self._attachment.members
         number = key.attempt - FILES_FROM if key.attempt >= FILES_FROM else key.attempt
@@ -174,17 +174,17 @@ class OutputsAtMembers:
             if link is None or link.is_closed:
                 link = await self._attachment.connect_for_outputs(url)
                 self._links[url] = link
-                link.in_background(self._keep(link))
+                link.in_background(self._keep_alive(link))
             return link
 
-    async def _keep(self, link: MemberLink) -> None:
+    async def _keep_alive(self, link: MemberLink) -> None:
         while True:
             await asyncio.sleep(KEEP_SECONDS)
             with suppress(CronCordError):
                 await link.ask(CatchUp(), type(None))
 
     async def _close_idle_links(self) -> None:
-        used = {feed.link for feed in self._feeds.values()}
+        used = {upload.link for upload in self._uploads.values()}
         idle = {url: link for url, link in self._links.items() if link not in used}
         for url in idle:
             del self._links[url]

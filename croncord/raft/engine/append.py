@@ -117,18 +117,18 @@ class Append(PySyncObjBase):
             self.ack(node, message, next_index=max(self.commit_index + 1, resume), reset=True)
             return
         entries = [plain(entry) for entry in message["entries"]]
-        vouched = previous + len(entries)
+        verified_index = previous + len(entries)
         if previous < first:
             # Covered by the snapshot, so already committed and not comparable.
             entries = [entry for entry in entries if entry[1] > first]
-            vouched = max(vouched, first)
+            verified_index = max(verified_index, first)
         elif self.log[previous - first][2] != message["prevLogTerm"]:
             self._answer_conflict(node, message, previous)
             return
         self._resume = None
         self._append(entries)
-        self.ack(node, message, next_index=vouched + 1, success=True)
-        commit = min(message["commit_index"], vouched)
+        self.ack(node, message, next_index=verified_index + 1, success=True)
+        commit = min(message["commit_index"], verified_index)
         self.commit_index = max(self.commit_index, commit)
 
     def _answer_conflict(self, node: Node, message: Message, previous: int) -> None:

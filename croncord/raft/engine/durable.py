@@ -22,7 +22,7 @@ STALLED_TIMEOUTS: Final = 3
 STALLED_SYNCS: Final = 3
 """It must also take this many times longer than recent syncs, so that a cluster with only slow
 disks keeps a leader."""
-_REMEMBERED: Final = 0.9
+_SYNC_DECAY: Final = 0.9
 """Decay factor for the longest recent sync time, applied at each sync."""
 
 
@@ -37,41 +37,41 @@ class Durable(Replicate, Append):
         self._sync_began = 0.0
         self._sync_seconds = 0.0
         """Decaying maximum of recent sync times."""
-        self._may_speak = False
+        self._may_send = False
         """Whether the current term is on disk, so that messages may include it."""
 
     def _sync(self) -> None:
         """Sync the log, releasing `turn` for `beat` in the meantime."""
         if self.log.dirty:
-            self._wait_for(self.log.sync, may_speak=True)
+            self._wait_for(self.log.sync, may_send=True)
         else:
             self.log.sync()
 
     def set_term(self, term: int, vote: str | None = None) -> None:
         """Enter a term. Until it is on disk, only connection keepalives are sent."""
         enter = super().set_term
-        self._wait_for(lambda: enter(term, vote), may_speak=False)
+        self._wait_for(lambda: enter(term, vote), may_send=False)
 
-    def _wait_for(self, write: Callable[[], None], *, may_speak: bool) -> None:
-        self._sync_began, self._may_speak = self.now(), may_speak
+    def _wait_for(self, write: Callable[[], None], *, may_send: bool) -> None:
+        self._sync_began, self._may_send = self.now(), may_send
         self.turn.release()
         try:
             write()
         finally:
             self.turn.acquire()
         took = self.now() - self._sync_began
-        self._sync_seconds = max(took, _REMEMBERED * self._sync_seconds)
+        self._sync_seconds = max(took, _SYNC_DECAY * self._sync_seconds)
 
     def beat(self) -> None:
         """Send a heartbeat during a slow sync. The calling thread must hold `turn`."""
         now = self.now()
         waited = now - self._sync_began
-        patience = max(
+        stall_seconds = max(
             STALLED_TIMEOUTS * self.conf.raftMaxTimeout, STALLED_SYNCS * self._sync_seconds
         )
-        if waited < self.conf.appendEntriesPeriod or waited > patience:
+        if waited < self.conf.appendEntriesPeriod or waited > stall_seconds:
             return
-        if not self._may_speak:
+        if not self._may_send:
             self.transport.keep_alive()
         elif self.role == LEADER:
             self._beat_as_leader(now)

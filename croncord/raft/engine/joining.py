@@ -19,7 +19,7 @@ VOTERS_WANTED = 5
 """Nodes that join as "auto" become voters up to this count."""
 VOTERS_MAX = 7
 """Nodes that join as "voter" become voters up to this count. Each voter slows down consensus."""
-LEVEL_ENTRIES = 200
+CAUGHT_UP_ENTRIES = 200
 """A learner this close to the end of the log has caught up."""
 
 
@@ -87,8 +87,8 @@ class Joining(Bootstrap):
     def _is_outside(self) -> bool:
         """Check whether to request a join: never founded, or its voter entry was reverted."""
         undone = self.roster is not None and self.removed and self.term > 0
-        has_no_past = not self.is_founded() and self.founding_members() is None
-        return not self.expelled and (has_no_past or undone)
+        is_unfounded = not self.is_founded() and self.founding_members() is None
+        return not self.expelled and (is_unfounded or undone)
 
     def on_message(self, node: Node, message: Message) -> None:
         if message["type"] == "join":
@@ -137,7 +137,7 @@ class Joining(Bootstrap):
 
     def _promote(self) -> None:
         for node, joiner in list(self._joiners.items()):
-            level = self.match_index.get(node, 0) >= self.log.last_index - LEVEL_ENTRIES
+            level = self.match_index.get(node, 0) >= self.log.last_index - CAUGHT_UP_ENTRIES
             wanted = VOTERS_MAX if joiner.wants == "voter" else VOTERS_WANTED
             room = len(self.peers) + 1 < wanted
             if joiner.wants != "observer" and room and level and self.match_index.get(node, 0):

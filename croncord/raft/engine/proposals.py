@@ -14,7 +14,13 @@ from typing import NamedTuple
 from pysyncobj.node import Node
 
 from croncord.raft.engine.leadership_transfer import HandOver
-from croncord.raft.engine.pysyncobj_base import LEADER, REGULAR, Errand, Message, PySyncObjBase
+from croncord.raft.engine.pysyncobj_base import (
+    LEADER,
+    REGULAR,
+    Message,
+    PySyncObjBase,
+    TargetedEntries,
+)
 from croncord.state.envelope import request_id_of
 
 FORWARD_BYTES = 1024 * 1024
@@ -125,7 +131,7 @@ class Proposals(HandOver):
         after, sequel = self.log.last_index, proposal.sequel
         self._append_command(proposal.entry, sequel)
         if sequel is not None and self.log.last_index > after + 1:
-            self.errand = Errand(sequel.node, after, self.log.last_index)
+            self.errand = TargetedEntries(sequel.node, after, self.log.last_index)
 
     def _append_command(self, entry: bytes, sequel: Sequel | None = None) -> None:
         self.log.add(REGULAR + entry, self.log.last_index + 1, self.term)

@@ -23,7 +23,7 @@ from croncord.raft.entrylog import EntryLog
 from croncord.raft.snapshotfile import SnapshotStore
 
 
-class Errand(NamedTuple):
+class TargetedEntries(NamedTuple):
     """A range of the leader's own entries that only one other node is waiting to act on."""
 
     node: str
@@ -104,7 +104,7 @@ class PySyncObjBase(SyncObj):  # type: ignore[misc]  # pysyncobj ships no types
         """Time of the last message from a live leader, on the engine's clock."""
         self.awaited_index = 0
         """Leader only: the newest entry that another node acts on as soon as it is committed."""
-        self.errand: Errand | None = None
+        self.errand: TargetedEntries | None = None
         self.prepare()
         super().__init__(me, list(peers), conf, nodeClass=Node, transport=transport)
         self.election_deadline = self.now() + self.election_timeout()

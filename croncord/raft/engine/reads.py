@@ -25,7 +25,7 @@ class Reads(Replicate):
         self._probing: list[tuple[int, int, int, ReadAnswer]] = []
         """(probe number, read index, confirmations needed, callback)."""
         self._asked: dict[int, ReadAnswer] = {}
-        self._questions = 0
+        self._request_count = 0
 
     def own_term(self) -> int:
         """Return the term if this node is the leader and has committed its no-op, otherwise 0.
@@ -43,9 +43,9 @@ class Reads(Replicate):
         if self.role == LEADER:
             self._unprobed.append((0, answer))
         elif self.leader is not None and self.leader in self.connected:
-            self._questions += 1
-            self._asked[self._questions] = answer
-            self.send(self.leader, {"type": "read", "id": self._questions})
+            self._request_count += 1
+            self._asked[self._request_count] = answer
+            self.send(self.leader, {"type": "read", "id": self._request_count})
         else:
             answer(None)
 
@@ -76,17 +76,17 @@ class Reads(Replicate):
             self._fail_reads()
             return
         open_probes = []
-        for question in self._probing:
-            probe, index, needed, answer = question
+        for request in self._probing:
+            probe, index, needed, answer = request
             confirmed = 1 + sum(self.probed.get(node, 0) >= probe for node in self.peers)
             if confirmed >= needed if needed else self.majority(confirmed):
                 answer(index)
             else:
-                open_probes.append(question)
+                open_probes.append(request)
         self._probing = open_probes
 
     def _fail_reads(self) -> None:
-        failed = self._unprobed + [question[2:] for question in self._probing]
+        failed = self._unprobed + [request[2:] for request in self._probing]
         self._unprobed, self._probing = [], []
         for _needed, answer in failed:
             answer(None)
@@ -101,10 +101,10 @@ class Reads(Replicate):
         else:
             super().on_message(node, message)
 
-    def _on_read(self, node: Node, question: int) -> None:
+    def _on_read(self, node: Node, request: int) -> None:
         def reply(index: int | None) -> None:
             if node in self.connected:
-                self.send(node, {"type": "read_index", "id": question, "index": index})
+                self.send(node, {"type": "read_index", "id": request, "index": index})
 
         if self.role == LEADER:
             self._unprobed.append((0, reply))

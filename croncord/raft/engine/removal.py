@@ -76,10 +76,10 @@ class Removal(Joining, Transfer):
                 self.topology += 1
         else:
             if message["type"] == "prevote":
-                self._tell_if_removed(node)
+                self._notify_if_removed(node)
             super().on_message(node, message)
 
-    def _tell_if_removed(self, node: Node) -> None:
+    def _notify_if_removed(self, node: Node) -> None:
         """Notify a former voter that its removal is committed, since it gets no more entries."""
         settled = self.change_index is None or self.commit_index >= self.change_index
         if self.role == LEADER and settled and node not in self.peers:

@@ -91,18 +91,18 @@ class Replicate(PySyncObjBase):
                 self._send_to(node)
 
     def send_news(self) -> None:
-        """Send unsent entries and commit updates. An `Errand`'s commit goes only to its node.
+        """Send unsent entries and commit updates. An `TargetedEntries`'s commit goes only to its node.
 
         Otherwise all nodes would apply it while that node is starting a script. They learn of it
         with the next append, read or heartbeat.
         """
-        if (node := self._errand_runner()) is not None:
+        if (node := self._target_node()) is not None:
             self.sent_commit = self.commit_index
             self._send_to(node)
         if self.has_unsent():
             self.send_appends()
 
-    def _errand_runner(self) -> Node | None:
+    def _target_node(self) -> Node | None:
         errand = self.errand
         if errand is None or (errand.after, errand.last) != (self.sent_commit, self.commit_index):
             return None

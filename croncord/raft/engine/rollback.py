@@ -19,7 +19,7 @@ from croncord.raft.engine.pysyncobj_base import LEADER, Message
 _log = logging.getLogger(__name__)
 
 _APPENDS = frozenset({"append_entries", "snapshot"})
-_TELL_SECONDS = 1.0
+_HELD_INTERVAL_SECONDS = 1.0
 
 
 class Rollback(Bootstrap):
@@ -33,7 +33,7 @@ class Rollback(Bootstrap):
         self._acknowledged: dict[str, int] = {}
         """Each voter's newest acknowledged index: from this leader's term, or the committed part as
         reported by the previous leader."""
-        self._told_at: dict[Node, float] = {}
+        self._held_sent_at: dict[Node, float] = {}
 
     def recover(self) -> None:
         super().recover()
@@ -42,22 +42,25 @@ class Rollback(Bootstrap):
     def become_leader(self) -> None:
         """Keep only committed acknowledgements, since other entries may have been truncated."""
         self._acknowledged = self._held()
-        self._told_at = {}
+        self._held_sent_at = {}
         super().become_leader()
 
     def _held(self) -> dict[str, int]:
         """Return the newest committed index that each voter has on disk, including this node."""
-        agreed = self.commit_index
-        held = {name: min(index, agreed) for name, index in self._acknowledged.items()}
-        return held if self.me is None else {**held, self.me.id: agreed}
+        state = self.commit_index
+        held = {name: min(index, state) for name, index in self._acknowledged.items()}
+        return held if self.me is None else {**held, self.me.id: state}
 
     def send(self, node: Node, message: Message) -> None:
         """Add the recipient's acknowledged index to appends, and periodically those of all voters."""
         if message["type"] in _APPENDS:
             message = {**message, "acknowledged": self._acknowledged.get(node.id, 0)}
             now = self.now()
-            if now - self._told_at.get(node, -_TELL_SECONDS) >= _TELL_SECONDS:
-                self._told_at[node] = now
+            if (
+                now - self._held_sent_at.get(node, -_HELD_INTERVAL_SECONDS)
+                >= _HELD_INTERVAL_SECONDS
+            ):
+                self._held_sent_at[node] = now
                 message["held"] = self._held()
         super().send(node, message)
 

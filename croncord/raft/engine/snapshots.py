@@ -84,10 +84,10 @@ class Snapshots(Replicate, Membership):
             )
         # The log ends before the snapshot or in uncommitted entries, because the node crashed
         # between installing the snapshot and resetting the log.
-        log.replace(self._stand_ins(meta))
+        log.replace(self._placeholders(meta))
 
     @staticmethod
-    def _stand_ins(meta: SnapshotMeta) -> list[tuple[bytes, int, int]]:
+    def _placeholders(meta: SnapshotMeta) -> list[tuple[bytes, int, int]]:
         """Return placeholders for the snapshot's last two entries, whose terms are still needed."""
         return [(NO_OP, meta.index - 1, meta.previous_term), (NO_OP, meta.index, meta.term)]
 
@@ -248,7 +248,7 @@ class Snapshots(Replicate, Membership):
         self.snapshots.publish_received()
         mine = self.log.at(meta.index)
         if mine is None or mine[2] != meta.term:
-            self.log.replace(self._stand_ins(meta))
+            self.log.replace(self._placeholders(meta))
         self.applied_index = meta.index
         self.commit_index = meta.index
         self.log.sync()

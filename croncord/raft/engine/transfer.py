@@ -17,8 +17,8 @@ class Transfer(Proposals):
 
     def prepare(self) -> None:
         super().prepare()
-        self._heir: Node | None = None
-        self._asked_heir = False
+        self._successor: Node | None = None
+        self._asked_successor = False
         self._transfer_deadline = 0.0
         self._declined: Counter[Node] = Counter()
         """Failed transfers to each follower since this node became leader."""
@@ -28,11 +28,11 @@ class Transfer(Proposals):
         candidates = [node for node in self.peers if node in self.connected]
         if self.role != LEADER or not candidates:
             return False
-        heir = max(candidates, key=self._rank)
-        if heir != self._heir:
-            self._heir = heir
+        successor = max(candidates, key=self._rank)
+        if successor != self._successor:
+            self._successor = successor
             self._transfer_deadline = self.now() + self.conf.raftMaxTimeout
-        self._asked_heir = False
+        self._asked_successor = False
         self.accepts_commands = False
         return True
 
@@ -42,7 +42,7 @@ class Transfer(Proposals):
 
     def end_transfer(self) -> None:
         """Accept commands again."""
-        self._heir = None
+        self._successor = None
         self.accepts_commands = True
 
     def tick(self, timeout: float) -> None:
@@ -50,14 +50,14 @@ class Transfer(Proposals):
         if self.role != LEADER:
             self._declined.clear()
             self.end_transfer()
-        elif self._heir is not None:
+        elif self._successor is not None:
             if self.now() > self._transfer_deadline:
-                self._declined[self._heir] += 1
+                self._declined[self._successor] += 1
                 self.end_transfer()
-            elif not self._asked_heir and self._heir_is_ready(self._heir):
-                self._asked_heir = True
-                self.send(self._heir, {"type": "timeout_now", "term": self.term})
+            elif not self._asked_successor and self._successor_is_ready(self._successor):
+                self._asked_successor = True
+                self.send(self._successor, {"type": "timeout_now", "term": self.term})
         super().tick(timeout)
 
-    def _heir_is_ready(self, heir: Node) -> bool:
-        return self.match_index.get(heir, 0) >= self.log.last_index
+    def _successor_is_ready(self, successor: Node) -> bool:
+        return self.match_index.get(successor, 0) >= self.log.last_index

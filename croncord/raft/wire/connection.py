@@ -127,7 +127,7 @@ class Connection:
             except BlockingIOError:
                 break
             except OSError as error:
-                self.close(_why_gone(error))
+                self.close(_disconnect_reason(error))
                 return
             if not data:
                 self.close("it closed the connection")
@@ -246,7 +246,7 @@ class Connection:
         except BlockingIOError:
             pass  # the poller reports when the socket is writable again
         except OSError as error:
-            self.close(_why_gone(error))
+            self.close(_disconnect_reason(error))
             return
         self._watch()
 
@@ -262,6 +262,6 @@ class Connection:
         self._on_close(self, reason)
 
 
-def _why_gone(error: OSError) -> str:
+def _disconnect_reason(error: OSError) -> str:
     """Describe why a connection ended. TLS errors have no errno and their own message."""
     return f"it disconnected: {os_error_text(error)}" if error.errno else str(error)

@@ -149,11 +149,11 @@ class Handshake:
         if theirs.sealed != (self._secret is not None):
             raise HandshakeError("only one of the two nodes has a cluster secret")
         if self._secret is not None:
-            self._meet(theirs, data)
+            self._exchange_keys(theirs, data)
             self._keys = self._derive(self._secret)
         return theirs
 
-    def _meet(self, theirs: Hello, data: bytes) -> None:
+    def _exchange_keys(self, theirs: Hello, data: bytes) -> None:
         transcript = hashlib.sha256()
         for hello in (self.hello, data) if self._is_client else (data, self.hello):
             transcript.update(struct.pack(">I", len(hello)) + hello)

@@ -55,7 +55,7 @@ FIELDS: Final[dict[str, dict[str, type | tuple[type, ...]]]] = {
     },
     "snapshot_at": {"term": int, "index": int, "offset": int, "gap": bool},
 }
-_MAY_HAVE: Final[dict[str, type | tuple[type, ...]]] = {"acknowledged": int, "held": dict}
+_OPTIONAL_FIELDS: Final[dict[str, type | tuple[type, ...]]] = {"acknowledged": int, "held": dict}
 """Optional fields that a leader sends since 0.2.0. See `Rollback`."""
 _APPEND_BODY = {"prevLogIdx": int, "prevLogTerm": int, "entries": list}
 _PROCESS: Final = [str, str, str, int, int]
@@ -78,7 +78,7 @@ def decode(data: bytes) -> Message:
     if fields is None:
         raise ValueError("unknown message type")
     _check(message, fields)
-    for name, field in _MAY_HAVE.items():
+    for name, field in _OPTIONAL_FIELDS.items():
         if name in message:
             _check(message, {name: field})
     if "held" in message and not all(type(index) is int for index in message["held"].values()):

@@ -14,7 +14,7 @@ from croncord.tls.node_certificate import names_in
 
 _TLS_HANDSHAKE: Final = b"\x16"
 """Only TLS starts with this byte. A plain hello is short, so its length prefix starts with 0."""
-_SEAL_BYTES: Final = 256 * 1024
+_CHUNK_BYTES: Final = 256 * 1024
 """Maximum bytes to encrypt at once. More is accepted only after the kernel has taken them."""
 
 
@@ -110,7 +110,7 @@ class TlsStream:
         self._socket = sock
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=not is_client)
-        self._sealed = b""
+        self._ciphertext = b""
         self._is_client = is_client
         self._is_begun = False
         self.is_open = False
@@ -125,7 +125,7 @@ class TlsStream:
     @property
     def wants_to_send(self) -> bool:
         """Whether buffered bytes are waiting to be sent."""
-        return bool(self._sealed or self._outgoing.pending) or (
+        return bool(self._ciphertext or self._outgoing.pending) or (
             self._is_client and not self._is_begun
         )
 
@@ -136,17 +136,17 @@ class TlsStream:
             return b""
         self._incoming.write(data)
         try:
-            if not self.is_open and not self._shake():
+            if not self.is_open and not self._handshake():
                 raise BlockingIOError
-            return self._opened()
+            return self._read_plaintext()
         except ssl.SSLError as error:
-            self._say_goodbye()
+            self._send_alert()
             raise ConnectionError(_reason(error)) from error
 
-    def _opened(self) -> bytes:
+    def _read_plaintext(self) -> bytes:
         parts: list[bytes] = []
         try:
-            while part := self._tls.read(_SEAL_BYTES):
+            while part := self._tls.read(_CHUNK_BYTES):
                 parts.append(part)
         except ssl.SSLWantReadError:
             if not parts:
@@ -155,7 +155,7 @@ class TlsStream:
             pass  # clean TLS shutdown; return the data before it
         return b"".join(parts)
 
-    def _shake(self) -> bool:
+    def _handshake(self) -> bool:
         self._is_begun = True
         try:
             self._tls.do_handshake()
@@ -166,9 +166,9 @@ class TlsStream:
 
     def send(self, data: bytes | memoryview) -> int:
         self.push()
-        if self._sealed or not self.is_open:
+        if self._ciphertext or not self.is_open:
             raise BlockingIOError
-        part = data[:_SEAL_BYTES]
+        part = data[:_CHUNK_BYTES]
         self._tls.write(part)
         with contextlib.suppress(BlockingIOError):
             self.push()
@@ -177,13 +177,13 @@ class TlsStream:
     def push(self) -> None:
         """Flush buffered bytes to the socket. Raises BlockingIOError if it is full."""
         if self._is_client and not self._is_begun:
-            self._shake()
-        self._sealed += self._outgoing.read()
-        while self._sealed:
-            sent = self._socket.send(self._sealed)
-            self._sealed = self._sealed[sent:]
+            self._handshake()
+        self._ciphertext += self._outgoing.read()
+        while self._ciphertext:
+            sent = self._socket.send(self._ciphertext)
+            self._ciphertext = self._ciphertext[sent:]
 
-    def _say_goodbye(self) -> None:
+    def _send_alert(self) -> None:
         """Send the pending TLS alert if that is possible without blocking."""
         with contextlib.suppress(OSError):
             self.push()
@@ -194,9 +194,9 @@ def _reason(error: ssl.SSLError) -> str:
         if error.verify_code in UNTRUSTED_CODES:
             return "its certificate is not signed by this cluster's CA"
         return f"its certificate is invalid: {error.verify_message}"
-    said = (error.reason or str(error)).lower().replace("_", " ")
-    if "alert" in said and ("unknown ca" in said or "certificate" in said):
-        return f"it rejected this node's certificate ({said})"
-    if said in {"wrong version number", "record layer failure", "packet length too long"}:
+    text = (error.reason or str(error)).lower().replace("_", " ")
+    if "alert" in text and ("unknown ca" in text or "certificate" in text):
+        return f"it rejected this node's certificate ({text})"
+    if text in {"wrong version number", "record layer failure", "packet length too long"}:
         return "it does not use TLS"
-    return f"TLS handshake failed ({said})"
+    return f"TLS handshake failed ({text})"

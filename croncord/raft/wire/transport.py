@@ -74,7 +74,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         self._dialling: dict[str, Connection] = {}
         self._tried_at: dict[str, float] = {}
         self._tries: Counter[str] = Counter()
-        self._complained_at: dict[str, float] = {}
+        self._logged_at: dict[str, float] = {}
         self._to_flush: deque[Connection] = deque()
         self._resolver = Resolver()
         self._listener: socket.socket | None = None
@@ -258,24 +258,26 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
             pass  # connection in progress
         except OSError as error:
             sock.close()
-            self._complain(node.id, f"it cannot be reached: {os_error_text(error)}")
+            self._log_failure(node.id, f"it cannot be reached: {os_error_text(error)}")
             return
-        self._dialling[node.id] = self._wrap(sock, self._calling(sock, node.id), is_client=True)
+        self._dialling[node.id] = self._wrap(
+            sock, self._client_stream(sock, node.id), is_client=True
+        )
 
     def _next_address(self, node: Node) -> str:
         """Return the next address to try, alternating between the committed one and the hint."""
-        agreed = self.addresses.get(node.id) or node.address
-        hint = self.hints.get(node.id, agreed)
+        state = self.addresses.get(node.id) or node.address
+        hint = self.hints.get(node.id, state)
         self._tries[node.id] += 1
-        return hint if self._tries[node.id] % 2 == 0 else agreed
+        return hint if self._tries[node.id] % 2 == 0 else state
 
-    def _calling(self, sock: socket.socket, name: str) -> Stream:
+    def _client_stream(self, sock: socket.socket, name: str) -> Stream:
         tls = self._tls
         if tls is None or (not tls.required and name in self._without_tls):
             return PlainStream(sock)
         return TlsStream(sock, tls.contexts.raft_client, is_client=True)
 
-    def _answering(self, sock: socket.socket) -> Stream:
+    def _server_stream(self, sock: socket.socket) -> Stream:
         if self._tls is None:
             return PlainStream(sock)
         context = self._tls.contexts.raft_server
@@ -325,7 +327,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
                 sock.close()
                 continue
             sock.setblocking(False)
-            self._wrap(sock, self._answering(sock), is_client=False)
+            self._wrap(sock, self._server_stream(sock), is_client=False)
 
     def _on_open(self, connection: Connection, theirs: Hello) -> Node | None:
         """Admit an authenticated node, replacing its older connection."""
@@ -333,8 +335,8 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         expected = next((n for n, c in self._dialling.items() if c is connection), None)
         if expected is not None:
             del self._dialling[expected]
-        if wrong := self._wrong_name(theirs.name, expected, connection.peer_names):
-            self._complain(expected or theirs.name, wrong)
+        if name_error := self._name_error(theirs.name, expected, connection.peer_names):
+            self._log_failure(expected or theirs.name, name_error)
             return None
         if theirs.level > LEVEL:
             self._unknown_level = theirs.level
@@ -411,7 +413,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         """Return the copies of members that this node has refused, by name. Any thread."""
         return self._guard.refused(time.monotonic())
 
-    def _wrong_name(self, name: str, expected: str | None, proved: frozenset[str] | None) -> str:
+    def _name_error(self, name: str, expected: str | None, proved: frozenset[str] | None) -> str:
         """Return an error message if the peer's name is not acceptable, otherwise ""."""
         if expected is not None and name != expected:
             return f"it is not at the expected address: {name} responded there instead"
@@ -433,17 +435,17 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         for name, dialled in list(self._dialling.items()):
             if dialled is connection:
                 del self._dialling[name]
-                self._complain(name, reason)
+                self._log_failure(name, reason)
                 self._without_tls ^= {name}
         node = connection.node
         if node is None and not connection.is_client and reason != _HAS_RIVAL:
-            self._complain("an unidentified client", reason, "from")
+            self._log_failure("an unidentified client", reason, "from")
         if node is None:
             return
         if self._connections.get(node.id) is connection:
             del self._connections[node.id]
             self._guard.forget(node.id)
-            self._complain(node.id, reason)
+            self._log_failure(node.id, reason)
             self._onNodeDisconnected(node)
 
     def unreached(self) -> dict[str, tuple[str, float]]:
@@ -454,10 +456,10 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         if name in self._nodes and name not in self._connections:
             _, since = self._unreached.get(name, ("", time.monotonic()))
             does = reason.removeprefix("it ")
-            told = does if does != reason else f"is unreachable: {reason}"
-            self._unreached[name] = (told, since)
+            description = does if does != reason else f"is unreachable: {reason}"
+            self._unreached[name] = (description, since)
 
-    def _complain(self, name: str, reason: str, way: str = "to") -> None:
+    def _log_failure(self, name: str, reason: str, way: str = "to") -> None:
         """Log a connection failure, rate-limited per node."""
         self._note_unreached(name, reason)
         if self._is_time_to_log(name):
@@ -465,7 +467,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
 
     def _is_time_to_log(self, subject: str) -> bool:
         now = time.monotonic()
-        if now - self._complained_at.get(subject, -_QUIET_LOG_SECONDS) < _QUIET_LOG_SECONDS:
+        if now - self._logged_at.get(subject, -_QUIET_LOG_SECONDS) < _QUIET_LOG_SECONDS:
             return False
-        self._complained_at[subject] = now
+        self._logged_at[subject] = now
         return True

@@ -29,17 +29,17 @@ from croncord.service.auth.sessions import (
     SESSION_SECONDS,
     Session,
     csrf_token,
-    ending_of,
     fingerprint,
     seal,
     seal_link,
     session_of,
+    session_revocation,
     unseal,
     unseal_link,
 )
-from croncord.service.auth.throttle import Throttle, browser_mark, guess_of
+from croncord.service.auth.throttle import Throttle, known_browser_cookie, sign_in_throttle_key
 from croncord.service.auth.token_usage import TokenUsage
-from croncord.service.auth.users import NODES_TOKEN, PeopleService, sha256
+from croncord.service.auth.users import NODES_TOKEN, UserService, sha256
 from croncord.service.schemas import Json
 from croncord.service.state_client import StateClient
 from croncord.state.access_commands import (
@@ -70,7 +70,7 @@ class AccessService:
     def __init__(
         self,
         state_client: StateClient,
-        people: PeopleService,
+        people: UserService,
         audit_events: AuditEvents,
         admin_token_sha256: str,
         not_ready: Callable[[], str] = str,
@@ -79,7 +79,7 @@ class AccessService:
     ) -> None:
         """`not_ready` returns why this node's state may be out of date, or an empty text."""
         self._state_client = state_client
-        self._people = people
+        self._users = people
         self._audit_events = audit_events
         self._admin_token_sha256 = admin_token_sha256
         self._not_ready = not_ready
@@ -92,7 +92,7 @@ class AccessService:
 
     async def authenticate_token(self, token: str, address: str) -> Caller:
         """Return the token's caller. Raises Unauthenticated, or NotReady if possibly stale."""
-        return _token_holder(self._token(token), address)
+        return _token_caller(self._token(token), address)
 
     def confirm(self, caller: Caller) -> None:
         """Revalidate the caller's credentials, for long requests and streams.
@@ -115,17 +115,17 @@ class AccessService:
 
     def maker(self, name: str, made_at: datetime) -> Caller | None:
         """Return the creator of an object with current permissions; None if removed or expired."""
-        agreed, now = self._state_client.state, self._state_client.now()
+        state, now = self._state_client.state, self._state_client.now()
         kind, _, own_name = name.partition(":")
         if kind == "user":
-            user = agreed.users.get(own_name)
-            return _person(user, "") if user and user.created_at <= made_at else None
+            user = state.users.get(own_name)
+            return _user_caller(user, "") if user and user.created_at <= made_at else None
         if name == f"token:{NODES_TOKEN}":
             return Caller(name, "admin", "")
-        for token in agreed.tokens.values():
+        for token in state.tokens.values():
             is_creator = name == f"token:{token.name}" and token.created_at <= made_at
             if is_creator and not self._policy.is_expired(token, now):
-                return _token_holder(token, "")
+                return _token_caller(token, "")
         return None
 
     def _token(self, secret: str) -> Token:
@@ -162,26 +162,26 @@ class AccessService:
     ) -> tuple[Caller, str]:
         """Check a password. Return the caller and the session cookie value.
 
-        `browser` is the last `browser_mark` of this browser. Raises Unauthenticated; Throttled
+        `browser` is the last `known_browser_cookie` of this browser. Raises Unauthenticated; Throttled
         after many failures for the name from the IP address, or several in that browser; and
         NotReady before the cluster is set up.
         """
-        self._people.require_passwords()
-        guess = guess_of(name, address, browser, self._session_key())
+        self._users.require_passwords()
+        guess = sign_in_throttle_key(name, address, browser, self._session_key())
         self._throttle.attempt(*guess)
         user = self._state_client.state.users.get(name)
         check = partial(_check_password, name, user, password, address)
-        is_theirs = await (
+        is_correct = await (
             check() if guess.is_known_browser else self._attempts.check(address, check)
         )
-        if user is None or not is_theirs:
+        if user is None or not is_correct:
             raise Unauthenticated("incorrect username or password")
         self._throttle.succeeded(guess.key)
         return await self._sign_in(user, address, "password")
 
-    def browser_mark(self, name: str) -> str:
+    def known_browser_cookie(self, name: str) -> str:
         """Return the value that identifies a browser in which this user has signed in."""
-        return browser_mark(name, self._state_client.state.session_key)
+        return known_browser_cookie(name, self._state_client.state.session_key)
 
     async def change_password(self, caller: Caller, name: str, fields: Json) -> str:
         """Change a user's password, authenticated by the current password.
@@ -191,7 +191,7 @@ class AccessService:
         NotFound.
         """
         caller.require_scope("admin")
-        self._people.require_passwords()
+        self._users.require_passwords()
         wanted = read_fields(PasswordChange, fields)
         self._throttle.attempt(caller.name)
         user = (await self._state_client.read()).users.get(name)
@@ -200,8 +200,8 @@ class AccessService:
                 f"user {name[:128]!r} not found", hint="List users with `croncord user list`."
             )
         check = partial(_check_password, name, user, wanted.current_password, caller.address)
-        is_theirs = await self._attempts.check(caller.address, check)
-        if user is None or not is_theirs:
+        is_correct = await self._attempts.check(caller.address, check)
+        if user is None or not is_correct:
             raise Invalid([FieldError("current_password", "is incorrect")])
         self._throttle.succeeded(caller.name)
         digest = await hash_password(wanted.password)
@@ -243,7 +243,7 @@ class AccessService:
         try:
             known = self._token(token)
         except Unauthenticated:
-            _tell_failure("token", address)
+            _log_failure("token", address)
             raise
         return await self._sign_in(known, address, "API token")
 
@@ -260,7 +260,7 @@ class AccessService:
         """Invalidate the session cookie, and any copy of it, on all nodes."""
         session = self._unseal(cookie)
         if session is not None:
-            ending = ending_of(session)
+            ending = session_revocation(session)
             await self._state_client.propose(
                 lambda at: EndSession(
                     at=at, by=caller.name, session=ending.digest, until=ending.until
@@ -273,8 +273,8 @@ class AccessService:
 
     def _in_session(self, session: Session, address: str) -> Caller | None:
         """Return the session's caller; None if it ended, expired or its credential changed."""
-        agreed, now = self._state_client.state, self._state_client.now()
-        is_ended = ending_of(session).digest in agreed.ended_sessions
+        state, now = self._state_client.state, self._state_client.now()
+        is_ended = session_revocation(session).digest in state.ended_sessions
         holder = self._holder(session)
         if holder is None or is_ended or session.expires <= now.timestamp():
             return None
@@ -283,20 +283,20 @@ class AccessService:
         if isinstance(holder, User):
             if holder.account is None and not self._policy.password_sign_in:
                 return None
-            caller = _person(holder, address)
+            caller = _user_caller(holder, address)
         elif not self._policy.is_expired(holder, now):
-            caller = _token_holder(holder, address)
+            caller = _token_caller(holder, address)
         else:
             return None
         return replace(caller, session=session)
 
     def _holder(self, session: Session) -> User | Token | None:
-        agreed = self._state_client.state
+        state = self._state_client.state
         if session.user:
-            return agreed.users.get(session.user)
+            return state.users.get(session.user)
         if session.token == NODES_TOKEN and self._admin_token_sha256:
             return _setting_token(self._admin_token_sha256, self._state_client.now())
-        return agreed.tokens.get(session.token)
+        return state.tokens.get(session.token)
 
     # One-time links
 
@@ -310,7 +310,7 @@ class AccessService:
         if caller is not None:
             caller.require("admin")
         if purpose == "setup":
-            self._people.require_passwords()
+            self._users.require_passwords()
         if caller is not None and caller.session is not None:
             maker = msgspec.structs.replace(caller.session, id=secret, expires=NEVER)
             secret = seal_link(maker, self._state_client.state.session_key)
@@ -343,8 +343,8 @@ class AccessService:
 
         Raises NotFound.
         """
-        maker = self._link_maker(secret)
-        await self._spend(secret, "signin")
+        maker = self._link_creator(secret)
+        await self._consume_link(secret, "signin")
         if maker is None:
             raise NotFound(
                 "this link is not associated with a user or API token",
@@ -356,17 +356,17 @@ class AccessService:
         self, secret: str, name: str, password: str, address: str
     ) -> tuple[Caller, str]:
         """Create the first admin with a set-up link, and sign in. Raises NotFound, Invalid."""
-        self._link_maker(secret)
-        user = await self._people.new_user({"name": name, "role": "admin", "password": password})
+        self._link_creator(secret)
+        user = await self._users.new_user({"name": name, "role": "admin", "password": password})
         if name in self._state_client.state.users:
             raise Conflict(f"user {name!r} already exists", hint="Choose another name.")
-        await self._spend(secret, "setup")
+        await self._consume_link(secret, "setup")
         await self._state_client.propose(
             lambda at: PutUser(at=at, by="link:setup", user=user, expect_new=True)
         )
         return await self._sign_in(user, address, "setup link")
 
-    def _link_maker(self, secret: str) -> User | Token | None:
+    def _link_creator(self, secret: str) -> User | Token | None:
         """Return a link's creator, None for a node. Raises NotFound if no longer an admin."""
         made_by = unseal_link(secret, self._state_client.state.session_key)
         if made_by is None:
@@ -380,7 +380,7 @@ class AccessService:
             )
         return self._holder(made_by)
 
-    async def _spend(self, secret: str, purpose: Purpose) -> None:
+    async def _consume_link(self, secret: str, purpose: Purpose) -> None:
         if self.link_purpose(secret) != purpose:
             raise NotFound(
                 "this is the wrong kind of link: setup links and sign-in links are not interchangeable",
@@ -410,7 +410,9 @@ class AccessService:
             expires=int(self._state_client.now().timestamp()) + SESSION_SECONDS,
         )
         caller = (
-            _person(holder, address) if isinstance(holder, User) else _token_holder(holder, address)
+            _user_caller(holder, address)
+            if isinstance(holder, User)
+            else _token_caller(holder, address)
         )
         return replace(caller, csrf=csrf_token(session, key), session=session), seal(session, key)
 
@@ -421,7 +423,7 @@ async def _check_password(name: str, user: User | None, password: str, address: 
         await waste_time()
     elif await is_password(password, user.password):
         return True
-    _tell_failure(f"user:{name[:128]}", address)
+    _log_failure(f"user:{name[:128]}", address)
     return False
 
 
@@ -433,7 +435,7 @@ def _setting_token(sha256: str, now: datetime) -> Token:
     )
 
 
-def _token_holder(token: Token, address: str) -> Caller:
+def _token_caller(token: Token, address: str) -> Caller:
     name = f"token:{token.name}"
     return Caller(
         name,
@@ -445,13 +447,13 @@ def _token_holder(token: Token, address: str) -> Caller:
     )
 
 
-def _person(user: User, address: str) -> Caller:
+def _user_caller(user: User, address: str) -> Caller:
     return Caller(
         f"user:{user.name}", user.role, address, grants=user.grants, session=session_of(user)
     )
 
 
-def _tell_failure(name: str, address: str) -> None:
+def _log_failure(name: str, address: str) -> None:
     _log.warning(
         "sign-in refused: %r from %s", name, address, extra={"by": name, "address": address}
     )

@@ -78,7 +78,7 @@ def _require_secrets(state: ClusterState, caller: Caller, spec: JobSpec, old: Jo
         if secret is None or may_use_secret(caller, secret):
             continue
         if old is None or name not in old.spec.secrets:
-            # Same text as `wrong_secret`, so that it does not reveal that the secret exists.
+            # Same text as `secret_reference_error`, so that it does not reveal that the secret exists.
             raise Invalid([FieldError("secrets", f"no secret is named {name!r}")])
         if not secret.is_for(old.trusted_tags):
             message = (

@@ -16,7 +16,7 @@ from croncord.errors import Forbidden
 from croncord.service.auth.sessions import Session
 
 _RANK = MappingProxyType({"viewer": 0, "operator": 1, "admin": 2})
-_GIVES = MappingProxyType(
+_SCOPE_ACTIONS = MappingProxyType(
     {
         "read": frozenset({"read"}),
         "run": frozenset({"read", "run"}),
@@ -26,7 +26,7 @@ _GIVES = MappingProxyType(
     }
 )
 """The actions that each scope allows."""
-_NEEDS: MappingProxyType[Scope, Role] = MappingProxyType(
+_REQUIRED_ROLE: MappingProxyType[Scope, Role] = MappingProxyType(
     {
         "read": "viewer",
         "run": "operator",
@@ -90,12 +90,12 @@ class Caller:
     def require(self, role: Role) -> None:
         """Raise Forbidden unless `may` is true."""
         if not self.may(role):
-            raise self._refused(role, _ACTS[role])
+            raise self._forbidden(role, _ACTS[role])
 
     def require_scope(self, act: Scope) -> None:
         """Raise Forbidden if the token's scopes do not allow the action."""
         if not self._is_in_scope(act):
-            raise self._refused(self.role, act)
+            raise self._forbidden(self.role, act)
 
     # Jobs
 
@@ -103,7 +103,7 @@ class Caller:
         """Whether the caller may perform the action on a job with these tags."""
         if not self._is_in_scope(act):
             return False
-        rank = _RANK[_NEEDS[act]]
+        rank = _RANK[_REQUIRED_ROLE[act]]
         if not self.grants:
             return _RANK[self.role] >= rank
         return any(_RANK[grant.role] >= rank and grant.covers(tags) for grant in self.grants)
@@ -112,18 +112,18 @@ class Caller:
         """Whether the caller may perform the action on at least one possible job."""
         roles: list[Role] = [grant.role for grant in self.grants] or [self.role]
         best = max(_RANK[role] for role in roles)
-        return best >= _RANK[_NEEDS[act]] and self._is_in_scope(act)
+        return best >= _RANK[_REQUIRED_ROLE[act]] and self._is_in_scope(act)
 
     def require_some_job(self, act: Scope) -> None:
         """Raise Forbidden unless `may_some_job` is true."""
         if not self.may_some_job(act):
-            raise self._refused(_NEEDS[act], act)
+            raise self._forbidden(_REQUIRED_ROLE[act], act)
 
     def require_job(self, act: Scope, tags: Collection[str]) -> None:
         """Raise Forbidden unless `may_job` is true."""
         self.require_some_job(act)
         if not self.may_job(act, tags):
-            role = _NEEDS[act]
+            role = _REQUIRED_ROLE[act]
             allowed = sorted(
                 {tag for grant in self.grants if grant.role == role for tag in grant.tags}
             )
@@ -160,7 +160,7 @@ class Caller:
             is_user_allowed = any(grant.allows_user(spec.user) for grant in self._editing(spec))
             raise (Forbidden if is_user_allowed else UserForbidden)(
                 f"{self.name} is not allowed to run a job as {spec.user or 'the daemon user'} on "
-                f"{_nodes_words(spec)}; {self.name} has only these grants: {allowed}",
+                f"{_describe_nodes(spec)}; {self.name} has only these grants: {allowed}",
                 hint="Set the job's `user` and `target.labels` to values that your grants allow, "
                 "or ask an admin for access. Root and the daemon's user require a grant that names "
                 "them in `run_as`; a job without `user` requires `*` there.",
@@ -176,14 +176,14 @@ class Caller:
         """
         if role == "operator":
             if not (self.may(role) or any(map(self.may_some_job, _OPERATOR_SCOPES))):
-                raise self._refused(role, "edit")
+                raise self._forbidden(role, "edit")
         else:
             self.require(role)
 
     def _is_in_scope(self, act: Scope) -> bool:
-        return not self.scopes or any(act in _GIVES[scope] for scope in self.scopes)
+        return not self.scopes or any(act in _SCOPE_ACTIONS[scope] for scope in self.scopes)
 
-    def _refused(self, role: Role, act: Scope) -> Forbidden:
+    def _forbidden(self, role: Role, act: Scope) -> Forbidden:
         if not self._is_in_scope(act):
             return Forbidden(
                 f"this action requires the {act} scope; {self.name} has only these scopes: "
@@ -198,6 +198,6 @@ class Caller:
         )
 
 
-def _nodes_words(spec: JobSpec) -> str:
+def _describe_nodes(spec: JobSpec) -> str:
     labels = ", ".join(f"{key}={value}" for key, value in spec.target.labels.items())
     return f"nodes labeled {labels}" if labels else "any node"

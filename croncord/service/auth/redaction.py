@@ -26,7 +26,7 @@ _HIDDEN_INPUTS = (
 _RUN = re.compile(r"\brun ([0-9a-v]{24})\b")
 
 
-def job_in_reach(state: ClusterState, caller: Caller, job: Job) -> Job:
+def redact_job(state: ClusterState, caller: Caller, job: Job) -> Job:
     """Return the job without its dependencies on jobs that the caller cannot see.
 
     An old version may name a deleted job, which is hidden too because its tags are unknown.
@@ -53,13 +53,13 @@ def _hidden_upstream(state: ClusterState, caller: Caller, job: Job) -> tuple[Dep
     return tuple(entry for entry, found in upstream if found is None or not sees(caller, found))
 
 
-def run_in_reach(state: ClusterState, ledger: Ledger, caller: Caller, run: Run) -> Run:
+def redact_run(state: ClusterState, ledger: Ledger, caller: Caller, run: Run) -> Run:
     """Return the run without references to hidden upstream runs and lock holders."""
     if not caller.is_limited:
         return run
     upstream, detail = run.upstream, run.detail
     if run.reason is Reason.LOCK_HELD:
-        detail = text_in_reach(state, ledger, caller, detail)
+        detail = redact_text(state, ledger, caller, detail)
     if upstream and not _sees_run(state, ledger, caller, upstream):
         detail = "" if detail.startswith(f"run {upstream} of ") else detail
         upstream = ""
@@ -73,14 +73,14 @@ def run_in_reach(state: ClusterState, ledger: Ledger, caller: Caller, run: Run) 
     return msgspec.structs.replace(run, upstream=upstream, joined=joined, flow=flow, detail=detail)
 
 
-def text_in_reach(state: ClusterState, ledger: Ledger, caller: Caller, text: str) -> str:
+def redact_text(state: ClusterState, ledger: Ledger, caller: Caller, text: str) -> str:
     """Return the text without the IDs of runs that the caller cannot see."""
 
-    def told(found: re.Match[str]) -> str:
+    def redact(found: re.Match[str]) -> str:
         seen = _sees_run(state, ledger, caller, found[1])
         return found[0] if seen else f"a run of {_HIDDEN}"
 
-    return _RUN.sub(told, text) if caller.is_limited else text
+    return _RUN.sub(redact, text) if caller.is_limited else text
 
 
 def _sees_run(state: ClusterState, ledger: Ledger, caller: Caller, run_id: str) -> bool:
@@ -89,7 +89,7 @@ def _sees_run(state: ClusterState, ledger: Ledger, caller: Caller, run_id: str) 
 
 
 @contextmanager
-def refused_in_reach(
+def redacted_errors(
     state: ClusterState, caller: Caller, job_id: str, spec: JobSpec | None = None
 ) -> Iterator[None]:
     """Redact hidden jobs from the errors of saving a job or, without `spec`, deleting it."""
@@ -107,7 +107,7 @@ def refused_in_reach(
             or not after
         ):
             raise
-        raise _needed(caller, old, after) from None
+        raise _dependents_error(caller, old, after) from None
     except Invalid as error:
         if not caller.is_limited or spec is None or [it.field for it in error.errors] != ["after"]:
             raise
@@ -128,7 +128,7 @@ def _name(caller: Caller, job: Job | None) -> str:
     return job.name if job is not None and sees(caller, job) else _HIDDEN
 
 
-def _needed(caller: Caller, job: Job, after: Iterable[Job]) -> Conflict:
+def _dependents_error(caller: Caller, job: Job, after: Iterable[Job]) -> Conflict:
     """Return the error for deleting or renaming an upstream job; it names only visible jobs."""
     seen = [user.name for user in after if sees(caller, user)]
     if not seen:

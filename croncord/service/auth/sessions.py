@@ -30,8 +30,8 @@ def sign(value: msgspec.Struct, key: bytes, purpose: str) -> str:
 def read_signed(text: str, key: bytes, purpose: str, kind: type[T]) -> T | None:
     """Verify and decode the output of `sign`. Return None if it is invalid."""
     body, _, mac = text.removeprefix(_PREFIX).partition(".")
-    sound = text.startswith(_PREFIX) and text.isascii()
-    if not key or not sound or not hmac.compare_digest(mac, derive(key, purpose, body)):
+    is_well_formed = text.startswith(_PREFIX) and text.isascii()
+    if not key or not is_well_formed or not hmac.compare_digest(mac, derive(key, purpose, body)):
         return None
     try:
         return msgspec.json.decode(
@@ -51,7 +51,7 @@ def _text(data: bytes) -> str:
 
 
 SESSION_SECONDS = 12 * 3600
-_CLOCKS_SECONDS = 300
+_CLOCK_SKEW_SECONDS = 300
 """Allowed clock skew of the node that issued a cookie."""
 NEVER = 2**33
 """A Unix time later than the expiry of any certificate or cookie that CronCord issues."""
@@ -88,15 +88,15 @@ def unseal(cookie: str, key: bytes, now_seconds: float) -> Session | None:
     session = read_signed(cookie, key, _PURPOSE, Session)
     if (
         session is None
-        or not 0 < session.expires - now_seconds <= SESSION_SECONDS + _CLOCKS_SECONDS
+        or not 0 < session.expires - now_seconds <= SESSION_SECONDS + _CLOCK_SKEW_SECONDS
     ):
         return None
     return session
 
 
-def seal_link(maker: Session, key: bytes) -> str:
+def seal_link(creator: Session, key: bytes) -> str:
     """Return the secret of a one-time link, which identifies its creator."""
-    return sign(maker, key, _LINK_PURPOSE)
+    return sign(creator, key, _LINK_PURPOSE)
 
 
 def unseal_link(secret: str, key: bytes) -> Session | None:
@@ -134,7 +134,7 @@ def session_of(holder: User | Token) -> Session:
     )
 
 
-class Ending(NamedTuple):
+class Revocation(NamedTuple):
     """Replicated record of a signed-out session."""
 
     digest: str
@@ -142,6 +142,6 @@ class Ending(NamedTuple):
     """Expiry of the cookie, after which the record can be dropped."""
 
 
-def ending_of(session: Session) -> Ending:
+def session_revocation(session: Session) -> Revocation:
     digest = hashlib.sha256(session.id.encode()).hexdigest()
-    return Ending(digest, datetime.fromtimestamp(session.expires, UTC))
+    return Revocation(digest, datetime.fromtimestamp(session.expires, UTC))

@@ -43,18 +43,18 @@ class Throttled(CronCordError):
         self.retry_after_seconds = retry_after_seconds
 
 
-def browser_mark(name: str, key: bytes) -> str:
+def known_browser_cookie(name: str, key: bytes) -> str:
     """Return the cookie value that marks a browser as known for that name."""
     mark = secrets.token_urlsafe(12)
     return f"{mark}.{_proof(mark, name, key)}"
 
 
 def _proof(mark: str, name: str, key: bytes) -> str:
-    told = f"{mark}:{name}".encode(errors="replace")  # both are untrusted input
-    return derive(key, _PURPOSE, told.decode())
+    message = f"{mark}:{name}".encode(errors="replace")  # both are untrusted input
+    return derive(key, _PURPOSE, message.decode())
 
 
-class Guess(NamedTuple):
+class ThrottleKey(NamedTuple):
     """Key of a failure counter, and the number of failures allowed without delay."""
 
     key: str
@@ -66,17 +66,17 @@ class Guess(NamedTuple):
         return self.free == FREE_FAILURES
 
 
-def guess_of(name: str, address: str, browser: str, key: bytes) -> Guess:
+def sign_in_throttle_key(name: str, address: str, browser: str, key: bytes) -> ThrottleKey:
     """Return the counter for a sign-in attempt. `browser` is the known-browser cookie."""
     mark, _, proof = browser.partition(".")
     if hmac.compare_digest(proof.encode(errors="replace"), _proof(mark, name, key).encode()):
-        return Guess(f"browser:{mark}")
-    return guess_from(address, name)
+        return ThrottleKey(f"browser:{mark}")
+    return address_throttle_key(address, name)
 
 
-def guess_from(address: str, name: str) -> Guess:
+def address_throttle_key(address: str, name: str) -> ThrottleKey:
     """Return the counter for an attempt identified only by name and IP address."""
-    return Guess(f"{site_of(address)}:{name[:128]}", SHARED_FREE_FAILURES)
+    return ThrottleKey(f"{site_of(address)}:{name[:128]}", SHARED_FREE_FAILURES)
 
 
 def site_of(address: str) -> str:

@@ -71,7 +71,7 @@ class UserChange(Value, frozen=True, kw_only=True):
     password: str | None = None
 
 
-class PeopleService:
+class UserService:
     """Manages users and API tokens."""
 
     def __init__(self, state_client: StateClient, policy: SecurityPolicy) -> None:
@@ -86,10 +86,12 @@ class PeopleService:
         wanted = read_fields(NewToken, fields)
         if errors := [*name_errors(wanted.name), *look_alike_errors(wanted.name)]:
             raise Invalid(errors)
-        _refuse_empty_tags(fields, wanted.grants)
+        _reject_empty_tags(fields, wanted.grants)
         grants = wanted.grants or ()
-        does: Role = "operator" if {"run", "approve", "edit"} & {*wanted.scopes} else "viewer"
-        role = role_with(wanted.role, wanted.grants, otherwise=does)
+        default_role: Role = (
+            "operator" if {"run", "approve", "edit"} & {*wanted.scopes} else "viewer"
+        )
+        role = role_with(wanted.role, wanted.grants, otherwise=default_role)
         _check_scopes(role, grants, wanted.scopes)
         secret, token_id = new_secret(), secrets.token_hex(6)
 
@@ -151,8 +153,8 @@ class PeopleService:
     async def tokens(self, caller: Caller, *, limit: int = 100, cursor: str = "") -> Json:
         """Return a page of tokens by name, without their secrets."""
         caller.require("admin")
-        agreed = await self._state_client.read()
-        found = agreed.tokens.copy_entries().values()
+        state = await self._state_client.read()
+        found = state.tokens.copy_entries().values()
         entries = ((token.name, token.id, token) for token in found)
         shown, next_cursor = page(entries, descending=False, limit=limit, cursor=cursor)
         items = [self._token_json(token) for token in shown]
@@ -195,7 +197,7 @@ class PeopleService:
                 hint="Change the user's groups in the identity provider. The change applies at "
                 "their next sign-in.",
             )
-        _refuse_empty_tags(fields, change.grants, has=user.grants)
+        _reject_empty_tags(fields, change.grants, has=user.grants)
         grants = user.grants or None if change.grants is None else change.grants
         changed = msgspec.structs.replace(
             user,
@@ -210,8 +212,8 @@ class PeopleService:
 
     async def users(self, caller: Caller, *, limit: int = 100, cursor: str = "") -> Json:
         caller.require("admin")
-        agreed = await self._state_client.read()
-        found = agreed.users.copy_entries().values()
+        state = await self._state_client.read()
+        found = state.users.copy_entries().values()
         entries = ((user.name, user.name, user) for user in found)
         shown, next_cursor = page(entries, descending=False, limit=limit, cursor=cursor)
         items = [_user_json(user) for user in shown]
@@ -257,7 +259,7 @@ class PeopleService:
         wanted = read_fields(NewUser, fields)
         if errors := [*name_errors(wanted.name), *look_alike_errors(wanted.name)]:
             raise Invalid(errors)
-        _refuse_empty_tags(fields, wanted.grants)
+        _reject_empty_tags(fields, wanted.grants)
         return User(
             name=wanted.name,
             role=role_with(wanted.role, wanted.grants),
@@ -294,13 +296,13 @@ def role_with(role: Role | None, grants: Grants | None, *, otherwise: Role = "vi
     return "viewer"
 
 
-def _refuse_empty_tags(fields: Json, grants: Grants | None, has: Grants = ()) -> None:
+def _reject_empty_tags(fields: Json, grants: Grants | None, has: Grants = ()) -> None:
     """Raise Invalid for a grant with an explicitly empty tag list, unless the user has it.
 
     It would cover all jobs, although it may have been generated from an empty list of teams.
     """
-    for said, grant in zip(fields.get("grants") or (), grants or (), strict=True):
-        if "tags" in said and not grant.tags and grant not in has:
+    for raw_grant, grant in zip(fields.get("grants") or (), grants or (), strict=True):
+        if "tags" in raw_grant and not grant.tags and grant not in has:
             message = "an empty list matches no jobs; omit the list to match all jobs"
             raise Invalid([FieldError("grants.tags", message)])
 
@@ -324,10 +326,10 @@ def _check_scopes(role: Role, grants: Grants, scopes: Scopes) -> None:
         "edit": is_operator,
         "admin": role == "admin",
     }
-    wrong = [scope for scope in scopes if not has[scope]]
-    if wrong:
-        needed = "admin" if wrong[0] == "admin" else "operator"
-        raise Invalid([FieldError("scopes", f"the {wrong[0]} scope requires the {needed} role")])
+    unusable = [scope for scope in scopes if not has[scope]]
+    if unusable:
+        needed = "admin" if unusable[0] == "admin" else "operator"
+        raise Invalid([FieldError("scopes", f"the {unusable[0]} scope requires the {needed} role")])
 
 
 def _prefix(secret: str) -> str:

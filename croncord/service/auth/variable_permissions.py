@@ -46,7 +46,7 @@ def require_variables(
     allowed = {*settable_variables(state, caller, spec), *EVENT_VARIABLES}
     allowed |= {it.name for it in spec.parameters if not accepts_code(it)}
     presets = {name: [value] for name, value in spec.environment.items()}
-    presets |= {it.name: [it.usual_value, *it.by_schedule.values()] for it in spec.parameters}
+    presets |= {it.name: [it.default_value, *it.by_schedule.values()] for it in spec.parameters}
     denied = {
         name for name, it in values if name not in allowed and it not in presets.get(name, ())
     }

@@ -199,11 +199,13 @@ class AdmissionService:
             if is_worker
             else request.http.startswith("https:")
         ):
-            whose = f"--name {request.name} --host {host_of('http', request.http) or request.name}"
+            options = (
+                f"--name {request.name} --host {host_of('http', request.http) or request.name}"
+            )
             remedy = (
                 "join with the whole token, and add --tls-auto if you use `croncord serve`"
                 if self._ca_with_key and not is_worker
-                else f"create a certificate with `croncord cluster init-tls {whose}` on the host "
+                else f"create a certificate with `croncord cluster init-tls {options}` on the host "
                 "that has the CA, then start the node with --tls-cert and --tls-key"
             )
             errors.append(FieldError("http", f"this cluster requires TLS; {remedy}"))
@@ -217,7 +219,7 @@ class AdmissionService:
             )
         others = [state.nodes[name] for name in members_of(state) if name != request.name]
         if not errors and not is_worker:
-            errors += _reach_errors(request, others)
+            errors += _loopback_errors(request, others)
         if errors:
             raise Invalid(errors)
         status = self._state_client.replica.status()
@@ -258,7 +260,7 @@ def host_of(field: str, text: str) -> str:
         return ""
 
 
-def _reach_errors(request: JoinRequest, others: list[Node]) -> Iterable[FieldError]:
+def _loopback_errors(request: JoinRequest, others: list[Node]) -> Iterable[FieldError]:
     """Yield errors for a mix of loopback and non-loopback addresses in the cluster."""
     for field in ("http", "raft"):
         mine = is_loopback(host_of(field, getattr(request, field)))

@@ -17,7 +17,7 @@ from croncord.state.commands import PutNode, RemoveNode
 from croncord.state.worker_orders import is_worker
 
 _REMOVE_SECONDS: Final = 10.0
-_LOOK_SECONDS: Final = 0.05
+_POLL_SECONDS: Final = 0.05
 
 
 class MembershipService:
@@ -36,18 +36,18 @@ class MembershipService:
         removal is committed but not yet in effect.
         """
         caller.require("admin")
-        agreed = await self._state_client.read()
+        state = await self._state_client.read()
         replica = self._state_client.replica
-        if name not in agreed.nodes and name not in replica.status().members:
+        if name not in state.nodes and name not in replica.status().members:
             hint = "List nodes with `croncord node list`."
-            if any(removed.name == name for removed in agreed.removed.values()):
+            if any(removed.name == name for removed in state.removed.values()):
                 hint = (
                     "It has already left the cluster. For the secrets that it received and its "
                     f"join token, run `croncord node secrets {name}`."
                 )
             raise NotFound(f"node {name[:128]!r} not found", hint=hint)
-        self._check_majority_without(name)
-        if name in agreed.nodes:
+        self._check_quorum_without(name)
+        if name in state.nodes:
             await self._state_client.propose(
                 lambda at: RemoveNode(
                     at=at, by=caller.name, name=name, force=force, revokes_token=revoke_token
@@ -62,11 +62,11 @@ class MembershipService:
                     hint="The removal completes as soon as a quorum of the remaining voters is "
                     "reachable.",
                 )
-            await asyncio.sleep(_LOOK_SECONDS)
+            await asyncio.sleep(_POLL_SECONDS)
 
     def check_may_leave(self) -> None:
         """Raise Conflict if the cluster would lose quorum without this node."""
-        self._check_majority_without(self._name)
+        self._check_quorum_without(self._name)
 
     async def become_worker(self, disk: str) -> None:
         """Register this node as a worker whose data directory is identified by `disk`.
@@ -87,7 +87,7 @@ class MembershipService:
 
         await self._state_client.propose(command)
 
-    def _check_majority_without(self, name: str) -> None:
+    def _check_quorum_without(self, name: str) -> None:
         status, nodes = self._state_client.replica.status(), self._state_client.state.nodes
         rest = [member for member in status.members if member != name]
         if name not in status.members:
@@ -97,11 +97,11 @@ class MembershipService:
                 f"{name} is the only voter in the cluster",
                 hint="Add another node first: croncord cluster join-token",
             )
-        answering = [member for member in rest if member not in nodes or nodes[member].up]
-        if 2 * len(answering) <= len(rest):
-            silent = ", ".join(sorted(set(rest) - set(answering)))
+        reachable = [member for member in rest if member not in nodes or nodes[member].up]
+        if 2 * len(reachable) <= len(rest):
+            unreachable = ", ".join(sorted(set(rest) - set(reachable)))
             raise Conflict(
-                f"removing {name} would lose quorum: only {len(answering)} of the {len(rest)} "
+                f"removing {name} would lose quorum: only {len(reachable)} of the {len(rest)} "
                 "remaining voters would be reachable",
-                hint=f"First restart or remove the unreachable voters: {silent}.",
+                hint=f"First restart or remove the unreachable voters: {unreachable}.",
             )

@@ -5,7 +5,7 @@ from typing import Final, Literal, NamedTuple
 
 from croncord.errors import FieldError, Invalid
 from croncord.service.cluster.node_views import NodeView
-from croncord.text.parsing import pairs_in
+from croncord.text.parsing import parse_pairs
 
 NodeState = Literal["up", "down", "draining", "joining"]
 CurrentRole = Literal["leader", "follower", "observer", "worker"]
@@ -25,7 +25,7 @@ class NodeFilter(NamedTuple):
     def choose(self, nodes: Iterable[NodeView]) -> list[NodeView]:
         """Return the matching nodes. Raises Invalid."""
         try:
-            labels = pairs_in(self.label).items()
+            labels = parse_pairs(self.label).items()
         except ValueError as error:
             raise Invalid([FieldError("label", str(error))]) from None
         words = self.q.lower().split()

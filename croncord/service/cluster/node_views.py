@@ -125,19 +125,21 @@ class NodeWatch:
         """Return all nodes, sorted by name."""
         status = self._state_client.replica.status()
         node_reports = self._node_reports()
-        heard = {report.vitals.name: report for report in node_reports}
-        told_seconds = min((report.age_seconds for report in node_reports), default=0.0)
+        reports_by_name = {report.vitals.name: report for report in node_reports}
+        newest_age = min((report.age_seconds for report in node_reports), default=0.0)
         views = []
         for node in self._nodes(status):
-            seen = heard.get(node.name)
-            problem = self._problem(node, seen, status, told_seconds)
+            seen = reports_by_name.get(node.name)
+            problem = self._problem(node, seen, status, newest_age)
             views.append(self._view(node, seen, status, problem))
         return views
 
     def elsewhere(self) -> Elsewhere | None:
         """Return a peer that reports a leader, if this node has none."""
-        told = {name: it.status for name, it in self._answers().items() if it.status is not None}
-        led = {name: status.leader for name, status in told.items() if status.has_leader}
+        statuses = {
+            name: it.status for name, it in self._answers().items() if it.status is not None
+        }
+        led = {name: status.leader for name, status in statuses.items() if status.has_leader}
         if not led:
             return None
         name = min(led, key=lambda name: (led[name] is None, name))
@@ -147,7 +149,7 @@ class NodeWatch:
         """Return the registered nodes and, without a leader, also unregistered voters."""
         nodes = dict(self._state_client.state.nodes.items())
         now = self._state_client.now()
-        for name in () if _is_led(status) else status.members:
+        for name in () if _has_leader(status) else status.members:
             if name not in nodes:
                 nodes[name] = Node(
                     name=name, http="", raft="", joining=True, joined_at=now, changed_at=now
@@ -159,17 +161,17 @@ class NodeWatch:
         node: Node,
         seen: NodeReport | None,
         status: ReplicaStatus,
-        told_seconds: float,
+        newest_age: float,
     ) -> str | None:
-        """Return why a node is unreachable. `told_seconds` is the newest report's age."""
+        """Return why a node is unreachable. `newest_age` is the newest report's age."""
         if node.name == self._name:
             return None
         unreached = status.unreached.get(node.name)
-        if not _is_led(status):
+        if not _has_leader(status):
             answer = self._answers().get(node.name)
             refused = answer.problem if answer else ""
             return refused or (unreached.reason if unreached else None)
-        is_late = seen is None or seen.age_seconds - told_seconds > SILENT_SECONDS
+        is_late = seen is None or seen.age_seconds - newest_age > SILENT_SECONDS
         # A report from before the connection failed is out of date.
         is_older = unreached is not None and (not seen or seen.age_seconds >= unreached.seconds)
         if not is_late and not is_older:
@@ -252,7 +254,7 @@ def _has_cluster_secret(node: Node, vitals: Vitals | None, *, has_key: bool) -> 
     return vitals.has_cluster_secret if vitals else None
 
 
-def _is_led(status: ReplicaStatus) -> bool:
+def _has_leader(status: ReplicaStatus) -> bool:
     return status.leader is not None and status.has_quorum
 
 

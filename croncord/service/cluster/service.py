@@ -21,8 +21,8 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.cluster.feature_level import LevelView, level_view
 from croncord.service.cluster.node_filter import ALL_NODES, NodeFilter
 from croncord.service.cluster.node_views import Elsewhere, NodeView, NodeWatch
-from croncord.service.jobs.attention import JobTroubles, TroubledJob
-from croncord.service.lookup import job_ids_in_reach, open_runs_of, sees_job_id
+from croncord.service.jobs.attention import FailingJobs, TroubledJob
+from croncord.service.lookup import open_runs_of, sees_job_id, visible_job_ids
 from croncord.service.runs.overdue import StrandedRun, stranded_runs
 from croncord.service.schemas import Json, Rows, Time, View, iso
 from croncord.service.state_client import StateClient
@@ -33,7 +33,7 @@ from croncord.state.state import ClusterState
 LATE_SECONDS = 30
 """An undecided tick older than this is a misfire. Matches `PlannerTimeouts.late_after_seconds`."""
 _JOBS_MAX = 100
-_AT_ONCE = 32
+_DRAIN_BATCH_SIZE = 32
 _TICKS_MAX = 1000
 
 
@@ -190,7 +190,7 @@ class ClusterService:
         self._peers = peers
         self._node_reports = node_reports
         self._watch = NodeWatch(state_client, name, node_reports, answers)
-        self.troubles = JobTroubles(state_client)
+        self.troubles = FailingJobs(state_client)
 
     async def show(self, caller: Caller, *, stale: bool = False) -> Json:
         """Return the cluster status, with all nodes and the health checks."""
@@ -204,13 +204,13 @@ class ClusterService:
         return judge(write_fields(self._facts(caller)))
 
     def _facts(self, caller: Caller | None) -> ClusterFacts:
-        agreed = self._state_client.state
+        state = self._state_client.state
         status = self._state_client.replica.status()
         voters = len(status.members) or 1
         majority = voters // 2 + 1
-        in_reach = None if caller is None else job_ids_in_reach(agreed, caller)
+        visible_ids = None if caller is None else visible_job_ids(state, caller)
         return ClusterFacts(
-            cluster_id=agreed.cluster_id,
+            cluster_id=state.cluster_id,
             node=self._name,
             leader=status.leader,
             term=status.term,
@@ -220,21 +220,21 @@ class ClusterService:
             voters=voters,
             majority=majority,
             survives=voters - majority,
-            paused=agreed.paused,
-            jobs=len(agreed.jobs if in_reach is None else in_reach),
-            open_runs=len(open_runs_of(agreed, in_reach)),
-            digest=hashlib.sha256(agreed.digest().encode()).hexdigest(),
+            paused=state.paused,
+            jobs=len(state.jobs if visible_ids is None else visible_ids),
+            open_runs=len(open_runs_of(state, visible_ids)),
+            digest=hashlib.sha256(state.digest().encode()).hexdigest(),
             catch_up=[
                 job
-                for job in backlog(agreed, self._state_client.now())
-                if caller is None or sees_job_id(agreed, caller, job.job_id)
+                for job in backlog(state, self._state_client.now())
+                if caller is None or sees_job_id(state, caller, job.job_id)
             ],
             troubled_jobs=self.troubles.of(caller),
             stranded_runs=stranded_runs(self._state_client, caller, self._node_reports()),
-            delay=cluster_delay(agreed, self._state_client.now()),
+            delay=cluster_delay(state, self._state_client.now()),
             nodes=self._watch.views(),
             version=__version__,
-            level=level_view(agreed),
+            level=level_view(state),
             elsewhere=self._watch.elsewhere(),
             refusal=status.refusal,
         )
@@ -267,8 +267,8 @@ class ClusterService:
             raise Invalid([FieldError("label", "specify a filter that selects the nodes")])
         nodes = await self.nodes(wanted)
         others = [node["name"] for node in nodes if node["draining"] != draining]
-        for start in range(0, len(others), _AT_ONCE):
-            names = others[start : start + _AT_ONCE]
+        for start in range(0, len(others), _DRAIN_BATCH_SIZE):
+            names = others[start : start + _DRAIN_BATCH_SIZE]
             await asyncio.gather(*(self._drain(caller, name, draining=draining) for name in names))
         return len(nodes)
 
@@ -295,14 +295,14 @@ class ClusterService:
     async def label_limits(self, caller: Caller, *, stale: bool = False) -> Json:
         """Return the concurrency limits by label, each shared by all nodes with that label."""
         caller.require("viewer")
-        agreed = await self._state_client.read(stale=stale)
-        return {"limits": agreed.label_limits.copy_entries()}
+        state = await self._state_client.read(stale=stale)
+        return {"limits": state.label_limits.copy_entries()}
 
     async def set_label_limits(self, caller: Caller, limits: dict[str, int]) -> Json:
         """Replace the concurrency limits by label. Raises Invalid."""
         caller.require("admin")
         limits = {"=".join(map(str.strip, k.split("=", 1))): limit for k, limit in limits.items()}
-        wrong = [
+        errors = [
             FieldError(
                 f"limits.{label[:64]}",
                 "the label must have the form `key=value`, and the limit must be an integer from 0 to "
@@ -312,9 +312,9 @@ class ClusterService:
             if not all(label.partition("=")) or not 0 <= limit <= LABEL_LIMIT_MAX
         ]
         if len(limits) > LABELS_MAX:
-            wrong = [FieldError("limits", f"must have at most {LABELS_MAX} entries")]
-        if wrong:
-            raise Invalid(wrong)
+            errors = [FieldError("limits", f"must have at most {LABELS_MAX} entries")]
+        if errors:
+            raise Invalid(errors)
         value = await self._state_client.propose(
             lambda at: SetLabelLimits(at=at, by=caller.name, limits=limits)
         )
@@ -378,7 +378,7 @@ class ClusterService:
             has_leader=freshness["has_leader"],
         )
 
-    def in_a_line(self) -> str:
+    def status_summary(self) -> str:
         """Return a one-line status of this node and the cluster, for the process status."""
         status, state = self._state_client.replica.status(), self._state_client.state
         if reason := self.not_ready():

@@ -31,6 +31,7 @@ from croncord.protocol.worker import (
     DeleteOutput,
     Dismissed,
     DuplicateNode,
+    MemberMessage,
     NextKey,
     OpenOutput,
     Orders,
@@ -41,7 +42,6 @@ from croncord.protocol.worker import (
     ReadOutput,
     RenewKey,
     Report,
-    Told,
     cluster_secret_proof,
     failure_of,
     masked,
@@ -61,11 +61,11 @@ from croncord.state.port import Replica
 from croncord.state.state import ClusterState, Outcome
 from croncord.state.upstream_runs import FindRun
 from croncord.state.worker_commands import AcceptLabels, TakeIdentity
-from croncord.state.worker_orders import OrderBook, addresses_of, is_worker
+from croncord.state.worker_orders import OrderTracker, addresses_of, is_worker
 from croncord.state.workers_apply import identity_of, is_held_by_other, worker_policy
 
 RETRY_SECONDS: Final = 0.5
-TOGETHER_SECONDS: Final = 0.01
+BATCH_SECONDS: Final = 0.01
 """Changes within this interval are batched into one `Orders` message."""
 PIECES_BYTES: Final = 256 * 1024
 
@@ -75,7 +75,7 @@ DUPLICATE_SECONDS: Final = 8.0
 """A process rejected for this long is a duplicate: a rebooted worker is marked down sooner."""
 DUPLICATE_FORGOTTEN_SECONDS: Final = 15.0
 
-Tell = Callable[[Told], Awaitable[None]]
+SendMessage = Callable[[MemberMessage], Awaitable[None]]
 
 
 class SessionCipher(Protocol):
@@ -99,7 +99,7 @@ class Peer(NamedTuple):
     certificate_end: datetime | None = None
 
 
-class _Refusals(NamedTuple):
+class _Rejections(NamedTuple):
     first_at: float
     last_at: float
     address: str
@@ -109,7 +109,7 @@ class AccessEnded(Exception):
     """The connection's credential or process is no longer valid, so it must be closed."""
 
 
-class WorkerDesk:
+class WorkerSessions:
     """State and dependencies shared by all worker connections."""
 
     def __init__(
@@ -139,7 +139,7 @@ class WorkerDesk:
         self.keys = WorkerKeys(replica, vault, self.now)
         self.cipher = partial(cipher, vault)
         self.cluster_secrets = cluster_secrets
-        self._refused: dict[str, _Refusals] = {}
+        self._rejected: dict[str, _Rejections] = {}
         self.feeding: dict[LogKey, ConnectedWorker] = {}
         """Logs that workers are currently uploading, and the connection of each."""
         self._vitals: dict[str, Vitals] = {}
@@ -154,12 +154,12 @@ class WorkerDesk:
         node = self.replica.state.nodes.get(name)
         if node is not None and is_worker(node) and node.disk == disk:
             now = self.clock.monotonic()
-            first_at = self._refused[name].first_at if name in self._refused else now
-            self._refused[name] = _Refusals(first_at, now, address)
+            first_at = self._rejected[name].first_at if name in self._rejected else now
+            self._rejected[name] = _Rejections(first_at, now, address)
 
     def _duplicates(self) -> tuple[HealthCheck, ...]:
         oldest = self.clock.monotonic() - DUPLICATE_FORGOTTEN_SECONDS
-        self._refused = {name: it for name, it in self._refused.items() if it.last_at > oldest}
+        self._rejected = {name: it for name, it in self._rejected.items() if it.last_at > oldest}
         return tuple(
             HealthCheck(
                 "duplicate-node",
@@ -168,7 +168,7 @@ class WorkerDesk:
                 f"That host has a copy of the data directory of {name}. Stop CronCord there, delete "
                 "the data directory, and join the host under its own name.",
             )
-            for name, it in sorted(self._refused.items())
+            for name, it in sorted(self._rejected.items())
             if it.last_at - it.first_at >= DUPLICATE_SECONDS
         )
 
@@ -202,13 +202,15 @@ class WorkerDesk:
 class ConnectedWorker:
     """One worker connection."""
 
-    def __init__(self, desk: WorkerDesk, greeting: Attach, tell: Tell, peer: Peer) -> None:
+    def __init__(
+        self, sessions: WorkerSessions, greeting: Attach, send: SendMessage, peer: Peer
+    ) -> None:
         """Raise Conflict if another cluster admitted the worker, Malformed for an invalid greeting."""
-        cluster_id = desk.replica.state.cluster_id
+        cluster_id = sessions.replica.state.cluster_id
         if greeting.cluster_id != cluster_id:
             raise Conflict(
                 f"{greeting.name} belongs to another cluster ({greeting.cluster_id}) than "
-                f"{desk.name} ({cluster_id or 'not joined yet'})",
+                f"{sessions.name} ({cluster_id or 'not joined yet'})",
                 hint=f"To add {greeting.name} to this cluster, run `croncord join --replace-data` "
                 "there with a new join token.",
             )
@@ -219,52 +221,52 @@ class ConnectedWorker:
         if peer.key_id or greeting.session_key:
             if len(greeting.session_key) != KEY_BYTES:
                 raise Malformed(f"a session key must have {KEY_BYTES} bytes")
-            self._cipher = desk.cipher(masked(greeting.session_key, peer.secret, greeting.salt))
+            self._cipher = sessions.cipher(masked(greeting.session_key, peer.secret, greeting.salt))
         self._peer = peer
-        self._desk = desk
+        self._sessions = sessions
         self._greeting = greeting
         self._name = greeting.name
-        self._tell = tell
-        self._book = OrderBook(greeting.name, greeting.in_hand, desk.ended_run)
-        self._telling = asyncio.Lock()
+        self._send = send
+        self._order_tracker = OrderTracker(greeting.name, greeting.in_hand, sessions.ended_run)
+        self._send_lock = asyncio.Lock()
         self._is_up_to_date = False
         """Whether this member has caught up since the worker connected. Until then, its state may
         be stale."""
 
     async def admit(self) -> None:
         """Give this process the worker's identity, and activate its new key. Raises CronCordError."""
-        desk, greeting = self._desk, self._greeting
-        if self._obstacle() is not None:
-            await desk.replica.barrier()
-        if self._is_dismissed():
+        sessions, greeting = self._sessions, self._greeting
+        if self._access_error() is not None:
+            await sessions.replica.barrier()
+        if self._is_removed():
             return  # `run` notifies it
-        node = desk.replica.state.nodes[self._name]
-        is_free = not is_held_by_other(node, greeting.instance, desk.now())
+        node = sessions.replica.state.nodes[self._name]
+        is_free = not is_held_by_other(node, greeting.instance, sessions.now())
         is_wanted = greeting.wants_orders and node.instance != greeting.instance
-        if is_free and is_wanted and self._has_credential() and desk.replica.state.level >= 4:
-            await desk.replica.propose(
+        if is_free and is_wanted and self._has_credential() and sessions.replica.state.level >= 4:
+            await sessions.replica.propose(
                 TakeIdentity(
-                    at=desk.now(),
+                    at=sessions.now(),
                     by=f"node:{node.name}",
                     name=node.name,
                     instance=greeting.instance,
                 )
             )
-        if (error := self._obstacle()) is not None:
-            desk.note_refused(self._name, greeting.disk, self._peer.address)
+        if (error := self._access_error()) is not None:
+            sessions.note_refused(self._name, greeting.disk, self._peer.address)
             raise error
-        await desk.keys.confirm(self._name, self._peer.key_id, self._peer.address)
-        if self._peer.key_id and any(map(self._proves, desk.cluster_secrets[:1])):
-            await desk.keys.note_cluster_secret(self._name)
+        await sessions.keys.confirm(self._name, self._peer.key_id, self._peer.address)
+        if self._peer.key_id and any(map(self._proves, sessions.cluster_secrets[:1])):
+            await sessions.keys.note_cluster_secret(self._name)
 
     def _proves(self, cluster_secret: bytes) -> bool:
         proof = cluster_secret_proof(cluster_secret, self._peer.secret)
         return hmac.compare_digest(proof, self._greeting.secret_proof)
 
-    def _obstacle(self) -> CronCordError | None:
+    def _access_error(self) -> CronCordError | None:
         """Return the error if this member's state forbids the connection to act as the worker."""
         name = self._name
-        if self._is_dismissed():
+        if self._is_removed():
             return Forbidden(f"{name} is no longer in the cluster")
         if not self._has_credential():
             if self._peer.key_id:
@@ -274,7 +276,7 @@ class ConnectedWorker:
                 hint="This data directory is a copy, or has lost worker.key. Move it away and join "
                 "with a new join token.",
             )
-        if self._desk.replica.state.nodes[name].instance not in ("", self._greeting.instance):
+        if self._sessions.replica.state.nodes[name].instance not in ("", self._greeting.instance):
             return DuplicateNode(
                 f"another process is already running as the worker {name}",
                 hint="If this host has just rebooted, that clears within seconds. If its data "
@@ -283,7 +285,7 @@ class ConnectedWorker:
         return None
 
     def _has_credential(self) -> bool:
-        state = self._desk.replica.state
+        state = self._sessions.replica.state
         identity = identity_of(state, self._name)
         if not self._peer.key_id:
             return identity.current is None and not worker_policy(state).requires_keys
@@ -293,7 +295,7 @@ class ConnectedWorker:
     async def run(self) -> None:
         """Send orders until the connection has lost its access; cancel to stop."""
         news = asyncio.Event()
-        replica = self._desk.replica
+        replica = self._sessions.replica
 
         def note(_: int, command: AnyCommand, __: Outcome) -> None:
             if self._concerns(command):
@@ -308,15 +310,15 @@ class ConnectedWorker:
                 try:
                     await self._catch_up()
                 except CronCordError:  # no leader: the worker's current orders stay valid
-                    await self._desk.clock.sleep(RETRY_SECONDS)
-            while self._obstacle() is None:
+                    await self._sessions.clock.sleep(RETRY_SECONDS)
+            while self._access_error() is None:
                 news.clear()
-                await self._tell_news()
+                await self._send_orders()
                 await news.wait()
-                await self._desk.clock.sleep(TOGETHER_SECONDS)
-            if self._is_dismissed():
+                await self._sessions.clock.sleep(BATCH_SECONDS)
+            if self._is_removed():
                 removed = replica.state.removed.get(self._greeting.disk)
-                await self._tell(Dismissed(may_rejoin=bool(removed and removed.has_deregistered)))
+                await self._send(Dismissed(may_rejoin=bool(removed and removed.has_deregistered)))
         finally:
             for stop in stops:
                 stop()
@@ -328,32 +330,32 @@ class ConnectedWorker:
         them matters when an every-node job makes all nodes report at once.
         """
         is_of_others = isinstance(command, _OF_OWN_RUNS) and command.node != self._name
-        return not is_of_others or self._book.holds_back
+        return not is_of_others or self._order_tracker.holds_back
 
     def leave(self) -> None:
         """Mark this connection's log uploads as idle after it has closed."""
-        for key in [key for key, by in self._desk.feeding.items() if by is self]:
-            del self._desk.feeding[key]
-            self._desk.logs.rest(key)
+        for key in [key for key, by in self._sessions.feeding.items() if by is self]:
+            del self._sessions.feeding[key]
+            self._sessions.logs.rest(key)
 
     async def _catch_up(self) -> None:
-        await self._desk.replica.barrier()
+        await self._sessions.replica.barrier()
         self._is_up_to_date = True
-        await self._tell_news()
+        await self._send_orders()
 
-    async def _tell_news(self) -> None:
-        async with self._telling:
-            if not (self._greeting.wants_orders and self._is_up_to_date) or self._obstacle():
+    async def _send_orders(self) -> None:
+        async with self._send_lock:
+            if not (self._greeting.wants_orders and self._is_up_to_date) or self._access_error():
                 return
-            state = self._desk.replica.state
-            orders = self._book.news(state, self._desk.members())
+            state = self._sessions.replica.state
+            orders = self._order_tracker.news(state, self._sessions.members())
             if orders is not None:
-                orders = msgspec.structs.replace(orders, member=self._desk.name)
-                await self._tell(self._cipher.for_worker(orders, state) if self._cipher else orders)
+                orders = msgspec.structs.replace(orders, member=self._sessions.name)
+                await self._send(self._cipher.for_worker(orders, state) if self._cipher else orders)
 
-    def _is_dismissed(self) -> bool:
+    def _is_removed(self) -> bool:
         """Check whether the worker was removed or its name now belongs to another machine."""
-        state = self._desk.replica.state
+        state = self._sessions.replica.state
         node = state.nodes.get(self._name)
         if node is None or not is_worker(node) or self._greeting.disk in state.removed:
             return True
@@ -361,30 +363,30 @@ class ConnectedWorker:
 
     async def answer(self, asked: Asked) -> Answer:
         """Handle a request from the worker. Raises AccessEnded."""
-        if self._obstacle() is not None:
+        if self._access_error() is not None:
             raise AccessEnded
         try:
-            value = await self._do(asked.question)
+            value = await self._dispatch(asked.question)
         except CronCordError as error:
             return Answer(number=asked.number, failure=failure_of(error))
         return Answer(number=asked.number, value=msgspec.Raw(msgspec.msgpack.encode(value)))
 
-    async def _do(self, question: Question) -> object:
+    async def _dispatch(self, question: Question) -> object:
         match question:
             case Report():
                 vitals = own_vitals(
-                    question.vitals, self._desk.replica.state, self._name, self._desk.now()
+                    question.vitals, self._sessions.replica.state, self._name, self._sessions.now()
                 )
-                self._desk.note(
+                self._sessions.note(
                     msgspec.structs.replace(
                         vitals,
-                        member=self._desk.name,
+                        member=self._sessions.name,
                         certificate_expires_at=self._peer.certificate_end,
                     )
                 )
-                if not self._desk.replica.status().has_quorum:
-                    raise NoLeader(f"{self._desk.name} cannot reach a leader")
-                return milliseconds(self._desk.now())
+                if not self._sessions.replica.status().has_quorum:
+                    raise NoLeader(f"{self._sessions.name} cannot reach a leader")
+                return milliseconds(self._sessions.now())
             case Propose():
                 return await self._propose(question.command)
             case RenewKey():
@@ -392,14 +394,14 @@ class ConnectedWorker:
             case CatchUp():
                 if self._greeting.wants_orders:
                     await self._catch_up()
-                    if (error := self._obstacle()) is not None:  # its orders are outdated
+                    if (error := self._access_error()) is not None:  # its orders are outdated
                         raise error
                 return None
             case _:
-                return await self._do_with_output(question)
+                return await self._dispatch_log_request(question)
 
     async def _next_key(self) -> NextKey:
-        key = await self._desk.keys.next_key(self._name, self._peer.key_id)
+        key = await self._sessions.keys.next_key(self._name, self._peer.key_id)
         return NextKey(key and OwnKey(id=key.id, key=masked(key.key, self._peer.secret, key.id)))
 
     async def _propose(self, data: bytes) -> Decided:
@@ -407,40 +409,42 @@ class ConnectedWorker:
             command = decode_command(data)
         except ValueError as error:
             raise Malformed(f"invalid command: {error}") from error
-        command = own_command(command, self._name, self._greeting.disk, self._desk.now())
+        command = own_command(command, self._name, self._greeting.disk, self._sessions.now())
         if isinstance(command, FinishRuns) and self._cipher is not None:
             command = self._cipher.from_worker(command)
-        outcome = await self._desk.replica.propose(command)
+        outcome = await self._sessions.replica.propose(command)
         if isinstance(command, PutNode):
             await self._accept_labels_if_trusted()
-        await self._tell_news()
+        await self._send_orders()
         refusal = outcome.refusal
         return Decided() if refusal is None else Decided(refusal.code, refusal.message)
 
     async def _accept_labels_if_trusted(self) -> None:
         """Let a worker with the cluster secret choose its labels: it could act as an admin anyway."""
-        desk, peer = self._desk, self._peer
-        node = desk.replica.state.nodes.get(self._name)
+        sessions, peer = self._sessions, self._peer
+        node = sessions.replica.state.nodes.get(self._name)
         if node is None or node.requested_labels is None:
             return
-        has_proof = any(map(self._proves, desk.cluster_secrets))
-        if (has_proof or not peer.key_id) and not worker_policy(desk.replica.state).requires_keys:
-            await desk.replica.propose(
+        has_proof = any(map(self._proves, sessions.cluster_secrets))
+        if (has_proof or not peer.key_id) and not worker_policy(
+            sessions.replica.state
+        ).requires_keys:
+            await sessions.replica.propose(
                 AcceptLabels(
-                    at=desk.now(),
+                    at=sessions.now(),
                     by=f"node:{node.name}",
                     name=node.name,
                     labels=node.requested_labels,
                 )
             )
 
-    async def _do_with_output(self, question: Question) -> object:
-        logs = self._desk.logs
+    async def _dispatch_log_request(self, question: Question) -> object:
+        logs = self._sessions.logs
         match question:
             case OpenOutput():
                 await self._require(may_write, question.key)
                 end = await logs.open(question.key, started_at=question.started_at)
-                self._desk.feeding[question.key] = self
+                self._sessions.feeding[question.key] = self
                 return end
             case AppendOutput():
                 await self._require(may_write, question.key)
@@ -448,7 +452,7 @@ class ConnectedWorker:
             case CloseOutput():
                 await self._require(may_write, question.key)
                 info = await logs.close(question.key)
-                self._desk.feeding.pop(question.key, None)
+                self._sessions.feeding.pop(question.key, None)
                 return info
             case DeleteOutput():
                 keys = tuple(dict.fromkeys(question.keys))
@@ -466,7 +470,7 @@ class ConnectedWorker:
     async def _require(
         self, rule: Callable[[ClusterState, str, LogKey, FindRun], bool], key: LogKey
     ) -> None:
-        replica, ended_run = self._desk.replica, self._desk.ended_run
+        replica, ended_run = self._sessions.replica, self._sessions.ended_run
         if rule(replica.state, self._name, key, ended_run):
             return
         # The worker may have its orders from a member that is further ahead.
@@ -480,7 +484,7 @@ class ConnectedWorker:
         chunks: list[LogChunk] = []
         size = 0
         holders = tuple(dict.fromkeys(question.holders))
-        found = self._desk.logs.read(question.key, holders=holders, offset=question.offset)
+        found = self._sessions.logs.read(question.key, holders=holders, offset=question.offset)
         async for chunk in found:
             chunks.append(chunk)
             size += len(chunk.data)

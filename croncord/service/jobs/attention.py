@@ -19,7 +19,7 @@ from croncord.state.commands import AnyCommand
 from croncord.state.failing_jobs import Failure, failure_of
 from croncord.state.state import Outcome
 
-FOR: Final = timedelta(hours=24)
+FAILURE_WINDOW: Final = timedelta(hours=24)
 """How long a failure is reported."""
 _SHOWN: Final = 100
 
@@ -43,7 +43,7 @@ class TroubledJob(View, frozen=True, kw_only=True):
     nominal_time: Time
 
 
-class JobTroubles:
+class FailingJobs:
     """Tracks the jobs that may be failing, so that a health check does not read all jobs."""
 
     def __init__(self, state_client: StateClient) -> None:
@@ -57,7 +57,7 @@ class JobTroubles:
 
     def of(self, caller: Caller | None) -> list[TroubledJob]:
         """Return the newest 100 that the caller may see. None stands for the node, which sees all."""
-        state, since = self._state_client.state, self._state_client.now() - FOR
+        state, since = self._state_client.state, self._state_client.now() - FAILURE_WINDOW
         newest: list[tuple[_Rank, Failure]] = []
         deleted = []
         for rank in reversed(self._ranked):
@@ -69,7 +69,7 @@ class JobTroubles:
             elif failure := self._failure(caller, job_id, since):
                 push = heappush if len(newest) < _SHOWN else heappushpop
                 push(newest, ((failure.run.order, job_id), failure))
-        self._look(deleted)
+        self._update(deleted)
         return [
             TroubledJob(
                 job=state.jobs[job_id].name,
@@ -84,7 +84,7 @@ class JobTroubles:
 
     async def ids(self, caller: Caller) -> set[str]:
         """Return the ids of all failing jobs that the caller may see."""
-        since = self._state_client.now() - FOR
+        since = self._state_client.now() - FAILURE_WINDOW
         candidates = paced(list(self._candidates))
         return {job_id async for job_id in candidates if self._failure(caller, job_id, since)}
 
@@ -97,12 +97,12 @@ class JobTroubles:
 
     def _restored(self) -> None:
         self._candidates, self._ranked = {}, SortedList()
-        self._look(self._state_client.state.recent)
+        self._update(self._state_client.state.recent)
 
     def _applied(self, _index: int, _command: AnyCommand, outcome: Outcome) -> None:
-        self._look(dict.fromkeys(row.job_id for row in outcome.rows))
+        self._update(dict.fromkeys(row.job_id for row in outcome.rows))
 
-    def _look(self, job_ids: Iterable[str]) -> None:
+    def _update(self, job_ids: Iterable[str]) -> None:
         for job_id in job_ids:
             if (old := self._candidates.pop(job_id, None)) is not None:
                 self._ranked.remove(old)

@@ -13,7 +13,7 @@ from croncord.schedule import clock_change_notes, reading_notes
 from croncord.schedule.explain import explain
 from croncord.service.auth.approval_permissions import AdminsOnly
 from croncord.service.auth.rbac import Caller, UserForbidden
-from croncord.service.auth.redaction import job_in_reach
+from croncord.service.auth.redaction import redact_job
 from croncord.service.auth.variable_permissions import settable_variables
 from croncord.service.concurrency_limit import Slots
 from croncord.service.jobs.dry_run import JobDraft
@@ -21,7 +21,7 @@ from croncord.service.jobs.edits import tick_changes
 from croncord.service.jobs.matching_nodes import placement
 from croncord.service.jobs.script_check import ScriptFacts, script_facts
 from croncord.service.jobs.warnings import JobWarnings
-from croncord.service.lookup import find_job, naming_errors, plainly_named, sees
+from croncord.service.lookup import find_job, naming_errors, normalize_names, sees
 from croncord.service.patterns import PatternChecker
 from croncord.service.schemas import Json, View
 from croncord.service.state_client import StateClient
@@ -30,8 +30,8 @@ from croncord.state.level_apply import NeedsUpgrade
 from croncord.state.state import ClusterState
 
 SHOWN_TIMES = 10
-_REFUSALS = (Invalid, Forbidden, Conflict, NotFound)
-_SYNTAX_CHECKS_AT_ONCE = 2
+_REJECTIONS = (Invalid, Forbidden, Conflict, NotFound)
+_CONCURRENT_SYNTAX_CHECKS = 2
 
 SyntaxCheck = Callable[[str, str], Awaitable[Sequence[tuple[int, str]]]]
 """Finds syntax errors in a script of the given language (`bash`, `sh`, `python`) without running
@@ -85,21 +85,21 @@ class JobCheck:
         self._state_client = state_client
         self._node_reports = node_reports
         self._check_syntax = check_syntax
-        self._syntax_slots = Slots("script checks", _SYNTAX_CHECKS_AT_ONCE)
+        self._syntax_slots = Slots("script checks", _CONCURRENT_SYNTAX_CHECKS)
         self._patterns = patterns
         self._change_slots = Slots("job checks", 2)
 
     async def warnings(self, caller: Caller, ref: str, *, stale: bool = False) -> list[str]:
         """Return the warnings that currently apply to a saved job."""
         state = await self._state_client.read(stale=stale)
-        job = job_in_reach(state, caller, find_job(state, caller, ref))
+        job = redact_job(state, caller, find_job(state, caller, ref))
         return await self._warner(caller).of(job.spec, job)
 
     def has_hidden_upstream(self, caller: Caller, job_id: str) -> bool:
         """Whether the job depends on a job that the caller cannot see. Reads the local state."""
         state = self._state_client.state
         job = state.jobs.get(job_id)
-        return job is not None and job_in_reach(state, caller, job).spec.after != job.spec.after
+        return job is not None and redact_job(state, caller, job).spec.after != job.spec.after
 
     def settable_variables(self, caller: Caller, job_id: str) -> Collection[str]:
         """Return the job's variables that the caller may override. Reads the local state."""
@@ -127,13 +127,13 @@ class JobCheck:
 
         async def keep(name: str) -> None:
             if job := draft.find(name):
-                accepted[len(items)] = job_in_reach(draft.state, caller, job).spec, job
+                accepted[len(items)] = redact_job(draft.state, caller, job).spec, job
 
         async def attempt(name: str, change: Awaitable[None]) -> None:
             message, status = None, None
             try:
                 await change
-            except _REFUSALS as error:
+            except _REJECTIONS as error:
                 message, status = error.message, error.status
             items.append(CheckedChange(job=name, error=message, status=status, warnings=[]))
 
@@ -170,11 +170,11 @@ class JobCheck:
         if stored is None:
             old = None
         if spec is not None:
-            spec = plainly_named(spec, old)
+            spec = normalize_names(spec, old)
             errors += naming_errors(spec, old)
             errors += await self._patterns.value_errors(caller, preset_values(spec))
             errors = errors or await self._saving_errors(caller, spec, old)
-        told: Json = {
+        result: Json = {
             "valid": not errors,
             "errors": [{"field": e.field, "message": e.message} for e in errors],
             "warnings": [],
@@ -187,9 +187,9 @@ class JobCheck:
             "ticks": None,
         }
         if spec is not None:
-            wrong = {e.field.partition(".")[0] for e in errors}
-            told |= await self._forecast(caller, spec, wrong, old)
-        return told
+            invalid_fields = {e.field.partition(".")[0] for e in errors}
+            result |= await self._forecast(caller, spec, invalid_fields, old)
+        return result
 
     async def _saving_errors(
         self, caller: Caller, spec: JobSpec, old: Job | None
@@ -198,7 +198,7 @@ class JobCheck:
         draft = JobDraft(self._state_client, self._patterns, caller)
         try:
             await draft.save(spec, draft.find(old.id) if old else None)
-        except _REFUSALS as error:
+        except _REJECTIONS as error:
             return field_errors(error, caller, spec.tags)
         return []
 
@@ -210,9 +210,9 @@ class JobCheck:
             return [], await self._patterns.read_job(caller, fields, stored)
         except Invalid as error:
             errors = list(error.errors)
-        wrong = {e.field.partition(".")[0] for e in errors}
+        invalid_fields = {e.field.partition(".")[0] for e in errors}
         rest = {"name": "job", "script": "true"}
-        rest |= {name: value for name, value in fields.items() if name not in wrong}
+        rest |= {name: value for name, value in fields.items() if name not in invalid_fields}
         try:
             return errors, await self._patterns.read_job(caller, rest, stored)
         except Invalid as error:
@@ -220,14 +220,14 @@ class JobCheck:
             return errors + list(error.errors), None
 
     async def _forecast(
-        self, caller: Caller, spec: JobSpec, wrong: set[str], old: Job | None
+        self, caller: Caller, spec: JobSpec, invalid_fields: set[str], old: Job | None
     ) -> Json:
         state, now = self._state_client.state, self._state_client.now()
         warner = self._warner(caller)
-        told: Json = {"warnings": await warner.of(spec, old, wrong)}
-        if wrong.isdisjoint(TIMING_FIELDS):
-            told["ticks"] = tick_changes(spec, old, now)
-            told["next"] = [*map(iso_utc, await warner.allowed_times(spec, old, SHOWN_TIMES))]
+        result: Json = {"warnings": await warner.of(spec, old, invalid_fields)}
+        if invalid_fields.isdisjoint(TIMING_FIELDS):
+            result["ticks"] = tick_changes(spec, old, now)
+            result["next"] = [*map(iso_utc, await warner.allowed_times(spec, old, SHOWN_TIMES))]
             key = old.id if old is not None else ""
             notes = [
                 note
@@ -237,12 +237,12 @@ class JobCheck:
                     *clock_change_notes(expr, spec.timezone, now, spec.dst, hash_key=key),
                 )
             ]
-            told["description"] = "; ".join(explain(expr, key) for expr in spec.schedule)
-            told["notes"] = list(dict.fromkeys(notes))
-        if "target" not in wrong:
+            result["description"] = "; ".join(explain(expr, key) for expr in spec.schedule)
+            result["notes"] = list(dict.fromkeys(notes))
+        if "target" not in invalid_fields:
             where = placement(state, spec, old)
-            told["matching_nodes"], told["placement"] = where.matching, where.text
-        return told
+            result["matching_nodes"], result["placement"] = where.matching, where.text
+        return result
 
     async def _script(self, caller: Caller, script: object) -> Json:
         text = script if isinstance(script, str) else ""

@@ -63,13 +63,13 @@ def _ticks(spec: JobSpec, job_id: str, anchor: datetime, now: datetime) -> list[
 
 def version_rows(kept: Sequence[Job]) -> Rows:
     """Return job versions, newest first, each with its diff from the previous version."""
-    told: Rows = []
+    versions: Rows = []
     before: Json | None = None
     for job in kept:
         definition = spec_json(job.spec)
         complete = write_fields(job.spec) | definition  # `definition` omits unset newer fields
         diff = [] if before is None else _diff(before, complete)
-        told.append(
+        versions.append(
             {
                 "version": job.version,
                 "updated_at": iso_utc(job.updated_at),
@@ -80,7 +80,7 @@ def version_rows(kept: Sequence[Job]) -> Rows:
             }
         )
         before = complete
-    return told[::-1]
+    return versions[::-1]
 
 
 def _diff(before: Json, after: Json) -> Rows:

@@ -34,7 +34,7 @@ class _Stretch(NamedTuple):
     """True if an allowed tick is at `end`; False if the search stopped there."""
 
 
-def asked_for(state: ClusterState, job: Job) -> datetime | None:
+def next_manual_run(state: ClusterState, job: Job) -> datetime | None:
     """Return the earliest time of a manual run of the job that was requested for later."""
     return min((run.due_at for run in state.later_runs(job.id)), default=None)
 
@@ -59,13 +59,13 @@ class OpenTicks:
             known = _Stretch(key, due, due, is_open=False)
         if not known.is_open:
             far = due + timedelta(days=DAYS_AHEAD)
-            known = self._look_further(job, calendars, known, far)
+            known = self._continue_search(job, calendars, known, far)
         if len(self._known) >= _KNOWN_MAX:
             self._known.clear()
         self._known[job.id] = known
         return known.end if known.is_open else None
 
-    def _look_further(
+    def _continue_search(
         self, job: Job, calendars: list[Calendar], known: _Stretch, far: datetime
     ) -> _Stretch:
         end = known.end

@@ -10,12 +10,12 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.protocol.vitals import NodeReport
 from croncord.service.jobs.matching_nodes import placement
-from croncord.service.jobs.next_allowed_time import OpenTicks, asked_for
+from croncord.service.jobs.next_allowed_time import OpenTicks, next_manual_run
 from croncord.service.runs.pending_reason import waits_for
 from croncord.service.schemas import Json, PlacementView, Time, View, iso
 from croncord.state.state import ClusterState
 
-_RUNS_TOLD = 20
+_RUNS_SHOWN = 20
 
 
 class NextView(View, frozen=True, kw_only=True):
@@ -29,9 +29,9 @@ class NextView(View, frozen=True, kw_only=True):
 def next_json(state: ClusterState, job: Job) -> Json:
     """Return the time and the candidate nodes of the job's next run."""
     where = placement(state, job.spec, job)
-    due, asked = OpenTicks().next(state, job), asked_for(state, job)
-    if asked is not None and (due is None or asked <= due):
-        due, text = asked, f"A manual run is scheduled for {when(asked)}."
+    due, manual_at = OpenTicks().next(state, job), next_manual_run(state, job)
+    if manual_at is not None and (due is None or manual_at <= due):
+        due, text = manual_at, f"A manual run is scheduled for {when(manual_at)}."
     elif due is None:
         text = "No run is scheduled."
         if job.next_due is not None and not job.spec.paused:
@@ -50,7 +50,7 @@ def next_json(state: ClusterState, job: Job) -> Json:
     return view
 
 
-def standing(
+def explain_job_status(
     state: ClusterState,
     job: Job,
     open_runs: Iterable[Run],
@@ -60,19 +60,19 @@ def standing(
     node_reports: Sequence[NodeReport] = (),
 ) -> list[Step]:
     """Explain why the job is not running now, or describe its active runs."""
-    told = (
+    steps = (
         []
         if leader
         else [_plain("The cluster has no leader or has lost quorum, so no runs can start.")]
     )
-    told += _rules(state, job)
+    steps += _rules(state, job)
     runs = sorted(open_runs, key=lambda run: run.id)
-    told += [_run(state, run, now, leader, node_reports) for run in runs[:_RUNS_TOLD]]
-    if len(runs) > _RUNS_TOLD:
-        told.append(_plain(f"Showing {_RUNS_TOLD} of {len(runs)} active runs."))
-    if not told:
-        told.append(_idle(job, now))
-    return told
+    steps += [_run(state, run, now, leader, node_reports) for run in runs[:_RUNS_SHOWN]]
+    if len(runs) > _RUNS_SHOWN:
+        steps.append(_plain(f"Showing {_RUNS_SHOWN} of {len(runs)} active runs."))
+    if not steps:
+        steps.append(_idle(job, now))
+    return steps
 
 
 def _rules(state: ClusterState, job: Job) -> Iterator[Step]:

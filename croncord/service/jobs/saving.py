@@ -12,8 +12,8 @@ from croncord.service.auth.approval_permissions import require_change, require_d
 from croncord.service.auth.dependency_permissions import DependencyRights, suspended_by_deletion
 from croncord.service.auth.job_permissions import require_definition
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.redaction import refused_in_reach, with_hidden_upstream
-from croncord.service.lookup import naming_errors, plainly_named
+from croncord.service.auth.redaction import redacted_errors, with_hidden_upstream
+from croncord.service.lookup import naming_errors, normalize_names
 from croncord.service.patterns import PatternChecker
 from croncord.service.state_client import StateClient
 from croncord.state.commands import AnyCommand, DeleteJob, PutJob
@@ -70,7 +70,7 @@ async def save_job(
             keeps_downstream=dependencies.kept_downstream(spec, old),
         )
 
-    with refused_in_reach(store.state, caller, job_id, spec):
+    with redacted_errors(store.state, caller, job_id, spec):
         job: Job = await store.propose(command)
     return job
 
@@ -85,7 +85,7 @@ async def delete_job(
 ) -> None:
     """Delete a job that the caller may edit. Raises Forbidden and Conflict."""
     require_deletion(caller, store.state.jobs.get(job_id))
-    with refused_in_reach(store.state, caller, job_id):
+    with redacted_errors(store.state, caller, job_id):
         await store.propose(
             lambda at: DeleteJob(
                 at=at,
@@ -106,7 +106,7 @@ def _allowed(
     if old is not None:
         caller.require_job("edit", old.spec.tags)
         spec = with_hidden_upstream(state, caller, spec, old)
-    spec = plainly_named(spec, old)
+    spec = normalize_names(spec, old)
     rights = require_definition(cluster, caller, spec, old)
     DependencyRights(state, cluster.state, caller).require(spec, old)
     if errors := list(naming_errors(spec, old)):

@@ -24,7 +24,7 @@ from croncord.protocol.ports import Vault
 from croncord.protocol.vitals import NodeReport
 from croncord.schedule.instants import instant_in
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.redaction import job_in_reach
+from croncord.service.auth.redaction import redact_job
 from croncord.service.auth.variable_permissions import require_variables
 from croncord.service.filters import Values, values_of
 from croncord.service.idempotency import handling_repetition
@@ -51,7 +51,7 @@ from croncord.service.schemas import (
     job_state,
     spec_json,
 )
-from croncord.service.state_client import StateClient, again_if_deposed
+from croncord.service.state_client import StateClient, retry_on_leader_change
 from croncord.state.accounts import find_account
 from croncord.state.commands import PauseJob, TriggerRun
 from croncord.state.job_versions import VERSIONS_KEPT
@@ -136,25 +136,29 @@ class JobService:
         key = sort.removeprefix("-")
         if key not in SORTS:
             raise _not_one_of("sort", sort, (*SORTS, *(f"-{name}" for name in SORTS)))
-        agreed = await self._state_client.read(stale=stale)
-        if unknown := [it for it in values_of(node) if it not in agreed.nodes]:
+        cluster_state = await self._state_client.read(stale=stale)
+        if unknown := [it for it in values_of(node) if it not in cluster_state.nodes]:
             raise Invalid([FieldError("node", f"node {unknown[0][:128]!r} not found")])
-        nodes = [agreed.nodes[name] for name in values_of(node)]
-        job_ids = job_ids_with_tags(agreed, caller, values_of(tag))
+        nodes = [cluster_state.nodes[name] for name in values_of(node)]
+        job_ids = job_ids_with_tags(cluster_state, caller, values_of(tag))
         wanted = JobFilter(q.lower().split(), nodes, paused)
-        if is_kept(agreed, key, job_ids) and wanted.is_empty and not wanted_states:
-            paging = partial(page_in_order, partial(follow, agreed, sort, job_ids), cursor=cursor)
-            total = len(agreed.jobs if job_ids is None else job_ids)
-            by_state = count_states(agreed, job_ids)
+        if is_kept(cluster_state, key, job_ids) and wanted.is_empty and not wanted_states:
+            paging = partial(
+                page_in_order, partial(follow, cluster_state, sort, job_ids), cursor=cursor
+            )
+            total = len(cluster_state.jobs if job_ids is None else job_ids)
+            by_state = count_states(cluster_state, job_ids)
         else:
-            entries, by_state = await self._search(agreed, job_ids, wanted, wanted_states, key)
+            entries, by_state = await self._search(
+                cluster_state, job_ids, wanted, wanted_states, key
+            )
             paging = partial(page, entries, descending=sort.startswith("-"), cursor=cursor)
             total = len(entries)
         shown, next_cursor = paging(limit=limit)
         if with_scripts and (fitting := _within_script_limit(shown)) < len(shown):
             shown, next_cursor = paging(limit=fitting)
         items = [
-            self._list_item(caller, job, agreed)
+            self._list_item(caller, job, cluster_state)
             | ({"script": job.spec.script} if with_scripts else {})
             async for job in paced(shown)
         ]
@@ -184,25 +188,25 @@ class JobService:
     async def selected(self, caller: Caller, job_ids: Collection[str]) -> Rows:
         """Return the visible jobs among `job_ids` in the format of `list`, sorted by name."""
         caller.require("viewer")
-        agreed = await self._state_client.read()
-        found = (agreed.jobs.get(job_id) for job_id in {*job_ids})
+        state = await self._state_client.read()
+        found = (state.jobs.get(job_id) for job_id in {*job_ids})
         jobs = sorted((it for it in found if it and sees(caller, it)), key=lambda job: job.name)
-        return [self._list_item(caller, job, agreed) async for job in paced(jobs)]
+        return [self._list_item(caller, job, state) async for job in paced(jobs)]
 
     def _list_item(self, caller: Caller, job: Job, state: ClusterState) -> Json:
         facts = facts_json(job, state, next_run=self._open_ticks.next(state, job))
-        return self._listed.of(job_in_reach(state, caller, job)) | facts
+        return self._listed.of(redact_job(state, caller, job)) | facts
 
     async def get(self, caller: Caller, ref: str, *, stale: bool = False) -> Json:
         """Return a job by name or id."""
-        agreed = await self._state_client.read(stale=stale)
-        return self._shown(caller, find_job(agreed, caller, ref), agreed)
+        state = await self._state_client.read(stale=stale)
+        return self._shown(caller, find_job(state, caller, ref), state)
 
     async def versions(self, caller: Caller, ref: str) -> Rows:
         """Return the retained versions, newest first, each with its diff."""
-        agreed = await self._state_client.read()
-        kept = agreed.versions.get(find_job(agreed, caller, ref).id, ())
-        return version_rows([job_in_reach(agreed, caller, job) for job in kept])
+        state = await self._state_client.read()
+        kept = state.versions.get(find_job(state, caller, ref).id, ())
+        return version_rows([redact_job(state, caller, job) for job in kept])
 
     def preview(
         self, expr: str, tz: str, *, after: datetime | None = None, n: int = 10, dst: str = "cron"
@@ -269,16 +273,16 @@ class JobService:
 
         Raises NotFound if that version is no longer retained.
         """
-        agreed = await self._state_client.read()
-        job = find_job(agreed, caller, ref, "edit")
-        old = agreed.job_version(job.id, version)
+        state = await self._state_client.read()
+        job = find_job(state, caller, ref, "edit")
+        old = state.job_version(job.id, version)
         if old is None:
             hint = (
                 f"Only the last {VERSIONS_KEPT} versions are retained. Check the job's version "
                 "history."
             )
             raise NotFound(f"version {version} of job {job.name!r} not found", hint=hint)
-        seen = job_in_reach(agreed, caller, old).spec
+        seen = redact_job(state, caller, old).spec
         fields = spec_json(seen) | {"paused": job.spec.paused}
         spec = await self._patterns.read_job(caller, fields, seen)
         expect = job.version if if_match is None else if_match
@@ -298,7 +302,7 @@ class JobService:
     async def resume(self, caller: Caller, ref: str) -> Json:
         return await self._set_paused(caller, ref, paused=False)
 
-    @again_if_deposed
+    @retry_on_leader_change
     async def run(
         self,
         caller: Caller,
@@ -323,14 +327,14 @@ class JobService:
         An every-node job gets one run per matching node, and the first is returned. A repeated
         idempotency key returns the first run, or raises Invalid if the request differs.
         """
-        agreed = await self._state_client.read(for_change=True)
-        job = find_job(agreed, caller, ref, "run")
+        state = await self._state_client.read(for_change=True)
+        job = find_job(state, caller, ref, "run")
         request = RunRequest(environment or {}, parameters or {}, node, at, fire_dependents)
-        if idempotency_key and f"{job.id}/{idempotency_key}" in agreed.keys:
+        if idempotency_key and f"{job.id}/{idempotency_key}" in state.keys:
             return await self._repeats.first_run(caller, job, idempotency_key, request, files or {})
-        require_variables(agreed, caller, job, environment or {}, parameters, files)
+        require_variables(state, caller, job, environment or {}, parameters, files)
         errors = list(environment_errors(environment or {}))
-        on = agreed.nodes.get(node)
+        on = state.nodes.get(node)
         if node and on is None:
             errors.append(FieldError("node", f"node {node[:128]!r} not found"))
         elif on is not None and not may_run(job, on):
@@ -346,7 +350,7 @@ class JobService:
         files = files or {}
         kept: tuple[GivenSecret, ...] = ()
         if like:
-            earlier = self._runs.row(agreed, caller, like, "run")
+            earlier = self._runs.row(state, caller, like, "run")
             files = await self._given_files.of_earlier(earlier, job.spec, files)
             # Another job's script must never receive them.
             kept = earlier.secrets if earlier.job_id == job.id else ()
@@ -434,7 +438,7 @@ class JobService:
     def _shown(self, caller: Caller, job: Job, state: ClusterState) -> Json:
         next_run, where = self._open_ticks.next(state, job), placement(state, job.spec, job)
         facts = facts_json(job, state, next_run=next_run, where=where)
-        return spec_json(job_in_reach(state, caller, job).spec) | facts
+        return spec_json(redact_job(state, caller, job).spec) | facts
 
 
 def _within_script_limit(jobs: Sequence[Job]) -> int:

@@ -26,7 +26,7 @@ TRIALS_AT_ONCE: Final = 20
 """For each user or API token."""
 _START_SECONDS: Final = 30
 """The user is waiting, so a test run must get a node within this time."""
-_NEEDLESS: Final[Json] = {"schedule": "@manual", "after": [], "calendars": []}
+_MANUAL_ONLY: Final[Json] = {"schedule": "@manual", "after": [], "calendars": []}
 
 
 class TrialService:
@@ -47,17 +47,17 @@ class TrialService:
         are active.
         """
         caller.require_some_job("edit")
-        agreed = await self._state_client.read()
+        state = await self._state_client.read()
         named = {**fields, "name": fields.get("name") or "new job"}
         spec = await self._patterns.read_job(caller, _unscheduled(named))
         ref = str(fields.get("id") or fields.get("name") or "")
-        old = find_job(agreed, caller, ref, "edit", missing_ok=True)
+        old = find_job(state, caller, ref, "edit", missing_ok=True)
         rights = require_definition(self._state_client, caller, spec, old)
         caller.require_job("run", spec.tags)
         require_test_run(old)
         trials = sum(
             run.trigger is Trigger.TRIAL and run.by == caller.name
-            for run in agreed.open_runs.values()
+            for run in state.open_runs.values()
         )
         if trials >= TRIALS_AT_ONCE:
             raise Conflict(
@@ -89,7 +89,7 @@ def _unscheduled(fields: Json) -> Json:
             for it in parameters
         ]
         fields = {**fields, "parameters": parameters}
-    return {**fields, **_NEEDLESS}
+    return {**fields, **_MANUAL_ONLY}
 
 
 def _within_limits(spec: JobSpec) -> JobSpec:

@@ -19,7 +19,7 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.next_allowed_time import OpenTicks
 from croncord.service.jobs.planned_runs import PlannedRuns
 from croncord.service.jobs.upcoming import coming
-from croncord.service.lookup import job_ids_in_reach, seen_jobs
+from croncord.service.lookup import seen_jobs, visible_job_ids
 from croncord.service.schemas import Json
 from croncord.service.state_client import StateClient
 
@@ -27,18 +27,18 @@ FRESH_SECONDS = (5.0, 60.0)
 """Minimum and maximum cache lifetime. Within these, it is 100 times the computation time."""
 PAST_HOURS = 12
 STEP_MINUTES = 30
-_REACHES_MAX = 50
+_CACHE_ENTRIES_MAX = 50
 
 T = TypeVar("T")
-Reach = tuple[Grant, ...]
+_CacheKey = tuple[Grant, ...]
 
 
-class Remembered(Generic[T]):
+class CachedValue(Generic[T]):
     """A cached value that is refreshed in the background when it is stale."""
 
-    def __init__(self, state_client: StateClient, work_out: Callable[[], Awaitable[T]]) -> None:
+    def __init__(self, state_client: StateClient, compute: Callable[[], Awaitable[T]]) -> None:
         self._monotonic = state_client.clock.monotonic
-        self._work_out = work_out
+        self._compute = compute
         self._value: T | None = None
         self._at = 0.0
         self._fresh_seconds = 0.0
@@ -60,7 +60,7 @@ class Remembered(Generic[T]):
 
     async def _renew(self) -> None:
         begun = self._monotonic()
-        self._value = await self._work_out()
+        self._value = await self._compute()
         self._at = self._monotonic()
         least, most = FRESH_SECONDS
         self._fresh_seconds = min(max(least, 100 * (self._at - begun)), most)
@@ -73,7 +73,9 @@ class TimelineService:
         self._state_client = state_client
         self._ledger = ledger
         self._open_ticks = OpenTicks()
-        self._seen: OrderedDict[Reach, tuple[Remembered[Json], Remembered[Json]]] = OrderedDict()
+        self._cache: OrderedDict[_CacheKey, tuple[CachedValue[Json], CachedValue[Json]]] = (
+            OrderedDict()
+        )
         """LRU cache of counts, keyed by the caller's grants."""
         self._planned: PlannedRuns | None = None
 
@@ -105,20 +107,20 @@ class TimelineService:
 
     def forget_plan(self) -> None:
         """Invalidate the planned counts, so that a schedule change shows immediately."""
-        for _, ahead in self._seen.values():
+        for _, ahead in self._cache.values():
             ahead.forget()
 
-    def _of(self, caller: Caller) -> tuple[Remembered[Json], Remembered[Json]]:
-        reach = caller.grants if caller.is_limited else ()
-        if reach not in self._seen:
-            self._seen[reach] = (
-                Remembered(self._state_client, partial(self._count_past, caller)),
-                Remembered(self._state_client, partial(self._count_ahead, caller)),
+    def _of(self, caller: Caller) -> tuple[CachedValue[Json], CachedValue[Json]]:
+        cache_key = caller.grants if caller.is_limited else ()
+        if cache_key not in self._cache:
+            self._cache[cache_key] = (
+                CachedValue(self._state_client, partial(self._count_past, caller)),
+                CachedValue(self._state_client, partial(self._count_ahead, caller)),
             )
-            if len(self._seen) > _REACHES_MAX:
-                self._seen.popitem(last=False)
-        self._seen.move_to_end(reach)
-        return self._seen[reach]
+            if len(self._cache) > _CACHE_ENTRIES_MAX:
+                self._cache.popitem(last=False)
+        self._cache.move_to_end(cache_key)
+        return self._cache[cache_key]
 
     async def _count_past(self, caller: Caller) -> Json:
         step = timedelta(minutes=STEP_MINUTES)
@@ -126,7 +128,7 @@ class TimelineService:
         end = _floor(now, STEP_MINUTES) + step
         since = end - timedelta(hours=PAST_HOURS)
         edges = [since + index * step for index in range(PAST_HOURS * 60 // STEP_MINUTES + 1)]
-        job_ids = job_ids_in_reach(self._state_client.state, caller)
+        job_ids = visible_job_ids(self._state_client.state, caller)
         counts = await self._ledger.count_states(edges, job_ids)
         steps = [
             {"at": iso_utc(since + index * step), "states": dict(count)}

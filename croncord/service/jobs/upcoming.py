@@ -14,13 +14,13 @@ from croncord.domain.jobs.scheduled_times import pace
 from croncord.domain.model import Job
 from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.next_allowed_time import OpenTicks
-from croncord.service.lookup import job_ids_in_reach, sees
+from croncord.service.lookup import sees, visible_job_ids
 from croncord.service.schemas import Json, Time, View
 from croncord.state.state import ClusterState
 
 OFTEN_SECONDS = 3600
 """Jobs with at most this interval count as frequent."""
-_SELDOM_TOLD, _NAMED = 8, 3
+_SELDOM_MAX, _JOBS_PER_GROUP = 8, 3
 _BATCH = 50
 
 
@@ -67,10 +67,10 @@ async def coming(state: ClusterState, caller: Caller, now: datetime, open_ticks:
     often: dict[int, list[tuple[datetime, str, Job]]] = {}
     # Add a minute: a run is scheduled before it is due, and then the job's next time applies.
     hour_ahead = now + timedelta(seconds=OFTEN_SECONDS, minutes=1)
-    async with aclosing(open_ticks.in_order(state, job_ids_in_reach(state, caller))) as due:
+    async with aclosing(open_ticks.in_order(state, visible_job_ids(state, caller))) as due:
         count = 0
         async for at, job in due:
-            if at > hour_ahead and len(seldom) >= _SELDOM_TOLD:
+            if at > hour_ahead and len(seldom) >= _SELDOM_MAX:
                 break
             count += 1
             if count % _BATCH == 0:
@@ -81,10 +81,10 @@ async def coming(state: ClusterState, caller: Caller, now: datetime, open_ticks:
                 often.setdefault(seconds, []).append((at, spec.name, job))
                 continue
             found = seldom if seconds is None or seconds > OFTEN_SECONDS else later
-            if len(found) < _SELDOM_TOLD:
-                found.append(_told(job, at))
-    seldom = nsmallest(_SELDOM_TOLD, [*seldom, *_asked_for(state, caller)], key=_order)
-    seldom += later[: _SELDOM_TOLD - len(seldom)]
+            if len(found) < _SELDOM_MAX:
+                found.append(_next_job(job, at))
+    seldom = nsmallest(_SELDOM_MAX, [*seldom, *_delayed_manual_runs(state, caller)], key=_order)
+    seldom += later[: _SELDOM_MAX - len(seldom)]
     view = Coming(
         seldom=sorted(seldom, key=_order),
         often=[
@@ -92,7 +92,8 @@ async def coming(state: ClusterState, caller: Caller, now: datetime, open_ticks:
                 every_seconds=seconds,
                 total=len(jobs),
                 jobs=[
-                    _told(job, at) for at, _, job in nsmallest(_NAMED, jobs, key=itemgetter(0, 1))
+                    _next_job(job, at)
+                    for at, _, job in nsmallest(_JOBS_PER_GROUP, jobs, key=itemgetter(0, 1))
                 ],
             )
             for seconds, jobs in sorted(often.items())
@@ -102,26 +103,26 @@ async def coming(state: ClusterState, caller: Caller, now: datetime, open_ticks:
     return fields
 
 
-def _asked_for(state: ClusterState, caller: Caller) -> list[NextJob]:
+def _delayed_manual_runs(state: ClusterState, caller: Caller) -> list[NextJob]:
     """Return the next manual runs that were requested for a later time."""
     later = [run for job_id in state.jobs_with_later_runs() for run in state.later_runs(job_id)]
     jobs = ((run, state.jobs.get(run.job_id)) for run in later)
     seen = ((job, run.due_at) for run, job in jobs if job is not None and sees(caller, job))
-    first = nsmallest(_SELDOM_TOLD, seen, key=lambda it: (it[1], it[0].name))
+    first = nsmallest(_SELDOM_MAX, seen, key=lambda it: (it[1], it[0].name))
     return [_once(job, at) for job, at in first]
 
 
 def _once(job: Job, at: datetime) -> NextJob:
     """Return the entry for a delayed manual run, with `@at` instead of the job's schedule."""
     schedule = [f"@at {iso_utc(at)}"]
-    return msgspec.structs.replace(_told(job, at), schedule=schedule, timezone="UTC")
+    return msgspec.structs.replace(_next_job(job, at), schedule=schedule, timezone="UTC")
 
 
 def _order(job: NextJob) -> tuple[str, str]:
     return job.at, job.name
 
 
-def _told(job: Job, at: datetime) -> NextJob:
+def _next_job(job: Job, at: datetime) -> NextJob:
     return NextJob(
         id=job.id,
         name=job.spec.name,

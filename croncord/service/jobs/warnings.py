@@ -22,7 +22,7 @@ from croncord.service.runs.pending_reason import without_cpu_limits
 from croncord.state.jobs_apply import TIMING_FIELDS, timing
 from croncord.state.state import ClusterState
 
-_LOOKED_AT = 10_000
+_TICKS_SCANNED_MAX = 10_000
 """Maximum scheduled times searched for those that the calendars allow."""
 _MANUAL = ("@manual",)
 
@@ -47,24 +47,26 @@ class JobWarnings:
         self._node_reports = node_reports
         self._starts: dict[str, frozenset[str]] = {}
 
-    async def of(self, spec: JobSpec, old: Job | None, wrong: Collection[str] = ()) -> list[str]:
-        """Return the warnings for saving `spec` over `old`, ignoring the `wrong` fields."""
+    async def of(
+        self, spec: JobSpec, old: Job | None, invalid_fields: Collection[str] = ()
+    ) -> list[str]:
+        """Return the warnings for saving `spec` over `old`, ignoring the `invalid_fields` fields."""
         found = []
-        if spec.schedule != _MANUAL and not any(name in wrong for name in TIMING_FIELDS):
+        if spec.schedule != _MANUAL and not any(name in invalid_fields for name in TIMING_FIELDS):
             found += await self._schedule(spec, old)
         if old is not None:
             found += self._too_slow(spec, old)
-        if "calendars" not in wrong:
+        if "calendars" not in invalid_fields:
             missing = (name for name in spec.calendars if name not in self._state.calendars)
             found += [f"Calendar {name!r} does not exist yet." for name in missing]
-        if "target" not in wrong:
+        if "target" not in invalid_fields:
             found += self._nodes(spec, old)
         found += misplaced_field_warnings(spec)
         found += _code_parameters(spec)
         found += self._dependencies(spec, old)
         if old is not None:
             found += self._suspended(spec, old)
-        if "secrets" not in wrong:
+        if "secrets" not in invalid_fields:
             found += self._secrets(spec, old)
         return found
 
@@ -72,7 +74,7 @@ class JobWarnings:
         """Return the first scheduled times that the job's calendars allow."""
         calendars = [it for name in spec.calendars if (it := self._state.calendars.get(name))]
         times = []
-        async for tick in paced(islice(self._ticks(spec, old), _LOOKED_AT)):
+        async for tick in paced(islice(self._ticks(spec, old), _TICKS_SCANNED_MAX)):
             if not closed_by(calendars, tick):
                 times.append(tick)
             if len(times) == count:

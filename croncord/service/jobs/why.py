@@ -16,8 +16,8 @@ from croncord.protocol.ports import Ledger, RunFilter
 from croncord.protocol.vitals import NodeReport
 from croncord.schedule import ClockChange, clock_changes, zone_info
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.redaction import job_in_reach, run_in_reach, text_in_reach
-from croncord.service.jobs.next_run import next_json, standing
+from croncord.service.auth.redaction import redact_job, redact_run, redact_text
+from croncord.service.jobs.next_run import explain_job_status, next_json
 from croncord.service.lookup import find_job
 from croncord.service.schemas import Json, iso, run_json
 from croncord.service.state_client import StateClient
@@ -102,61 +102,64 @@ class WhyService:
         self._ledger = ledger
         self._node_reports = node_reports
 
-    async def tell(self, caller: Caller, ref: str, at: str = "", *, stale: bool = False) -> Json:
+    async def explain(self, caller: Caller, ref: str, at: str = "", *, stale: bool = False) -> Json:
         """Explain the outcome of the scheduled time nearest to `at`, and what happens next.
 
         An empty `at` means now and selects the latest run record. A time without an offset is in
         the job's time zone. `reason` is the rule or failure that prevented the run, even if the
         schedule never produced that time. Raises NotFound, or Invalid if `at` cannot be parsed.
         """
-        agreed = await self._state_client.read(stale=stale)
-        job = job_in_reach(agreed, caller, find_job(agreed, caller, ref))
+        state = await self._state_client.read(stale=stale)
+        job = redact_job(state, caller, find_job(state, caller, ref))
         now = self._state_client.now()
-        asked, wall = _read_time(at, job, now)
-        near = nearest(agreed, self._ledger, job, asked)
+        requested_time, wall = _read_time(at, job, now)
+        near = nearest(state, self._ledger, job, requested_time)
 
         def seen(runs: Iterable[Run]) -> tuple[Run, ...]:
-            return tuple(run_in_reach(agreed, self._ledger, caller, run) for run in runs)
+            return tuple(redact_run(state, self._ledger, caller, run) for run in runs)
 
         near = msgspec.structs.replace(near, rows=seen(near.rows))
-        open_runs = seen(agreed.runs_of_job(job.id))
-        answer = _Answer(agreed, job, asked if at else None, now, near)
-        changed = _change_at(definition_at(agreed, job, asked), asked, wall)
-        told = answer.of_clock_change(changed) if changed is not None else answer.of_tick()
-        steps = standing(
-            agreed,
+        open_runs = seen(state.runs_of_job(job.id))
+        answer = _Explainer(state, job, requested_time if at else None, now, near)
+        changed = _change_at(definition_at(state, job, requested_time), requested_time, wall)
+        explanation = answer.of_clock_change(changed) if changed is not None else answer.of_tick()
+        steps = explain_job_status(
+            state,
             job,
             open_runs,
             now,
             leader=self._state_client.leader(),
             node_reports=self._node_reports(),
         )
-        now_told = [
-            msgspec.structs.replace(
-                step, text=text_in_reach(agreed, self._ledger, caller, step.text)
-            )
+        visible_steps = [
+            msgspec.structs.replace(step, text=redact_text(state, self._ledger, caller, step.text))
             for step in steps
         ]
         return {
             "job": job.name,
             "job_id": job.id,
-            "asked": iso(asked),
-            **told,
-            "now": [step_json(t) for t in now_told],
-            "next": next_json(agreed, job),
+            "asked": iso(requested_time),
+            **explanation,
+            "now": [step_json(t) for t in visible_steps],
+            "next": next_json(state, job),
         }
 
 
-class _Answer:
+class _Explainer:
     """Builds the explanation from the run records or, without any, from the schedule."""
 
     def __init__(
-        self, state: ClusterState, job: Job, asked: datetime | None, now: datetime, near: Nearest
+        self,
+        state: ClusterState,
+        job: Job,
+        requested_time: datetime | None,
+        now: datetime,
+        near: Nearest,
     ) -> None:
         self._state = state
         self._job = job
-        self._asked = now if asked is None else asked
-        self._any_row = asked is None
+        self._requested_time = now if requested_time is None else requested_time
+        self._any_row = requested_time is None
         self._now = now
         self._near = near
 
@@ -165,101 +168,105 @@ class _Answer:
         rows = self._near.rows
         row_time = rows[0].nominal_time if rows else None
         if row_time is not None and (
-            self._any_row or tick is None or abs(row_time - self._asked) <= abs(tick - self._asked)
+            self._any_row
+            or tick is None
+            or abs(row_time - self._requested_time) <= abs(tick - self._requested_time)
         ):
             return self._of_rows(row_time)
         if tick is None:
-            return _found(None, "none", [_told("No run is scheduled near this time.")])
-        return _found(tick, *self._without_row(tick))
+            return _result_json(None, "none", [_step("No run is scheduled near this time.")])
+        return _result_json(tick, *self._without_row(tick))
 
     def of_clock_change(self, change: ClockChange) -> Json:
         """Explain a local time that a clock change skipped or repeated."""
         reason = Reason(change.reason)
         rows = [run for run in self._near.rows if run.nominal_time == change.instant]
         rule = f"{RULES[reason]} {self._job.spec.dst}"
-        told = [Step(at=change.instant, text=change.sentence(), rule=rule)]
+        explanation = [Step(at=change.instant, text=change.sentence(), rule=rule)]
         for run in rows if change.reason == "dst_gap" else ():
-            told += self._story(run)
-        found = _found(change.instant, "clock_change", told, rows)
+            explanation += self._run_steps(run)
+        found = _result_json(change.instant, "clock_change", explanation, rows)
         return found | {"reason": str(reason)}
 
     def _scheduled(self) -> datetime | None:
         around = [t for t in (self._near.before, self._near.after) if t is not None]
-        return min(around, key=lambda t: abs(t - self._asked), default=None)
+        return min(around, key=lambda t: abs(t - self._requested_time), default=None)
 
     def _of_rows(self, tick: datetime) -> Json:
-        told: list[Step] = []
-        if abs(tick - self._asked) > _NEAR and not self._any_row:
-            told.append(self._no_such_tick(tick))
+        explanation: list[Step] = []
+        if abs(tick - self._requested_time) > _NEAR and not self._any_row:
+            explanation.append(self._no_such_tick(tick))
         for run in self._near.rows:
-            told += self._story(run)
-        return _found(tick, "row", told, self._near.rows)
+            explanation += self._run_steps(run)
+        return _result_json(tick, "row", explanation, self._near.rows)
 
-    def _story(self, run: Run) -> list[Step]:
+    def _run_steps(self, run: Run) -> list[Step]:
         pinned = self._state.job_version(run.job_id, run.job_version)
         return explain_run(run, pinned.spec if pinned else None)
 
     def _without_row(self, tick: datetime) -> tuple[str, list[Step]]:
-        far = abs(tick - self._asked) > _NEAR and not self._any_row
-        told = [self._no_such_tick(tick)] if far else []
+        far = abs(tick - self._requested_time) > _NEAR and not self._any_row
+        explanation = [self._no_such_tick(tick)] if far else []
         job = self._job
         if tick > self._now:
             text = f"This run is scheduled for {when(tick)}, which is still in the future."
-            return "future", [*told, _told(text, tick, "schedule")]
+            return "future", [*explanation, _step(text, tick, "schedule")]
         if tick < job.created_at:
             text = f"The job was created at {when(job.created_at)}, after this scheduled time."
-            return "before_creation", [*told, _told(text, job.created_at)]
+            return "before_creation", [*explanation, _step(text, job.created_at)]
         if job.next_due is not None and job.next_due <= tick:
             text = (
                 "This run is due, but no leader has processed it yet. When a leader is available, "
                 "it processes overdue runs first."
             )
-            return "undecided", [*told, _told(text, tick)]
+            return "undecided", [*explanation, _step(text, tick)]
         if tick <= job.anchor:
             text = f"The schedule was changed at {when(job.anchor)}, after this scheduled time."
-            return "before_edit", [*told, _told(text, job.anchor, "schedule")]
+            return "before_edit", [*explanation, _step(text, job.anchor, "schedule")]
         text = (
             "There is no record of this run. It is older than the run history that this node "
             "retains."
         )
-        return "forgotten", [*told, _told(text, tick)]
+        return "forgotten", [*explanation, _step(text, tick)]
 
     def _no_such_tick(self, nearest_tick: datetime) -> Step:
         before, after = self._near.before, self._near.after
         ticks = [f"the previous scheduled time is {when(before)}"] if before else []
         ticks += [f"the next scheduled time is {when(after)}"] if after else []
-        text = f"No run is scheduled at {when(self._asked)}"
+        text = f"No run is scheduled at {when(self._requested_time)}"
         text += f": {' and '.join(ticks)}" if ticks else ""
-        return _told(
+        return _step(
             f"{text}. Showing the nearest scheduled time, {when(nearest_tick)}.",
-            self._asked,
+            self._requested_time,
             "schedule",
         )
 
 
-def _found(tick: datetime | None, kind: str, told: list[Step], runs: Sequence[Run] = ()) -> Json:
+def _result_json(
+    tick: datetime | None, kind: str, explanation: list[Step], runs: Sequence[Run] = ()
+) -> Json:
     reason = next((str(run.reason) for run in runs if run.reason), None)
     return {
         "tick": iso(tick),
         "kind": kind,
         "reason": reason,
-        "summary": _summary(told, runs),
-        "sentences": [step_json(sentence) for sentence in told],
+        "summary": _summary(explanation, runs),
+        "sentences": [step_json(sentence) for sentence in explanation],
         "runs": [run_json(run) for run in runs],
     }
 
 
-def _summary(told: list[Step], runs: Sequence[Run]) -> str:
+def _summary(explanation: list[Step], runs: Sequence[Run]) -> str:
     if len(runs) > 1:
         states: dict[str, int] = {}
         for run in runs:
             states[run.state] = states.get(run.state, 0) + 1
         counted = ", ".join(f"{count} {state.replace('_', ' ')}" for state, count in states.items())
         return f"{len(runs)} runs: {counted}."
-    return told[-1].text
+    return explanation[-1].text
 
 
-def _told(text: str, at: datetime | None = None, rule: str | None = None) -> Step:
+def _step(text: str, at: datetime | None = None, rule: str | None = None) -> Step:
     return Step(at=at, text=text, rule=rule)
 
 
@@ -283,15 +290,15 @@ def _read_time(at: str, job: Job, now: datetime) -> tuple[datetime, datetime | N
     return to_milliseconds(placed), read
 
 
-def _change_at(job: Job, asked: datetime, wall: datetime | None) -> ClockChange | None:
+def _change_at(job: Job, requested_time: datetime, wall: datetime | None) -> ClockChange | None:
     """Return the clock change that prevented a run at the requested time, if any."""
     spec = job.spec
     schedule = job_schedule(spec, job.id, job.anchor)
-    for change in clock_changes(schedule, asked - _DAY, asked + _DAY):
+    for change in clock_changes(schedule, requested_time - _DAY, requested_time + _DAY):
         if change.reason == "dst_gap" and wall in change.walls:
             return change
-        local = asked.astimezone(zone_info(spec.timezone)).replace(tzinfo=None)
-        again = change.instant <= asked and change.runs == 1
+        local = requested_time.astimezone(zone_info(spec.timezone)).replace(tzinfo=None)
+        again = change.instant <= requested_time and change.runs == 1
         if change.reason == "dst_repeat" and again and local in change.walls:
             return change
     return None

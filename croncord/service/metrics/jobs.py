@@ -14,7 +14,7 @@ from croncord.domain.runs.record import Run
 from croncord.metrics import Family, gauge, gauges
 from croncord.protocol.ports import Ledger, RunFilter
 from croncord.service.auth.rbac import Caller
-from croncord.service.lookup import job_ids_in_reach
+from croncord.service.lookup import visible_job_ids
 from croncord.state.state import ClusterState
 
 JOBS_MAX: Final = 1000
@@ -51,7 +51,7 @@ class JobMetrics:
     async def families(self, state: ClusterState, caller: Caller) -> AsyncIterator[Family]:
         """Yield the metrics of the jobs that the caller can see."""
         self._lookups = LOOKUPS_MAX
-        job_ids = job_ids_in_reach(state, caller)
+        job_ids = visible_job_ids(state, caller)
         oldest_first = state.jobs if job_ids is None else state.tagged.in_table_order(job_ids)
         shown = [state.jobs[job_id] for job_id in islice(oldest_first, JOBS_MAX)]
         omitted = len(oldest_first) - len(shown)

@@ -14,7 +14,7 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.cluster.feature_level import level_view
 from croncord.service.cluster.node_views import NodeView
 from croncord.service.cluster.service import ClusterService
-from croncord.service.lookup import job_ids_in_reach, open_runs_of
+from croncord.service.lookup import open_runs_of, visible_job_ids
 from croncord.service.metrics.jobs import JobMetrics
 from croncord.service.metrics.runs import RunTally
 from croncord.service.state_client import StateClient
@@ -41,7 +41,7 @@ class MetricsService:
         if not caller.is_limited:
             found += self._tally.families()
         await checkpoint()
-        found += _machines(self._cluster.look())
+        found += _node_metrics(self._cluster.look())
         await checkpoint()
         found += _health(self._cluster.health(caller))
         return found + [it async for it in self._jobs.families(self._state_client.state, caller)]
@@ -111,8 +111,8 @@ class MetricsService:
 
     def _work(self, caller: Caller) -> Iterator[Family]:
         state = self._state_client.state
-        in_reach = job_ids_in_reach(state, caller)
-        open_runs = Counter(str(run.state) for run in open_runs_of(state, in_reach))
+        visible_ids = visible_job_ids(state, caller)
+        open_runs = Counter(str(run.state) for run in open_runs_of(state, visible_ids))
         deliveries = state.deliveries.values()
         next_due, lag = state.next_due(), 0.0
         if next_due is not None:
@@ -121,7 +121,9 @@ class MetricsService:
             "croncord_paused", "1 if the cluster is paused and starts no runs", state.paused
         )
         yield gauge(
-            "croncord_jobs", "Number of jobs", len(state.jobs if in_reach is None else in_reach)
+            "croncord_jobs",
+            "Number of jobs",
+            len(state.jobs if visible_ids is None else visible_ids),
         )
         yield gauges(
             "croncord_open_runs",
@@ -131,7 +133,7 @@ class MetricsService:
         yield gauge(
             "croncord_notifications_pending",
             "Number of notifications waiting for delivery",
-            sum(in_reach is None or it.notice.job_id in in_reach for it in deliveries),
+            sum(visible_ids is None or it.notice.job_id in visible_ids for it in deliveries),
         )
         yield gauge(
             "croncord_scheduling_lag_seconds",
@@ -160,7 +162,7 @@ def _health(health: Health) -> Iterator[Family]:
 _UP = ("up", "draining")
 
 
-def _machines(nodes: list[NodeView]) -> Iterator[Family]:
+def _node_metrics(nodes: list[NodeView]) -> Iterator[Family]:
     listed = (node for node in nodes if node.state in _UP or not node.ephemeral_seconds)
     names = [(node, {"name": node.name}) for node in listed]
     yield gauges(

@@ -11,7 +11,7 @@ from croncord.domain.runs.lifecycle import OPEN_STATES
 from croncord.domain.runs.record import Run
 from croncord.protocol.ports import Ledger, RunFilter
 from croncord.service.auth.rbac import Caller
-from croncord.service.lookup import job_ids_in_reach, open_runs_of, sees_job_id
+from croncord.service.lookup import open_runs_of, sees_job_id, visible_job_ids
 from croncord.state.state import ClusterState
 
 _SAME_TIME_MAX: Final = 100_000
@@ -82,7 +82,7 @@ class RunScan:
         self._state = state
         self._ledger = ledger
         self._caller = caller
-        job_ids = frozenset(job_ids_of(state, job)) if job else job_ids_in_reach(state, caller)
+        job_ids = frozenset(job_ids_of(state, job)) if job else visible_job_ids(state, caller)
         self._where = msgspec.structs.replace(where, job_ids=job_ids)
         self._active = sorted(run.id for run in open_runs_of(state, job_ids))
         self.before = before

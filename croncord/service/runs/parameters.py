@@ -47,7 +47,7 @@ async def run_values(
     secrets = {secret.name: secret for secret in kept if secret.name in declared}
     values: dict[str, str] = {}
     for name, parameter in declared.items():
-        is_known = name in secrets or name in files or bool(parameter.usual_value)
+        is_known = name in secrets or name in files or bool(parameter.default_value)
         try:
             if (name in files or as_given.get(name)) and (name in files) != (
                 parameter.kind == "file"

@@ -35,20 +35,20 @@ def waits_for(
     Checks in the leader's order: due time, claim, concurrency policy, locks, node availability.
     """
     if leader is None:
-        return _told(run, "is waiting because the cluster has no leader or has lost quorum")
+        return _step(run, "is waiting because the cluster has no leader or has lost quorum")
     if run.awaits_approval:
-        return _told(run, f"is waiting for {approver(run)} to approve it", rule="approver")
+        return _step(run, f"is waiting for {approver(run)} to approve it", rule="approver")
     if run.node is not None:
         text = f"is waiting for {run.node} to start it at {when(run.due_at)}"
-        return held_up(state, run) or _told(run, text, node=run.node)
+        return held_up(state, run) or _step(run, text, node=run.node)
     if run.is_later:
-        return _told(run, f"is queued until {when(run.due_at)}{_then(state, run)}")
+        return _step(run, f"is queued until {when(run.due_at)}{_then(state, run)}")
     if run.due_at > now:
         rule = "misfire.per_minute" if run.trigger is Trigger.CATCH_UP else "jitter_seconds"
         rule = "retries" if run.attempts else rule
-        return _told(run, f"is queued until {when(run.due_at)}", rule=rule)
+        return _step(run, f"is queued until {when(run.due_at)}", rule=rule)
     found = held_up(state, run) or _node(state, run, leader, node_reports)
-    return found or _told(run, "is waiting for the leader to assign it to a node")
+    return found or _step(run, "is waiting for the leader to assign it to a node")
 
 
 def _then(state: ClusterState, run: Run) -> str:
@@ -70,7 +70,7 @@ def held_up(state: ClusterState, run: Run) -> Step | None:
 
 def _lock(state: ClusterState, run: Run) -> Step | None:
     blocker = state.lock_blocker(run.id, run.locks)
-    return _told(run, f"is waiting: {blocker}", rule="locks") if blocker else None
+    return _step(run, f"is waiting: {blocker}", rule="locks") if blocker else None
 
 
 def _turn(state: ClusterState, run: Run, job: Job) -> Step | None:
@@ -80,7 +80,7 @@ def _turn(state: ClusterState, run: Run, job: Job) -> Step | None:
         if active < run.max_parallel:
             return None
         of = f"{active} of {run.max_parallel} allowed runs"
-        return _told(
+        return _step(
             run,
             f"is waiting: backfill {run.backfill} already has {of} in progress",
             rule="max_parallel",
@@ -93,7 +93,7 @@ def _turn(state: ClusterState, run: Run, job: Job) -> Step | None:
     first = min(ahead, key=event_order)
     does = "is running" if first.state is RunState.RUNNING else "is about to start"
     text = f"is waiting for another run of the job to finish: run {first.id} {does} on {first.node}"
-    return _told(run, text, rule=f"overlap {job.spec.overlap}")
+    return _step(run, text, rule=f"overlap {job.spec.overlap}")
 
 
 def no_node(
@@ -113,8 +113,10 @@ def no_node(
         return Reason.NODE_DOWN
     pressed = _pressed(node_reports)
     up = [node for node in up if node.name not in pressed]
-    asked = [node for node in up if node.name != leader] or up  # the leader is the last resort
-    return None if any(state.has_room(node.name, run.id) for node in asked) else Reason.NO_CAPACITY
+    preferred = [node for node in up if node.name != leader] or up  # the leader is the last resort
+    return (
+        None if any(state.has_room(node.name, run.id) for node in preferred) else Reason.NO_CAPACITY
+    )
 
 
 def _candidates(state: ClusterState, run: Run) -> list[Node]:
@@ -145,15 +147,15 @@ def _node(
     if job is None or (reason := no_node(state, run, job, leader, node_reports)) is None:
         return None
     if reason is Reason.NO_TARGET and (refusing := refusing_nodes(state, run, job)):
-        return _told(run, f"is waiting for a node that accepts the job: {refusing}", rule="target")
+        return _step(run, f"is waiting for a node that accepts the job: {refusing}", rule="target")
     eligible = {node.name for node in _eligible(state, run, job)}
     pressed = {name: short for name, short in _pressed(node_reports).items() if name in eligible}
     if reason is Reason.NO_CAPACITY and pressed:
-        told = ", ".join(f"{name} is {short}" for name, short in sorted(pressed.items()))
-        return _told(run, f"is waiting for a node with free resources: {told}")
+        shortages = ", ".join(f"{name} is {short}" for name, short in sorted(pressed.items()))
+        return _step(run, f"is waiting for a node with free resources: {shortages}")
     if reason is Reason.NODE_DOWN and (drained := drained_nodes(state, run, job)):
-        return _told(run, f"is waiting: {drained}", rule="drain")
-    return _told(run, f"is waiting: {REASONS[reason](job.spec)}", rule=RULES.get(reason))
+        return _step(run, f"is waiting: {drained}", rule="drain")
+    return _step(run, f"is waiting: {REASONS[reason](job.spec)}", rule=RULES.get(reason))
 
 
 def drained_nodes(state: ClusterState, run: Run, job: Job) -> str:
@@ -168,7 +170,7 @@ def drained_nodes(state: ClusterState, run: Run, job: Job) -> str:
     )
 
 
-def _told(run: Run, text: str, *, node: str | None = None, rule: str | None = None) -> Step:
+def _step(run: Run, text: str, *, node: str | None = None, rule: str | None = None) -> Step:
     what = f"Attempt {run.attempt} of run {run.id}" if run.attempts else f"Run {run.id}"
     caller = {
         Trigger.MANUAL: " (started manually)",

@@ -59,7 +59,9 @@ class RunRequest(NamedTuple):
             if vault is not None:
                 with suppress(StoreError):
                     actual[secret.name] = vault.open(PARAMETER_SEAL + secret.name, secret.sealed)
-        return _set(spec.usual_values() | asked) == _set(spec.usual_values() | actual)
+        return _set(spec.default_parameter_values() | asked) == _set(
+            spec.default_parameter_values() | actual
+        )
 
 
 class RepeatedRuns:

@@ -23,7 +23,7 @@ from croncord.domain.runs.record import run_id as id_of_run
 from croncord.errors import Conflict, Invalid, NotFound
 from croncord.protocol.ports import Ledger, Vault
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.redaction import run_in_reach
+from croncord.service.auth.redaction import redact_run
 from croncord.service.auth.variable_permissions import require_variables
 from croncord.service.patterns import PatternChecker
 from croncord.service.runs.input_files import Files, GivenFilesService
@@ -108,8 +108,8 @@ class RerunService:
         """
         run, job = await self._repeatable(caller, run_id)
         require_variables(self._state_client.state, caller, job, run.environment)
-        agreed, now = self._state_client.state, self._state_client.now()
-        target = run.target if run.target in agreed.nodes else ""
+        state, now = self._state_client.state, self._state_client.now()
+        target = run.target if run.target in state.nodes else ""
         if run.upstream and run.is_open:
             raise Conflict(
                 f"cannot rerun a workflow step that is {run.state}",
@@ -119,7 +119,7 @@ class RerunService:
         if run.upstream and has_lost_its_node:
             raise _node_is_gone(run)
         is_past = not run.is_open and run.nominal_time <= now and not has_lost_its_node
-        supersedes = bool(run.upstream) or (agreed.level >= 4 and is_past)
+        supersedes = bool(run.upstream) or (state.level >= 4 and is_past)
         key = f"manual:{secrets.token_hex(8)}"
         new_id = id_of_run(run.job_id, run.nominal_time if supersedes else now, key, target)
         inputs = self._inputs(caller, job, run, new_id, _Changes(run.environment))
@@ -143,9 +143,9 @@ class RerunService:
 
     async def _repeatable(self, caller: Caller, run_id: str) -> tuple[Run, Job]:
         """Return a run that the caller may repeat, with its hidden upstream runs, and its job."""
-        agreed = await self._state_client.read()
-        run = run_record(agreed, self._ledger, self._runs.row(agreed, caller, run_id, "run").id)
-        job = agreed.jobs.get(run.job_id)
+        state = await self._state_client.read()
+        run = run_record(state, self._ledger, self._runs.row(state, caller, run_id, "run").id)
+        job = state.jobs.get(run.job_id)
         if job is None:
             raise NotFound(f"job {run.job!r} was deleted", hint="Recreate the job first.")
         return run, job
@@ -179,21 +179,21 @@ class RerunService:
         rerun_id: str = "",
         has_uploads: bool = False,
     ) -> Json:
-        agreed = self._state_client.state
+        state = self._state_client.state
         inherited, ends = NOTHING_INHERITED, None
-        if agreed.level >= 4:
-            rows = workflow_runs(agreed, self._ledger, run.flow_id)
+        if state.level >= 4:
+            rows = workflow_runs(state, self._ledger, run.flow_id)
             generation = 1 + max(it.inherited.generation for it in (run, *rows))
-            inherited = _inherited(agreed, run, values, generation)
+            inherited = _inherited(state, run, values, generation)
             inherited = _with_files(inherited, given, has_uploads=has_uploads)
-            is_known = f"{run.job_id}/continue:{rerun_id or run.id}" in agreed.keys
+            is_known = f"{run.job_id}/continue:{rerun_id or run.id}" in state.keys
             if not is_known and run.id in outdated_runs(rows):
                 raise Conflict(
                     "cannot repeat this run because an earlier step has been repeated since",
                     hint="Open the workflow and choose one of its current runs.",
                 )
-            if run.flow_id not in agreed.flows:
-                ends = _ends(agreed, rows)
+            if run.flow_id not in state.flows:
+                ends = _ends(state, rows)
         value = await self._state_client.propose(
             lambda at: ContinueFlow(
                 at=at,
@@ -217,7 +217,7 @@ class RerunService:
             )
         )
         started = (
-            value if isinstance(value, str) else run_in_reach(agreed, self._ledger, caller, value)
+            value if isinstance(value, str) else redact_run(state, self._ledger, caller, value)
         )
         return self._runs.started(caller, started)
 
@@ -237,14 +237,14 @@ def _node_is_gone(run: Run) -> Conflict:
     )
 
 
-def _inherited(agreed: ClusterState, run: Run, values: RunValues, generation: int) -> Inherited:
+def _inherited(state: ClusterState, run: Run, values: RunValues, generation: int) -> Inherited:
     """Return what a repetition passes on: what the earlier run did, with the values that changed."""
     before = msgspec.structs.replace(run.inherited, request=None)
     known = run.environment
-    if before == NOTHING_INHERITED and not run.upstream and run.job_id in agreed.jobs:
+    if before == NOTHING_INHERITED and not run.upstream and run.job_id in state.jobs:
         # It may have run below feature level 4, or before the job had downstream jobs.
-        job = agreed.job_version(run.job_id, run.job_version) or agreed.jobs[run.job_id]
-        known = job.spec.usual_values()
+        job = state.job_version(run.job_id, run.job_version) or state.jobs[run.job_id]
+        known = job.spec.default_parameter_values()
     changed = {
         name: value for name, value in values.environment.items() if known.get(name) != value
     }
@@ -268,16 +268,16 @@ def _with_files(inherited: Inherited, given: GivenFiles | None, *, has_uploads: 
     return msgspec.structs.replace(result, withheld=tuple(sorted(withheld)))
 
 
-def _ends(agreed: ClusterState, rows: Iterable[Run]) -> Flow | None:
+def _ends(state: ClusterState, rows: Iterable[Run]) -> Flow | None:
     """Return what the state would remember of these runs for joins; None if there is no join."""
     by_job: dict[str, list[Run]] = {}
     for run in current_runs(rows):
-        if run.job_id in agreed.jobs:
+        if run.job_id in state.jobs:
             by_job.setdefault(run.job_id, []).append(run)
     ends = {
         job_id: with_end(None, finished)
         for job_id, runs in by_job.items()
-        if joins_after(agreed, agreed.jobs[job_id])
+        if joins_after(state, state.jobs[job_id])
         and (finished := [run for run in runs if not run.is_open])
     }
     decided = tuple(job_id for job_id, runs in by_job.items() if runs[0].joined)

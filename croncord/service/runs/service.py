@@ -22,13 +22,13 @@ from croncord.protocol.artifacts import StoredFiles
 from croncord.protocol.ports import Absence, Ledger, LogKey, LogStatus, Peers, RunFilter, RunLogs
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.redaction import run_in_reach, text_in_reach
+from croncord.service.auth.redaction import redact_run, redact_text
 from croncord.service.filters import Values, combinations, values_of
 from croncord.service.lookup import (
-    is_own_trial,
-    job_ids_in_reach,
+    is_own_test_run,
     open_runs_of,
     sees_job_id,
+    visible_job_ids,
 )
 from croncord.service.paging import check_limit
 from croncord.service.runs.history import job_ids_of, list_order, page_in_event_order, run_page
@@ -99,7 +99,7 @@ class RunService:
         _check_choice("trigger", trigger, Trigger)
         if cursor and not _CURSOR.fullmatch(cursor):
             raise Invalid([FieldError("cursor", "is not a valid cursor for this list")])
-        agreed = await self._state_client.read(stale=stale)
+        cluster_state = await self._state_client.read(stale=stale)
         # In lifecycle order, so that a run that advances between two reads is not missed.
         states = [it for it in RunState if it in values_of(state)]
         filters = [
@@ -118,7 +118,9 @@ class RunService:
                     paused=skipped != "unpaused",
                     **period,
                 )
-                runs = await self.rows(agreed, caller, wanted, job=job, limit=most, before=before)
+                runs = await self.rows(
+                    cluster_state, caller, wanted, job=job, limit=most, before=before
+                )
                 found |= {run.id: run for run in runs}
             return sorted(found.values(), key=lambda run: run.id, reverse=True)[:most]
 
@@ -127,7 +129,9 @@ class RunService:
             shown, series, next_cursor = await shorten(page, limit=limit, before=cursor)
         else:
             read = partial(page, "others" if skipped == "none" else "all")
-            last = agreed.open_runs.get(cursor) or (self._ledger.get(cursor) if cursor else None)
+            last = cluster_state.open_runs.get(cursor) or (
+                self._ledger.get(cursor) if cursor else None
+            )
             if job and (last or not cursor):
                 rows = await page_in_event_order(read, limit + 1, last)
             else:  # thousands of jobs can share a time: too many to read for each page
@@ -135,41 +139,43 @@ class RunService:
             shown = list(rows[:limit])
             next_cursor = shown[-1].id if len(rows) > limit else None
         shown.sort(key=list_order, reverse=True)
-        told = self._progress()
+        reported = self._progress()
         return {
-            "items": [run_json(_with_progress(run, told)) async for run in paced(shown)],
+            "items": [run_json(_with_progress(run, reported)) async for run in paced(shown)],
             "next_cursor": next_cursor,
             "skipped": [series_json(each) for each in series],
         }
 
     async def get(self, caller: Caller, run_id: str, *, stale: bool = False) -> Json:
         """Return a run, with the nodes that report having its logs."""
-        agreed = await self._state_client.read(stale=stale)
-        run = self._find(agreed, caller, run_id)
+        state = await self._state_client.read(stale=stale)
+        run = self._find(state, caller, run_id)
         waits = ""
         if run.state is RunState.PENDING:
             step = waits_for(
-                agreed,
+                state,
                 run,
                 self._state_client.now(),
                 self._state_client.leader(),
                 self._node_reports(),
             )
-            waits = text_in_reach(agreed, self._ledger, caller, step.text)
+            waits = redact_text(state, self._ledger, caller, step.text)
         holders = self._holders(run.id, run.replicas)
         held, earlier = await asyncio.gather(
             self._copies(LogKey(run.id, run.attempt), holders),
-            asyncio.gather(*(self._whole(run.id, each) for each in run.attempts)),
+            asyncio.gather(*(self._complete_holders(run.id, each) for each in run.attempts)),
         )
         log = run.log
         if run.is_open and held:
             log = max(held.values(), key=lambda status: status.size).info
-        whole = [name for name, status in held.items() if run.is_open or _is_whole(run.log, status)]
+        whole = [
+            name for name, status in held.items() if run.is_open or _is_complete(run.log, status)
+        ]
         durable = [status.durable_bytes for status in held.values()]
         safe = confirmed(durable, len(run.replicas)) if run.replicas else 0
-        told = _with_progress(run, self._progress())
+        reported = _with_progress(run, self._progress())
         return run_json(
-            told,
+            reported,
             copies=whole,
             earlier_copies=earlier,
             absences=await self._absences(run, [*earlier, whole]),
@@ -208,38 +214,38 @@ class RunService:
             if run.given is None:
                 raise NotFound("the run has no input files")
             return stored_files(self._logs, run.given), run_json(run)
-        key, holders, told = await self.log(caller, run_id, attempt=attempt, stale=stale)
+        key, holders, reported = await self.log(caller, run_id, attempt=attempt, stale=stale)
         run = self._find(self._state_client.state, caller, run_id)
         ended = next((each for each in run.attempts if each.number == key.attempt), run)
-        return StoredFiles(self._logs, key, ended.files, holders), told
+        return StoredFiles(self._logs, key, ended.files, holders), reported
 
     async def recent(
         self, caller: Caller, job_ids: Iterable[str], n: int = 30
     ) -> dict[str, Sequence[RunSummary]]:
         """Return summaries of each job's last `n` runs, newest first. Reads the local state."""
         return {
-            job_id: self._newest(agreed, job_id, n)
+            job_id: self._newest(state, job_id, n)
             async for job_id in paced(job_ids)
-            if sees_job_id(agreed := self._state_client.state, caller, job_id)
+            if sees_job_id(state := self._state_client.state, caller, job_id)
         }
 
     def active_counts(self, caller: Caller) -> Counter[RunState]:
         """Count the queued and running runs that the caller can see. Reads the local state."""
-        agreed = self._state_client.state
-        return Counter(run.state for run in open_runs_of(agreed, job_ids_in_reach(agreed, caller)))
+        state = self._state_client.state
+        return Counter(run.state for run in open_runs_of(state, visible_job_ids(state, caller)))
 
-    def _newest(self, agreed: ClusterState, job_id: str, n: int) -> Sequence[RunSummary]:
+    def _newest(self, state: ClusterState, job_id: str, n: int) -> Sequence[RunSummary]:
         rows = {row["id"]: row for row in self._ledger.newest(job_id, n)}
-        open_runs = sorted(agreed.runs_of_job(job_id), key=lambda run: run.id)[-n:]
+        open_runs = sorted(state.runs_of_job(job_id), key=lambda run: run.id)[-n:]
         rows |= {run.id: summary_of(run) for run in open_runs}  # a lost run may be active again
         return [rows[run_id] for run_id in sorted(rows, reverse=True)[:n]]
 
-    def check_reach(self, caller: Caller, run_id: str, job_id: str) -> None:
+    def require_visible(self, caller: Caller, run_id: str, job_id: str) -> None:
         """Raise NotFound if the caller has lost access to a run that was found earlier."""
-        agreed = self._state_client.state
-        if not sees_job_id(agreed, caller, job_id):
-            run = agreed.run(run_id) or self._ledger.get(run_id)
-            if run is None or not is_own_trial(caller, run):
+        state = self._state_client.state
+        if not sees_job_id(state, caller, job_id):
+            run = state.run(run_id) or self._ledger.get(run_id)
+            if run is None or not is_own_test_run(caller, run):
                 raise _no_run(run_id)
 
     def may_start(self, caller: Caller, job_id: str) -> bool:
@@ -249,19 +255,19 @@ class RunService:
 
     def may_kill(self, caller: Caller, run_id: str) -> bool:
         """Whether the run is active and the caller may kill it. Reads the local state."""
-        agreed = self._state_client.state
-        run = agreed.open_runs.get(run_id)
-        if run is None or is_own_trial(caller, run):
+        state = self._state_client.state
+        run = state.open_runs.get(run_id)
+        if run is None or is_own_test_run(caller, run):
             return run is not None and caller.may_some_job("run")
-        job = agreed.jobs.get(run.job_id)
+        job = state.jobs.get(run.job_id)
         return caller.may_job("run", job.spec.tags if job else ())
 
     def has_ended(self, run_id: str) -> bool:
         """Whether the run has finished. Reads the local state."""
-        agreed = self._state_client.state
-        if run_id in agreed.open_runs:
+        state = self._state_client.state
+        if run_id in state.open_runs:
             return False
-        return (agreed.run(run_id) or self._ledger.get(run_id)) is not None
+        return (state.run(run_id) or self._ledger.get(run_id)) is not None
 
     def started(self, caller: Caller, value: Run | str) -> Json:
         """Return the run from a TriggerRun result: a run record, or the ID of an older run."""
@@ -325,14 +331,14 @@ class RunService:
 
     def _progress(self) -> dict[str, float]:
         """Return the last reported `::progress` of each running script."""
-        told: dict[str, float] = {}
+        reported: dict[str, float] = {}
         for report in self._node_reports():
-            told |= report.vitals.progress
-        return told
+            reported |= report.vitals.progress
+        return reported
 
     async def rows(
         self,
-        agreed: ClusterState,
+        state: ClusterState,
         caller: Caller,
         where: RunFilter,
         *,
@@ -344,31 +350,31 @@ class RunService:
 
         `job` is an ID or a name. A name that no job has selects the deleted jobs that had it.
         """
-        where = msgspec.structs.replace(where, job_ids=job_ids_in_reach(agreed, caller))
+        where = msgspec.structs.replace(where, job_ids=visible_job_ids(state, caller))
         found: list[Run] = []
-        for job_id in job_ids_of(agreed, job) if job else ("",):
+        for job_id in job_ids_of(state, job) if job else ("",):
             of_job = msgspec.structs.replace(where, job_id=job_id)
-            found += await run_page(agreed, self._ledger, of_job, limit=limit, before=before)
+            found += await run_page(state, self._ledger, of_job, limit=limit, before=before)
         shown = sorted(found, key=lambda run: run.id, reverse=True)[:limit]
         if not caller.is_limited:
             return shown
-        return [run_in_reach(agreed, self._ledger, caller, run) async for run in paced(shown)]
+        return [redact_run(state, self._ledger, caller, run) async for run in paced(shown)]
 
-    def row(self, agreed: ClusterState, caller: Caller, run_id: str, act: Scope = "read") -> Run:
+    def row(self, state: ClusterState, caller: Caller, run_id: str, act: Scope = "read") -> Run:
         """Return a run if the caller may perform `act` on it. Raises NotFound, Forbidden."""
-        return self._find(agreed, caller, run_id, act)
+        return self._find(state, caller, run_id, act)
 
-    def _find(self, agreed: ClusterState, caller: Caller, wanted: str, act: Scope = "read") -> Run:
+    def _find(self, state: ClusterState, caller: Caller, wanted: str, act: Scope = "read") -> Run:
         caller.require_some_job(act)
-        run = agreed.open_runs.get(wanted) or self._ledger.get(wanted) or agreed.run(wanted)
-        if run is not None and is_own_trial(caller, run):
+        run = state.open_runs.get(wanted) or self._ledger.get(wanted) or state.run(wanted)
+        if run is not None and is_own_test_run(caller, run):
             return run
-        if run is None or not sees_job_id(agreed, caller, run.job_id):
+        if run is None or not sees_job_id(state, caller, run.job_id):
             raise _no_run(wanted)
         if caller.grants:
-            job = agreed.jobs.get(run.job_id)
+            job = state.jobs.get(run.job_id)
             caller.require_job(act, job.spec.tags if job else ())
-        return run_in_reach(agreed, self._ledger, caller, run)
+        return redact_run(state, self._ledger, caller, run)
 
     def _holders(self, run_id: str, replicas: Sequence[str]) -> Holders:
         """Return the nodes that should have a log: the assigned replicas and replacements."""
@@ -383,11 +389,11 @@ class RunService:
             name: status for name, status in zip(names, answers, strict=True) if status is not None
         }
 
-    async def _whole(self, run_id: str, ended: Attempt) -> Holders:
+    async def _complete_holders(self, run_id: str, ended: Attempt) -> Holders:
         """Return the nodes that have the complete logs of an earlier attempt."""
         holders = self._holders(run_id, ended.replicas)
         held = await self._copies(LogKey(run_id, ended.number), holders)
-        return [name for name, status in held.items() if _is_whole(ended.log, status)]
+        return [name for name, status in held.items() if _is_complete(ended.log, status)]
 
     async def _absences(self, run: Run, copies: Sequence[Holders]) -> dict[int, Absence]:
         """Return, by attempt, why a closed log has no copy. `copies` has the holders of each attempt."""
@@ -432,15 +438,15 @@ def open_log(run: Json, key: LogKey) -> bool:
     return bool(run["attempt"] == key.attempt and run["state"] in OPEN_STATES)
 
 
-def _with_progress(run: Run, told: Mapping[str, float]) -> Run:
+def _with_progress(run: Run, reported: Mapping[str, float]) -> Run:
     """Add the current progress to a running run. Its other messages arrive when it finishes."""
-    if run.state is not RunState.RUNNING or run.id not in told:
+    if run.state is not RunState.RUNNING or run.id not in reported:
         return run
-    messages = msgspec.structs.replace(run.messages, progress=told[run.id])
+    messages = msgspec.structs.replace(run.messages, progress=reported[run.id])
     return msgspec.structs.replace(run, messages=messages)
 
 
-def _is_whole(log: LogInfo, status: LogStatus) -> bool:
+def _is_complete(log: LogInfo, status: LogStatus) -> bool:
     """Whether a copy of a closed log is complete; True if there is no checksum to compare."""
     return not log.sha256 or status.info.sha256 == log.sha256
 

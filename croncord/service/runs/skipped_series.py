@@ -15,7 +15,7 @@ from croncord.service.schemas import Json, Time, View
 LONG: Final = 4
 """Minimum number of consecutive skipped runs that are collapsed."""
 COUNTED_MAX: Final = 1000
-_BEHIND = "0"
+_INCLUSIVE_SUFFIX = "0"
 """Appended to a run ID, gives a cursor that sorts between that ID and the next higher one."""
 
 
@@ -106,7 +106,7 @@ async def shorten(
         )
         if not end:
             return shown, series, None
-        at = end + _BEHIND
+        at = end + _INCLUSIVE_SUFFIX
     return shown, series, at
 
 

@@ -24,8 +24,8 @@ from croncord.errors import NotFound
 from croncord.protocol.ports import Ledger, RunFilter
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.redaction import job_in_reach, run_in_reach, text_in_reach
-from croncord.service.lookup import job_ids_in_reach, sees_job_id
+from croncord.service.auth.redaction import redact_job, redact_run, redact_text
+from croncord.service.lookup import sees_job_id, visible_job_ids
 from croncord.service.runs.pending_reason import waits_for
 from croncord.service.runs.service import RunService
 from croncord.service.schemas import Json, RunView, Time, View, run_json
@@ -35,7 +35,7 @@ from croncord.state.state import ClusterState
 ROWS_MAX: Final = 1000
 """Maximum runs listed in a workflow view, newest first. The outcome counts all runs."""
 _ALL_ROWS: Final = 1_000_000
-_ENOUGH: Final = 3
+_DURATION_SAMPLES_MIN: Final = 3
 """Minimum number of runs needed to estimate a job's typical duration."""
 _HISTORIES_MAX: Final = 100
 """The run history is read for the steps of workflows up to this size."""
@@ -107,25 +107,25 @@ class FlowService:
 
         The state is that of all steps; the steps are those that the caller may see.
         """
-        agreed = await self._state_client.read(stale=stale)
-        asked = self._runs.row(agreed, caller, run_id)
+        state = await self._state_client.read(stale=stale)
+        requested = self._runs.row(state, caller, run_id)
         rows = workflow_runs(
-            agreed, self._ledger, run_record(agreed, self._ledger, asked.id).flow_id
+            state, self._ledger, run_record(state, self._ledger, requested.id).flow_id
         )
-        jobs = _jobs(agreed, rows)
+        jobs = _jobs(state, rows)
         await checkpoint()
         whole = shown = workflow_outcome(rows, jobs)
         if caller.is_limited:
             await checkpoint()
-            agreed = self._state_client.state
-            rows = [run for run in rows if sees_job_id(agreed, caller, run.job_id)]
-            visible = (job for job in jobs.values() if sees_job_id(agreed, caller, job.id))
-            jobs = {job.id: job_in_reach(agreed, caller, job) for job in visible}
+            state = self._state_client.state
+            rows = [run for run in rows if sees_job_id(state, caller, run.job_id)]
+            visible = (job for job in jobs.values() if sees_job_id(state, caller, job.id))
+            jobs = {job.id: redact_job(state, caller, job) for job in visible}
             shown = _restricted(whole, workflow_outcome(rows, jobs))
         by_job: dict[str, list[Run]] = {}
         async for run in paced(rows[:ROWS_MAX]):
             by_job.setdefault(run.job_id, []).append(
-                run_in_reach(self._state_client.state, self._ledger, caller, run)
+                redact_run(self._state_client.state, self._ledger, caller, run)
             )
         usual = await self._usual(caller, jobs)
         names = {step.job for step in shown.steps}
@@ -138,36 +138,36 @@ class FlowService:
                 part["text"] = self._waits(self._state_client.state, caller, waiting)
             parts.append(part | {"usual_ms": usual.get(step.job_id)})
         return {
-            "flow": asked.flow_id,
+            "flow": requested.flow_id,
             "state": "failed" if whole.state == "incomplete" else whole.state,
             "outcome": whole.state,
             "summary": whole.text_for(shown.steps),
-            "nominal_time": iso_utc(asked.nominal_time),
+            "nominal_time": iso_utc(requested.nominal_time),
             "parts": parts,
             "is_more": len(rows) > ROWS_MAX,
         }
 
     def group(self, run_id: str) -> GroupOutcome:
         """Return the outcome of a run's job in its workflow run, on all nodes. Checks no permission."""
-        agreed = self._state_client.state
-        run = run_record(agreed, self._ledger, run_id)
-        return group_outcome(workflow_runs(agreed, self._ledger, run.flow_id, run.job_id) or [run])
+        state = self._state_client.state
+        run = run_record(state, self._ledger, run_id)
+        return group_outcome(workflow_runs(state, self._ledger, run.flow_id, run.job_id) or [run])
 
     def workflow(self, run_id: str) -> WorkflowOutcome:
         """Return the outcome of the workflow run that a run belongs to. Checks no permission."""
-        agreed = self._state_client.state
-        rows = workflow_runs(agreed, self._ledger, run_record(agreed, self._ledger, run_id).flow_id)
-        return workflow_outcome(rows, _jobs(agreed, rows))
+        state = self._state_client.state
+        rows = workflow_runs(state, self._ledger, run_record(state, self._ledger, run_id).flow_id)
+        return workflow_outcome(rows, _jobs(state, rows))
 
-    def is_of_several(self, caller: Caller, run_id: str) -> bool:
+    def is_in_workflow(self, caller: Caller, run_id: str) -> bool:
         """Whether the run's workflow has other runs or steps. Reads the local state."""
-        agreed = self._state_client.state
-        run = self._runs.row(agreed, caller, run_id)
-        follow = run.fire_dependents and agreed.jobs_after(run.job)
+        state = self._state_client.state
+        run = self._runs.row(state, caller, run_id)
+        follow = run.fire_dependents and state.jobs_after(run.job)
         if run.upstream or run.shard_count > 1 or follow:
             return True
-        seen = job_ids_in_reach(agreed, caller)
-        others = {it.job_id for it in workflow_runs(agreed, self._ledger, run.flow_id)} - {
+        seen = visible_job_ids(state, caller)
+        others = {it.job_id for it in workflow_runs(state, self._ledger, run.flow_id)} - {
             run.job_id
         }
         return any(seen is None or job_id in seen for job_id in others)
@@ -182,55 +182,53 @@ class FlowService:
             async for job_id in paced(job_ids)
         }
 
-    def _waits(self, agreed: ClusterState, caller: Caller, run: Run) -> str:
+    def _waits(self, state: ClusterState, caller: Caller, run: Run) -> str:
         now, leader = self._state_client.now(), self._state_client.leader()
-        step = waits_for(agreed, run, now, leader, self._node_reports())
-        return text_in_reach(agreed, self._ledger, caller, step.text)
+        step = waits_for(state, run, now, leader, self._node_reports())
+        return redact_text(state, self._ledger, caller, step.text)
 
 
-def run_record(agreed: ClusterState, ledger: Ledger, run_id: str) -> Run:
+def run_record(state: ClusterState, ledger: Ledger, run_id: str) -> Run:
     """Return a run without a permission check. Raises NotFound."""
-    run = agreed.open_runs.get(run_id) or ledger.get(run_id) or agreed.run(run_id)
+    run = state.open_runs.get(run_id) or ledger.get(run_id) or state.run(run_id)
     if run is None:
         raise NotFound(f"run {run_id[:64]!r} not found")
     return run
 
 
-def workflow_runs(
-    agreed: ClusterState, ledger: Ledger, flow_id: str, job_id: str = ""
-) -> list[Run]:
+def workflow_runs(state: ClusterState, ledger: Ledger, flow_id: str, job_id: str = "") -> list[Run]:
     """Return the runs of a workflow run, or those of one job in it, the newest first."""
     where = RunFilter(flow=flow_id, job_ids=frozenset({job_id}) if job_id else None)
     found = {run.id: run for run in ledger.page(where, limit=_ALL_ROWS)}
-    if first := ledger.get(flow_id) or agreed.run(flow_id):
+    if first := ledger.get(flow_id) or state.run(flow_id):
         found[first.id] = first
-    found |= {run.id: run for run in agreed.runs_of_flow(flow_id)}
+    found |= {run.id: run for run in state.runs_of_flow(flow_id)}
     rows = (run for run in found.values() if job_id in ("", run.job_id))
     return sorted(rows, key=event_order, reverse=True)
 
 
-def _jobs(agreed: ClusterState, rows: Sequence[Run]) -> dict[str, Job]:
+def _jobs(state: ClusterState, rows: Sequence[Run]) -> dict[str, Job]:
     """Return the jobs of a workflow run, including downstream jobs that existed at the time."""
     begun = min(run.decided_at for run in rows)
     is_over = not any(run.is_open for run in rows)
     ended = max(run.finished_at or run.decided_at for run in rows) if is_over else None
-    found = {run.job_id: agreed.jobs[run.job_id] for run in rows if run.job_id in agreed.jobs}
+    found = {run.job_id: state.jobs[run.job_id] for run in rows if run.job_id in state.jobs}
     starting = {run.job_id for run in rows if run.fire_dependents}
     todo = [job for job in found.values() if job.id in starting]
     while todo:
         upstream = todo.pop()
-        for job in agreed.jobs_after(upstream.name):
+        for job in state.jobs_after(upstream.name):
             if job.id in found or job.created_at > begun:
                 continue
-            if ended is None or not _was_added_after(agreed, job, upstream, ended):
+            if ended is None or not _was_added_after(state, job, upstream, ended):
                 found[job.id] = job
                 todo.append(job)
     return found
 
 
-def _was_added_after(agreed: ClusterState, job: Job, upstream: Job, at: datetime) -> bool:
+def _was_added_after(state: ClusterState, job: Job, upstream: Job, at: datetime) -> bool:
     """Whether the retained versions show that a job gained its dependency on another after that time."""
-    earlier = agreed.versions.current_at(job.id, at)
+    earlier = state.versions.current_at(job.id, at)
     # The upstream job may have been renamed.
     if earlier is None or len(earlier.spec.after) >= len(job.spec.after):
         return False
@@ -279,4 +277,4 @@ def _usual_ms(rows: Iterable[RunSummary]) -> int | None:
     """Return the median duration of the successful runs."""
     took = [row["duration_ms"] for row in rows if row["state"] == "succeeded"]
     known = [each for each in took if each is not None]
-    return round(median(known)) if len(known) >= _ENOUGH else None
+    return round(median(known)) if len(known) >= _DURATION_SAMPLES_MIN else None

@@ -21,7 +21,7 @@ from croncord.web.api.answers import (
     UserAnswer,
     UserPage,
 )
-from croncord.web.api.endpoint import Call, Endpoint, NoQuery, json_answer, no_content
+from croncord.web.api.endpoint import Call, Endpoint, NoQuery, json_response, no_content
 from croncord.web.request_origin import site_of
 
 TOKENS = "/api/v1/tokens"
@@ -45,22 +45,22 @@ class CreatorQuery(Value, frozen=True, kw_only=True):
 async def me(call: Call[NoQuery]) -> web.Response:
     caller = call.caller
     fields = {"name": caller.name, "role": caller.role, "scopes": caller.scopes}
-    return json_answer(fields | {"grants": write_fields(caller.grants)})
+    return json_response(fields | {"grants": write_fields(caller.grants)})
 
 
 async def list_tokens(call: Call[PageQuery]) -> web.Response:
     query = call.query
     people = call.services.people
-    return json_answer(await people.tokens(call.caller, limit=query.limit, cursor=query.cursor))
+    return json_response(await people.tokens(call.caller, limit=query.limit, cursor=query.cursor))
 
 
 async def create_token(call: Call[NoQuery]) -> web.Response:
     token = await call.services.people.create_token(call.caller, await call.fields())
-    return json_answer(token, status=201, headers={"Location": f"{TOKENS}/{token['id']}"})
+    return json_response(token, status=201, headers={"Location": f"{TOKENS}/{token['id']}"})
 
 
 async def rotate_token(call: Call[NoQuery]) -> web.Response:
-    return json_answer(await call.services.people.rotate_token(call.caller, call.part("id")))
+    return json_response(await call.services.people.rotate_token(call.caller, call.part("id")))
 
 
 async def revoke_token(call: Call[NoQuery]) -> web.Response:
@@ -70,23 +70,23 @@ async def revoke_token(call: Call[NoQuery]) -> web.Response:
 
 async def list_created(call: Call[CreatorQuery]) -> web.Response:
     created = call.services.created_credentials
-    return json_answer(await created.of(call.caller, call.query.created_by or call.caller.name))
+    return json_response(await created.of(call.caller, call.query.created_by or call.caller.name))
 
 
 async def list_users(call: Call[PageQuery]) -> web.Response:
     query = call.query
     people = call.services.people
-    return json_answer(await people.users(call.caller, limit=query.limit, cursor=query.cursor))
+    return json_response(await people.users(call.caller, limit=query.limit, cursor=query.cursor))
 
 
 async def create_user(call: Call[NoQuery]) -> web.Response:
     user = await call.services.people.create_user(call.caller, await call.fields())
-    return json_answer(user, status=201)
+    return json_response(user, status=201)
 
 
 async def change_user(call: Call[NoQuery]) -> web.Response:
     name, fields = call.part("name"), await call.fields()
-    return json_answer(await call.services.people.change_user(call.caller, name, fields))
+    return json_response(await call.services.people.change_user(call.caller, name, fields))
 
 
 async def change_password(call: Call[NoQuery]) -> web.Response:
@@ -124,8 +124,8 @@ async def signin_link(call: Call[NoQuery]) -> web.Response:
 def _link(call: Call[NoQuery], page: str, secret: str) -> web.Response:
     expires_at = call.services.clock.now() + timedelta(seconds=LINK_SECONDS)
     url = f"{site_of(call.request)}{page}?token={secret}"
-    told = {"url": url, "expires_at": iso_utc(expires_at)}
-    return json_answer(told, status=201)
+    body = {"url": url, "expires_at": iso_utc(expires_at)}
+    return json_response(body, status=201)
 
 
 ENDPOINTS = (

@@ -8,45 +8,47 @@ from croncord.service.cluster.feature_level import LevelView
 from croncord.service.cluster.node_trust import NodeKeyPolicy, NodeKeysView
 from croncord.service.cluster.service import ClusterView
 from croncord.web.api.answers import Leader, Paused
-from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_answer
+from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_response
 from croncord.web.stream import send_bytes
 
 CLUSTER = "/api/v1/cluster"
 
 
 async def show(call: Call[ReadQuery]) -> web.Response:
-    return json_answer(await call.services.cluster.show(call.caller, stale=bool(call.query.stale)))
+    return json_response(
+        await call.services.cluster.show(call.caller, stale=bool(call.query.stale))
+    )
 
 
 async def pause(call: Call[NoQuery]) -> web.Response:
-    return json_answer(await call.services.cluster.pause(call.caller))
+    return json_response(await call.services.cluster.pause(call.caller))
 
 
 async def resume(call: Call[NoQuery]) -> web.Response:
-    return json_answer(await call.services.cluster.resume(call.caller))
+    return json_response(await call.services.cluster.resume(call.caller))
 
 
 async def hold_level(call: Call[NoQuery]) -> web.Response:
-    return json_answer(await call.services.level.hold(call.caller))
+    return json_response(await call.services.level.hold(call.caller))
 
 
 async def release_level(call: Call[NoQuery]) -> web.Response:
-    return json_answer(await call.services.level.release(call.caller))
+    return json_response(await call.services.level.release(call.caller))
 
 
 async def transfer_leader(call: Call[NoQuery]) -> web.Response:
-    return json_answer(await call.services.cluster.transfer_leader(call.caller))
+    return json_response(await call.services.cluster.transfer_leader(call.caller))
 
 
 async def node_keys(call: Call[ReadQuery]) -> web.Response:
     stale = bool(call.query.stale)
-    return json_answer(await call.services.node_trust.keys(call.caller, stale=stale))
+    return json_response(await call.services.node_trust.keys(call.caller, stale=stale))
 
 
 async def require_node_keys(call: Call[NoQuery]) -> web.Response:
     body = await call.body(NodeKeyPolicy)
     policy = await call.services.node_trust.require_keys(call.caller, is_required=body.required)
-    return json_answer(policy)
+    return json_response(policy)
 
 
 async def backup(call: Call[NoQuery]) -> web.StreamResponse:
@@ -74,12 +76,12 @@ class LabelLimits(Value, frozen=True, kw_only=True):
 
 async def label_limits(call: Call[ReadQuery]) -> web.Response:
     stale = bool(call.query.stale)
-    return json_answer(await call.services.cluster.label_limits(call.caller, stale=stale))
+    return json_response(await call.services.cluster.label_limits(call.caller, stale=stale))
 
 
 async def set_label_limits(call: Call[NoQuery]) -> web.Response:
     body = await call.body(LabelLimits)
-    return json_answer(await call.services.cluster.set_label_limits(call.caller, body.limits))
+    return json_response(await call.services.cluster.set_label_limits(call.caller, body.limits))
 
 
 ENDPOINTS = (

@@ -156,7 +156,7 @@ def _repeatable_names(kind: type[Value]) -> list[str]:
     return [name for name, it in field_types(kind).items() if get_origin(it) is tuple]
 
 
-def json_answer(
+def json_response(
     value: Any, *, status: int = 200, headers: Mapping[str, str] | None = None
 ) -> web.Response:
     return web.Response(

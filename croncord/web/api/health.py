@@ -3,11 +3,11 @@
 from aiohttp import web
 
 from croncord.web.api.answers import Alive, Ready
-from croncord.web.api.endpoint import Call, Endpoint, NoQuery, json_answer
+from croncord.web.api.endpoint import Call, Endpoint, NoQuery, json_response
 
 
 async def healthz(call: Call[NoQuery]) -> web.Response:  # noqa: ARG001  # every handler takes a call
-    return json_answer({"status": "ok"})
+    return json_response({"status": "ok"})
 
 
 async def readyz(call: Call[NoQuery]) -> web.Response:
@@ -17,7 +17,7 @@ async def readyz(call: Call[NoQuery]) -> web.Response:
         "reason": reason,
         "cluster": call.services.cluster.health().verdict,
     }
-    return json_answer(ready, status=503 if reason else 200)
+    return json_response(ready, status=503 if reason else 200)
 
 
 ENDPOINTS = (

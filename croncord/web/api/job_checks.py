@@ -4,7 +4,7 @@ from aiohttp import web
 
 from croncord.service.jobs.check import ChangesReport, JobChanges
 from croncord.service.schemas import View
-from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_answer
+from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_response
 from croncord.web.api.jobs import JOB, JOBS
 
 _CHANGES_BYTES_MAX = 16 * 2**20
@@ -18,13 +18,13 @@ class JobWarningList(View, frozen=True, kw_only=True):
 
 async def check(call: Call[NoQuery]) -> web.Response:
     changes = await call.body(JobChanges, at_most=_CHANGES_BYTES_MAX)
-    return json_answer(await call.services.jobs.checks.changes(call.caller, changes))
+    return json_response(await call.services.jobs.checks.changes(call.caller, changes))
 
 
 async def warnings(call: Call[ReadQuery]) -> web.Response:
     stale = bool(call.query.stale)
     found = await call.services.jobs.checks.warnings(call.caller, call.part("job"), stale=stale)
-    return json_answer(JobWarningList(warnings=found))
+    return json_response(JobWarningList(warnings=found))
 
 
 ENDPOINTS = (

@@ -7,7 +7,7 @@ from aiohttp import web
 from croncord.domain.model import Value
 from croncord.features.backfills.service import BackfillView
 from croncord.web.api.answers import BackfillList, WhyAnswer
-from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_answer
+from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_response
 from croncord.web.api.jobs import JOB
 
 
@@ -41,7 +41,7 @@ class CancelQuery(Value, frozen=True, kw_only=True):
 async def backfill(call: Call[NoQuery]) -> web.Response:
     body = await call.body(BackfillBody)
     key = body.idempotency_key or call.request.headers.get("Idempotency-Key", "")
-    made = await call.services.backfills.start(
+    created = await call.services.backfills.start(
         call.caller,
         call.part("job"),
         since=body.since,
@@ -50,27 +50,27 @@ async def backfill(call: Call[NoQuery]) -> web.Response:
         fire_dependents=body.fire_dependents,
         idempotency_key=key,
     )
-    return json_answer(made, status=202)
+    return json_response(created, status=202)
 
 
 async def list_backfills(call: Call[ReadQuery]) -> web.Response:
     stale = bool(call.query.stale)
     found = await call.services.backfills.list(call.caller, call.part("job"), stale=stale)
-    return json_answer({"items": found})
+    return json_response({"items": found})
 
 
 async def cancel_backfill(call: Call[CancelQuery]) -> web.Response:
     left = await call.services.backfills.cancel(
         call.caller, call.part("job"), call.part("backfill"), kill=call.query.kill
     )
-    return json_answer(left, status=202)
+    return json_response(left, status=202)
 
 
 async def why(call: Call[WhyQuery]) -> web.Response:
     query = call.query
     stale = bool(query.stale)
-    return json_answer(
-        await call.services.why.tell(call.caller, call.part("job"), query.at, stale=stale)
+    return json_response(
+        await call.services.why.explain(call.caller, call.part("job"), query.at, stale=stale)
     )
 
 

@@ -14,7 +14,7 @@ from croncord.service.schemas import Json, RunView
 from croncord.web.api.answers import JobAnswer, JobPage, JobVersions, Report
 from croncord.web.api.body import read_bytes
 from croncord.web.api.conditions import ANY, tags_in
-from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_answer, no_content
+from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_response, no_content
 from croncord.web.api.start_body import read_start
 from croncord.web.api.waiting import WaitQuery, wait_for_end
 
@@ -83,7 +83,7 @@ async def list_jobs(call: Call[JobsQuery]) -> web.Response:
         with_scripts=query.scripts,
         stale=bool(query.stale),
     )
-    return json_answer(page)
+    return json_response(page)
 
 
 async def create(call: Call[NoQuery]) -> web.Response:
@@ -92,12 +92,12 @@ async def create(call: Call[NoQuery]) -> web.Response:
 
 
 async def validate(call: Call[NoQuery]) -> web.Response:
-    return json_answer(await call.services.jobs.validate(call.caller, await call.fields()))
+    return json_response(await call.services.jobs.validate(call.caller, await call.fields()))
 
 
 async def try_job(call: Call[NoQuery]) -> web.Response:
     run = await call.services.trials.start(call.caller, await call.fields())
-    return json_answer(run, status=202, headers={"Location": f"/api/v1/runs/{run['id']}"})
+    return json_response(run, status=202, headers={"Location": f"/api/v1/runs/{run['id']}"})
 
 
 async def get(call: Call[ReadQuery]) -> web.Response:
@@ -169,11 +169,13 @@ async def run(call: Call[WaitQuery]) -> web.Response:
     if call.query.wait:
         started = await call.services.runs.get(call.caller, group.run.id)
     status = 200 if call.query.wait and not group.is_open else 202
-    return json_answer(with_outcome(started, group), status=status, headers=headers)
+    return json_response(with_outcome(started, group), status=status, headers=headers)
 
 
 async def versions(call: Call[NoQuery]) -> web.Response:
-    return json_answer({"items": await call.services.jobs.versions(call.caller, call.part("job"))})
+    return json_response(
+        {"items": await call.services.jobs.versions(call.caller, call.part("job"))}
+    )
 
 
 async def restore(call: Call[NoQuery]) -> web.Response:
@@ -195,14 +197,14 @@ async def _version_to_change(call: Call[Any]) -> int | None:
     wanted, unwanted = (tags_in(call.request, name) for name in ("If-Match", "If-None-Match"))
     if unwanted and ANY in unwanted:
         return 0
-    if unwanted and str(await _present_version(call)) in unwanted:
+    if unwanted and str(await _current_version(call)) in unwanted:
         raise VersionChanged(
             "the job's current version matches If-None-Match", hint="Omit the If-None-Match header."
         )
     if wanted is None:
         return None
     if ANY in wanted:
-        if not await _present_version(call):
+        if not await _current_version(call):
             raise VersionChanged("the job does not exist", hint="Omit the If-Match header.")
         return None
     versions = {int(tag) for tag in wanted if _VERSION.fullmatch(tag)}
@@ -211,21 +213,21 @@ async def _version_to_change(call: Call[Any]) -> int | None:
             "the ETag in If-Match is not a version of this job",
             hint="Fetch the job again to get its current ETag.",
         )
-    present = await _present_version(call) if len(versions) > 1 else 0
+    present = await _current_version(call) if len(versions) > 1 else 0
     return present if present in versions else max(versions)
 
 
 async def _require_conditions(call: Call[Any]) -> None:
     """Raise VersionChanged if the preconditions fail. For changes that create no version."""
     version = await _version_to_change(call)
-    if version is not None and version != await _present_version(call):
+    if version is not None and version != await _current_version(call):
         raise VersionChanged(
             "the job's current version does not match the request's precondition",
             hint="Fetch the job again to get its current ETag.",
         )
 
 
-async def _present_version(call: Call[Any]) -> int:
+async def _current_version(call: Call[Any]) -> int:
     """Return the job's current version, or 0 if the job does not exist."""
     try:
         job = await call.services.jobs.get(call.caller, call.part("job"))
@@ -238,7 +240,7 @@ def _job(job: Json, *, status: int = 200) -> web.Response:
     headers = {"ETag": _tag(job)}
     if status == web.HTTPCreated.status_code:
         headers["Location"] = f"{JOBS}/{quote(job['name'], safe='')}"
-    return json_answer(job, status=status, headers=headers)
+    return json_response(job, status=status, headers=headers)
 
 
 def _tag(job: Json) -> str:

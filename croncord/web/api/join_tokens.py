@@ -5,7 +5,7 @@ from aiohttp import web
 from croncord.service.cluster.join_tokens import JoinTokenAnswer, JoinTokenView, NewJoinToken
 from croncord.service.schemas import View
 from croncord.web.api.cluster import CLUSTER
-from croncord.web.api.endpoint import Call, Endpoint, NoQuery, json_answer, no_content
+from croncord.web.api.endpoint import Call, Endpoint, NoQuery, json_response, no_content
 
 
 class JoinTokenList(View, frozen=True, kw_only=True):
@@ -16,11 +16,11 @@ class JoinTokenList(View, frozen=True, kw_only=True):
 
 async def create(call: Call[NoQuery]) -> web.Response:
     wanted = await call.fields(optional=True)
-    return json_answer(await call.services.join_tokens.create(call.caller, wanted), status=201)
+    return json_response(await call.services.join_tokens.create(call.caller, wanted), status=201)
 
 
 async def list_tokens(call: Call[NoQuery]) -> web.Response:
-    return json_answer({"items": await call.services.join_tokens.unexpired(call.caller)})
+    return json_response({"items": await call.services.join_tokens.unexpired(call.caller)})
 
 
 async def revoke(call: Call[NoQuery]) -> web.Response:

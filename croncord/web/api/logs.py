@@ -75,8 +75,8 @@ async def _raw(call: Call[LogQuery], output: Output) -> web.StreamResponse:
     async with aclosing(_cut(chunks, query.offset, query.limit)) as pieces:
         if query.follow:
             return await send_bytes(call.request, response, pieces, check=output.check)
-        begun = await when_begun(pieces)
-        return await send_bytes(call.request, response, begun, check=output.check)
+        prefetched = await prefetch_first(pieces)
+        return await send_bytes(call.request, response, prefetched, check=output.check)
 
 
 async def _tail(output: Output, lines: int, *, follow: bool) -> AsyncGenerator[LogChunk, None]:
@@ -102,16 +102,16 @@ async def _cut(
                 return
 
 
-async def when_begun(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+async def prefetch_first(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
     """Fetch the first chunk now, so that an early error still gets an HTTP error response."""
     first = await anext(pieces, b"")
 
-    async def all_of_them() -> AsyncIterator[bytes]:
+    async def all_pieces() -> AsyncIterator[bytes]:
         yield first
         async for piece in pieces:
             yield piece
 
-    return all_of_them()
+    return all_pieces()
 
 
 async def _events(call: Call[LogQuery], output: Output) -> web.StreamResponse:

@@ -13,7 +13,7 @@ from croncord.web.reads import READS
 
 _TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 _METHODS: Final = frozenset({"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE"})
-_DOORS: Final = (
+_ROUTE_GROUPS: Final = (
     ("/api/", "api"),
     ("/internal/", "internal"),
     ("/static/", "static"),
@@ -32,8 +32,8 @@ class RequestTally:
     def count(self, method: str, path: str, status: int) -> None:
         """Count a request. Unknown methods share one label, and so do all pages."""
         known = method if method in _METHODS else "other"
-        door = next((name for prefix, name in _DOORS if path.startswith(prefix)), "page")
-        self._requests[door, known, status] += 1
+        group = next((name for prefix, name in _ROUTE_GROUPS if path.startswith(prefix)), "page")
+        self._requests[group, known, status] += 1
 
     def families(self) -> Iterator[Family]:
         yield counter(

@@ -17,7 +17,7 @@ from croncord.web.api.endpoint import (
     Endpoint,
     NoQuery,
     ReadQuery,
-    json_answer,
+    json_response,
     no_content,
 )
 
@@ -40,44 +40,44 @@ class NodesQuery(ReadQuery, frozen=True, kw_only=True):
 async def list_nodes(call: Call[NodesQuery]) -> web.Response:
     query = call.query
     wanted = NodeFilter(query.state, query.role, query.label, query.version, query.q)
-    return json_answer(
+    return json_response(
         {"items": await call.services.cluster.nodes(wanted, stale=bool(query.stale))}
     )
 
 
 async def get(call: Call[ReadQuery]) -> web.Response:
     stale = bool(call.query.stale)
-    return json_answer(await call.services.cluster.node(call.part("name"), stale=stale))
+    return json_response(await call.services.cluster.node(call.part("name"), stale=stale))
 
 
 async def drain(call: Call[NoQuery]) -> web.Response:
-    return json_answer(await call.services.cluster.drain(call.caller, call.part("name")))
+    return json_response(await call.services.cluster.drain(call.caller, call.part("name")))
 
 
 async def undrain(call: Call[NoQuery]) -> web.Response:
-    return json_answer(await call.services.cluster.undrain(call.caller, call.part("name")))
+    return json_response(await call.services.cluster.undrain(call.caller, call.part("name")))
 
 
 async def set_log_level(call: Call[NoQuery]) -> web.Response:
     wanted = await call.body(WantedLogLevel)
     node = await call.services.cluster.set_log_level(call.caller, call.part("name"), wanted)
-    return json_answer(node)
+    return json_response(node)
 
 
 async def accept_labels(call: Call[NoQuery]) -> web.Response:
     body = await call.body(AcceptedLabels)
     node = await call.services.node_trust.accept_labels(call.caller, call.part("name"), body.labels)
-    return json_answer(node)
+    return json_response(node)
 
 
 async def reserve(call: Call[NoQuery]) -> web.Response:
     body = await call.body(Reservation)
     node = await call.services.node_trust.reserve(call.caller, call.part("name"), body.only_for)
-    return json_answer(node)
+    return json_response(node)
 
 
 async def secrets(call: Call[NoQuery]) -> web.Response:
-    return json_answer(await call.services.node_secrets.of(call.caller, call.part("name")))
+    return json_response(await call.services.node_secrets.of(call.caller, call.part("name")))
 
 
 class Frozen(View, frozen=True, kw_only=True):
@@ -89,7 +89,7 @@ class Frozen(View, frozen=True, kw_only=True):
 
 async def freeze(call: Call[NoQuery]) -> web.Response:
     fields = await call.fields(optional=True)
-    return json_answer(
+    return json_response(
         await call.services.drills.freeze(call.caller, call.part("name"), fields), status=202
     )
 

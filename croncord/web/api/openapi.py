@@ -16,7 +16,7 @@ from croncord.domain.jobs.parameters import JSON_FIELD
 from croncord.domain.jobs.schema import one_or_many
 from croncord.domain.model import JobSpec
 from croncord.service.schemas import JobFacts, Json
-from croncord.web.api.endpoint import KEY_CHARACTERS_MAX, Call, Endpoint, NoQuery, json_answer
+from croncord.web.api.endpoint import KEY_CHARACTERS_MAX, Call, Endpoint, NoQuery, json_response
 from croncord.web.errors import Problem
 from croncord.web.forms import MULTIPART
 
@@ -38,7 +38,7 @@ def openapi_endpoint(others: Sequence[Endpoint]) -> Endpoint:
     """Return the endpoint that serves the OpenAPI document for `others` and itself."""
 
     async def openapi(call: Call[NoQuery]) -> web.Response:  # noqa: ARG001  # as all handlers
-        return json_answer(await asyncio.to_thread(published))
+        return json_response(await asyncio.to_thread(published))
 
     @cache
     def published() -> Json:
@@ -118,7 +118,7 @@ def _operation(endpoint: Endpoint) -> Json:
         "parameters": [*_path_parameters(endpoint.path), *_query_parameters(endpoint)],
         "responses": {
             **{
-                str(it): _answer(endpoint, it)
+                str(it): _response(endpoint, it)
                 for it in (endpoint.status, endpoint.other_status)
                 if it
             },
@@ -200,7 +200,7 @@ def _query_parameters(endpoint: Endpoint) -> list[Json]:
     ]
 
 
-def _answer(endpoint: Endpoint, status: int) -> Json:
+def _response(endpoint: Endpoint, status: int) -> Json:
     if endpoint.answer is None or status == 204:
         return {"description": "Success"}
     content: Json = {}

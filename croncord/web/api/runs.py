@@ -10,7 +10,7 @@ from croncord.domain.model import Value
 from croncord.service.runs.outcomes import RunWithOutcome, with_outcome
 from croncord.service.schemas import RunView
 from croncord.web.api.answers import RunPage
-from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_answer
+from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_response
 from croncord.web.api.waiting import WaitSeconds, wait_for_end
 
 RUNS = "/api/v1/runs"
@@ -82,7 +82,7 @@ async def list_runs(call: Call[RunsQuery]) -> web.Response:
         cursor=query.cursor,
         stale=bool(query.stale),
     )
-    return json_answer(page)
+    return json_response(page)
 
 
 async def get(call: Call[RunQuery]) -> web.Response:
@@ -91,38 +91,38 @@ async def get(call: Call[RunQuery]) -> web.Response:
     if call.query.wait:
         await wait_for_end(call, run_id, call.query.wait)
         run = await runs.get(call.caller, run_id, stale=stale)
-    return json_answer(with_outcome(run, call.services.flows.group(run_id)))
+    return json_response(with_outcome(run, call.services.flows.group(run_id)))
 
 
 async def kill(call: Call[NoQuery]) -> web.Response:
-    wanted = await call.body(KillBody, optional=True)
+    body = await call.body(KillBody, optional=True)
     run = await call.services.runs.kill(
-        call.caller, call.part("run"), grace_seconds=wanted.grace_seconds
+        call.caller, call.part("run"), grace_seconds=body.grace_seconds
     )
-    return json_answer(run, status=202)
+    return json_response(run, status=202)
 
 
 async def approve(call: Call[NoQuery]) -> web.Response:
-    return json_answer(await call.services.approvals.approve(call.caller, call.part("run")))
+    return json_response(await call.services.approvals.approve(call.caller, call.part("run")))
 
 
 async def refuse(call: Call[NoQuery]) -> web.Response:
-    told = await call.body(RefuseBody, optional=True)
-    run = await call.services.approvals.refuse(call.caller, call.part("run"), told.note)
-    return json_answer(run)
+    body = await call.body(RefuseBody, optional=True)
+    run = await call.services.approvals.refuse(call.caller, call.part("run"), body.note)
+    return json_response(run)
 
 
 async def rerun(call: Call[NoQuery]) -> web.Response:
     run = await call.services.reruns.rerun(call.caller, call.part("run"))
-    return json_answer(run, status=202, headers={"Location": f"{RUNS}/{run['id']}"})
+    return json_response(run, status=202, headers={"Location": f"{RUNS}/{run['id']}"})
 
 
 async def resolve(call: Call[NoQuery]) -> web.Response:
-    wanted = await call.body(ResolveBody)
+    body = await call.body(ResolveBody)
     run = await call.services.runs.resolve(
-        call.caller, call.part("run"), state=wanted.state, note=wanted.note
+        call.caller, call.part("run"), state=body.state, note=body.note
     )
-    return json_answer(run)
+    return json_response(run)
 
 
 ENDPOINTS = (

@@ -7,7 +7,7 @@ from aiohttp import web
 
 from croncord.domain.jobs.schedule_preview import Preview
 from croncord.domain.model import DstPolicy, Value
-from croncord.web.api.endpoint import Call, Endpoint, json_answer
+from croncord.web.api.endpoint import Call, Endpoint, json_response
 
 
 class PreviewQuery(Value, frozen=True, kw_only=True):
@@ -23,7 +23,7 @@ class PreviewQuery(Value, frozen=True, kw_only=True):
 async def preview(call: Call[PreviewQuery]) -> web.Response:
     query = call.query
     # The first lookup of a time zone's distant years is slow.
-    told = await asyncio.to_thread(
+    result = await asyncio.to_thread(
         call.services.jobs.preview,
         query.expr,
         query.tz,
@@ -31,7 +31,7 @@ async def preview(call: Call[PreviewQuery]) -> web.Response:
         n=query.n,
         dst=query.dst,
     )
-    return json_answer(told)
+    return json_response(result)
 
 
 ENDPOINTS = (

@@ -30,7 +30,7 @@ from croncord.web.api import (
 from croncord.web.api.endpoint import Endpoint
 from croncord.web.api.openapi import openapi_endpoint
 
-_NOUNS = (
+_RESOURCES = (
     health,
     metrics,
     cluster,
@@ -57,6 +57,6 @@ _NOUNS = (
     audit,
     auth,
 )
-_DESCRIBED: tuple[Endpoint, ...] = tuple(e for noun in _NOUNS for e in noun.ENDPOINTS)
+_DESCRIBED: tuple[Endpoint, ...] = tuple(e for resource in _RESOURCES for e in resource.ENDPOINTS)
 
 ENDPOINTS: tuple[Endpoint, ...] = (*_DESCRIBED, openapi_endpoint(_DESCRIBED))

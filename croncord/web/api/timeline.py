@@ -4,19 +4,19 @@ from aiohttp import web
 
 from croncord.service.jobs.upcoming import Coming
 from croncord.web.api.answers import AheadAnswer, PastAnswer
-from croncord.web.api.endpoint import Call, Endpoint, NoQuery, json_answer
+from croncord.web.api.endpoint import Call, Endpoint, NoQuery, json_response
 
 
 async def past(call: Call[NoQuery]) -> web.Response:
-    return json_answer(await call.services.timeline.past(call.caller))
+    return json_response(await call.services.timeline.past(call.caller))
 
 
 async def ahead(call: Call[NoQuery]) -> web.Response:
-    return json_answer(await call.services.timeline.ahead(call.caller))
+    return json_response(await call.services.timeline.ahead(call.caller))
 
 
 async def coming(call: Call[NoQuery]) -> web.Response:
-    return json_answer(await call.services.timeline.coming(call.caller))
+    return json_response(await call.services.timeline.coming(call.caller))
 
 
 ENDPOINTS = (

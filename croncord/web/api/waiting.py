@@ -8,7 +8,7 @@ from aiohttp import web
 from croncord.domain.model import Value
 from croncord.service import Services
 from croncord.web.api.endpoint import Call
-from croncord.web.app_keys import has_left
+from croncord.web.app_keys import has_disconnected
 
 WAIT_SECONDS_MAX: Final = 3600
 _PAUSE_SECONDS: Final = 0.2
@@ -33,15 +33,15 @@ async def wait_for_end(
     disconnects or the node shuts down.
     """
     services, clock = call.services, call.services.clock
-    give_up_at = clock.monotonic() + seconds
+    deadline = clock.monotonic() + seconds
     watched = run_id
-    while clock.monotonic() < give_up_at:
+    while clock.monotonic() < deadline:
         if services.runs.has_ended(watched):  # only then are the other runs read
             active = _active_run(services, run_id, workflow=workflow)
             if active is None:
                 return
             watched = active
-        if has_left(call.request) or call.request.app[_CLOSING]:
+        if has_disconnected(call.request) or call.request.app[_CLOSING]:
             return
         await clock.sleep(_PAUSE_SECONDS)
 

@@ -9,12 +9,12 @@ from croncord.features.imports.pages import ImportPage
 from croncord.features.notifications.pages import NotificationPages
 from croncord.features.saved_views.pages import SavedViewPages
 from croncord.features.search.pages import LogSearch
-from croncord.features.sso.pages import ProviderDoor
+from croncord.features.sso.pages import SsoPages
 from croncord.features.webhooks.pages import JobAddressesPage
 from croncord.features.workflows.pages import FlowPage
 from croncord.protocol.ports import RunLogs
 from croncord.service import Services
-from croncord.web.pages.auth.login import Door
+from croncord.web.pages.auth.login import LoginPages
 from croncord.web.pages.auth.settings import SettingsPages
 from croncord.web.pages.cluster import ClusterPage
 from croncord.web.pages.find import FindPage
@@ -29,7 +29,7 @@ from croncord.web.pages.jobs.why import WhyPage
 from croncord.web.pages.live import ChangeStream, SharedPages
 from croncord.web.pages.nodes import NodePages
 from croncord.web.pages.overview import Overview
-from croncord.web.pages.preferences import Chrome
+from croncord.web.pages.preferences import CommonRoutes
 from croncord.web.pages.problem import render_error
 from croncord.web.pages.repeated_parameters import check_repeated_parameters
 from croncord.web.pages.runs.detail import RunPage
@@ -44,10 +44,10 @@ __all__ = ["page_routes", "render_error", "setup_pages", "setup_templates"]
 def page_routes(frame: Frame) -> list[web.RouteDef]:
     """Return the routes of all pages. Fixed paths must precede paths with variables."""
     pages = (
-        Chrome,
+        CommonRoutes,
         ChangeStream,
-        Door,
-        ProviderDoor,
+        LoginPages,
+        SsoPages,
         Overview,
         DayPage,
         FindPage,

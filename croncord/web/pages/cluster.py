@@ -58,8 +58,8 @@ class ClusterPage:
 
     async def join_token(self, request: web.Request) -> web.Response:
         """Create a join token and show the join command, once only."""
-        made = await self._frame.services.join_tokens.create(auth.caller(request), {})
-        return await self._show(request, made)
+        token = await self._frame.services.join_tokens.create(auth.caller(request), {})
+        return await self._show(request, token)
 
     async def _show(self, request: web.Request, invitation: Json | None) -> web.Response:
         context = await cluster_context(self._frame, auth.caller(request))

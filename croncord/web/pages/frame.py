@@ -51,7 +51,7 @@ _CHOICES = {
 }
 
 
-class AsWritten(Extension):
+class TemplatePreprocessor(Extension):
     """Jinja extension that strips indentation and adds the public path prefix to URLs."""
 
     def preprocess(self, source: str, name: str | None, filename: str | None = None) -> str:  # noqa: ARG002 - as jinja2 calls it
@@ -59,8 +59,8 @@ class AsWritten(Extension):
 
 
 def _below_root(found: re.Match[str]) -> str:
-    before, address_begun, expression = found.groups()
-    if address_begun == "/":
+    before, url_start, expression = found.groups()
+    if url_start == "/":
         return f"{before}{{{{ root }}}}/"
     return f"{before}{{{{ ({expression})|below(root) }}}}"
 
@@ -93,7 +93,7 @@ def setup_templates(app: web.Application) -> None:
         trim_blocks=True,
         lstrip_blocks=True,
         undefined=jinja2.StrictUndefined,
-        extensions=[AsWritten],
+        extensions=[TemplatePreprocessor],
         filters=filters,
     )
     attribute_or_key = environment.getattr
@@ -263,7 +263,7 @@ def see_other(location: str, note: str = "") -> web.Response:
     return response
 
 
-def keep_choice(response: web.Response, name: str, value: str) -> None:
+def set_preference(response: web.Response, name: str, value: str) -> None:
     """Store a preference in a cookie, if the value is valid."""
     if value in _CHOICES.get(name, ()):
         response.set_cookie(name, value, max_age=_YEAR_SECONDS, path="/", samesite="Lax")

@@ -13,7 +13,7 @@ from croncord.errors import Invalid, Malformed
 from croncord.service.cluster.node_filter import NodeFilter
 from croncord.service.cluster.node_trust import AcceptedLabels
 from croncord.service.filters import values_of
-from croncord.text.parsing import pairs_in, pairs_text
+from croncord.text.parsing import pairs_text, parse_pairs
 from croncord.web import auth
 from croncord.web.format import count
 from croncord.web.forms import form_of
@@ -204,7 +204,7 @@ def _groups(nodes: list[Json], by: str, query: Mapping[str, str]) -> list[Group]
         members.setdefault(value, []).append(node)
     found = []
     for value in sorted(members, key=lambda value: (not value, value)):
-        labels = pairs_text({**pairs_in(query.get("label", "")), key: value})
+        labels = pairs_text({**parse_pairs(query.get("label", "")), key: value})
         wanted = {"label": labels} if key else {by: value}
         href = address("/nodes", query, **wanted, group=None, cursor=None, at=None, trail=None)
         found.append(

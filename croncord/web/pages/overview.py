@@ -14,7 +14,7 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.protocol.ports import RunFilter
 from croncord.schedule import zone_info
-from croncord.service.jobs.attention import FOR
+from croncord.service.jobs.attention import FAILURE_WINDOW
 from croncord.web import auth
 from croncord.web.charts import Quorum, stacks
 from croncord.web.format import instant, stamp
@@ -47,7 +47,7 @@ class Overview:
         active = services.runs.active_counts(caller)
         failures: list[Run] = []
         async for state in paced(TROUBLES):
-            where = RunFilter(state=state, since=now - FOR)
+            where = RunFilter(state=state, since=now - FAILURE_WINDOW)
             failures += await services.runs.rows(
                 services.replica.state, caller, where, limit=_LIMIT
             )
@@ -62,7 +62,7 @@ class Overview:
         recent = await services.runs.recent(caller, dict.fromkeys(shown), _STRIP)
         await checkpoint()
         cluster = await services.cluster.show(caller, stale=True)
-        unwell = await services.cluster.troubles.ids(caller)
+        unhealthy = await services.cluster.troubles.ids(caller)
         voters = voters_in(cluster)
         answering = sum(1 for node in voters if node["state"] != "down")
         zone = self._frame.choices(request).zone
@@ -85,9 +85,9 @@ class Overview:
                 for run in services.approvals.waiting(caller)
             ],
             "troubles": await attention(services, caller, failed),
-            "troubled_jobs": len(unwell),
+            "troubled_jobs": len(unhealthy),
             "failed_runs": sum(it["count"] for it in failed.values()),
-            "recovered": [it for job_id, it in failed.items() if job_id not in unwell],
+            "recovered": [it for job_id, it in failed.items() if job_id not in unhealthy],
             "next_job": min(soonest, key=lambda job: str(job["at"]), default=None),
             "coming": coming,
             "jobs_total": jobs_total,

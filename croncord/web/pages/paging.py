@@ -18,7 +18,7 @@ NODES_SIZE = 40
 _TRAIL_MAX = 30
 
 
-class Shown(NamedTuple):
+class Pager(NamedTuple):
     """The pager's label and links. An empty URL means that there is no such page."""
 
     words: str
@@ -41,7 +41,7 @@ def sliced(rows: Sequence[Any], query: Mapping[str, str], size: int = SIZE) -> d
 
 def shown(
     path: str, query: Mapping[str, str], answer: Mapping[str, Any], size: int = SIZE
-) -> Shown:
+) -> Pager:
     """Return the pager for a page from the service layer."""
     start, count, total = start_of(query), len(answer["items"]), answer.get("total")
     cursor, following = query.get("cursor", ""), answer["next_cursor"]
@@ -52,12 +52,12 @@ def shown(
         before = trail[-1] if trail else ""
         at = max(0, start - size) if before else 0
         previous = address(path, kept, cursor=before, at=at or None, trail=".".join(trail[:-1]))
-    onward = ""
+    next_url = ""
     if following:
         steps = [*trail, cursor] if cursor else trail
-        onward = address(
+        next_url = address(
             path, kept, cursor=following, at=start + count, trail=".".join(steps[-_TRAIL_MAX:])
         )
     of = f" of {total:,}" if total is not None else " and more" if following else ""
     words = f"{start + 1:,}–{start + count:,}{of}" if count else "0"
-    return Shown(words=words, previous=previous, next=onward)
+    return Pager(words=words, previous=previous, next=next_url)

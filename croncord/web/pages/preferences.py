@@ -4,11 +4,11 @@ from aiohttp import web
 
 from croncord.web import auth
 from croncord.web.forms import form_of
-from croncord.web.pages.frame import KEYS, THEME, TIMES, Frame, keep_choice, see_other
+from croncord.web.pages.frame import KEYS, THEME, TIMES, Frame, see_other, set_preference
 from croncord.web.query import local_path
 
 
-class Chrome:
+class CommonRoutes:
     """Handlers for `/static`, `/pulse` and `/preferences`."""
 
     def __init__(self, frame: Frame) -> None:
@@ -35,7 +35,7 @@ class Chrome:
         """Store the theme, time zone and shortcut preferences, and redirect back."""
         post = await form_of(request)
         response = see_other(local_path(str(post.get("next", ""))))
-        keep_choice(response, THEME, str(post.get("theme", "")))
-        keep_choice(response, TIMES, str(post.get("times", "")))
-        keep_choice(response, KEYS, str(post.get("keys", "")))
+        set_preference(response, THEME, str(post.get("theme", "")))
+        set_preference(response, TIMES, str(post.get("times", "")))
+        set_preference(response, KEYS, str(post.get("keys", "")))
         return response

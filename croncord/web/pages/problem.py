@@ -28,7 +28,7 @@ async def render_error(request: web.Request, problem: Problem) -> web.StreamResp
                 request, "go_on.html", {"next": sign_in, "title": "Redirecting"}
             )
         return see_other(sign_in)
-    again = await _again(request) if problem.status in {503, 504} else None
+    again = await _fields_to_resubmit(request) if problem.status in {503, 504} else None
     context = {
         "problem": problem,
         "again": again,
@@ -50,7 +50,7 @@ def _may_be_signed_in(request: web.Request) -> bool:
     return site == "cross-site"
 
 
-async def _again(request: web.Request) -> list[tuple[str, str]] | None:
+async def _fields_to_resubmit(request: web.Request) -> list[tuple[str, str]] | None:
     """Return the fields of a small form, so that the user can submit it again.
 
     Returns None if the form has a secret, unless it starts a run: that page asks for the omitted

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 
 NOW = datetime(2026, 11, 24, 10, 0, tzinfo=UTC)
 
@@ -33,18 +33,16 @@ NOW = datetime(2026, 11, 24, 10, 0, tzinfo=UTC)
 )
 def test_a_time_is_told_as_its_distance_from_now(seconds, said):
     moment = (NOW + timedelta(seconds=seconds)).isoformat().replace("+00:00", "Z")
-    assert words.relative(moment, NOW) == said
+    assert fmt.relative(moment, NOW) == said
 
 
 def test_a_time_that_is_not_there_is_a_dash():
-    assert words.relative(None, NOW) == "-"
-    assert words.absolute(None, NOW) == "-"
+    assert fmt.relative(None, NOW) == "-"
+    assert fmt.absolute(None, NOW) == "-"
 
 
 def test_an_absolute_time_is_in_utc_to_the_second():
-    assert words.absolute("2026-11-24T13:30:00.250+02:00", NOW).startswith(
-        "2026-11-24 11:30:00 UTC"
-    )
+    assert fmt.absolute("2026-11-24T13:30:00.250+02:00", NOW).startswith("2026-11-24 11:30:00 UTC")
 
 
 @pytest.mark.parametrize(
@@ -52,7 +50,7 @@ def test_an_absolute_time_is_in_utc_to_the_second():
     [(None, "-"), (0, "0 ms"), (999, "999 ms"), (3210, "3.2 s"), (125_000, "2 min 5 s")],
 )
 def test_how_long_something_took_keeps_the_digits_that_matter(milliseconds, said):
-    assert words.took(milliseconds) == said
+    assert fmt.took(milliseconds) == said
 
 
 @pytest.mark.parametrize(
@@ -60,7 +58,7 @@ def test_how_long_something_took_keeps_the_digits_that_matter(milliseconds, said
     [(None, "-"), (0, "0 B"), (999, "999 B"), (4100, "4.1 kB"), (16_000_000, "16.0 MB")],
 )
 def test_sizes_have_units(count, said):
-    assert words.size(count) == said
+    assert fmt.size(count) == said
 
 
 @pytest.mark.parametrize(
@@ -80,19 +78,19 @@ def test_sizes_have_units(count, said):
     ],
 )
 def test_any_value_becomes_one_line_that_cannot_command_the_terminal(value, said):
-    assert words.cell(value) == said
+    assert fmt.cell(value) == said
 
 
 @given(st.text())
 def test_no_text_gets_an_unprintable_character_through(text):
-    assert words.printable(text).isprintable()
+    assert fmt.printable(text).isprintable()
 
 
 @given(st.text(), st.integers(1, 20))
 def test_clipped_text_never_takes_more_room_than_there_is(text, room):
-    assert words.width(words.clip(text, room)) <= room
+    assert fmt.width(fmt.clip(text, room)) <= room
 
 
 def test_wide_characters_count_twice():
-    assert words.width("日本") == 4
-    assert words.clip("日本語", 5) == "日本…"
+    assert fmt.width("日本") == 4
+    assert fmt.clip("日本語", 5) == "日本…"

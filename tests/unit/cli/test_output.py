@@ -5,9 +5,9 @@ import sys
 from hypothesis import given
 from hypothesis import strategies as st
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli import output
-from croncord.cli.output import Column, say_table
+from croncord.cli.output import Column, print_table
 from croncord.cli.progress import Steps
 from croncord.client.sse import Event, read_events
 
@@ -38,7 +38,7 @@ def row(name="a", size="1", note="x"):
 
 
 def test_columns_are_aligned_and_nothing_is_cut_or_coloured_in_a_pipe(capsys):
-    say_table(COLUMNS, [row("a" * 100, "5", "failed"), row("日本", "1234")], "")
+    print_table(COLUMNS, [row("a" * 100, "5", "failed"), row("日本", "1234")], "")
     heading, first, second = capsys.readouterr().out.splitlines()
     assert heading == "NAME" + " " * 98 + "SIZE  NOTE"
     assert first == "a" * 100 + "     5  failed"
@@ -47,26 +47,26 @@ def test_columns_are_aligned_and_nothing_is_cut_or_coloured_in_a_pipe(capsys):
 
 def test_on_a_terminal_the_widest_column_is_cut_until_a_row_fits(monkeypatch):
     terminal = become_terminal(monkeypatch)
-    say_table(COLUMNS, [row("a" * 100, "5", "n" * 20)], "")
+    print_table(COLUMNS, [row("a" * 100, "5", "n" * 20)], "")
     for line in terminal.getvalue().replace("\x1b[1m", "").replace("\x1b[0m", "").splitlines():
-        assert words.width(line) <= 40
+        assert fmt.width(line) <= 40
     assert "a…  " in terminal.getvalue()
 
 
 def test_colour_is_for_terminals_whose_user_wants_it(monkeypatch):
     terminal = become_terminal(monkeypatch)
-    say_table(COLUMNS, [row(note="failed")], "")
+    print_table(COLUMNS, [row(note="failed")], "")
     assert "\x1b[31mfailed\x1b[0m" in terminal.getvalue()
     for name, value in (("NO_COLOR", "1"), ("TERM", "dumb")):
         terminal.truncate(0)
         with monkeypatch.context() as patch:
             patch.setitem(os.environ, name, value)
-            say_table(COLUMNS, [row(note="failed")], "")
+            print_table(COLUMNS, [row(note="failed")], "")
         assert "\x1b" not in terminal.getvalue()
 
 
 def test_an_empty_table_says_so_beside_the_data(capsys):
-    say_table(COLUMNS, [], "Nothing here.")
+    print_table(COLUMNS, [], "Nothing here.")
     assert capsys.readouterr() == ("", "Nothing here.\n")
 
 

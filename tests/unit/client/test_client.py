@@ -172,7 +172,7 @@ async def test_a_wait_outlasts_a_restart_of_the_only_node(dead_url):
     async with client_of(dead_url) as client:
         with mock.patch.object(client, "_once", wraps=client._once) as attempts:
             starting = asyncio.create_task(come_up_late())
-            assert await client.get("/x", outlast_seconds=HANG_SECONDS) == {"fine": True}
+            assert await client.get("/x", retry_unreachable_seconds=HANG_SECONDS) == {"fine": True}
     await (await starting).cleanup()
 
 

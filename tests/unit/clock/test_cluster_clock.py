@@ -5,7 +5,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from croncord.clock import ManualClock
-from croncord.clock.cluster import LASTS_SECONDS, ClockReading, ClusterClock
+from croncord.clock.cluster import UNCONFIRMED_STEP_SECONDS, ClockReading, ClusterClock
 
 NOON = datetime(2026, 11, 24, 12, tzinfo=UTC)
 DAY, HOUR, SECOND = timedelta(days=1), timedelta(hours=1), timedelta(seconds=1)
@@ -84,12 +84,12 @@ async def test_alone_a_new_time_counts_when_it_has_lasted_and_nothing_is_known_u
     cluster.machine.step(2 * 86400)
     assert cluster.off() == NONE
     assert not cluster.clock.is_settled
-    await cluster.machine.advance(LASTS_SECONDS - 1)
+    await cluster.machine.advance(UNCONFIRMED_STEP_SECONDS - 1)
     assert cluster.off() == NONE
     await cluster.machine.advance(1)
     assert cluster.off() == 2 * DAY
     assert cluster.clock.is_settled
-    begun = NOON + timedelta(seconds=LASTS_SECONDS)
+    begun = NOON + timedelta(seconds=UNCONFIRMED_STEP_SECONDS)
     assert cluster.clock.passed_over == (begun, begun + 2 * DAY)
 
 
@@ -97,7 +97,7 @@ async def test_a_clock_that_is_right_again_soon_changed_nothing():
     cluster = Cluster()
     cluster.machine.step(2 * 86400)
     cluster.clock.now()
-    await cluster.machine.advance(LASTS_SECONDS / 2)
+    await cluster.machine.advance(UNCONFIRMED_STEP_SECONDS / 2)
     cluster.machine.step(-2 * 86400)
     assert cluster.off() == NONE
     assert cluster.clock.is_settled
@@ -109,7 +109,7 @@ async def test_a_time_that_goes_back_is_counted():
     cluster = Cluster()
     cluster.machine.step(-3600)
     cluster.clock.now()
-    await cluster.machine.advance(LASTS_SECONDS)
+    await cluster.machine.advance(UNCONFIRMED_STEP_SECONDS)
     assert cluster.off() == -HOUR
     assert cluster.clock.times_set_back == 1
 

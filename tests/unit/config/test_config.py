@@ -3,7 +3,7 @@ from pathlib import Path
 
 import pytest
 
-from croncord.config.node_identity import KnownPlace, NodeIdentity
+from croncord.config.node_identity import NodeIdentity, StoredIdentity
 from croncord.config.settings import Settings, load_settings, read_secret
 from croncord.errors import ConfigError
 
@@ -37,19 +37,19 @@ def test_a_flag_wins_over_the_environment_and_that_over_the_file(tmp_path):
 )
 def test_what_is_not_given_is_what_the_data_directory_knows(given, urls, http, advertised):
     known = NodeIdentity(name="n1", http="127.0.0.7:90", advertise_http="http://n1.example")
-    settings = load_settings(given, {}, None, place_of=lambda _: KnownPlace(known, urls))
+    settings = load_settings(given, {}, None, place_of=lambda _: StoredIdentity(known, urls))
     assert (settings.name, settings.http, settings.advertise_http) == ("n1", http, advertised)
 
 
 def test_an_address_that_this_machine_has_no_more_is_replaced_by_one_that_others_reach():
     known = NodeIdentity(name="n1", http="192.0.2.1:90", raft="192.0.2.1:91")  # nobody's, RFC 5737
-    place = KnownPlace(known, ("http://127.0.0.1:1",))
+    place = StoredIdentity(known, ("http://127.0.0.1:1",))
     settings = load_settings({}, {}, None, place_of=lambda _: place)
     assert (settings.http, settings.raft) == ("127.0.0.1:90", "127.0.0.1:91")
 
 
 def test_another_name_than_that_of_the_data_directory_is_refused_with_both(tmp_path):
-    known = KnownPlace(NodeIdentity(name="n1"))
+    known = StoredIdentity(NodeIdentity(name="n1"))
     flags = {"name": "n2", "data_dir": tmp_path}
     with pytest.raises(
         ConfigError, match=f"name is 'n2', but the data directory {tmp_path} belongs to node 'n1'"

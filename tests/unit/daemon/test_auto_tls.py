@@ -88,7 +88,7 @@ def test_the_ca_survives_a_rotation_of_the_cluster_secret(tmp_path):
 
 
 def test_a_member_of_several_creates_no_ca_of_its_own(tmp_path):
-    DataDir(tmp_path).keep_record(ClusterRecord(members={"n2": "10.0.0.2:8471"}))
+    DataDir(tmp_path).store_cluster_record(ClusterRecord(members={"n2": "10.0.0.2:8471"}))
     with pytest.raises(ConfigError, match="all members must use the same one"):
         start(tmp_path)
 
@@ -119,9 +119,9 @@ async def test_a_running_node_renews_and_retries_after_a_failed_write(tmp_path, 
     auto = start(tmp_path, NOW - timedelta(days=60, hours=1, minutes=30))
     tls = load_tls(settings_of(tmp_path), auto.files, clock)
     renewal = Renewal(data_dir=tmp_path, reread=None, clock=clock)
-    renewal.keep_new(tls, auto)
+    renewal.track_certificate(tls, auto)
     first_end, first_contexts = tls.expires_at, tls.contexts
-    watching = asyncio.create_task(renewal.watch_age())
+    watching = asyncio.create_task(renewal.watch_expiry())
     await asyncio.sleep(0)
     (tmp_path / "tls/.node.pem.new").mkdir()
     await clock.advance(3600)

@@ -8,13 +8,13 @@ from peer_server import free_port
 from croncord.clock import ManualClock, SystemClock
 from croncord.config.settings import Settings
 from croncord.daemon.bootstrap import (
-    Introduction,
+    NodeRegistration,
     admin_token,
     bootstrap_token,
     check_addresses,
     prepare_data_dir,
+    publish_public_url,
     sha256,
-    tell_public_url,
 )
 from croncord.domain.model import Job, JobSpec, Target
 from croncord.errors import ConfigError
@@ -25,7 +25,7 @@ from croncord.state.commands import RaiseLevel
 
 def introduction(tmp_path, replica, boot="", **changes):
     settings = Settings(name="n1", data_dir=tmp_path, **changes)
-    return Introduction(
+    return NodeRegistration(
         settings=settings,
         replica=replica,
         clock=SystemClock(),
@@ -75,7 +75,7 @@ async def test_the_public_address_is_told_once_all_nodes_understand_it(tmp_path,
     await introduction(tmp_path, replica).run()
     url, clock = "https://cron.example.com", ManualClock(SystemClock().now())
     settings = Settings(name="n1", data_dir=tmp_path, public_url=url)
-    telling = asyncio.create_task(tell_public_url(settings, replica, clock))
+    telling = asyncio.create_task(publish_public_url(settings, replica, clock))
     await clock.advance(5)
     assert not telling.done()
     term = replica.state.term
@@ -84,8 +84,8 @@ async def test_the_public_address_is_told_once_all_nodes_understand_it(tmp_path,
     await telling
     assert replica.state.notify_rule.reached_at == url
     index = replica.status().applied_index
-    await tell_public_url(settings, replica, clock)
-    await tell_public_url(Settings(name="n1", data_dir=tmp_path), replica, clock)
+    await publish_public_url(settings, replica, clock)
+    await publish_public_url(Settings(name="n1", data_dir=tmp_path), replica, clock)
     assert replica.status().applied_index == index, "nothing new was said"
 
 

@@ -9,7 +9,7 @@ from web_clients import door_to
 
 from croncord.clock import SystemClock
 from croncord.config.settings import Settings, load_settings
-from croncord.daemon.cluster_entry import find_place, join
+from croncord.daemon.cluster_entry import join, resolve_membership
 from croncord.daemon.data_dir import ClusterRecord, DataDir
 from croncord.daemon.joining import Joiner
 from croncord.domain.feature_level import LEVEL
@@ -46,7 +46,9 @@ def settings(tmp_path, door=None, **fields):
 
 
 async def place_of(tmp_path, door=None, **fields):
-    return await find_place(settings(tmp_path, door, **fields), DataDir(tmp_path), SystemClock())
+    return await resolve_membership(
+        settings(tmp_path, door, **fields), DataDir(tmp_path), SystemClock()
+    )
 
 
 async def test_a_first_start_alone_founds_with_a_secret_of_its_own(tmp_path):
@@ -66,11 +68,11 @@ async def test_a_machine_with_a_cluster_of_its_own_is_told_that_it_joins_no_othe
 
 async def test_a_machine_with_a_cluster_of_its_own_does_not_join_another_that_answers(tmp_path):
     (tmp_path / "raft/journal").mkdir(parents=True)
-    DataDir(tmp_path).keep_record(ClusterRecord(cluster_id="c9"))
+    DataDir(tmp_path).store_cluster_record(ClusterRecord(cluster_id="c9"))
     other = await PeerServer(None, status=lambda: PeerStatus(name="n1", cluster_id="c1")).start()
     try:
         for secret, cluster in ((SECRET, "cluster c1"), (b"x" * 32, "a different secret")):
-            DataDir(tmp_path).keep_secret(secret)
+            DataDir(tmp_path).store_cluster_secret(secret)
             with pytest.raises(
                 ConfigError, match=f"{cluster}, but {tmp_path} belongs to cluster c9"
             ):
@@ -83,7 +85,7 @@ async def test_a_member_that_was_started_without_its_secret_file_makes_no_secret
     tmp_path,
 ):
     (tmp_path / "raft/journal").mkdir(parents=True)
-    DataDir(tmp_path).keep_record(ClusterRecord(members={"n1": "10.0.0.1:8471"}))
+    DataDir(tmp_path).store_cluster_record(ClusterRecord(members={"n1": "10.0.0.1:8471"}))
     with pytest.raises(ConfigError, match="without the cluster secret"):
         await place_of(tmp_path, join=("http://127.0.0.1:1",))
     assert DataDir(tmp_path).secret() is None
@@ -165,7 +167,7 @@ async def test_who_cannot_be_let_in_is_told_why(tmp_path, office, door, fields, 
     joins = {"join_token": text, **told}
     wanted = settings(tmp_path, door, **joins)
     with pytest.raises(ConfigError, match=words):
-        await find_place(wanted, DataDir(tmp_path), Hasty())
+        await resolve_membership(wanted, DataDir(tmp_path), Hasty())
     assert not (tmp_path / "cluster.json").exists()
 
 
@@ -217,7 +219,7 @@ async def test_a_name_in_use_is_asked_for_again_for_a_while_and_then_refused(
     wanted = settings(tmp_path, door, name="n2", join_token=await token(office))
     clock = Hasty()
     with pytest.raises(StartBlocked, match="'n2' is already in the cluster and is running"):
-        await find_place(wanted, DataDir(tmp_path), clock)
+        await resolve_membership(wanted, DataDir(tmp_path), clock)
     assert clock.monotonic() >= 20
 
 
@@ -253,7 +255,7 @@ async def test_an_unknown_token_is_not_worth_a_restart(tmp_path, office, door):
     wanted = settings(tmp_path, door, join_token=await token(office))
     office.replica.state.join_tokens.clear()
     with pytest.raises(ConfigError, match="unknown join token") as raised:
-        await find_place(wanted, DataDir(tmp_path), SystemClock())
+        await resolve_membership(wanted, DataDir(tmp_path), SystemClock())
     assert not isinstance(raised.value, StartBlocked)
 
 
@@ -267,7 +269,7 @@ async def test_rubbish_and_floods_at_the_door_of_joining_change_nothing(office, 
 
 
 async def test_a_removed_disk_is_refused_before_anything_else(tmp_path):
-    DataDir(tmp_path).keep_record(ClusterRecord(cluster_id="c"))
+    DataDir(tmp_path).store_cluster_record(ClusterRecord(cluster_id="c"))
     DataDir(tmp_path).leave(name="n9", at=SystemClock().now())
     with pytest.raises(ConfigError, match="was removed"):
         await place_of(tmp_path)

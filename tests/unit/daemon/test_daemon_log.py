@@ -22,14 +22,14 @@ def said(capfd):
     root = logging.getLogger()
     handlers, level = root.handlers[:], root.level
 
-    def say(form):
+    def echo(form):
         daemon_log.configure_log("debug", form)
         root.debug("one")
         root.warning("two")
         root.error("three", exc_info=ValueError("gone"))
         return capfd.readouterr().err.splitlines()
 
-    yield say
+    yield echo
     root.handlers[:] = handlers
     root.setLevel(level)
 

@@ -9,7 +9,7 @@ from sample_services import Office, fast_directory
 from waiting import eventually
 
 from croncord.clock import ManualClock
-from croncord.daemon.log_level import LevelInForce
+from croncord.daemon.log_level import LogLevelControl
 from croncord.state.commands import SetLogLevel
 
 
@@ -27,7 +27,7 @@ async def office():
 @pytest.fixture
 async def in_force(office):
     logging.getLogger().setLevel(logging.INFO)
-    level = LevelInForce("info", office.clock)
+    level = LogLevelControl("info", office.clock)
     task = asyncio.create_task(level.follow("n1", office.replica))
     yield level
     task.cancel()
@@ -54,7 +54,7 @@ async def test_what_is_asked_for_holds_until_it_is_changed_back(office, in_force
 async def test_it_ends_by_itself_when_its_time_is_over(office, monkeypatch):
     clock = ManualClock(office.clock.now())
     monkeypatch.setattr("croncord.daemon.log_level.LOOK_SECONDS", 3600)
-    task = asyncio.create_task(LevelInForce("info", clock).follow("n1", office.replica))
+    task = asyncio.create_task(LogLevelControl("info", clock).follow("n1", office.replica))
     await ask(office, "debug", until=clock.now() + timedelta(seconds=0.05))
     await becomes(logging.DEBUG)
     await clock.advance(0.05)
@@ -65,7 +65,7 @@ async def test_it_ends_by_itself_when_its_time_is_over(office, monkeypatch):
 async def test_it_ends_in_its_time_also_when_the_clock_is_set_back(office, monkeypatch):
     clock = ManualClock(office.clock.now())
     monkeypatch.setattr("croncord.daemon.log_level.LOOK_SECONDS", 0.01)
-    task = asyncio.create_task(LevelInForce("info", clock).follow("n1", office.replica))
+    task = asyncio.create_task(LogLevelControl("info", clock).follow("n1", office.replica))
     await ask(office, "debug", until=clock.now() + timedelta(hours=1))
     await becomes(logging.DEBUG)
     clock.step(-86400)
@@ -78,7 +78,7 @@ async def test_settings_that_are_read_again_come_after_what_was_asked_for(office
     await ask(office, "debug")
     await becomes(logging.DEBUG)
     logging.getLogger().setLevel(logging.ERROR)  # as HUP does
-    in_force.settings_say("error")
+    in_force.set_configured_level("error")
     await becomes(logging.DEBUG)
     await ask(office, "")
     await becomes(logging.ERROR)
@@ -87,7 +87,7 @@ async def test_settings_that_are_read_again_come_after_what_was_asked_for(office
 async def test_a_node_that_starts_takes_up_what_was_asked_for_before(office):
     await ask(office, "warning")
     logging.getLogger().setLevel(logging.INFO)
-    task = asyncio.create_task(LevelInForce("info", office.clock).follow("n1", office.replica))
+    task = asyncio.create_task(LogLevelControl("info", office.clock).follow("n1", office.replica))
     await becomes(logging.WARNING)
     task.cancel()
 

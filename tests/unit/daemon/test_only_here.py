@@ -3,7 +3,7 @@
 import pytest
 from builders import Cluster
 
-from croncord.daemon.sole_copies import OnlyHere
+from croncord.daemon.sole_copies import SoleCopyCheck
 from croncord.domain.runs.record import LogInfo
 from croncord.errors import Conflict, Unreachable
 from croncord.protocol.ports import LogKey, LogStatus
@@ -43,7 +43,7 @@ class Stores:
 
     async def check(self):
         others = {"n2": "http://n2", "n3": "http://n3"}
-        await OnlyHere(self, self, self, self, self, other_addresses=lambda: others).check()
+        await SoleCopyCheck(self, self, self, self, self, other_addresses=lambda: others).check()
 
 
 def status(size, *, complete=True):

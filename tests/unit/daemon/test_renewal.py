@@ -41,7 +41,7 @@ def test_wrong_settings_and_a_broken_certificate_change_nothing_and_are_told(
     renewal, tmp_path, caplog
 ):
     tls = node_tls(tmp_path / "tls")
-    renewal.keep_new(tls)
+    renewal.track_certificate(tls)
     contexts = tls.contexts
     tls.files.cert.write_text("half")
     renewal.renew()
@@ -54,7 +54,7 @@ def test_a_renewed_certificate_and_authority_are_taken_and_left_for_the_command_
     renewal, tmp_path
 ):
     tls = node_tls(tmp_path / "tls", days=20)
-    renewal.keep_new(tls)
+    renewal.track_certificate(tls)
     assert (tmp_path / "ca.pem").read_bytes() == AUTHORITY.pem
     end = tls.expires_at
     files = write_files(tmp_path / "tls", authority=STRANGER, days=300)
@@ -68,7 +68,9 @@ def test_a_renewed_certificate_and_authority_are_taken_and_left_for_the_command_
 @pytest.mark.parametrize("required", [None, False])
 def test_without_required_tls_the_command_line_finds_no_authority(renewal, tmp_path, required):
     (tmp_path / "ca.pem").touch()
-    renewal.keep_new(node_tls(tmp_path / "tls", required=False) if required is False else None)
+    renewal.track_certificate(
+        node_tls(tmp_path / "tls", required=False) if required is False else None
+    )
     assert not (tmp_path / "ca.pem").exists()
 
 
@@ -78,8 +80,8 @@ def test_without_required_tls_the_command_line_finds_no_authority(renewal, tmp_p
 def test_an_old_certificate_is_complained_about_for_two_weeks(tmp_path, caplog, days_on, words):
     clock = ManualClock(NOW + timedelta(days=days_on))
     renewal = Renewal(data_dir=tmp_path, reread=None, clock=clock)
-    renewal.keep_new(node_tls(tmp_path / "tls", days=300))
-    renewal._complain()
+    renewal.track_certificate(node_tls(tmp_path / "tls", days=300))
+    renewal._warn_about_expiry()
     assert words in caplog.text if words else caplog.text == ""
 
 
@@ -89,5 +91,5 @@ def test_a_certificate_needs_an_authority_given_or_told(tmp_path):
         name="n1", data_dir=tmp_path, tls_cert=files.cert, tls_key=files.key, tls_mode="require"
     )
     clock = ManualClock(NOW)
-    assert certificate_of(settings, clock, told_authority=tmp_path / "none") is None
-    assert certificate_of(settings, clock, told_authority=files.ca).required
+    assert certificate_of(settings, clock, received_ca_file=tmp_path / "none") is None
+    assert certificate_of(settings, clock, received_ca_file=files.ca).required

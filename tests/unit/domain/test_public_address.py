@@ -2,7 +2,7 @@
 
 import pytest
 
-from croncord.domain.public_url import path_before_ours, public_address, wrong_public_url
+from croncord.domain.public_url import prefix_of_path, public_address, public_url_error
 
 
 @pytest.mark.parametrize(
@@ -40,7 +40,7 @@ def test_an_address_has_an_origin_and_perhaps_a_path(url, origin, path):
     ],
 )
 def test_what_cannot_be_the_address_says_why(url, words):
-    assert words in wrong_public_url(url)
+    assert words in public_url_error(url)
     assert public_address(url) is None
 
 
@@ -65,4 +65,4 @@ def test_a_host_header_may_name_it(host, is_same, is_same_name):
     [("", ""), ("/", ""), ("/jobs/x", ""), ("/cron/", "/cron"), ("/a/cron/runs/1", "/a/cron")],
 )
 def test_an_address_copied_from_a_page_names_what_stands_before_ours(path, before):
-    assert path_before_ours(path) == before
+    assert prefix_of_path(path) == before

@@ -5,7 +5,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from croncord.clock import ManualClock
-from croncord.clock.cluster import LASTS_SECONDS, ClusterClock
+from croncord.clock.cluster import UNCONFIRMED_STEP_SECONDS, ClusterClock
 from croncord.logs.age_clock import AgeClock
 
 NOON = datetime(2026, 11, 24, 12, tzinfo=UTC)
@@ -30,9 +30,9 @@ async def test_a_clock_that_is_far_ahead_for_a_minute_makes_nothing_old(machine,
         clock.now()
     assert clock.now() - NOON < timedelta(minutes=25)
     machine.step(-100 * DAY)
-    await machine.advance(LASTS_SECONDS)
+    await machine.advance(UNCONFIRMED_STEP_SECONDS)
     clock.now()
-    await machine.advance(LASTS_SECONDS)
+    await machine.advance(UNCONFIRMED_STEP_SECONDS)
     assert clock.now() == machine.now()
 
 

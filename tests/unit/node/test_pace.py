@@ -24,7 +24,7 @@ async def test_few_go_on_in_a_round_of_the_loop_and_in_their_order():
         rounds += 1
         await asyncio.sleep(0)
     assert list(passed) == list(range(100))
-    assert max(Counter(passed.values()).values()) == pace.TASKS_A_ROUND
+    assert max(Counter(passed.values()).values()) == pace.TASKS_PER_ITERATION
 
 
 async def test_who_is_called_off_while_waiting_holds_up_nobody():

@@ -35,7 +35,7 @@ def let_assignments_follow(replica, node="ada"):
         claim = ClaimRuns(at=asked.at, node=node, claims=(Claim(run_id=asked.run_id, attempt=1),))
         return AssignRuns(at=asked.at, term=replica.status().term, assignments=(given,)), claim
 
-    replica.agree_along(assign)
+    replica.set_follow_up_planner(assign)
 
 
 async def test_what_follows_from_a_request_is_agreed_right_behind_it(group):

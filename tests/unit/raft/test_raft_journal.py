@@ -12,7 +12,7 @@ import pytest
 from croncord.errors import StoreError
 from croncord.raft import disk_retry as patience
 from croncord.raft import journal as journals
-from croncord.raft.disk_retry import DiskPatience
+from croncord.raft.disk_retry import DiskRetryPolicy
 from croncord.raft.journal import LmdbJournal
 from croncord.raft.tail import TAIL_BYTES
 
@@ -407,7 +407,7 @@ def no_pause(monkeypatch):
 
 @pytest.mark.usefixtures("no_pause")
 def test_a_node_that_has_started_waits_for_its_disk_and_says_so(caplog):
-    patient = DiskPatience()
+    patient = DiskRetryPolicy()
     patient.begin()
     assert FullDisk(patient, 1).write()
     assert not caplog.messages  # one failure is no news
@@ -423,6 +423,6 @@ def test_a_node_that_has_started_waits_for_its_disk_and_says_so(caplog):
 
 @pytest.mark.usefixtures("no_pause")
 def test_a_start_on_a_full_disk_ends_and_what_was_kept_is_given_up_first():
-    assert not FullDisk(DiskPatience(), 50).write()
+    assert not FullDisk(DiskRetryPolicy(), 50).write()
     kept = [True, True]
-    assert FullDisk(DiskPatience(lambda: bool(kept and kept.pop())), 4).write()
+    assert FullDisk(DiskRetryPolicy(lambda: bool(kept and kept.pop())), 4).write()

@@ -23,7 +23,7 @@ async def test_a_dispatcher_that_is_stopped_at_the_moment_of_news_stops():
         name="n1", replica=replica, clock=clock, node_reports=NodeReports(clock)
     )
     deciding = asyncio.create_task(dispatcher.run())
-    await eventually(lambda: dispatcher._news._waiters, "the dispatcher to be idle")
+    await eventually(lambda: dispatcher._wakeup._waiters, "the dispatcher to be idle")
     dispatcher.report_arrived()
     deciding.cancel()
     done, _ = await asyncio.wait([deciding], timeout=HANG_SECONDS)
@@ -34,7 +34,7 @@ async def test_a_dispatcher_that_is_stopped_at_the_moment_of_news_stops():
 class AskingReplica(SoloReplica):
     """Lets a test ask what the leader would have agreed along with a request."""
 
-    def agree_along(self, what_follows):
+    def set_follow_up_planner(self, what_follows):
         self.what_follows = what_follows
 
     def answering(self):

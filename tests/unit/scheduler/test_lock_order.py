@@ -7,7 +7,7 @@ from builders import Cluster, at
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from croncord.domain.jobs.locks import has_room, name_and_places
+from croncord.domain.jobs.locks import has_room, parse_lock
 from croncord.domain.model import Target
 from croncord.state.commands import Assignment, AssignRuns
 
@@ -26,8 +26,8 @@ from croncord.state.commands import Assignment, AssignRuns
     ],
 )
 def test_the_smallest_number_anybody_names_counts(lock, holders, free):
-    held = {str(n): name_and_places(other)[1] for n, other in enumerate(holders)}
-    assert has_room(name_and_places(lock)[1], held) is free
+    held = {str(n): parse_lock(other)[1] for n, other in enumerate(holders)}
+    assert has_room(parse_lock(lock)[1], held) is free
 
 
 def manual(cluster, name, *locks, overlap="queue_all", **fields):

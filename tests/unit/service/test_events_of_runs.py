@@ -44,7 +44,7 @@ def vitals(office, **progress):
 
 async def test_progress_of_a_running_run_is_told_and_shown_as_its_node_reports_it(office):
     book = NodeReports(office.clock)
-    book.on_progress(office.services.tell_progress)
+    book.on_progress(office.services.publish_progress)
     await office.job()
     run = (await office.run())["id"]
     await office.launch(run, node="n2")

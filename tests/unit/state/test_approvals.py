@@ -31,7 +31,7 @@ def waiting(**fields):
     return cluster, run
 
 
-def say(cluster, run, by="user:bob", *, yes=True, note=""):
+def echo(cluster, run, by="user:bob", *, yes=True, note=""):
     """Approve or refuse a run."""
     command = DecideApproval(at=cluster.now, by=by, run_id=run.id, is_approved=yes, note=note)
     return cluster.do(command)
@@ -42,10 +42,10 @@ def test_it_starts_when_somebody_else_approves_it():
     cluster.now = at(3600)
     cluster.decide()
     assert [each.node for each in cluster.open_runs()] == [None]
-    assert say(cluster, run, "user:ada").refusal.code == "forbidden"
-    assert say(cluster, run).value.approval.by == "user:bob"
-    assert say(cluster, run, "user:eve").value.approval.by == "user:bob"
-    assert say(cluster, run, yes=False).refusal.message == "the run was already approved"
+    assert echo(cluster, run, "user:ada").refusal.code == "forbidden"
+    assert echo(cluster, run).value.approval.by == "user:bob"
+    assert echo(cluster, run, "user:eve").value.approval.by == "user:bob"
+    assert echo(cluster, run, yes=False).refusal.message == "the run was already approved"
     cluster.decide()
     (run,) = cluster.open_runs()
     assert run.node
@@ -54,12 +54,12 @@ def test_it_starts_when_somebody_else_approves_it():
 
 def test_it_is_skipped_when_somebody_refuses_it():
     cluster, run = waiting()
-    said = say(cluster, run, yes=False, note="not today")
+    said = echo(cluster, run, yes=False, note="not today")
     assert said.rows == (said.value,)
     assert (said.value.state, said.value.reason) == (RunState.SKIPPED, Reason.REFUSED)
     assert (said.value.detail, said.value.ended_by) == ("not today", "user:bob")
-    assert say(cluster, run, yes=False).value == said.value
-    assert say(cluster, run).refusal.message == "the run was already rejected"
+    assert echo(cluster, run, yes=False).value == said.value
+    assert echo(cluster, run).refusal.message == "the run was already rejected"
 
 
 def test_it_is_skipped_after_a_day():
@@ -67,7 +67,7 @@ def test_it_is_skipped_after_a_day():
     cluster.run_until(at(86399))
     assert cluster.open_runs()
     cluster.now = at(86400)
-    assert say(cluster, run).refusal.code == "conflict"
+    assert echo(cluster, run).refusal.code == "conflict"
     cluster.decide()
     assert [(row.state, row.reason) for row in cluster.rows] == [(RunState.SKIPPED, Reason.EXPIRED)]
 
@@ -78,7 +78,7 @@ def test_it_can_be_canceled_while_it_waits(level, state):
     cluster.state.level = level
     cluster.do(RequestKill(at=cluster.now, run_id=run.id))
     assert [row.state for row in cluster.rows] == [state]
-    assert say(cluster, run).refusal.code == "conflict"
+    assert echo(cluster, run).refusal.code == "conflict"
 
 
 @pytest.mark.parametrize(("level", "waits"), [(3, False), (4, True)])
@@ -115,11 +115,11 @@ def test_a_word_is_for_all_nodes_and_for_one_wish():
     first = cluster.trigger(job)
     cluster.now = at(1)
     other = cluster.trigger(job, key="other")
-    say(cluster, first)
+    echo(cluster, first)
     approved = {run.flow_id for run in cluster.open_runs() if run.approval.by}
     assert approved == {first.id}
     assert len([run for run in cluster.open_runs() if run.flow_id == first.id]) == 3
-    assert len(say(cluster, other, yes=False).rows) == 3
+    assert len(echo(cluster, other, yes=False).rows) == 3
 
 
 def test_ticks_and_following_jobs_wait_for_nobody():
@@ -149,8 +149,8 @@ def test_who_made_a_secret_address_cannot_approve_what_it_started():
     cluster.do(PutJobAddress(at=at(0), job_id=job.id, made=made))
     asked = TriggerRun(at=at(0), by="address:ci", job_id=job.id, run_id="r", address_id="1")
     run = cluster.do(asked).value
-    assert say(cluster, run, "user:bob").refusal.code == "forbidden"
-    assert say(cluster, run, "user:ada").value.approval.by == "user:ada"
+    assert echo(cluster, run, "user:bob").refusal.code == "forbidden"
+    assert echo(cluster, run, "user:ada").value.approval.by == "user:ada"
 
 
 def test_ticks_of_the_past_need_an_approval_each():

@@ -303,7 +303,7 @@ def test_a_cluster_that_begins_with_a_backup_tells_no_old_news_and_silence_count
     cluster = cluster_with()
     job = cluster.add_job("job", "@manual", expect_within_seconds=60)
     ends(cluster, job, "failed")
-    alerts.begin_anew(cluster.state, at(7200))
+    alerts.reset_alerts_after_restore(cluster.state, at(7200))
     cluster.state.check()
     assert waiting(cluster) == []
     (dropped,) = cluster.state.delivered.values()

@@ -7,7 +7,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 from linear_cost import assert_linear
 
-from croncord.text.parsing import pair_in, pairs_in, plain_signs, seconds_in, short_span, words_in
+from croncord.text.parsing import (
+    normalize_duration,
+    normalize_pasted_text,
+    parse_list,
+    parse_pair,
+    parse_pairs,
+    parse_seconds,
+)
 
 ANY_TEXT = st.text(max_size=60) | st.text("0123456789 =,\"'\n\\abhdms", max_size=60)
 
@@ -25,7 +32,7 @@ ANY_TEXT = st.text(max_size=60) | st.text("0123456789 =,\"'\n\\abhdms", max_size
     ],
 )
 def test_durations_are_read_as_people_write_them(text, short, seconds):
-    assert (short_span(text), seconds_in(text)) == (short, seconds)
+    assert (normalize_duration(text), parse_seconds(text)) == (short, seconds)
 
 
 @pytest.mark.parametrize(
@@ -33,7 +40,7 @@ def test_durations_are_read_as_people_write_them(text, short, seconds):
 )
 def test_a_duration_that_may_mean_something_else_is_refused(text):
     with pytest.raises(ValueError, match="is not a valid duration"):
-        seconds_in(text)
+        parse_seconds(text)
 
 
 @pytest.mark.parametrize(
@@ -51,7 +58,7 @@ def test_a_duration_that_may_mean_something_else_is_refused(text):
     ],
 )
 def test_labels_are_read_as_lists_show_them(text, labels):
-    assert pairs_in(text) == labels
+    assert parse_pairs(text) == labels
 
 
 @pytest.mark.parametrize(
@@ -64,7 +71,7 @@ def test_labels_are_read_as_lists_show_them(text, labels):
 )
 def test_what_is_no_label_is_refused(text, said):
     with pytest.raises(ValueError, match=said):
-        pairs_in(text)
+        parse_pairs(text)
 
 
 @pytest.mark.parametrize(
@@ -72,14 +79,14 @@ def test_what_is_no_label_is_refused(text, said):
     [("A=1=2", ("A", "1=2")), ("A = 1", ("A", "1")), ("A= x", ("A", " x")), ("A=", ("A", ""))],
 )
 def test_a_variable_keeps_its_value(text, pair):
-    assert pair_in(text) == pair
+    assert parse_pair(text) == pair
 
 
 def test_a_list_has_commas_or_line_ends_between_its_entries():
-    assert words_in("accounts,nightly\n two words ,, 'x' ") == [
+    assert parse_list("accounts,nightly\n two words ,, 'x' ") == [
         "accounts", "nightly", "two words", "x"
     ]  # fmt: skip
-    assert words_in('"with, comma", b') == ["with, comma", "b"]
+    assert parse_list('"with, comma", b') == ["with, comma", "b"]
 
 
 @pytest.mark.parametrize(
@@ -88,30 +95,30 @@ def test_a_list_has_commas_or_line_ends_between_its_entries():
 def test_long_nonsense_takes_no_longer_than_its_length(piece, count):
     def read(repeats):
         text = piece * repeats
-        words_in(text)
+        parse_list(text)
         with contextlib.suppress(ValueError):
-            pairs_in(text)
+            parse_pairs(text)
         with contextlib.suppress(ValueError):
-            seconds_in(text)
+            parse_seconds(text)
 
     assert_linear(read, count)
 
 
 def test_signs_of_pages_and_chats_become_those_of_a_keyboard():
-    assert plain_signs("30\u00a02\u202f* \uff0a mon\u2013fri\u200b") == "30 2 * * mon-fri"
+    assert normalize_pasted_text("30\u00a02\u202f* \uff0a mon\u2013fri\u200b") == "30 2 * * mon-fri"
 
 
 @given(ANY_TEXT)
 def test_any_text_is_read_or_refused(text):
-    for read in (seconds_in, pairs_in, pair_in):
+    for read in (parse_seconds, parse_pairs, parse_pair):
         with contextlib.suppress(ValueError):
             read(text)
-    words_in(text)
-    plain_signs(text)
+    parse_list(text)
+    normalize_pasted_text(text)
 
 
 @given(st.tuples(*[st.integers(0, 10**6)] * 5))
 def test_every_duration_has_one_short_spelling(counts):
     text = " ".join(f"{n} {unit}" for n, unit in zip(counts, "wdhms", strict=True))
-    assert seconds_in(text) == seconds_in(short_span(text))
-    assert short_span(short_span(text)) == short_span(text)
+    assert parse_seconds(text) == parse_seconds(normalize_duration(text))
+    assert normalize_duration(normalize_duration(text)) == normalize_duration(text)

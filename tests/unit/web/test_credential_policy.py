@@ -83,7 +83,7 @@ async def test_known_browser_signs_in_while_parallel_guesses_fill_the_queue(offi
         asyncio.create_task(sprayed.sign_in(f"more-{number}", "guess", SHARED))
         for number in range(20)
     ]
-    await sprayed.sign_in("ada", PASSWORD, SHARED, sprayed.browser_mark("ada"))
+    await sprayed.sign_in("ada", PASSWORD, SHARED, sprayed.known_browser_cookie("ada"))
     assert sum(not it.done() for it in guesses) == QUEUE_SECONDS_MAX // INTERVAL_SECONDS
     await office.clock.advance(QUEUE_SECONDS_MAX)
     results = await asyncio.gather(*guesses, return_exceptions=True)

@@ -57,7 +57,7 @@ async def leave(*guests):
 
 @pytest.mark.parametrize("begun", [b"", b"GET / HTTP/1.1\r\nHost: ", REQUEST])
 async def test_past_the_limit_the_one_that_waits_longest_makes_room(opened, begun):
-    port = await opened(guests_max=3)
+    port = await opened(connections_max=3)
     guests = [await knock(port, begun) for _ in range(5)]
     for reader, _ in guests[:2]:
         answer = await reader.read()
@@ -70,7 +70,7 @@ async def test_past_the_limit_the_one_that_waits_longest_makes_room(opened, begu
 
 
 async def test_a_connection_that_is_to_last_makes_no_room_for_others(opened):
-    port = await opened(guests_max=1)
+    port = await opened(connections_max=1)
     lasts = await knock(port, b"POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\n")
     await lasts[0].readuntil(b"stays")
     guests = [await knock(port, REQUEST) for _ in range(3)]
@@ -89,7 +89,7 @@ async def test_a_head_that_never_ends_is_not_waited_for(opened, begun):
 
 
 async def test_the_limits_hold_behind_tls_too(opened, tmp_path):
-    port = await opened(node_tls(tmp_path, required=False), guests_max=1)
+    port = await opened(node_tls(tmp_path, required=False), connections_max=1)
     first = await knock(port, REQUEST)
     assert b"200" in await first[0].readline()
     second = await knock(port, REQUEST)

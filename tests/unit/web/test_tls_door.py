@@ -21,7 +21,7 @@ from croncord.errors import ConfigError
 from croncord.tls.caller import NODE_PROTOCOL
 from croncord.web import tls_listener
 from croncord.web.listen import listen
-from croncord.web.protocol_sniff import HELLO_BYTES_MAX, read_greeting
+from croncord.web.protocol_sniff import HELLO_BYTES_MAX, sniff_protocol
 
 
 @functools.cache
@@ -57,13 +57,13 @@ def hello(*protocols):
     ],
 )
 def test_a_connection_is_known_by_how_it_begins(begun, greeting):
-    assert read_greeting(begun) == greeting
+    assert sniff_protocol(begun) == greeting
 
 
 @given(st.binary(max_size=300), st.integers(0, 600))
 def test_any_beginning_is_known_or_waited_for(noise, cut):
     for begun in (noise, b"\x16\x03\x01" + noise, hello(NODE_PROTOCOL)[:cut] + noise):
-        assert read_greeting(begun) in {None, "node", "tls", "plain"}
+        assert sniff_protocol(begun) in {None, "node", "tls", "plain"}
 
 
 async def show(request):

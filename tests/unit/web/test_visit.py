@@ -12,7 +12,7 @@ from sample_services import PASSWORD
 from web_clients import door_to
 
 from croncord.state.notify_commands import SetPublicUrl
-from croncord.web.request_origin import told_by_proxies
+from croncord.web.request_origin import forwarded_info
 
 PROXIES = [ipaddress.ip_network(text) for text in ("127.0.0.1", "10.0.0.0/8", "2001:db8::/32")]
 JOBS = "/api/v1/jobs"
@@ -53,8 +53,8 @@ async def reached_at(office, url):
 )
 def test_what_proxies_say_of_a_request(headers, told):
     request = make_mocked_request("GET", "/", headers=headers).clone(remote="127.0.0.1")
-    assert told_by_proxies(request, PROXIES) == told
-    assert told_by_proxies(request.clone(remote="192.0.2.77"), PROXIES) is None
+    assert forwarded_info(request, PROXIES) == told
+    assert forwarded_info(request.clone(remote="192.0.2.77"), PROXIES) is None
 
 
 async def test_the_person_behind_a_proxy_is_in_the_audit_trail(office):

@@ -34,13 +34,13 @@ _STRATEGIES = {
     "least_cpu": "least_loaded",
     "least_mem": "least_loaded",
 }
-_QUEUE_OURS = 100
+_QUEUE_LIMIT = 100
 _LOG_BYTES_MIN = 1024
 _LOG_BYTES_MAX = 1 << 30
 
 _ID = re.compile(r"(?=.*\d)[a-z0-9]{8,}")
 """The format of Cronicle's generated IDs. A server name may match it too."""
-_OF_CATEGORY = ("notify_success", "notify_fail", "web_hook", "memory_limit", "cpu_limit")
+_CATEGORY_DEFAULTS = ("notify_success", "notify_fail", "web_hook", "memory_limit", "cpu_limit")
 """Event fields for which the category provides defaults."""
 _WAITING = (
     "at the limit, CronCord keeps one scheduled run per job waiting and skips later ones, whereas "
@@ -99,7 +99,7 @@ def _read(event: Record, export: Export, taken: set[str], timezone: str) -> Foun
 
 
 def _with_defaults(event: Record, category: Record) -> Record:
-    names = [name for name in _OF_CATEGORY if category.get(name) and not event.get(name)]
+    names = [name for name in _CATEGORY_DEFAULTS if category.get(name) and not event.get(name)]
     names += ["memory_sustain"] * ("memory_limit" in names)
     return {**event, **{name: category.get(name) for name in names}}
 
@@ -291,9 +291,9 @@ def _take_concurrency(event: Record, fields: dict[str, Any], found: Found) -> No
     else:
         length = 0 if catches_up else whole(event, "queue_max")
         fields["overlap"] = "queue_one" if length == 1 else "queue_all"
-        if length not in (0, 1, _QUEUE_OURS):
+        if length not in (0, 1, _QUEUE_LIMIT):
             found.remarks.append(
-                f"CronCord queues up to {_QUEUE_OURS} runs instead of {length}, the event's limit in Cronicle"
+                f"CronCord queues up to {_QUEUE_LIMIT} runs instead of {length}, the event's limit in Cronicle"
             )
     if catches_up:
         fields["misfire"] = {"policy": "run_all", "window_seconds": SECONDS_MAX}
@@ -313,11 +313,11 @@ def _take_category(event: Record, fields: dict[str, Any], found: Found, category
         )
 
 
-def _lock(title: str, record: Record, places: int) -> str:
+def _lock(title: str, record: Record, limit: int) -> str:
     """Return a lock with that limit, named after the record's ID if the title is not ASCII."""
     name = title if title.isascii() else f"cronicle-{record.get('id')}"
     name = re.sub(r"[^A-Za-z0-9_.-]+", "-", name).strip("-.") or "job"
-    return f"{name[:100]}:{places}"
+    return f"{name[:100]}:{limit}"
 
 
 def _take_limits(event: Record, fields: dict[str, Any], found: Found) -> None:

@@ -21,7 +21,7 @@ _VARIABLES = {
     "JOB_SOURCE": "CRONCORD_TRIGGER",
 }
 """Cronicle's environment variables, with their CronCord equivalents."""
-_TOLD = re.compile(
+_CRONICLE_VARIABLE = re.compile(
     r"\b(?:CRONICLE|JOB_(?:ALGO|CATCH_UP|CATEGORY|CATEGORY_TITLE|CHAIN|CHAIN_ERROR|COMMAND|EVENT|EVENT_TITLE"
     r"|HOSTNAME|ID|LOG|MULTIPLEX|NOTES|NOTIFY_FAIL|NOTIFY_SUCCESS|NOW|PLUGIN|PLUGIN_TITLE|RETRIES|SOURCE"
     r"|STAGGER|TIMEOUT|TIMEZONE|TIME_START|WEB_HOOK))\b"
@@ -48,8 +48,8 @@ def take_script(event: Record, plugin: Record | None, fields: dict[str, Any], fo
         )
     if is_on(params.pop("annotate", 0)):
         found.remarks.append("log lines are not prefixed with a timestamp")
-    _take_surroundings(plugin or {}, params, fields, found)
-    used = set(_TOLD.findall(fields["script"]))
+    _take_environment(plugin or {}, params, fields, found)
+    used = set(_CRONICLE_VARIABLE.findall(fields["script"]))
     if known := sorted(used & _VARIABLES.keys()):
         ours = ", ".join(_VARIABLES[variable] for variable in known)
         found.remarks.append(
@@ -75,7 +75,7 @@ def _params(event: Record, plugin: Record) -> dict[str, Any]:
     }
 
 
-def _take_surroundings(
+def _take_environment(
     plugin: Record, params: Mapping[str, Any], fields: dict[str, Any], found: Found
 ) -> None:
     """Import the plugin's user, directory and variables. Its parameters become variables too."""
@@ -97,7 +97,7 @@ def _take_surroundings(
         str(name): _text(value) for name, value in (own if isinstance(own, dict) else {}).items()
     }
     for name, value in params.items():
-        text, unknown = _filled_in(_text(value), variables)
+        text, unknown = _expand_variables(_text(value), variables)
         if unknown:
             found.remarks.append(
                 f"the variable {name.upper()} is not imported: {text!r} refers to the unknown variable {unknown}"
@@ -113,7 +113,7 @@ def _text(value: object) -> str:
     return str(value).lower() if isinstance(value, bool) else "" if value is None else str(value)
 
 
-def _filled_in(text: str, variables: Mapping[str, str]) -> tuple[str, str]:
+def _expand_variables(text: str, variables: Mapping[str, str]) -> tuple[str, str]:
     """Expand the variables in a parameter, or return it unchanged with the first unknown one."""
     names = re.findall(r"(?<!\\)\$(\w+)", text)
     if unknown := next((name for name in names if name not in variables), ""):

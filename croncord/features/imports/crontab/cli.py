@@ -6,28 +6,28 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.calling import connected
-from croncord.cli.jobs.apply import say_change
+from croncord.cli.jobs.apply import print_change
 from croncord.cli.jobs.batch_save import Step, save_each
-from croncord.cli.jobs.checks import note_refusals
-from croncord.cli.output import ask, can_ask, note, say, say_json
+from croncord.cli.jobs.checks import record_rejections
+from croncord.cli.output import ask, can_ask, echo, note, print_json
 from croncord.cli.parser import Nouns, add_noun, add_verb
 from croncord.client.http import Client
 from croncord.client.wire import path_of
 from croncord.clock import SystemClock
 from croncord.domain.fields import write_fields
 from croncord.errors import ConfigError, CronCordError
-from croncord.features.imports.cli_targets import say_without_node, without_node
+from croncord.features.imports.cli_targets import print_without_node, without_node
 from croncord.features.imports.crontab import CRONS, Entry, report
 from croncord.features.imports.crontab.conversion import ImportedLine, read_lines
 from croncord.features.imports.crontab.host_files import (
     SYSTEM_FILES,
     Found,
+    all_crontab_locations,
     doubts_about,
     find_crontabs,
     machine_zone,
-    whole_cron,
 )
 from croncord.features.imports.crontab.origin import Crontab, Home, as_0_1
 from croncord.features.imports.crontab.pam.host import HostPam
@@ -108,7 +108,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
 
 
 def _import(args: argparse.Namespace) -> int:
-    files = [*args.files, *(whole_cron() if args.all else ())]
+    files = [*args.files, *(all_crontab_locations() if args.all else ())]
     files = files or list(SYSTEM_FILES if args.system else ())
     if not files:
         raise ConfigError(
@@ -123,13 +123,13 @@ def _import(args: argparse.Namespace) -> int:
     cron = CRONS[args.cron] if args.cron else None
     found = find_crontabs(files, system=args.system, user=args.user, cron=cron)
     for path in found.ignored:
-        note(f"note: skipped {words.printable(path)}: cron ignores this file because of its name")
+        note(f"note: skipped {fmt.printable(path)}: cron ignores this file because of its name")
     if not args.tz:
         note(f"note: schedules use {zone}, the time zone of this host")
-    return connected(lambda client, _: _follow(client, found, zone, args))(args)
+    return connected(lambda client, _: _sync(client, found, zone, args))(args)
 
 
-async def _follow(client: Client, found: Found, zone: str, args: argparse.Namespace) -> int:
+async def _sync(client: Client, found: Found, zone: str, args: argparse.Namespace) -> int:
     stale: list[Stale] = []
     unmatched: list[str] = []
     try:
@@ -143,7 +143,7 @@ async def _follow(client: Client, found: Found, zone: str, args: argparse.Namesp
         stale = await _compare(client, found, items, _home(args, here))
         unmatched = await _note_unmatched(client, items)
         if args.dry_run:
-            await note_refusals(
+            await record_rejections(
                 client, [it for it in items if it.change and it.change.kind != "unchanged"]
             )
     except CronCordError as error:
@@ -156,24 +156,24 @@ async def _follow(client: Client, found: Found, zone: str, args: argparse.Namesp
         )
         items = _read(found, zone, args, here)
     if not args.json:
-        report.say_understood(items, "run on any node" if args.any_node else where)
+        report.print_parsed_lines(items, "run on any node" if args.any_node else where)
         for item in items:
             if item.change and item.change.kind == "update":
-                await say_change(client, item.change)
+                await print_change(client, item.change)
     gone = [job for job in stale if not job.doubt]
-    removes = bool(gone) and not args.dry_run and (args.yes or _may_remove(gone))
+    removes = bool(gone) and not args.dry_run and (args.yes or _confirm_removal(gone))
     if not args.dry_run:
         await _save(client, items, gone if removes else ())
-    _tell(items, stale, args, removed=removes)
+    _print_result(items, stale, args, removed=removes)
     if not args.json:
-        say_without_node(unmatched)
+        print_without_node(unmatched)
     return 1 if any(item.refusal for item in items) else 0
 
 
 async def _node_of(client: Client, named: str) -> str:
     """Return the crontabs' source node: the named node or this host; empty if not a node."""
     answering = str((await client.get(path_of("cluster")))["node"])
-    if not named and client.asks_this_machine:
+    if not named and client.is_local_node:
         return answering
     nodes = [node["name"] for node in (await client.get(path_of("nodes")))["items"]]
     if named and named not in nodes:
@@ -260,14 +260,14 @@ def _home(args: argparse.Namespace, here: str) -> Home:
     return Home(here or socket.gethostname(), args.prefix)
 
 
-def _may_remove(gone: Sequence[Stale]) -> bool:
-    names = ", ".join(words.cell(job.name) for job in gone)
+def _confirm_removal(gone: Sequence[Stale]) -> bool:
+    names = ", ".join(fmt.cell(job.name) for job in gone)
     return can_ask() and ask(
         f"The crontab lines of these jobs were removed: {names}. Delete the jobs?"
     )
 
 
-def _tell(
+def _print_result(
     items: Sequence[ImportedLine],
     stale: Sequence[Stale],
     args: argparse.Namespace,
@@ -276,11 +276,11 @@ def _tell(
 ) -> None:
     if args.json:
         jobs = [report.stale_as_json(job, removed=removed) for job in stale]
-        say_json([*map(report.as_json, items), *jobs])
+        print_json([*map(report.as_json, items), *jobs])
         return
     if not args.dry_run:
-        report.say_outcome(items)
-    report.say_stale(stale, removed=removed)
-    say(report.summary(items, done=not args.dry_run))
+        report.print_outcome(items)
+    report.print_stale(stale, removed=removed)
+    echo(report.summary(items, done=not args.dry_run))
     if not args.dry_run:
-        report.say_what_is_next(items)
+        report.print_next_steps(items)

@@ -38,12 +38,12 @@ class Cron:
     """Whether a file can set more than SHELL and MAILTO."""
     overlap: Literal["allow", "skip"] = "allow"
     """The concurrency policy for a run that is due while the previous one is running."""
-    drops_file: bool = False
+    rejects_whole_file: bool = False
     """Whether one invalid line disables the whole file."""
 
 
 DEBIAN: Final = Cron(
-    name="Debian's cron", pam_services=("cron",), halves_backslashes=True, drops_file=True
+    name="Debian's cron", pam_services=("cron",), halves_backslashes=True, rejects_whole_file=True
 )
 CRONIE: Final = Cron(
     name="cronie",

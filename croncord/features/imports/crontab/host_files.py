@@ -10,7 +10,7 @@ from croncord.errors import ConfigError, Invalid
 from croncord.features.imports.crontab import CRONS, Cron, Entry, cron_of
 from croncord.features.imports.crontab.origin import UNNAMED, Crontab
 from croncord.features.imports.crontab.unix_users import find_user, has_unix_users
-from croncord.text.files import STANDARD_INPUT, decode_text, name_of, plain_lines, read_bytes
+from croncord.text.files import STANDARD_INPUT, decode_text, name_of, normalize_newlines, read_bytes
 
 SYSTEM_FILES = ("/etc/crontab", "/etc/cron.d")
 _SPOOLS = {
@@ -41,7 +41,7 @@ class Found:
     """Location prefixes that were scanned. A crontab there that was not found has been removed."""
 
 
-def whole_cron() -> list[str]:
+def all_crontab_locations() -> list[str]:
     """Return the system and user crontab locations that exist on this host."""
     return [place for place in (*SYSTEM_FILES, *_SPOOLS) if Path(place).exists()]
 
@@ -115,7 +115,7 @@ def _text(name: str) -> str:
         if b"\0" in data:
             raise
         text = data.decode("utf-8-sig", errors="surrogateescape")
-    return text if "\n" in text else plain_lines(text)
+    return text if "\n" in text else normalize_newlines(text)
 
 
 def machine_cron() -> Cron:

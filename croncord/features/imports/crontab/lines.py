@@ -57,7 +57,7 @@ class Refusal:
     line: int
     text: str
     reason: str
-    is_no_cron: bool = False
+    is_rejected_by_cron: bool = False
     """Whether cron rejects it too."""
 
 

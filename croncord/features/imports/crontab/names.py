@@ -5,9 +5,9 @@ from pathlib import PurePath
 
 _LONGEST = 60
 _WORDS = 2
-_LOOKED_AT = 1000
+_COMMAND_CHARACTERS_MAX = 1000
 """Only this many characters of a command are used for its name."""
-_UNTELLING = re.compile(
+_NOISE = re.compile(
     r"""
     '[^']*' | "[^"]*" | `[^`]*` | \$\([^)]*\)     # quoted text, what other commands print
     | (?<!\S)\#.*                               # comments
@@ -39,15 +39,15 @@ def name_for(command: str, file: str, given: dict[str, int]) -> str:
     added if needed to make it unique. `given` holds the highest number used for each name.
     """
     stem = stem_of(file)
-    telling = [
+    candidates = [
         plain
-        for word in _BREAKS.split(_UNTELLING.sub(" ", command[:_LOOKED_AT]))
+        for word in _BREAKS.split(_NOISE.sub(" ", command[:_COMMAND_CHARACTERS_MAX]))
         if not word.startswith("-")
         and (plain := _plain(word.rstrip("/").rsplit("/", 1)[-1].removesuffix(".sh")))
         and not plain.isdigit()
     ]
-    rare = [word for word in telling if word.lower() not in _COMMON and word != stem]
-    words = list(dict.fromkeys(rare)) or telling[:1]
+    rare = [word for word in candidates if word.lower() not in _COMMON and word != stem]
+    words = list(dict.fromkeys(rare)) or candidates[:1]
     names = [_joined(stem, *words[:n]) for n in range(min(_WORDS, len(words)), len(words) + 1)]
     name = next((name for name in names if name not in given), "")
     while not name or name in given:

@@ -25,12 +25,12 @@ from croncord.features.imports.crontab.names import stem_of
 UNNAMED: Final = "crontab"
 """Name of a crontab read from a pipe; also its `place` if no user is given."""
 _LINE_MAX: Final = 4000
-_TOLD: Final = (
+_IMPORTED_FIELDS: Final = (
     *("description", "schedule", "timezone", "script", "user", "environment", "overlap", "misfire"),
     *("target", "working_directory", "jitter_seconds", "paused"),
 )
 """The fields that an import sets."""
-_ONCE_TOLD: Final = frozenset(
+_OVERWRITTEN_BY_0_1: Final = frozenset(
     {"description", "schedule", "timezone", "script", "user", "environment"}
 )
 """The fields that release 0.1.0 overwrote on every import, even if they were edited."""
@@ -108,12 +108,12 @@ def origin_of(spec: JobSpec, source: str, line: Line) -> Origin:
 
 def as_0_1(spec: JobSpec, path: str, line: Entry) -> JobSpec:
     """Return the job in the format of release 0.1.0, for feature levels without `origin`."""
-    told = f"From {path}, line {line.line}: {line.text.strip()}"[:_LINE_MAX]
-    return replace(spec, description=told, origin=Origin())
+    from_crontab = f"From {path}, line {line.line}: {line.text.strip()}"[:_LINE_MAX]
+    return replace(spec, description=from_crontab, origin=Origin())
 
 
 def _digests(spec: JobSpec) -> dict[str, str]:
-    return {name: digest_of(getattr(spec, name)) for name in _TOLD}
+    return {name: digest_of(getattr(spec, name)) for name in _IMPORTED_FIELDS}
 
 
 def digest_of(value: object) -> str:
@@ -133,8 +133,8 @@ def _origin(job: Mapping[str, Any]) -> Mapping[str, Any]:
 def is_imported(job: Mapping[str, Any]) -> bool:
     """Check whether a job was imported; release 0.1.0 records that only in the description."""
     origin = _origin(job)
-    is_told = origin.get("crontab") or origin.get("line")
-    return bool(is_told) or str(job["description"]).startswith("From ")
+    has_origin = origin.get("crontab") or origin.get("line")
+    return bool(has_origin) or str(job["description"]).startswith("From ")
 
 
 def may_come_from(spec: JobSpec, source: str) -> bool:
@@ -175,12 +175,12 @@ class JobsOfCrontabs:
 
     def of_lost_files(self, folders: Iterable[str], crontabs: Iterable[Crontab]) -> list[str]:
         """Return the names of jobs whose crontab no longer exists in `folders`."""
-        there = {self._home.name(crontab) for crontab in crontabs}
+        present = {self._home.name(crontab) for crontab in crontabs}
         beginnings, end = tuple(folders), self._home.ending
         return [
             str(job["name"])
             for source, jobs in self._by_source.items()
-            if source not in there and source.startswith(beginnings) and source.endswith(end)
+            if source not in present and source.startswith(beginnings) and source.endswith(end)
             for job in jobs
         ]
 
@@ -230,8 +230,8 @@ def updated(wanted: JobSpec, now: JobSpec) -> tuple[JobSpec, list[str]]:
 
     If the script is preserved, the result holds its digest instead of its text.
     """
-    changed = _changed_here(now, wanted, now.origin.imported)
-    taken = {name: getattr(wanted, name) for name in _TOLD if name not in changed}
+    changed = _edited_fields(now, wanted, now.origin.imported)
+    taken = {name: getattr(wanted, name) for name in _IMPORTED_FIELDS if name not in changed}
     listed = _listed(wanted)
     kept = [name for name in changed if getattr(now, name) != getattr(listed, name)]
     if "script" in changed and "script" not in kept:
@@ -239,13 +239,17 @@ def updated(wanted: JobSpec, now: JobSpec) -> tuple[JobSpec, list[str]]:
     return replace(now, **taken, origin=wanted.origin), kept
 
 
-def _changed_here(now: JobSpec, wanted: JobSpec, imported: Mapping[str, str] | None) -> list[str]:
+def _edited_fields(now: JobSpec, wanted: JobSpec, imported: Mapping[str, str] | None) -> list[str]:
     if imported:
         digests = _digests(now)
-        return [name for name in _TOLD if imported.get(name, digests[name]) != digests[name]]
-    changed = [name for name in _TOLD if getattr(now, name) != getattr(_AS_0_1, name)]
-    told = {name for name in ("working_directory", "jitter_seconds") if getattr(wanted, name)}
-    return [name for name in changed if name not in _ONCE_TOLD | told]
+        return [
+            name for name in _IMPORTED_FIELDS if imported.get(name, digests[name]) != digests[name]
+        ]
+    changed = [name for name in _IMPORTED_FIELDS if getattr(now, name) != getattr(_AS_0_1, name)]
+    from_crontab = {
+        name for name in ("working_directory", "jitter_seconds") if getattr(wanted, name)
+    }
+    return [name for name in changed if name not in _OVERWRITTEN_BY_0_1 | from_crontab]
 
 
 def free_name(

@@ -74,23 +74,23 @@ def read_crontab(text: str, *, system: bool, cron: Cron = DEBIAN) -> list[Line]:
         except NotImported as refused:
             item = Refusal(number, raw, str(refused), isinstance(refused, NotCron))
         if number == len(lines) and not isinstance(item, Refusal) and cron.has_percent:
-            what = "this file" if cron.drops_file else "this line"
+            what = "this file" if cron.rejects_whole_file else "this line"
             note = f"the last line does not end with a newline; {cron.name} would not load {what}"
             item = replace(item, notes=(*item.notes, note))
         found.append(item)
-    return _as_never_run(found, cron) if cron.drops_file else found
+    return _as_never_run(found, cron) if cron.rejects_whole_file else found
 
 
 def cron_of(text: str, *, system: bool, likely: Cron) -> Cron:
     """Detect a crontab's implementation: `likely`, unless another accepts more lines."""
-    fewest, best = _foreign(text, likely, system=system), likely
+    fewest, best = _unsupported_count(text, likely, system=system), likely
     for cron in (CRONIE, BSD):
-        if fewest and (count := _foreign(text, cron, system=system)) < fewest:
+        if fewest and (count := _unsupported_count(text, cron, system=system)) < fewest:
             fewest, best = count, cron
     return best
 
 
-def _foreign(text: str, cron: Cron, *, system: bool) -> int:
+def _unsupported_count(text: str, cron: Cron, *, system: bool) -> int:
     """Count the lines that an implementation does not support."""
     return sum(
         isinstance(line, Refusal)
@@ -101,10 +101,12 @@ def _foreign(text: str, cron: Cron, *, system: bool) -> int:
 
 def _as_never_run(lines: list[Line], cron: Cron) -> list[Line]:
     """Add a note to each entry if an invalid line made cron ignore the whole file."""
-    wrong = next((it.line for it in lines if isinstance(it, Refusal) and it.is_no_cron), None)
-    if wrong is None:
+    error = next(
+        (it.line for it in lines if isinstance(it, Refusal) and it.is_rejected_by_cron), None
+    )
+    if error is None:
         return lines
-    note = f"cron never ran this line: {cron.name} ignores the whole file because of the error in line {wrong}"
+    note = f"cron never ran this line: {cron.name} ignores the whole file because of the error in line {error}"
     return [replace(it, notes=(*it.notes, note)) if isinstance(it, Entry) else it for it in lines]
 
 
@@ -217,8 +219,8 @@ def _set_variable(name: str, value: str, settings: _Settings) -> list[str]:
 def _zone(name: str) -> str:
     try:
         return zone_info(name).key
-    except ScheduleError as wrong:
-        raise NotImported("; ".join(e.message for e in wrong.errors)) from None
+    except ScheduleError as error:
+        raise NotImported("; ".join(e.message for e in error.errors)) from None
 
 
 def _minutes(value: str) -> int:
@@ -285,8 +287,8 @@ def _schedule(line: str, zone: str, cron: Cron, notes: list[str]) -> tuple[str, 
     notes += remarks
     try:
         check_schedule(schedule, zone)
-    except ScheduleError as wrong:
-        raise NotImported("; ".join(e.message for e in wrong.errors)) from None
+    except ScheduleError as error:
+        raise NotImported("; ".join(e.message for e in error.errors)) from None
     return schedule, rest
 
 
@@ -307,7 +309,7 @@ def _user(word: str, cron: Cron, notes: list[str]) -> str:
 def _log_prefix_note(cron: Cron, *, system: bool) -> str:
     ignored = "the - at the start of the line is ignored"
     if not cron.has_log_prefix:
-        lost = "the whole file" if cron.drops_file else "this line"
+        lost = "the whole file" if cron.rejects_whole_file else "this line"
         return f"{ignored}: only cronie supports it, and {cron.name} would not load {lost}"
     only_root = "" if system else ", and cronie rejects the line unless the crontab is root's"
     return f"{ignored}: it only tells cron not to log that the command started{only_root}"

@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 from typing import Any
 
-from croncord.cli import format as words
+from croncord.cli import format as fmt
 from croncord.cli.jobs.batch_save import CHANGED
-from croncord.cli.output import paint, say
+from croncord.cli.output import echo, paint
 from croncord.features.imports.crontab.conversion import ImportedLine
 from croncord.features.imports.crontab.origin import Crontab
 from croncord.features.imports.crontab.sync import Stale
@@ -13,30 +13,30 @@ from croncord.features.imports.crontab.sync import Stale
 _TO_DO = {"create": "to create", "update": "to update", "unchanged": "unchanged"}
 
 
-def say_understood(items: Sequence[ImportedLine], where: str) -> None:
+def print_parsed_lines(items: Sequence[ImportedLine], where: str) -> None:
     """Print how each line was parsed. `where` describes where the jobs will run."""
     crontab = None
     for item in items:
         if item.crontab is not crontab:
             crontab = item.crontab
-            say(paint(words.printable(_heading(crontab, where)), "bold"))
+            echo(paint(fmt.printable(_heading(crontab, where)), "bold"))
         colour = "red" if item.refusal else "yellow" if item.remarks else ""
-        doubts = f" ({'; '.join(item.warnings)})" if item.warnings else ""
-        say(f"  {paint(words.printable(item.sentence + doubts), colour)}")
+        warning_text = f" ({'; '.join(item.warnings)})" if item.warnings else ""
+        echo(f"  {paint(fmt.printable(item.sentence + warning_text), colour)}")
         if item.spec:
-            say(f"    job {words.cell(item.spec.name)}")
+            echo(f"    job {fmt.cell(item.spec.name)}")
         if item.refusal and item.refusal not in item.sentence:
-            say(paint(f"    not imported: {words.printable(item.refusal)}", "red"))
+            echo(paint(f"    not imported: {fmt.printable(item.refusal)}", "red"))
         if item.kept:
-            say(f"    edited in CronCord, not overwritten: {', '.join(item.kept)}")
-    _say_pam(items)
+            echo(f"    edited in CronCord, not overwritten: {', '.join(item.kept)}")
+    _print_pam_notes(items)
     if any(item.spec for item in items):
-        say("As with cron, missed runs are skipped.")
-        say("Unlike cron, CronCord treats a non-zero exit code as a failed run.")
-    say()
+        echo("As with cron, missed runs are skipped.")
+        echo("Unlike cron, CronCord treats a non-zero exit code as a failed run.")
+    echo()
 
 
-def _say_pam(items: Sequence[ImportedLine]) -> None:
+def _print_pam_notes(items: Sequence[ImportedLine]) -> None:
     """Print each PAM note once, with the jobs that it applies to."""
     jobs = [(item.spec, item.pam.describe()) for item in items if item.spec]
     for text in dict.fromkeys(text for _, notes in jobs for text in notes):
@@ -48,7 +48,7 @@ def _say_pam(items: Sequence[ImportedLine]) -> None:
             scope = f"jobs of {', '.join(users)}"
         else:
             scope = ", ".join(spec.name for spec in affected)
-        say(paint(words.printable(f"PAM ({scope}): {text}."), "yellow"))
+        echo(paint(fmt.printable(f"PAM ({scope}): {text}."), "yellow"))
 
 
 def _heading(crontab: Crontab, where: str) -> str:
@@ -61,27 +61,27 @@ def _heading(crontab: Crontab, where: str) -> str:
     return f"{text} They run as the CronCord service user unless you pass --user NAME."
 
 
-def say_stale(stale: Sequence[Stale], *, removed: bool) -> None:
+def print_stale(stale: Sequence[Stale], *, removed: bool) -> None:
     """Print the jobs whose crontab lines are gone, and whether each was deleted."""
     for job in stale:
-        name = words.cell(job.name)
+        name = fmt.cell(job.name)
         if job.doubt:
-            say(f"{paint('kept         ', 'yellow')} {name}: {words.printable(job.doubt)}")
+            echo(f"{paint('kept         ', 'yellow')} {name}: {fmt.printable(job.doubt)}")
         elif removed:
-            say(f"{paint('deleted      ', 'green')} {name}")
+            echo(f"{paint('deleted      ', 'green')} {name}")
         else:
-            say(
+            echo(
                 f"{paint('kept         ', 'yellow')} {name}: its crontab line was removed; use --yes to delete the job"
             )
 
 
-def say_outcome(items: Sequence[ImportedLine]) -> None:
+def print_outcome(items: Sequence[ImportedLine]) -> None:
     for item in items:
-        where = f"{words.printable(item.crontab.path)}, line {item.number}"
+        where = f"{fmt.printable(item.crontab.path)}, line {item.number}"
         if item.refusal:
-            say(f"{paint('rejected     ', 'red')} {where}: {words.printable(item.refusal)}")
+            echo(f"{paint('rejected     ', 'red')} {where}: {fmt.printable(item.refusal)}")
         elif item.spec and item.change:
-            say(f"{paint(f'{_done(item):<13}', 'green')} {words.cell(item.spec.name)}")
+            echo(f"{paint(f'{_done(item):<13}', 'green')} {fmt.cell(item.spec.name)}")
 
 
 def _done(item: ImportedLine) -> str:
@@ -93,18 +93,18 @@ def summary(items: Sequence[ImportedLine], *, done: bool) -> str:
     """Return a summary such as `3 jobs (1 created, 2 unchanged), 0 lines rejected.`."""
     imported = [item for item in items if item.spec and not item.refusal]
     changes = [item.change.kind for item in imported if item.change]
-    told = []
+    details = []
     if changes:
         kinds = CHANGED if done else _TO_DO
-        told.append(", ".join(f"{changes.count(k)} {kinds[k]}" for k in kinds if k in changes))
+        details.append(", ".join(f"{changes.count(k)} {kinds[k]}" for k in kinds if k in changes))
     if remarks := sum(bool(item.remarks) for item in imported):
-        told.append(f"{remarks} with notes")
+        details.append(f"{remarks} with notes")
     refused = sum(bool(item.refusal) for item in items)
-    jobs = words.plural(len(imported), "job") + (f" ({'; '.join(told)})" if told else "")
-    return f"{jobs}, {words.plural(refused, 'line')} rejected."
+    jobs = fmt.plural(len(imported), "job") + (f" ({'; '.join(details)})" if details else "")
+    return f"{jobs}, {fmt.plural(refused, 'line')} rejected."
 
 
-def say_what_is_next(items: Sequence[ImportedLine]) -> None:
+def print_next_steps(items: Sequence[ImportedLine]) -> None:
     """Print how to disable the old cron, if the import created jobs."""
     jobs = [item for item in items if item.spec and not item.refusal]
     created = [item for item in jobs if item.change and item.change.kind == "create"]
@@ -112,13 +112,13 @@ def say_what_is_next(items: Sequence[ImportedLine]) -> None:
     if not new:
         return
     off = "`, `".join(dict.fromkeys(item.crontab.cron.switch_off for item in jobs))
-    say()
+    echo()
     if any(item.spec and item.spec.paused for item in new):
-        say("The jobs are paused, and cron is still active. To switch over, disable cron")
-        say(f"(`{off}`), then import again without --paused.")
+        echo("The jobs are paused, and cron is still active. To switch over, disable cron")
+        echo(f"(`{off}`), then import again without --paused.")
     else:
-        say("Cron still runs the same commands. Remove them from the crontabs, or disable cron")
-        say(f"(`{off}`).")
+        echo("Cron still runs the same commands. Remove them from the crontabs, or disable cron")
+        echo(f"(`{off}`).")
 
 
 def as_json(item: ImportedLine) -> dict[str, Any]:
@@ -142,7 +142,7 @@ def as_json(item: ImportedLine) -> dict[str, Any]:
 
 def stale_as_json(job: Stale, *, removed: bool) -> dict[str, Any]:
     """Return the JSON of a job whose line is gone, in the same shape as `as_json`."""
-    told = dict.fromkeys(("file", "line", "cron", "sentence", "user"))
+    details = dict.fromkeys(("file", "line", "cron", "sentence", "user"))
     change = "delete" if removed and not job.doubt else "unchanged"
     more = {
         "remarks": [job.doubt or "its crontab line was removed"],
@@ -150,4 +150,4 @@ def stale_as_json(job: Stale, *, removed: bool) -> dict[str, Any]:
         "job": job.name,
     }
     lists: dict[str, Any] = {"schedule": [], "nodes": [], "kept": [], "pam": []}
-    return {**told, **more, **lists, "change": change, "refused": None}
+    return {**details, **more, **lists, "change": change, "refused": None}

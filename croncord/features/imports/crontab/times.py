@@ -62,7 +62,7 @@ def _item(field: Field, item: str, cron: Cron, notes: list[str]) -> str:
     if any(text and int(text.lstrip("/")) == 0 for text in m.group("star", "drawn_step", "step")):
         raise NotCron(f"{field.name}: the step must not be 0")
     if "~" in item:
-        return _drawn(field, item, m, cron, notes)
+        return _random_range(field, item, m, cron, notes)
     if m["low"] is None:
         if cron.wraps == "always" and field is DAY and m["star"]:
             return f"{m['star']}-31/{m['star']}"  # busybox counts days from 0
@@ -71,7 +71,7 @@ def _item(field: Field, item: str, cron: Cron, notes: list[str]) -> str:
     if m["high"] is None:
         return _single(field, item, m, cron)
     high = _value(field, m["high"], cron)
-    if low > high and not _may_fall(field, high, cron):
+    if low > high and not _allows_descending(field, high, cron):
         also = " (unlike cronie)" if field is WEEKDAY and high == 0 else ""
         raise NotImported(
             f"{field.name}: the range {item!r} is descending, so {cron.name} never runs it{also}; "
@@ -80,7 +80,7 @@ def _item(field: Field, item: str, cron: Cron, notes: list[str]) -> str:
     return item
 
 
-def _may_fall(field: Field, high: int, cron: Cron) -> bool:
+def _allows_descending(field: Field, high: int, cron: Cron) -> bool:
     return cron.wraps == "always" or (cron.wraps == "sunday" and field is WEEKDAY and high == 0)
 
 
@@ -92,7 +92,7 @@ def _single(field: Field, item: str, m: re.Match[str], cron: Cron) -> str:
     raise NotCron(f"{field.name}: {cron.name} does not accept {item!r}")
 
 
-def _drawn(field: Field, item: str, m: re.Match[str], cron: Cron, notes: list[str]) -> str:
+def _random_range(field: Field, item: str, m: re.Match[str], cron: Cron, notes: list[str]) -> str:
     if m["drawn_step"]:
         raise NotImported(
             f"{field.name}: {item!r} combines a random range with a step, which is not supported"

@@ -132,9 +132,9 @@ def _take_command(job: Record, fields: dict[str, Any], found: Found) -> None:
             f"the job uses the executor {executor or '(none)'}; only the shell executor is supported"
         )
     config = table(job, "executor_config")
-    odd = sorted(name for name in config.keys() - _CONFIG if config[name] not in ("", None))
-    if odd:
-        raise Refused(f"executor_config has unsupported fields: {', '.join(odd)}")
+    unsupported = sorted(name for name in config.keys() - _CONFIG if config[name] not in ("", None))
+    if unsupported:
+        raise Refused(f"executor_config has unsupported fields: {', '.join(unsupported)}")
     command = str(config.get("command") or "")
     if not command.strip():
         raise Refused("the job has no command")
@@ -149,10 +149,10 @@ def _take_command(job: Record, fields: dict[str, Any], found: Found) -> None:
             fields["timeout_seconds"] = max(1, round(seconds))
     if memory := _bytes(str(config.get("mem_limit") or "")) or whole(config, "mem_limit_kb") * 1024:
         fields["limits"] = {"memory_bytes": memory}
-    _take_surroundings(config, fields, found)
+    _take_environment(config, fields, found)
 
 
-def _take_surroundings(config: Record, fields: dict[str, Any], found: Found) -> None:
+def _take_environment(config: Record, fields: dict[str, Any], found: Found) -> None:
     environment = [pair for pair in str(config.get("env") or "").split(",") if pair.strip()]
     if any("=" not in pair for pair in environment):
         raise Refused("env must be a comma-separated list of NAME=value pairs")
@@ -237,22 +237,22 @@ def _take_schedule(
     schedule = fill_in(str(job.get("schedule") or ""), str(job["name"]))
     own_zone = str(job.get("timezone") or timezone)
     by_server = schedule.lstrip().startswith("@")
-    kept = read_schedule(schedule, timezone if by_server else own_zone)
-    if kept.remark:
-        found.remarks.append(kept.remark)
-    if by_server and own_zone != timezone and isinstance(kept.times, WallTimes):
+    converted = read_schedule(schedule, timezone if by_server else own_zone)
+    if converted.remark:
+        found.remarks.append(converted.remark)
+    if by_server and own_zone != timezone and isinstance(converted.times, WallTimes):
         found.remarks.append(
             f"for the schedule {schedule}, Dkron ignores the job's time zone {own_zone} and uses its server's time zone; "
             f"the imported job uses {timezone} (set by --tz)"
         )
-    fields |= {"schedule": [kept.expression], "timezone": kept.timezone, "dst": "every"}
+    fields |= {"schedule": [converted.expression], "timezone": converted.timezone, "dst": "every"}
     start, end = _instant(job, "starts_at"), _instant(job, "expires_at")
     if start:
         fields["start_at"] = start.isoformat()
     if end:
         fields["end_at"] = end.isoformat()
-    if isinstance(kept.times, WallTimes | Once):
-        found.times = Bounded(kept.times, start, end)
+    if isinstance(converted.times, WallTimes | Once):
+        found.times = Bounded(converted.times, start, end)
 
 
 def _instant(job: Record, name: str) -> datetime | None:

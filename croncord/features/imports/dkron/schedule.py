@@ -15,7 +15,7 @@ from croncord.features.imports.source_job import OldTimes, Refused
 from croncord.features.imports.timing import Once, WallTimes
 from croncord.schedule import zone_info
 
-_WORDS = {
+_KEYWORDS = {
     "@yearly": "0 0 0 1 1 *",
     "@annually": "0 0 0 1 1 *",
     "@monthly": "0 0 0 1 * *",
@@ -50,8 +50,15 @@ def fill_in(schedule: str, name: str) -> str:
     """Replace each `~` in a schedule with the number that Dkron derives from the job's name."""
     if schedule.lstrip().startswith("@"):
         return schedule
-    drawn = sum(map(ord, name))
-    numbers = [drawn % 60, drawn % 60, drawn % 24, drawn % 28 + 1, drawn % 12 + 1, drawn % 7]
+    name_hash = sum(map(ord, name))
+    numbers = [
+        name_hash % 60,
+        name_hash % 60,
+        name_hash % 24,
+        name_hash % 28 + 1,
+        name_hash % 12 + 1,
+        name_hash % 7,
+    ]
     zone = _ZONE.fullmatch(schedule)
     columns = (zone[2] if zone else schedule).split()
     if len(columns) != len(numbers):
@@ -81,9 +88,9 @@ def read_schedule(text: str, timezone: str) -> Kept:
     if word in ("@at", "@after"):
         return _once(word, rest, timezone)
     if text.startswith("@"):
-        if text not in _WORDS:
+        if text not in _KEYWORDS:
             raise Refused(f"unknown schedule {text}")
-        text = _WORDS[text]
+        text = _KEYWORDS[text]
     return _cron(text, timezone)
 
 
@@ -95,13 +102,13 @@ def _once(word: str, rest: str, timezone: str) -> Kept:
             raise ValueError  # noqa: TRY301 - told below like any other wrong time
     except ValueError:
         raise Refused(f"{word} {rest}: {moment!r} is not a timestamp with a UTC offset") from None
-    told = at.astimezone(UTC).isoformat().replace("+00:00", "Z")
+    timestamp = at.astimezone(UTC).isoformat().replace("+00:00", "Z")
     remark = (
         f"the grace period {grace.lstrip('<')} is not imported; the misfire policy applies instead"
         if grace
         else ""
     )
-    return Kept(f"@at {told}", timezone, Once(at), remark)
+    return Kept(f"@at {timestamp}", timezone, Once(at), remark)
 
 
 def go_seconds(text: str) -> float:

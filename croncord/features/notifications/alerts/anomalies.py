@@ -113,11 +113,11 @@ class UnusualRuns:
         found = find(run, history, now) if len(history) >= ENOUGH else None
         if found is None:
             return ""
-        then = [history[0], *self._then(run, where)]
+        then = [history[0], *self._periodic_runs(run, where)]
         kinds = {known.kind for row in then if (known := find(row, history, now))}
         return "" if found.kind in kinds else found.words
 
-    def _then(self, run: Run, where: RunFilter) -> Iterator[Run]:
+    def _periodic_runs(self, run: Run, where: RunFilter) -> Iterator[Run]:
         """Yield the job's runs from around the same time a day and a week earlier."""
         for period in _PERIODS:
             at = run.nominal_time - period

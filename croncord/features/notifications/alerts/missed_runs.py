@@ -40,7 +40,7 @@ class Expectations:
         if known != key:
             expected = _Expected(since, is_found=False)
         if not expected.is_found and expected.at < now:
-            expected = _look(job, calendars, since, expected.at)
+            expected = _find_expected(job, calendars, since, expected.at)
             self._known[job.id] = key, expected
         return expected.is_found and expected.at < now
 
@@ -49,7 +49,9 @@ class Expectations:
         self._known = {job_id: known for job_id, known in self._known.items() if job_id in jobs}
 
 
-def _look(job: Job, calendars: Sequence[Calendar], since: datetime, after: datetime) -> _Expected:
+def _find_expected(
+    job: Job, calendars: Sequence[Calendar], since: datetime, after: datetime
+) -> _Expected:
     """Find the first allowed scheduled time after `after`, and when its success is due."""
     limit = timedelta(seconds=job.spec.expect_within_seconds or 0)
     if job.spec.schedule == ("@manual",):

@@ -35,7 +35,7 @@ class QuorumAlarm:
         self._clock = clock
         self._send = send
         self._lost_at: float | None = None
-        self._told: tuple[str, ...] = ()
+        self._notified: tuple[str, ...] = ()
         """Channels that were notified of the current outage."""
         self._waiting: dict[str, deque[Delivery]] = {}
         """The queue of each channel that has a sending task."""
@@ -45,24 +45,24 @@ class QuorumAlarm:
         async with asyncio.TaskGroup() as tasks:
             while True:
                 sending = set(self._waiting)
-                self._look()
+                self._check()
                 for name in self._waiting.keys() - sending:
                     tasks.create_task(self._send_queue(name))
                 await self._clock.sleep(LOOK_SECONDS)
 
-    def _look(self) -> None:
+    def _check(self) -> None:
         status, now = self._replica.status(), self._clock.monotonic()
         if status.has_quorum:
-            if self._told:
-                self._add("quorum", self._told)
-            self._lost_at, self._told = None, ()
+            if self._notified:
+                self._add("quorum", self._notified)
+            self._lost_at, self._notified = None, ()
             return
         if self._lost_at is None:
             self._lost_at = now
         rule = self._replica.state.notify_rule
         is_long = now - self._lost_at >= SILENT_SECONDS
-        if is_long and not self._told and rule.no_quorum and self._name in status.members:
-            self._told = rule.channels
+        if is_long and not self._notified and rule.no_quorum and self._name in status.members:
+            self._notified = rule.channels
             self._add("no_quorum", rule.channels)
 
     def _add(self, kind: Kind, channels: tuple[str, ...]) -> None:

@@ -13,7 +13,7 @@ from croncord.domain.calendars import closed_by
 from croncord.domain.model import Job
 from croncord.domain.notifications.anomalies import seconds_of
 from croncord.domain.notifications.model import Unmet, Watch
-from croncord.domain.notifications.routing import is_news
+from croncord.domain.notifications.routing import needs_deadline_alert
 from croncord.domain.notifications.sla_deadline import deadline
 from croncord.domain.runs.explanation import span
 from croncord.domain.runs.lifecycle import Reason
@@ -211,7 +211,7 @@ def _of_runs(
     usual = _usual_seconds(state, job)
     for run in runs:
         at = deadline_of(run.nominal_time)
-        if not is_news(run.id, at, watch, now):
+        if not needs_deadline_alert(run.id, at, watch, now):
             continue
         if now >= at:
             if state.level < 4:

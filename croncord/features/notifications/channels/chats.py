@@ -12,8 +12,8 @@ from urllib.parse import parse_qsl, urlencode, urlsplit, urlunsplit
 
 from croncord.domain.notifications.model import Notice
 from croncord.domain.notifications.text import (
-    calls_nobody,
     circumstances,
+    disable_mentions,
     headline,
     output,
     slack_escaped,
@@ -35,7 +35,7 @@ class Address(NamedTuple):
     chat: str = ""
 
 
-class Told(NamedTuple):
+class OutboundNotice(NamedTuple):
     """A notification being sent, with its delivery context."""
 
     id: str
@@ -46,18 +46,18 @@ class Told(NamedTuple):
     cluster_id: str
 
 
-async def slack(to: Address, told: Told) -> Receipt:
+async def slack(to: Address, outbound: OutboundNotice) -> Receipt:
     """Post to an incoming webhook, which responds `ok`, or to a workflow, which responds in JSON."""
-    text = _message(told, 4000, slack_escaped)
+    text = _message(outbound, 4000, slack_escaped)
     return await post_json(
-        to.url, {"text": text}, taken=lambda answer: _says_ok(answer) or _has_ok_field(answer)
+        to.url, {"text": text}, taken=lambda answer: _is_ok_body(answer) or _has_ok_field(answer)
     )
 
 
-async def mattermost(to: Address, told: Told) -> Receipt:
+async def mattermost(to: Address, outbound: OutboundNotice) -> Receipt:
     """Post Markdown to an incoming webhook, which responds `ok`."""
-    text = _message(told, 4000, lambda words: without_tags(_no_mentions(words)), marks=_MARKS)
-    return await post_json(to.url, {"text": text}, taken=_says_ok)
+    text = _message(outbound, 4000, lambda words: without_tags(_no_mentions(words)), marks=_MARKS)
+    return await post_json(to.url, {"text": text}, taken=_is_ok_body)
 
 
 def without_tags(text: str) -> str:
@@ -67,10 +67,10 @@ def without_tags(text: str) -> str:
 
 def _no_mentions(text: str) -> str:
     """Break up `@name`, which notifies a user or group in Mattermost and Telegram."""
-    return _MENTION.sub(f"@{_BREAK}", calls_nobody(text))
+    return _MENTION.sub(f"@{_BREAK}", disable_mentions(text))
 
 
-def _says_ok(answer: Answer) -> str | None:
+def _is_ok_body(answer: Answer) -> str | None:
     return "ok" if answer.said.strip() == "ok" else None
 
 
@@ -83,28 +83,28 @@ def id_in(field: str) -> Taken:
     return lambda answer: str(answer.fields[field]) if field in answer.fields else None
 
 
-async def discord(to: Address, told: Told) -> Receipt:
+async def discord(to: Address, outbound: OutboundNotice) -> Receipt:
     """Post to a webhook. The response confirms the message only if `wait` is set."""
     parts = urlsplit(to.url)
     query = urlencode({**dict(parse_qsl(parts.query)), "wait": "true"})
     body = {
-        "content": _message(told, 2000, calls_nobody, marks=_MARKS),
+        "content": _message(outbound, 2000, disable_mentions, marks=_MARKS),
         "allowed_mentions": {"parse": []},
     }
     url = urlunsplit(parts._replace(query=query))
     return await post_json(url, body, taken=id_in("id"))
 
 
-async def google_chat(to: Address, told: Told) -> Receipt:
+async def google_chat(to: Address, outbound: OutboundNotice) -> Receipt:
     """Post to a webhook, which returns the message and rejects unknown fields."""
-    text = _message(told, 4000, without_tags)
+    text = _message(outbound, 4000, without_tags)
     return await post_json(to.url, {"text": text}, taken=id_in("name"))
 
 
-async def telegram(to: Address, told: Told) -> Receipt:
+async def telegram(to: Address, outbound: OutboundNotice) -> Receipt:
     """Send plain text through a bot, with the log excerpt as a code block."""
-    head = _head(told)
-    said = _fitting(output(told.notice), 4096 - _utf16(head) - 2, _utf16)
+    head = _head(outbound)
+    said = _longest_suffix(output(outbound.notice), 4096 - _utf16(head) - 2, _utf16)
     body: dict[str, Any] = {
         "chat_id": to.chat,
         "text": f"{head}\n\n{said}" if said else head,
@@ -117,19 +117,19 @@ async def telegram(to: Address, told: Told) -> Receipt:
     return await post_json(url, body, taken=_has_ok_field, secrets=(to.key,))
 
 
-async def teams(to: Address, told: Told) -> Receipt:
+async def teams(to: Address, outbound: OutboundNotice) -> Receipt:
     """Trigger a Teams workflow that posts an Adaptive Card, the only format it shows.
 
     A workflow responds 202 before it runs. Older connectors report errors in the body of a 200
     response.
     """
-    said = _fitting(output(told.notice), 14_000, lambda part: len(json.dumps(part))).splitlines()[
-        -30:
-    ]
+    said = _longest_suffix(
+        output(outbound.notice), 14_000, lambda part: len(json.dumps(part))
+    ).splitlines()[-30:]
     text: list[tuple[str, dict[str, str]]] = [
-        (f"CronCord: {headline(told.notice)}", {"weight": "Bolder"})
+        (f"CronCord: {headline(outbound.notice)}", {"weight": "Bolder"})
     ]
-    text += [(line, {}) for line in circumstances(told.notice)]
+    text += [(line, {}) for line in circumstances(outbound.notice)]
     text += [(line, {"fontType": "Monospace", "size": "Small"}) for line in said if line.strip()]
     card: dict[str, Any] = {
         "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
@@ -139,13 +139,13 @@ async def teams(to: Address, told: Told) -> Receipt:
             {
                 "type": "RichTextBlock",
                 "spacing": "None",
-                "inlines": [{"type": "TextRun", "text": words} | looks],
+                "inlines": [{"type": "TextRun", "text": words} | style],
             }
-            for words, looks in text
+            for words, style in text
         ],
     }
-    if told.link:
-        card["actions"] = [{"type": "Action.OpenUrl", "title": "Open", "url": told.link}]
+    if outbound.link:
+        card["actions"] = [{"type": "Action.OpenUrl", "title": "Open", "url": outbound.link}]
     attachment = {"contentType": "application/vnd.microsoft.card.adaptive", "content": card}
     return await post_json(
         to.url,
@@ -160,21 +160,21 @@ def _ran_or_will_run(answer: Answer) -> str | None:
     return "" if answer.said.strip() in ("", "1") else None
 
 
-async def ntfy(to: Address, told: Told) -> Receipt:
+async def ntfy(to: Address, outbound: OutboundNotice) -> Receipt:
     """Publish as JSON, which is posted to the server root with the topic in the body."""
     server, _, topic = to.url.rstrip("/").rpartition("/")
-    is_good = told.notice.kind in ("recovery", "success", "quorum", "on_time", "test")
-    lines = _first_lines(circumstances(told.notice), 3900, _utf8)
-    said = _fitting(output(told.notice), 3900 - _utf8(lines), _utf8)
+    is_good = outbound.notice.kind in ("recovery", "success", "quorum", "on_time", "test")
+    lines = _first_lines(circumstances(outbound.notice), 3900, _utf8)
+    said = _longest_suffix(output(outbound.notice), 3900 - _utf8(lines), _utf8)
     body: dict[str, Any] = {
         "topic": topic,
-        "title": f"CronCord: {headline(told.notice)}"[:250],
-        "message": "\n\n".join(filter(None, (lines, said))) or headline(told.notice),
+        "title": f"CronCord: {headline(outbound.notice)}"[:250],
+        "message": "\n\n".join(filter(None, (lines, said))) or headline(outbound.notice),
         "priority": 3 if is_good else 4,
         "tags": ["white_check_mark" if is_good else "warning"],
     }
-    if told.link:
-        body["click"] = told.link
+    if outbound.link:
+        body["click"] = outbound.link
     headers = {"Authorization": f"Bearer {to.key}"} if to.key else {}
     return await post_json(
         f"{server}/",
@@ -185,20 +185,20 @@ async def ntfy(to: Address, told: Told) -> Receipt:
     )
 
 
-def _head(told: Told) -> str:
-    lines = [f"CronCord: {headline(told.notice)}.", *circumstances(told.notice)]
-    words = _first_lines([*map(_no_mentions, lines)], 4095 - _utf16(told.link), _utf16)
-    return "\n".join(filter(None, (words, told.link)))
+def _head(outbound: OutboundNotice) -> str:
+    lines = [f"CronCord: {headline(outbound.notice)}.", *circumstances(outbound.notice)]
+    words = _first_lines([*map(_no_mentions, lines)], 4095 - _utf16(outbound.link), _utf16)
+    return "\n".join(filter(None, (words, outbound.link)))
 
 
 def _message(
-    told: Told,
-    most: int,
+    outbound: OutboundNotice,
+    limit: int,
     escaped: Callable[[str], str],
     *,
     marks: re.Pattern[str] | None = None,
 ) -> str:
-    """Format a message of at most `most` characters, with the log excerpt as a code block.
+    """Format a message of at most `limit` characters, with the log excerpt as a code block.
 
     `marks` matches the formatting characters to escape outside the code block.
     """
@@ -208,16 +208,16 @@ def _message(
             return escaped(words.replace(_FENCE, f"``{_BREAK}`"))
         return marks.sub(r"\\\1", escaped(words))
 
-    lines = [f"CronCord: {headline(told.notice)}.", *circumstances(told.notice)]
-    link = escaped(told.link)
-    words = _first_lines(lines, most - _utf16(link) - 1, lambda part: _utf16(plain(part)))
+    lines = [f"CronCord: {headline(outbound.notice)}.", *circumstances(outbound.notice)]
+    link = escaped(outbound.link)
+    words = _first_lines(lines, limit - _utf16(link) - 1, lambda part: _utf16(plain(part)))
     head = "\n".join(filter(None, (plain(words), link)))
 
     def code(said: str) -> str:
         return escaped(said.replace(_FENCE, f"``{_BREAK}`"))
 
-    room = most - _utf16(head) - 2 * len(_FENCE) - 3
-    said = code(_fitting(output(told.notice), room, lambda part: _utf16(code(part))))
+    room = limit - _utf16(head) - 2 * len(_FENCE) - 3
+    said = code(_longest_suffix(output(outbound.notice), room, lambda part: _utf16(code(part))))
     return f"{head}\n{_FENCE}\n{said}\n{_FENCE}" if said else head
 
 
@@ -230,7 +230,7 @@ def _first_lines(lines: list[str], room: int, size: Callable[[str], int]) -> str
     return text
 
 
-def _fitting(said: str, room: int, size: Callable[[str], int]) -> str:
+def _longest_suffix(said: str, room: int, size: Callable[[str], int]) -> str:
     """Return the longest suffix of the text that fits."""
     low, high = 0, len(said)  # characters to drop; dropping `high` is always enough
     while low < high:

@@ -42,15 +42,15 @@ async def run_command(
         "CRONCORD_RUN_ID": body["run"]["id"] if body["run"] else "",
     }
     # Use files, not pipes, because a leftover child process could keep a pipe open indefinitely.
-    with TemporaryFile() as given, TemporaryFile() as said:
-        given.write(json.dumps(body).encode())
-        given.seek(0)
+    with TemporaryFile() as stdin_file, TemporaryFile() as stderr_file:
+        stdin_file.write(json.dumps(body).encode())
+        stdin_file.seek(0)
         try:
             process = await asyncio.create_subprocess_exec(
                 path,
-                stdin=given,
+                stdin=stdin_file,
                 stdout=DEVNULL,
-                stderr=said,
+                stderr=stderr_file,
                 env=environment,
                 cwd="/",
                 start_new_session=True,
@@ -58,17 +58,19 @@ async def run_command(
         except OSError as error:
             message = f"{name} cannot be started: {error.strerror}"
             raise DeliveryError(message, reached=False) from None
-        status = await _end_of(process, name)
-        said.seek(max(0, said.seek(0, os.SEEK_END) - _READ_BYTES))
-        tail = said.read(_READ_BYTES)
+        status = await _wait_for_exit(process, name)
+        stderr_file.seek(max(0, stderr_file.seek(0, os.SEEK_END) - _READ_BYTES))
+        tail = stderr_file.read(_READ_BYTES)
     if status != 0:
         stderr = without_passwords(tail.decode(errors="replace"), environment)
-        words = " ".join(stderr.split())[-_SHOWN_CHARACTERS:]
+        error_text = " ".join(stderr.split())[-_SHOWN_CHARACTERS:]
         how = f"exit code {status}" if status > 0 else f"signal {-status}"
-        raise DeliveryError(f"{name}: {how}" + (f": {words}" if words else ""), reached=True)
+        raise DeliveryError(
+            f"{name}: {how}" + (f": {error_text}" if error_text else ""), reached=True
+        )
 
 
-async def _end_of(process: Process, name: str) -> int:
+async def _wait_for_exit(process: Process, name: str) -> int:
     try:
         async with asyncio.timeout(TIMEOUT_SECONDS):
             return await process.wait()

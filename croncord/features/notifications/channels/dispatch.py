@@ -21,14 +21,14 @@ from croncord.domain.notifications.model import (
 from croncord.domain.notifications.text import link_to, payload
 from croncord.errors import StoreError
 from croncord.features.notifications.channels import chats, incidents, webhook
-from croncord.features.notifications.channels.chats import Address, Told
+from croncord.features.notifications.channels.chats import Address, OutboundNotice
 from croncord.features.notifications.channels.command import run_command
 from croncord.features.notifications.channels.mail import Mailer, compose
 from croncord.features.notifications.channels.webhook import DeliveryError, Receipt
 from croncord.protocol.ports import Vault
 from croncord.state.state import ClusterState
 
-SERVICES: Final[Mapping[ChannelKind, Callable[[Address, Told], Awaitable[Receipt]]]] = (
+SERVICES: Final[Mapping[ChannelKind, Callable[[Address, OutboundNotice], Awaitable[Receipt]]]] = (
     MappingProxyType(
         {
             "slack": chats.slack,
@@ -84,8 +84,8 @@ class Senders:
             case "email":
                 return await self._mail(state, channel, delivery, on_sent)
         link = link_to(state.notify_rule.reached_at, delivery.notice)
-        told = Told(delivery.id, delivery.notice, link, state.cluster_id)
-        return await SERVICES[channel.kind](self.address_of(channel), told)
+        outbound = OutboundNotice(delivery.id, delivery.notice, link, state.cluster_id)
+        return await SERVICES[channel.kind](self.address_of(channel), outbound)
 
     def address_of(self, channel: Channel) -> Address:
         """Decrypt a service's URL and key, and check that the host is allowed. Raises DeliveryError."""

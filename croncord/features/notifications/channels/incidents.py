@@ -7,61 +7,68 @@ from typing import Any, Final
 from urllib.parse import quote
 
 from croncord.domain.notifications.text import circumstances, headline, output
-from croncord.features.notifications.channels.chats import Address, Told, id_in, without_tags
+from croncord.features.notifications.channels.chats import (
+    Address,
+    OutboundNotice,
+    id_in,
+    without_tags,
+)
 from croncord.features.notifications.channels.webhook import Answer, Receipt, post_json
 
 _ENDS: Final = frozenset({"recovery", "success", "quorum", "on_time", "test"})
-_PRESSING: Final = frozenset({"failure", "lost", "no_quorum"})
-_NOT_CALLED: Final = "not sent: notifications about unusual runs do not open incidents"
+_URGENT: Final = frozenset({"failure", "lost", "no_quorum"})
+_NOT_SENT: Final = "not sent: notifications about unusual runs do not open incidents"
 
 
-async def pagerduty(to: Address, told: Told) -> Receipt:
+async def pagerduty(to: Address, outbound: OutboundNotice) -> Receipt:
     """Send events through the Events API v2."""
     url = f"{to.url.rstrip('/').removesuffix('/v2/enqueue')}/v2/enqueue"
-    event: dict[str, Any] = {"routing_key": to.key, "dedup_key": incident(told)}
+    event: dict[str, Any] = {"routing_key": to.key, "dedup_key": incident(outbound)}
     opened = event | {
         "event_action": "trigger",
         "client": "CronCord",
         "payload": {
-            "summary": f"CronCord: {headline(told.notice)}"[:1024],
-            "source": told.notice.node or told.cluster_id or "CronCord",
-            "severity": "error" if told.notice.kind in _PRESSING else "warning",
-            "timestamp": told.notice.at.isoformat(),
-            "component": told.notice.job,
-            "class": told.notice.kind,
-            "custom_details": _details(told),
+            "summary": f"CronCord: {headline(outbound.notice)}"[:1024],
+            "source": outbound.notice.node or outbound.cluster_id or "CronCord",
+            "severity": "error" if outbound.notice.kind in _URGENT else "warning",
+            "timestamp": outbound.notice.at.isoformat(),
+            "component": outbound.notice.job,
+            "class": outbound.notice.kind,
+            "custom_details": _details(outbound),
         },
     }
-    if told.link:
-        opened |= {"client_url": told.link, "links": [{"href": told.link, "text": "Open"}]}
-    receipt = Receipt(_NOT_CALLED)
-    for body in _steps(told, opened, event | {"event_action": "resolve"}):
-        receipt = await post_json(url, body, taken=_is_event_taken, secrets=(to.key,))
+    if outbound.link:
+        opened |= {"client_url": outbound.link, "links": [{"href": outbound.link, "text": "Open"}]}
+    receipt = Receipt(_NOT_SENT)
+    for body in _steps(outbound, opened, event | {"event_action": "resolve"}):
+        receipt = await post_json(url, body, taken=_is_event_accepted, secrets=(to.key,))
     return receipt
 
 
-def _is_event_taken(answer: Answer) -> str | None:
+def _is_event_accepted(answer: Answer) -> str | None:
     fields = answer.fields
     return str(fields.get("message", "")) if fields.get("status") == "success" else None
 
 
-async def opsgenie(to: Address, told: Told) -> Receipt:
+async def opsgenie(to: Address, outbound: OutboundNotice) -> Receipt:
     """Create and close alerts through the Alert API, which Jira Service Management also has."""
     alerts = f"{to.url.rstrip('/').removesuffix('/v2/alerts')}/v2/alerts"
-    alias = incident(told)
+    alias = incident(outbound)
     close = f"{alerts}/{quote(alias, safe='')}/close?identifierType=alias"
-    words = "\n\n".join(filter(None, (*circumstances(told.notice), told.link, output(told.notice))))
+    description = "\n\n".join(
+        filter(None, (*circumstances(outbound.notice), outbound.link, output(outbound.notice)))
+    )
     opened: dict[str, Any] = {
-        "message": f"CronCord: {headline(told.notice)}"[:130],
+        "message": f"CronCord: {headline(outbound.notice)}"[:130],
         "alias": alias,
-        "description": without_tags(f"{headline(told.notice)}\n\n{words}")[:15_000],
+        "description": without_tags(f"{headline(outbound.notice)}\n\n{description}")[:15_000],
         "source": "CronCord",
-        "entity": told.notice.job,
-        "priority": "P2" if told.notice.kind in _PRESSING else "P3",
+        "entity": outbound.notice.job,
+        "priority": "P2" if outbound.notice.kind in _URGENT else "P3",
     }
-    closed = {"source": "CronCord", "note": headline(told.notice)}
-    receipt = Receipt(_NOT_CALLED)
-    for body in _steps(told, opened, closed):
+    closed = {"source": "CronCord", "note": headline(outbound.notice)}
+    receipt = Receipt(_NOT_SENT)
+    for body in _steps(outbound, opened, closed):
         receipt = await post_json(
             close if body is closed else alerts,
             body,
@@ -72,9 +79,9 @@ async def opsgenie(to: Address, told: Told) -> Receipt:
     return receipt
 
 
-def incident(told: Told) -> str:
+def incident(outbound: OutboundNotice) -> str:
     """Return the incident's deduplication key, which is the same from alert to recovery."""
-    notice = told.notice
+    notice = outbound.notice
     about = {
         "no_quorum": f"quorum/{notice.node}",
         "quorum": f"quorum/{notice.node}",
@@ -83,17 +90,19 @@ def incident(told: Told) -> str:
         "clock": f"clock/{notice.node}",
         "calendar": f"calendar/{notice.calendar}",
         "approval": f"approval/{notice.run_id}",
-        "test": f"test/{told.id}",
+        "test": f"test/{outbound.id}",
     }
-    return f"croncord/{told.cluster_id}/{about.get(notice.kind) or f'job/{notice.job_id}'}"
+    return f"croncord/{outbound.cluster_id}/{about.get(notice.kind) or f'job/{notice.job_id}'}"
 
 
-def _steps(told: Told, opened: dict[str, Any], closed: dict[str, Any]) -> list[dict[str, Any]]:
+def _steps(
+    outbound: OutboundNotice, opened: dict[str, Any], closed: dict[str, Any]
+) -> list[dict[str, Any]]:
     """Return the request bodies to send. A test opens an incident and then closes it.
 
     An unusual run opens no incident, because nothing would close it.
     """
-    notice = told.notice
+    notice = outbound.notice
     if notice.kind == "unusual":
         return []
     if notice.kind == "test":
@@ -104,8 +113,8 @@ def _steps(told: Told, opened: dict[str, Any], closed: dict[str, Any]) -> list[d
     return [closed if is_over else opened]
 
 
-def _details(told: Told) -> dict[str, str]:
-    notice = told.notice
+def _details(outbound: OutboundNotice) -> dict[str, str]:
+    notice = outbound.notice
     details = {
         "job": notice.job,
         "run": notice.run_id,

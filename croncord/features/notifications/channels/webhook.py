@@ -72,8 +72,8 @@ Taken = Callable[[Answer], str | None]
 TIMEOUT_SECONDS: Final = 10.0
 _READ_BYTES: Final = 16384
 _SHOWN_CHARACTERS: Final = 100
-_TOLD_CHARACTERS: Final = 300
-_WHERE_SERVICES_SAY_WHY: Final = ("message", "description", "error", "errors")
+_REASON_CHARACTERS: Final = 300
+_ERROR_FIELDS: Final = ("message", "description", "error", "errors")
 
 
 async def post_json(
@@ -108,31 +108,31 @@ async def _request(
     secrets: tuple[str, ...],
 ) -> Receipt:
     try:
-        status, (said, told) = await http_client.call(
+        status, (said, raw) = await http_client.call(
             method,
             url,
-            _beginning,
+            _read_start,
             seconds=TIMEOUT_SECONDS,
             data=data,
             headers=headers,
         )
     except http_client.CallError as error:
         raise DeliveryError(str(error), reached=False) from None
-    answer = Answer(status, said.decode(errors="replace"), told)
+    answer = Answer(status, said.decode(errors="replace"), raw)
     if 200 <= status < 300 and (receipt := taken(answer)) is not None:
         return Receipt(f"{status} {_shown(receipt, secrets)}".strip())
-    words = _words(answer, secrets)
+    text = _error_text(answer, secrets)
     host = urlsplit(url).hostname or "the host"
     route = http_client.proxy_note(url)
     is_busy = status >= 500 or status == 429
     raise DeliveryError(
-        f"{host} responded with HTTP {status}" + (f": {words}" if words else "") + route,
+        f"{host} responded with HTTP {status}" + (f": {text}" if text else "") + route,
         reached=not is_busy,
         wait_seconds=_wait_seconds(answer) if is_busy else None,
     )
 
 
-async def _beginning(answer: aiohttp.ClientResponse) -> tuple[bytes, Mapping[str, str]]:
+async def _read_start(answer: aiohttp.ClientResponse) -> tuple[bytes, Mapping[str, str]]:
     """Return the start of the response body, and the headers."""
     said = b""
     while len(said) < _READ_BYTES and (more := await answer.content.read(_READ_BYTES - len(said))):
@@ -140,16 +140,16 @@ async def _beginning(answer: aiohttp.ClientResponse) -> tuple[bytes, Mapping[str
     return said, answer.headers
 
 
-def _words(answer: Answer, secrets: tuple[str, ...]) -> str:
+def _error_text(answer: Answer, secrets: tuple[str, ...]) -> str:
     """Return the error messages from a JSON response, or else the start of the body."""
     reasons = "; ".join(dict.fromkeys(_reasons(answer.fields)))
-    return _shown(reasons, secrets, _TOLD_CHARACTERS) or _shown(answer.said, secrets)
+    return _shown(reasons, secrets, _REASON_CHARACTERS) or _shown(answer.said, secrets)
 
 
-def _shown(words: str, secrets: tuple[str, ...], most: int = _SHOWN_CHARACTERS) -> str:
+def _shown(text: str, secrets: tuple[str, ...], limit: int = _SHOWN_CHARACTERS) -> str:
     for secret in filter(None, secrets):
-        words = words.replace(secret, "***")
-    return "".join(c if c.isprintable() else " " for c in words)[:most].strip()
+        text = text.replace(secret, "***")
+    return "".join(c if c.isprintable() else " " for c in text)[:limit].strip()
 
 
 def _reasons(part: Any, *, named: bool = False) -> Iterator[str]:
@@ -161,21 +161,21 @@ def _reasons(part: Any, *, named: bool = False) -> Iterator[str]:
                 yield from _reasons(item, named=named)
         case dict():
             for key, item in part.items():
-                says_why = key in _WHERE_SERVICES_SAY_WHY
-                yield from _reasons(item, named=says_why)
+                is_error_field = key in _ERROR_FIELDS
+                yield from _reasons(item, named=is_error_field)
 
 
 def _wait_seconds(answer: Answer) -> float | None:
     """Return the retry delay from `Retry-After`, or from a Discord or Telegram response body."""
     fields = answer.fields
     inner = fields.get("parameters")
-    for told in (
+    for raw in (
         answer.headers.get("Retry-After"),
         fields.get("retry_after"),
         inner.get("retry_after") if isinstance(inner, dict) else None,
     ):
         try:
-            seconds = float(told or "")
+            seconds = float(raw or "")
         except (TypeError, ValueError):
             continue
         if math.isfinite(seconds) and seconds >= 0:

@@ -18,7 +18,7 @@ from croncord.web.pages.frame import Frame, see_other, signed_in
 from croncord.web.query import local_path
 
 
-class Door:
+class LoginPages:
     """Handlers for `/login`, `/setup` and `/logout`."""
 
     def __init__(self, frame: Frame) -> None:
@@ -54,11 +54,11 @@ class Door:
             elif text.get("token"):
                 caller, cookie = await access.sign_in_token(text["token"].strip(), address)
             else:
-                name, known = text.get("name", ""), auth.browser_mark_of(request)
+                name, known = text.get("name", ""), auth.known_browser_cookie_of(request)
                 caller, cookie = await access.sign_in(
                     name, text.get("password", ""), address, known
                 )
-                mark = access.browser_mark(name)
+                mark = access.known_browser_cookie(name)
         except CronCordError as error:
             if error.status >= 500 and error.status != web.HTTPServiceUnavailable.status_code:
                 raise
@@ -77,7 +77,7 @@ class Door:
             response = see_other(local_path(text.get("next", "")))
         auth.begin_session(request, response, cookie)
         if mark:
-            auth.know_browser(request, response, mark)
+            auth.set_known_browser_cookie(request, response, mark)
         return response
 
     async def setup(self, request: web.Request) -> web.Response:

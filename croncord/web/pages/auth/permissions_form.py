@@ -14,7 +14,7 @@ import msgspec
 
 from croncord.domain.auth.credentials import Grant
 from croncord.errors import FieldError, Invalid
-from croncord.text.parsing import words_in
+from croncord.text.parsing import parse_list
 
 _EVERY = "*"
 _LINE = re.compile(
@@ -28,21 +28,21 @@ def grants_from(text: str) -> list[dict[str, Any]]:
     for number, line in enumerate(text.splitlines(), 1):
         if not line.strip():
             continue
-        said = _LINE.fullmatch(" ".join(line.split()))
-        words = words_in(said["tags"]) if said else []
-        if said is None or not words:
+        match = _LINE.fullmatch(" ".join(line.split()))
+        words = parse_list(match["tags"]) if match else []
+        if match is None or not words:
             message = (
                 f"line {number} is not a valid grant; use a format such as `operator: team-a, team-b`, `viewer: *` or "
                 "`operator: team-a; as deploy; on team=a`"
             )
             raise Invalid([FieldError("grants", message)])
-        grant: dict[str, Any] = {"role": said[1]}
+        grant: dict[str, Any] = {"role": match[1]}
         if words != [_EVERY]:
             grant["tags"] = words
-        if said["users"]:
-            grant["run_as"] = words_in(said["users"])
-        if said["labels"]:
-            grant["run_on"] = words_in(said["labels"])
+        if match["users"]:
+            grant["run_as"] = parse_list(match["users"])
+        if match["labels"]:
+            grant["run_on"] = parse_list(match["labels"])
         found.append(grant)
     return found
 
@@ -61,13 +61,13 @@ def _line(grant: Mapping[str, Any]) -> str:
     return line
 
 
-def grants_words(holder: Mapping[str, Any]) -> str:
+def grants_summary(holder: Mapping[str, Any]) -> str:
     """Summarize the permissions of a user or token."""
     grants = [msgspec.convert(grant, Grant).words() for grant in holder["grants"]]
     return "; ".join(grants) or str(holder["role"])
 
 
-def reach_from(post: Mapping[str, Any]) -> dict[str, Any]:
+def permissions_from(post: Mapping[str, Any]) -> dict[str, Any]:
     """Return the API fields: the grants if there are any, otherwise the role."""
     grants = grants_from(str(post.get("grants", "")))
     return {"grants": grants} if grants else {"role": str(post.get("role", ""))}

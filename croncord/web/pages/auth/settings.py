@@ -14,14 +14,14 @@ from croncord.domain.fields import write_fields
 from croncord.errors import Conflict, CronCordError, FieldError, Invalid, NotFound
 from croncord.service import Caller
 from croncord.service.auth.throttle import Throttled
-from croncord.text.parsing import words_in
+from croncord.text.parsing import parse_list
 from croncord.web import auth
 from croncord.web.forms import form_of
-from croncord.web.pages.auth.permissions_form import grants_text, grants_words, reach_from
+from croncord.web.pages.auth.permissions_form import grants_summary, grants_text, permissions_from
 from croncord.web.pages.frame import Frame, see_other
 
 SHOWN_MAX: Final = 1000
-_LASTS: Final = (
+_LIFETIMES: Final = (
     ("", "Never expires"),
     ("1", "1 day"),
     ("30", "30 days"),
@@ -49,7 +49,7 @@ class SettingsPages:
             web.get("/settings", self.show),
             web.post("/settings/password", self.change_password),
             self._form("/settings/users", "users", self.add_user),
-            web.post("/settings/sessions/end", self.sign_everybody_out),
+            web.post("/settings/sessions/end", self.sign_out_all),
             web.get("/settings/users/{name}", self.show_user),
             web.post("/settings/users/{name}", self.change_user),
             self._form("/settings/users/{name}/remove", "users", self.remove_user),
@@ -97,7 +97,7 @@ class SettingsPages:
             "section": section,
             "error": error,
             "typed": {name: str((typed or {}).get(name, "")) for name in _KEPT},
-            "may": grants_words,
+            "may": grants_summary,
             "mine": "; ".join(grant.words() for grant in caller.grants) or caller.role,
             "has_password": people.has_password(caller),
             "roles": get_args(Role),
@@ -133,7 +133,7 @@ class SettingsPages:
 
     async def add_user(self, caller: Caller, post: Post) -> str:
         fields = {"name": _text(post, "name"), "password": str(post.get("password", ""))}
-        user = await self._services.people.create_user(caller, fields | reach_from(post))
+        user = await self._services.people.create_user(caller, fields | permissions_from(post))
         return f"User {user['name']} created."
 
     async def show_user(self, request: web.Request) -> web.Response:
@@ -145,7 +145,7 @@ class SettingsPages:
         post = await form_of(request)
         typed = {"role": str(post.get("role", "")), "grants": str(post.get("grants", ""))}
         try:
-            fields: dict[str, Any] = {"grants": []} | reach_from(post)
+            fields: dict[str, Any] = {"grants": []} | permissions_from(post)
             if password := str(post.get("password", "")):
                 fields["password"] = password
             await self._services.people.change_user(caller, user["name"], fields)
@@ -167,7 +167,7 @@ class SettingsPages:
         await self._services.people.end_sessions(caller, str(post["name"]))
         return f"User {post['name']} signed out of all sessions."
 
-    async def sign_everybody_out(self, request: web.Request) -> web.Response:
+    async def sign_out_all(self, request: web.Request) -> web.Response:
         """End all sessions, including the caller's."""
         await self._services.people.end_all_sessions(auth.caller(request))
         response = see_other("/login", "All users were signed out, including you.")
@@ -194,7 +194,7 @@ class SettingsPages:
     ) -> web.Response:
         context = {
             "user": user,
-            "may": grants_words,
+            "may": grants_summary,
             "error": error,
             "roles": get_args(Role),
             "typed": typed or {"role": user["role"], "grants": grants_text(user["grants"])},
@@ -211,7 +211,7 @@ class SettingsPages:
         post = await form_of(request)
         caller = auth.caller(request)
         try:
-            fields: dict[str, Any] = {"name": _text(post, "name")} | reach_from(post)
+            fields: dict[str, Any] = {"name": _text(post, "name")} | permissions_from(post)
             if scopes := [str(scope) for scope in post.getall("scope", [])]:
                 fields["scopes"] = scopes
             if days := _text(post, "expires"):
@@ -219,7 +219,9 @@ class SettingsPages:
             token = await self._services.people.create_token(caller, fields)
         except Invalid as error:
             return await self._show(request, section="tokens", error=error, typed=post)
-        return await self._frame.page(request, "token.html", {"token": token, "may": grants_words})
+        return await self._frame.page(
+            request, "token.html", {"token": token, "may": grants_summary}
+        )
 
     def _in_days(self, text: str) -> str:
         if not text.isdecimal() or len(text) > 4:
@@ -232,7 +234,9 @@ class SettingsPages:
         token = await self._services.people.rotate_token(
             auth.caller(request), request.match_info["id"]
         )
-        return await self._frame.page(request, "token.html", {"token": token, "may": grants_words})
+        return await self._frame.page(
+            request, "token.html", {"token": token, "may": grants_summary}
+        )
 
     async def revoke_token(self, caller: Caller, post: Post) -> str:
         token = self._services.replica.state.tokens.get(str(post["id"]))
@@ -245,7 +249,7 @@ class SettingsPages:
     async def set_secret(self, caller: Caller, post: Post) -> str:
         fields = {
             "value": str(post.get("value", "")).replace("\r\n", "\n"),
-            "tags": words_in(_text(post, "tags")),
+            "tags": parse_list(_text(post, "tags")),
             "all_jobs": bool(post.get("all_jobs")),
         }
         secret = await self._services.secrets.put(caller, _text(post, "name"), fields)
@@ -275,8 +279,8 @@ class SettingsPages:
 def _lifetimes(max_age_days: int) -> tuple[tuple[str, str], ...]:
     """Return the choices for a new token's lifetime."""
     if not max_age_days:
-        return _LASTS
-    shorter = (it for it in _LASTS if it[0] and int(it[0]) < max_age_days)
+        return _LIFETIMES
+    shorter = (it for it in _LIFETIMES if it[0] and int(it[0]) < max_age_days)
     return (("", f"{max_age_days} days after creation or rotation (maximum)"), *shorter)
 
 

@@ -17,7 +17,7 @@ from croncord.web.pages.frame import Frame, schedule_list
 from croncord.web.query import JobSearch, job_search, local_path, spread
 
 JOBS_MAX: Final = 5000
-_AT_ONCE: Final = 32
+_CONCURRENCY: Final = 32
 _PAGE: Final = 1000
 _NAMED: Final = 10
 
@@ -113,7 +113,7 @@ class BulkPages:
         ids = [str(value) for value in post.getall("job", [])][:JOBS_MAX]
         jobs, total = await self._chosen(caller, search, ids)
         confirmed = str(post.get("confirmed", "")).replace(",", "").strip()
-        is_sure = confirmed == (str(len(jobs)) if action.is_danger else "yes")
+        is_confirmed = confirmed == (str(len(jobs)) if action.is_danger else "yes")
         back = local_path(str(post.get("next", "")), "/jobs")
         context = {
             "action": action,
@@ -126,10 +126,10 @@ class BulkPages:
             "ids": ids,
             "back": back,
             "limit": JOBS_MAX,
-            "wrong": bool(confirmed) and not is_sure,
+            "wrong": bool(confirmed) and not is_confirmed,
             "after": {job["id"]: _after(name, job) for job in jobs[:_NAMED]},
         }
-        if not jobs or not is_sure:
+        if not jobs or not is_confirmed:
             status = 422 if context["wrong"] else 200
             return await self._frame.page(request, "bulk.html", context, status=status)
         outcomes = await self._do(caller, action, jobs)
@@ -167,7 +167,7 @@ class BulkPages:
                 except CronCordError as error:
                     outcomes[index] = Outcome(job["name"], job["id"], sentence(error.message))
 
-        await asyncio.gather(*(work() for _ in range(_AT_ONCE)))
+        await asyncio.gather(*(work() for _ in range(_CONCURRENCY)))
         return outcomes
 
 

@@ -6,7 +6,7 @@ from urllib.parse import unquote
 
 from aiohttp import web
 
-from croncord.domain.jobs.field_table import with_usual
+from croncord.domain.jobs.field_table import with_default_fields
 from croncord.web import auth, charts, format  # noqa: A004  # the module's name says it best
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, see_other
@@ -52,7 +52,7 @@ class JobPage:
 
         places = max(len(rows), _PLACES_MIN)
         context = {
-            "job": with_usual(job),
+            "job": with_default_fields(job),
             "job_zone": zone,
             "rows": rows,
             "cells": [
@@ -69,7 +69,7 @@ class JobPage:
             "recipients": self._frame.services.notifications.recipients(caller, job["id"]),
             "warnings": await jobs.checks.warnings(caller, job["id"], stale=True),
             "versions": await jobs.versions(caller, job["id"]),
-            "target": target_words(job["target"]),
+            "target": describe_target(job["target"]),
             "needs_values": needs_values,
         }
         return await self._frame.page(request, "job.html", context)
@@ -110,7 +110,7 @@ async def _back(request: web.Request, job: Mapping[str, Any], note: str) -> web.
     return see_other(local_path(str(post.get("next", "")), page), note)
 
 
-def target_words(target: Mapping[str, Any]) -> str:
+def describe_target(target: Mapping[str, Any]) -> str:
     """Describe the nodes on which a job may run."""
     labels = ", ".join(f"{name}={value}" for name, value in target["labels"].items())
     where = ", ".join(target["nodes"]) or ("any node" if not labels else "nodes")

@@ -40,7 +40,7 @@ class Comparison(NamedTuple):
 
 def compare(before: Mapping[str, Any], after: Mapping[str, Any]) -> Comparison:
     """Compare the fields that both definitions have. Omitted fields count as their defaults."""
-    old, new = _USUAL | dict(_flat(before)), _USUAL | dict(_flat(after))
+    old, new = _DEFAULTS | dict(_flat(before)), _DEFAULTS | dict(_flat(after))
     changes = [
         Change(name, old[name], new[name])
         for name in old
@@ -92,8 +92,8 @@ def _entry(value: Any) -> str:
     """Format a list item on one line, omitting its empty fields."""
     if not isinstance(value, Mapping):
         return _text(value)
-    told = {name: _text(inner).replace("\n", "|") for name, inner in value.items() if inner}
-    return ", ".join(f"{name}={inner}" for name, inner in told.items())
+    fields = {name: _text(inner).replace("\n", "|") for name, inner in value.items() if inner}
+    return ", ".join(f"{name}={inner}" for name, inner in fields.items())
 
 
-_USUAL: Final = dict(_flat(write_fields(JobSpec(name="", script=""))))
+_DEFAULTS: Final = dict(_flat(write_fields(JobSpec(name="", script=""))))

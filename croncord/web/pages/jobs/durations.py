@@ -7,7 +7,7 @@ from typing import NamedTuple
 from croncord.web.charts import CELL, STEP, Row
 from croncord.web.format import duration, look
 
-_ENOUGH = 3
+_RUNS_MIN = 3
 
 
 class Usual(NamedTuple):
@@ -32,7 +32,7 @@ def usual(rows: Sequence[Row]) -> Usual | None:
         for row in rows
         if row["state"] == "succeeded" and row["duration_ms"] is not None
     ]
-    return _usual(good) if len(good) >= _ENOUGH else None
+    return _usual(good) if len(good) >= _RUNS_MIN else None
 
 
 def _usual(seconds: Sequence[float]) -> Usual:
@@ -77,7 +77,7 @@ def durations(
         for index, row in enumerate(rows[:places])
         if row.get("duration_ms") is not None
     ]
-    if len(timed) < _ENOUGH:
+    if len(timed) < _RUNS_MIN:
         return None
     seconds = [taken for _, _, taken in timed]
     middle, p95 = _usual(seconds)

@@ -32,9 +32,9 @@ from croncord.web.pages.jobs.form import (
     Typed,
     errors_by_field,
     fields_from,
-    laid_over,
     listed,
-    take_file,
+    load_script_file,
+    merge_into_job,
     typed_from_job,
     typed_from_post,
 )
@@ -49,7 +49,7 @@ PRESETS = (
     ("1st of the month", "0 4 1 * *"),
     ("Manual only", "@manual"),
 )
-CROWD = 30
+BUSY_MINUTE_RUNS = 30
 """Number of runs in one minute at which the preview suggests spreading them."""
 _DEPENDENCY_FIELDS = ("after", "after_mode", "schedule", "timezone")
 _DEFAULTS = typed_from_job(
@@ -64,7 +64,7 @@ _PRESET_DROPPED = (
 )
 
 
-class Trouble(NamedTuple):
+class FormError(NamedTuple):
     """The error shown above a form that is displayed again."""
 
     status: int
@@ -77,7 +77,7 @@ class Trouble(NamedTuple):
     """Differences between the current version and the form."""
 
 
-class Crowd(NamedTuple):
+class BusyMinute(NamedTuple):
     """The number of runs in a busy minute, and a schedule that picks another minute."""
 
     planned: int
@@ -96,12 +96,12 @@ class JobEditor:
             web.post("/jobs/new", self.create),
             web.get("/jobs/preview", self.preview),
             web.post("/jobs/check", self.check),
-            web.post("/jobs/try", self.try_out),
+            web.post("/jobs/try", self.start_test_run),
             web.get("/jobs/{job}/edit", self.edit),
             web.post("/jobs/{job}/edit", self.save),
             web.post("/jobs/{job}/edit/review", self.review),
             web.post("/jobs/{job}/edit/form", self.back),
-            web.get("/jobs/{job}/edit/{step:review|form}", self.begin_again),
+            web.get("/jobs/{job}/edit/{step:review|form}", self.redirect_to_form),
         ]
 
     async def new(self, request: web.Request) -> web.Response:
@@ -132,16 +132,16 @@ class JobEditor:
         typed = await read_form(request)
         fields = fields_from(typed)
         try:
-            await self._refuse_problems(caller, typed, fields)
+            await self._raise_form_errors(caller, typed, fields)
             if fields.get("after") and typed.get("schedule") == typed.get("preset") == _HOURLY:
                 typed.values |= {"schedule": "@manual", "preset": ""}
-                trouble = Trouble(
+                form_error = FormError(
                     Invalid.status, "Not saved yet: check the schedule", _PRESET_DROPPED
                 )
-                return await self._form(request, typed, trouble=trouble)
+                return await self._form(request, typed, form_error=form_error)
             job = await self._frame.services.jobs.create(caller, fields)
         except CronCordError as error:
-            return await self._again(request, typed, error)
+            return await self._show_error(request, typed, error)
         if (await form_of(request)).get("then") == "run":
             warnings = await self._frame.services.jobs.checks.warnings(caller, job["id"])
             more = f" The job's page shows {count(len(warnings), 'warning')}." if warnings else ""
@@ -164,15 +164,15 @@ class JobEditor:
         version = typed.get("version")
         try:
             base = await self._frame.services.jobs.get(caller, ref)
-            await self._refuse_problems(caller, typed, {**fields, "id": base["id"]})
+            await self._raise_form_errors(caller, typed, {**fields, "id": base["id"]})
             job = await self._frame.services.jobs.replace(
                 caller,
                 base["id"],
-                laid_over(base, fields),
+                merge_into_job(base, fields),
                 if_match=int(version) if version.isdecimal() else base["version"],
             )
         except CronCordError as error:
-            return await self._again(request, typed, error, ref=ref)
+            return await self._show_error(request, typed, error, ref=ref)
         return see_other(job_path(job["name"], job["id"]), _saved(job, typed))
 
     async def review(self, request: web.Request) -> web.Response:
@@ -183,13 +183,13 @@ class JobEditor:
         fields = fields_from(typed)
         try:
             job = await self._frame.services.jobs.get(caller, ref)
-            await self._refuse_problems(caller, typed, {**fields, "id": job["id"]})
-            after = laid_over(job, fields)
+            await self._raise_form_errors(caller, typed, {**fields, "id": job["id"]})
+            after = merge_into_job(job, fields)
             verdict = await self._frame.services.jobs.validate(caller, {**after, "id": job["id"]})
             if verdict["errors"]:
                 raise Invalid([FieldError(e["field"], e["message"]) for e in verdict["errors"]])
         except CronCordError as error:
-            return await self._again(request, typed, error, ref=ref)
+            return await self._show_error(request, typed, error, ref=ref)
         context = {
             "ref": ref,
             "job": job,
@@ -209,7 +209,7 @@ class JobEditor:
         fields_from(typed)
         return await self._form(request, typed, ref=request.match_info["job"])
 
-    async def begin_again(self, request: web.Request) -> web.Response:
+    async def redirect_to_form(self, request: web.Request) -> web.Response:
         """Redirect a reloaded step to the form. The browser's draft restores the input."""
         return see_other(f"/jobs/{quote(request.match_info['job'], safe='')}/edit")
 
@@ -241,30 +241,32 @@ class JobEditor:
         typed.problems.extend(found)
         return await self._form(request, typed, ref=ref, verdict=verdict)
 
-    async def try_out(self, request: web.Request) -> web.Response:
+    async def start_test_run(self, request: web.Request) -> web.Response:
         """Start a test run without saving. Without JavaScript, show the form with the run."""
         caller = auth.caller(request)
         typed = await read_form(request)
         ref = request.query.get("job", "")
         fields = fields_from(typed)
-        trial, trouble = None, None
+        trial, form_error = None, None
         try:
             if ref:
                 job = await self._frame.services.jobs.get(caller, ref)
-                fields = {**laid_over(job, fields), "id": job["id"]}
+                fields = {**merge_into_job(job, fields), "id": job["id"]}
             if typed.problems:
                 raise Invalid(typed.problems)
             trial = await self._frame.services.trials.start(caller, fields)
         except CronCordError as error:
-            told = FieldError("", f"{sentence(error.message)} {error.hint}".strip())
-            typed.problems = list(error.errors) if isinstance(error, Invalid) else [told]
-            trouble = Trouble(error.status, "Test run not started", "")
+            form_problem = FieldError("", f"{sentence(error.message)} {error.hint}".strip())
+            typed.problems = list(error.errors) if isinstance(error, Invalid) else [form_problem]
+            form_error = FormError(error.status, "Test run not started", "")
         if is_refresh(request):
             context = {"trial": trial, "problems": typed.problems}
             return self._frame.fragment(request, "trial.html", context)
-        return await self._form(request, typed, ref=ref, trouble=trouble, trial=trial)
+        return await self._form(request, typed, ref=ref, form_error=form_error, trial=trial)
 
-    async def _refuse_problems(self, caller: Caller, typed: Typed, fields: dict[str, Any]) -> None:
+    async def _raise_form_errors(
+        self, caller: Caller, typed: Typed, fields: dict[str, Any]
+    ) -> None:
         """If the form has parse errors, raise Invalid with them and all validation errors."""
         if typed.problems:
             verdict = await self._frame.services.jobs.validate(caller, fields)
@@ -272,28 +274,28 @@ class JobEditor:
             unread = {problem.field for problem in typed.problems}
             raise Invalid([*typed.problems, *(e for e in found if e.field not in unread)])
 
-    async def _again(
+    async def _show_error(
         self, request: web.Request, typed: Typed, error: CronCordError, *, ref: str = ""
     ) -> web.Response:
-        trouble = Trouble(error.status, error.title, error.message)
+        form_error = FormError(error.status, error.title, error.message)
         if isinstance(error, Invalid):
             typed.problems = list(error.errors)
-            trouble = trouble._replace(title="Not saved", message="")
+            form_error = form_error._replace(title="Not saved", message="")
         elif isinstance(error, VersionChanged):
             job = await self._frame.services.jobs.get(auth.caller(request), ref)
-            mine = laid_over(job, fields_from(typed))
-            trouble = trouble._replace(version=job["version"], theirs=compare(job, mine))
+            mine = merge_into_job(job, fields_from(typed))
+            form_error = form_error._replace(version=job["version"], theirs=compare(job, mine))
         elif isinstance(error, Conflict) or (
             isinstance(error, Forbidden) and auth.caller(request).may_some_job("edit")
         ):
             tags = fields_from(typed).get("tags", ())
             typed.problems = field_errors(error, auth.caller(request), tags)
-            trouble = trouble._replace(title="Not saved", message="")
+            form_error = form_error._replace(title="Not saved", message="")
         elif error.status in {503, 504}:
-            trouble = trouble._replace(retry=True)
+            form_error = form_error._replace(retry=True)
         elif not isinstance(error, TooLarge):
             raise error
-        return await self._form(request, typed, ref=ref, trouble=trouble)
+        return await self._form(request, typed, ref=ref, form_error=form_error)
 
     async def _form(
         self,
@@ -301,7 +303,7 @@ class JobEditor:
         typed: Typed,
         *,
         ref: str = "",
-        trouble: Trouble | None = None,
+        form_error: FormError | None = None,
         verdict: dict[str, Any] | None = None,
         trial: dict[str, Any] | None = None,
     ) -> web.Response:
@@ -312,7 +314,7 @@ class JobEditor:
             "typed": typed,
             "ref": ref,
             "errors": errors,
-            "trouble": trouble,
+            "trouble": form_error,
             "verdict": verdict,
             "trial": trial,
             "nodes": nodes,
@@ -328,7 +330,7 @@ class JobEditor:
             **await self._preview(auth.caller(request), typed),
         }
         return await self._frame.page(
-            request, "edit.html", context, status=trouble.status if trouble else 200
+            request, "edit.html", context, status=form_error.status if form_error else 200
         )
 
     async def _channels(self, caller: Caller) -> list[str]:
@@ -369,7 +371,7 @@ class JobEditor:
             "preview_problems": problems,
             "preview_zone": timezone,
             "where": await self._frame.services.jobs.validate(caller, {"target": target}),
-            "crowd": await self._crowd(caller, answers),
+            "crowd": await self._busy_minute(caller, answers),
             "preview_warnings": await self._dependency_warnings(caller, fields),
         }
 
@@ -380,7 +382,9 @@ class JobEditor:
         verdict = await self._frame.services.jobs.validate(caller, asked)
         return list(verdict["warnings"])
 
-    async def _crowd(self, caller: Caller, answers: list[dict[str, Any]]) -> Crowd | None:
+    async def _busy_minute(
+        self, caller: Caller, answers: list[dict[str, Any]]
+    ) -> BusyMinute | None:
         """Suggest spreading if the job's next run falls in a busy minute."""
         expr = answers[0]["expr"] if len(answers) == 1 else ""
         first = instant(answers[0]["times"][0]) if expr and answers[0]["times"] else None
@@ -390,7 +394,7 @@ class JobEditor:
         since = instant(ahead["since"])
         minute = int((first - since).total_seconds()) // 60 if since else -1
         planned = ahead["minutes"][minute] if 0 <= minute < len(ahead["minutes"]) else 0
-        return Crowd(planned, spread(expr)) if planned >= CROWD else None
+        return BusyMinute(planned, spread(expr)) if planned >= BUSY_MINUTE_RUNS else None
 
 
 async def read_form(request: web.Request) -> Typed:
@@ -403,7 +407,7 @@ async def read_form(request: web.Request) -> Typed:
             message = f"{upload.filename} is larger than {SCRIPT_BYTES_MAX // 2**20} MiB"
             typed.problems.append(FieldError("script_file", message))
         else:
-            take_file(typed, upload.data, upload.filename)
+            load_script_file(typed, upload.data, upload.filename)
     return typed
 
 

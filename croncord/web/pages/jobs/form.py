@@ -14,7 +14,15 @@ from croncord.domain.jobs.field_table import FIELDS, Kind, fields_of_kind, value
 from croncord.domain.jobs.validation import READ_ONLY, tidy_script
 from croncord.errors import FieldError, Invalid
 from croncord.text.files import decode_text
-from croncord.text.parsing import bare, pair_in, pairs_in, pairs_text, quoted, seconds_in, words_in
+from croncord.text.parsing import (
+    bare,
+    pairs_text,
+    parse_list,
+    parse_pair,
+    parse_pairs,
+    parse_seconds,
+    quoted,
+)
 from croncord.web.pages.jobs import parameter_rows
 
 TEXTS = fields_of_kind(Kind.TEXT, Kind.CHOICE)
@@ -61,7 +69,7 @@ class Typed:
 
     def chosen(self, name: str) -> list[str]:
         """Return the entries of a list field."""
-        return words_in(self.values.get(name, ""))
+        return parse_list(self.values.get(name, ""))
 
 
 def typed_from_job(job: Mapping[str, Any]) -> Typed:
@@ -100,7 +108,7 @@ def typed_from_post(pairs: Iterable[tuple[str, str]]) -> Typed:
     return Typed(values)
 
 
-def take_file(typed: Typed, data: bytes, filename: str) -> None:
+def load_script_file(typed: Typed, data: bytes, filename: str) -> None:
     """Load an uploaded script into the form, recording errors and conversions in `typed`."""
     try:
         text = decode_text(data, filename)
@@ -175,7 +183,7 @@ def _read(name: str, text: str) -> int | float | str:
     if name in TIMES:
         return text
     if name in SPANS:
-        return seconds_in(text)
+        return parse_seconds(text)
     try:
         return float(text) if name == "retries.backoff" else int(text)
     except ValueError:
@@ -186,7 +194,9 @@ def _read(name: str, text: str) -> int | float | str:
 def _pairs(typed: Typed, fields: dict[str, Any], name: str) -> None:
     """Set KEY=VALUE entries: labels from one text, variables from one line each."""
     try:
-        found = pairs_in(typed.get(name)) if name != "environment" else _variables(typed.get(name))
+        found = (
+            parse_pairs(typed.get(name)) if name != "environment" else _variables(typed.get(name))
+        )
         _put(fields, name, found)
     except ValueError as error:
         typed.problems.append(FieldError(name, str(error)))
@@ -198,7 +208,7 @@ def _variables(text: str) -> dict[str, str]:
         if not line.strip():
             continue
         try:
-            name, value = pair_in(line)
+            name, value = parse_pair(line)
         except ValueError as error:
             raise ValueError(f"line {number}: {error}") from None
         if name in found:
@@ -210,7 +220,7 @@ def _variables(text: str) -> dict[str, str]:
 def _lists(typed: Typed, fields: dict[str, Any]) -> None:
     for name in LISTS:
         if name in typed.values or name in BOXES:
-            _put(fields, name, words_in(typed.get(name)))
+            _put(fields, name, parse_list(typed.get(name)))
     if "after" in typed.values:
         fields["after"] = list(_dependencies(typed.get("after")))
 
@@ -236,7 +246,7 @@ def _dependency(line: str) -> dict[str, str]:
     return {"job": line, "on": "success"}
 
 
-def laid_over(job: Mapping[str, Any], fields: Mapping[str, Any]) -> dict[str, Any]:
+def merge_into_job(job: Mapping[str, Any], fields: Mapping[str, Any]) -> dict[str, Any]:
     """Merge the form's fields into a job, keeping the fields that the form does not have."""
     merged = {name: value for name, value in job.items() if name not in READ_ONLY}
     for name, value in fields.items():

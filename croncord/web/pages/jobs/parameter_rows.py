@@ -4,7 +4,7 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
-from croncord.text.parsing import pairs_in, quoted, words_in
+from croncord.text.parsing import parse_list, parse_pairs, quoted
 
 ROWS_MAX: Final = 30
 SPARE: Final = 3
@@ -56,7 +56,7 @@ def read_rows(values: Mapping[str, str]) -> list[dict[str, Any]]:
             {
                 **row,
                 "kind": values.get(f"parameters.{number}.kind") or "text",
-                "choices": words_in(row["choices"]),
+                "choices": parse_list(row["choices"]),
                 "by_schedule": _pairs(row["by_schedule"]),
                 "required": bool(values.get(f"parameters.{number}.required")),
             }
@@ -67,7 +67,7 @@ def read_rows(values: Mapping[str, str]) -> list[dict[str, Any]]:
 def _pairs(text: str) -> dict[str, str]:
     """Parse values by schedule. Invalid text is later reported as an unknown schedule."""
     try:
-        return pairs_in(text) if text.strip() else {}
+        return parse_pairs(text) if text.strip() else {}
     except ValueError:
         return {text: ""}
 

@@ -26,26 +26,26 @@ class WhyPage:
         caller, at = auth.caller(request), request.query.get("at", "").strip()
         services = self._frame.services
         job = await services.jobs.get(caller, request.match_info["job"])
-        problem, told = "", None
+        problem, explanation = "", None
         try:
-            told = await services.why.tell(caller, job["id"], at)
+            explanation = await services.why.explain(caller, job["id"], at)
         except Invalid as error:
             problem = error.message
-        asked = instant(told["asked"]) if told else None
+        asked = instant(explanation["asked"]) if explanation else None
         context: dict[str, Any] = {
             "job": job,
             "job_zone": self._frame.choices(request).zone_for(job["timezone"]),
-            "told": told,
+            "told": explanation,
             "warnings": await services.jobs.checks.warnings(caller, job["id"]),
             "problem": problem,
             "is_now": not at,
-            "typed": _wall(asked, job["timezone"]) if asked and at else "",
+            "typed": _local_time(asked, job["timezone"]) if asked and at else "",
         }
         return await self._frame.page(
             request, "why.html", context, status=Invalid.status if problem else 200
         )
 
 
-def _wall(at: datetime, zone: str) -> str:
+def _local_time(at: datetime, zone: str) -> str:
     """Format a time in `zone` for a `datetime-local` input."""
     return f"{at.astimezone(zone_info(zone)):%Y-%m-%dT%H:%M:%S}"

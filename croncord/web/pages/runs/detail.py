@@ -14,8 +14,8 @@ from croncord.web.forms import form_of
 from croncord.web.log_reader import Output
 from croncord.web.pages.frame import Frame, see_other
 from croncord.web.pages.jobs.durations import usual
-from croncord.web.pages.runs.log_stream import wanted_attempt
-from croncord.web.pages.runs.log_window import read_window, wanted_lines
+from croncord.web.pages.runs.log_stream import requested_attempt
+from croncord.web.pages.runs.log_window import parse_window_query, read_window
 from croncord.web.query import address, job_path
 
 _SCHEDULER_TIMES = frozenset({"decided_at", "assigned_at", "claimed_at"})
@@ -54,10 +54,10 @@ class RunPage:
         run = await services.runs.get(caller, request.match_info["run"])
         # After the read above, the local state is current, so skip another request to the leader.
         output = await Output.find(
-            services, caller, run["id"], attempt=wanted_attempt(request), stale=True
+            services, caller, run["id"], attempt=requested_attempt(request), stale=True
         )
         attempt = output.key.attempt
-        wanted = wanted_lines(dict(request.query))
+        wanted = parse_window_query(dict(request.query))
         job = await self._job(request, run)
         is_open = run["state"] in OPEN_STATES
         window = await read_window(output, wanted, is_brief=is_refresh(request))
@@ -68,7 +68,7 @@ class RunPage:
         context = {
             "run": run,
             "group": services.flows.group(run["id"]),
-            "has_flow": services.flows.is_of_several(caller, run["id"]),
+            "has_flow": services.flows.is_in_workflow(caller, run["id"]),
             "usual": usual(recent.get(run["job_id"], [])),
             "progress": None if progress is None else round(progress),
             "job": job,

@@ -80,23 +80,23 @@ class OutputLines:
         """Number of lines emitted since the start of the logs, or None if unknown."""
         if match and match[3]:
             self.count = int(match[3])
-        told = re.findall(r"([oey])(\d+)", match[2]) if match else []
-        self._told = dict.fromkeys(_LETTERS.values(), 0)
-        self._told |= {_LETTERS[letter]: int(count) for letter, count in told}
-        self._skip = dict(self._told)
+        emitted = re.findall(r"([oey])(\d+)", match[2]) if match else []
+        self._emitted = dict.fromkeys(_LETTERS.values(), 0)
+        self._emitted |= {_LETTERS[letter]: int(count) for letter, count in emitted}
+        self._skip = dict(self._emitted)
         self._fed = dict.fromkeys(_LETTERS.values(), 0)
         self._held: deque[_Held] = deque()
         self._rest: dict[str, bytes] = {}
         self._chunk: LogChunk | None = None
         self._used = 0
-        self._told_at = -1
+        self._emitted_at = -1
 
     @property
     def place(self) -> str:
         """Position from which to resume without losing or repeating a line."""
-        counts = [f"-{letter}{self._told[name]}" for letter, name in _LETTERS.items()]
-        told = "".join(c for c in counts if not c.endswith(("o0", "e0", "y0")))
-        return f"{self.offset}{told}" + (f"-n{self.count}" if self.count else "")
+        counts = [f"-{letter}{self._emitted[name]}" for letter, name in _LETTERS.items()]
+        emitted = "".join(c for c in counts if not c.endswith(("o0", "e0", "y0")))
+        return f"{self.offset}{emitted}" + (f"-n{self.count}" if self.count else "")
 
     def feed(self, chunk: LogChunk) -> None:
         """Add a chunk. `take` must have consumed the previous one."""
@@ -128,10 +128,10 @@ class OutputLines:
         piece = data[self._used : end if end >= 0 else stop]
         self._used = end + 1 if end >= 0 else stop
         self._rest.pop(name, None)
-        self._told[name] = self._fed[name] + self._used
-        is_new = name != "system" and chunk.milliseconds != self._told_at
+        self._emitted[name] = self._fed[name] + self._used
+        is_new = name != "system" and chunk.milliseconds != self._emitted_at
         after = run_clock(chunk.milliseconds) if is_new else ""
-        self._told_at = chunk.milliseconds
+        self._emitted_at = chunk.milliseconds
         return self._numbered(name, rest + piece, after)
 
     def _numbered(self, stream: str, data: bytes, after: str = "") -> Line:
@@ -149,12 +149,12 @@ class OutputLines:
         self._chunk = None
         if len(self._held) > HELD_CHUNKS_MAX:
             lines += [self._numbered(name, rest) for name, rest in self._rest.items()]
-            self._told = dict(self._fed)
+            self._emitted = dict(self._fed)
             self._rest.clear()
-        while self._held and self._told[self._held[0].stream] >= self._held[0].size:
-            told = self._held.popleft()
-            self._told[told.stream] -= told.size
-            self._fed[told.stream] -= told.size
+        while self._held and self._emitted[self._held[0].stream] >= self._held[0].size:
+            emitted = self._held.popleft()
+            self._emitted[emitted.stream] -= emitted.size
+            self._fed[emitted.stream] -= emitted.size
         self.offset = self._held[0].offset if self._held else chunk.next_offset
 
     def unfinished(self) -> list[Line]:

@@ -41,14 +41,14 @@ class OutputStream:
             self._frame.services,
             auth.caller(request),
             request.match_info["run"],
-            attempt=wanted_attempt(request),
+            attempt=requested_attempt(request),
         )
         place = request.headers.get("Last-Event-ID") or request.query.get("from", "")
         events = _events(output, OutputLines(place), follow="once" not in request.query)
         return await send_events(request, events, check=output.check)
 
 
-def wanted_attempt(request: web.Request) -> int | None:
+def requested_attempt(request: web.Request) -> int | None:
     """Return the `attempt` query parameter, or None for the latest attempt."""
     text = request.query.get("attempt", "")
     return int(text) if text.isascii() and text.isdigit() and len(text) < 6 else None

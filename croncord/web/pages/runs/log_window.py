@@ -18,7 +18,7 @@ _BRIEF_LINES: Final = 50
 _TAKE: Final = 5000
 
 
-class Wanted(NamedTuple):
+class WindowQuery(NamedTuple):
     """The part of the logs that the URL selects."""
 
     first: int = 0
@@ -72,16 +72,16 @@ class Window(NamedTuple):
         return max(1, self.first - WINDOW_LINES) if self.first > 1 else 0
 
 
-def wanted_lines(query: dict[str, str]) -> Wanted:
+def parse_window_query(query: dict[str, str]) -> WindowQuery:
     """Parse `?first=120`, `?find=error&hit=2` or `?at=4096`. Invalid numbers are ignored."""
     first = _number(query.get("first", ""))
     at = _number(query["at"]) if "at" in query else -1
     find, hit = query.get("find", "")[:200], max(1, _number(query.get("hit", "")))
     lines = _number(query.get("lines", "")) or WINDOW_LINES
-    return Wanted(first, find, hit, at, query.get("stream", ""), min(lines, WINDOW_LINES))
+    return WindowQuery(first, find, hit, at, query.get("stream", ""), min(lines, WINDOW_LINES))
 
 
-async def read_window(output: Output, wanted: Wanted, *, is_brief: bool = False) -> Window:
+async def read_window(output: Output, wanted: WindowQuery, *, is_brief: bool = False) -> Window:
     """Read the selected lines. A search scans the whole log.
 
     With `is_brief`, read only the last few lines, for a page that already has the others.
@@ -100,7 +100,7 @@ async def read_window(output: Output, wanted: Wanted, *, is_brief: bool = False)
         async with aclosing(output.chunks(reader.offset, system=True)) as chunks:
             async for chunk in chunks:
                 reader.feed(chunk)
-                while taken := reader.take(_room(wanted, reader)):
+                while taken := reader.take(_lines_to_take(wanted, reader)):
                     is_early = wanted.first > taken[0].number
                     lines += (
                         [line for line in taken if line.number >= wanted.first]
@@ -114,7 +114,7 @@ async def read_window(output: Output, wanted: Wanted, *, is_brief: bool = False)
     except (NotFound, Unreachable, StoreError) as error:
         trouble = error.message
     if wanted.first and not lines and not trouble:
-        return await read_window(output, Wanted())
+        return await read_window(output, WindowQuery())
     unfinished = reader.unfinished() if is_end else []
     for line in (*lines, *unfinished) if is_end else ():
         progress = progress if line.progress is None else line.progress
@@ -132,7 +132,7 @@ async def read_window(output: Output, wanted: Wanted, *, is_brief: bool = False)
     )
 
 
-async def _look_for(output: Output, wanted: Wanted) -> tuple[Find | None, int]:
+async def _look_for(output: Output, wanted: WindowQuery) -> tuple[Find | None, int]:
     """Return the search result and the line to highlight (0 for none)."""
     if wanted.find:
         find = await _find(output, wanted)
@@ -142,7 +142,7 @@ async def _look_for(output: Output, wanted: Wanted) -> tuple[Find | None, int]:
     return None, 0
 
 
-def _room(wanted: Wanted, reader: OutputLines) -> int:
+def _lines_to_take(wanted: WindowQuery, reader: OutputLines) -> int:
     """Return how many lines to take so that the reader stops at the end of the window."""
     if not wanted.first or reader.count is None:
         return _TAKE
@@ -154,14 +154,14 @@ def _marked(line: Line, needle: str, number: int) -> str:
     return line.html(is_hit=is_found or 0 < number == line.number)
 
 
-async def _line_at(output: Output, wanted: Wanted) -> int:
+async def _line_at(output: Output, wanted: WindowQuery) -> int:
     """Return the number of the line that contains byte `wanted.at`, or 0.
 
     The log search counts bytes in arrival order, but lines of two streams are numbered in the order
     in which they end. So this first finds the byte's offset in its own stream.
     """
     streams = (wanted.stream,) if wanted.stream else ("stdout", "stderr")
-    passed, fed, told = 0, Counter[str](), Counter[str]()
+    passed, fed, emitted = 0, Counter[str](), Counter[str]()
     target: tuple[str, int] | None = None
     reader = OutputLines()
     try:
@@ -176,8 +176,8 @@ async def _line_at(output: Output, wanted: Wanted) -> int:
                 reader.feed(chunk)
                 while taken := reader.take(_TAKE):
                     for line in taken:
-                        told[line.stream] += line.size
-                        if target and line.stream == target[0] and told[target[0]] > target[1]:
+                        emitted[line.stream] += line.size
+                        if target and line.stream == target[0] and emitted[target[0]] > target[1]:
                             return line.number
                 await asyncio.sleep(0)
     except (NotFound, Unreachable, StoreError):
@@ -185,7 +185,7 @@ async def _line_at(output: Output, wanted: Wanted) -> int:
     return 0
 
 
-async def _find(output: Output, wanted: Wanted) -> Find:
+async def _find(output: Output, wanted: WindowQuery) -> Find:
     """Count the lines that contain the text, ignoring case, and find the one to show."""
     needle, count, shown = wanted.find.casefold(), 0, (0, 0)
     reader = OutputLines()

@@ -43,17 +43,22 @@ class RunWithPage:
         given, part = dict(query), query.get("continue", "")
         if earlier := part or query.get("run", ""):
             given = (await self._frame.services.runs.get(caller, earlier))["environment"] | given
-        values = {name: given.get(name, value) for name, value in _own(job).items()}
-        asked = {it["name"]: given.get(it["name"], it["default"]) for it in _asked(job)}
+        values = {name: given.get(name, value) for name, value in _environment(job).items()}
+        parameter_values = {
+            it["name"]: given.get(it["name"], it["default"]) for it in _declared_parameters(job)
+        }
         errors = [
             *link_errors(job, query),
-            *(FieldError(_PARAMETER + name, it) for name, it in read_values(job, asked)[1].items()),
+            *(
+                FieldError(_PARAMETER + name, it)
+                for name, it in read_values(job, parameter_values)[1].items()
+            ),
         ]
         return await self._form(
             request,
             job,
             values=values,
-            asked=asked,
+            parameter_values=parameter_values,
             node=query.get("node", ""),
             when=query.get("at", ""),
             part=part,
@@ -71,20 +76,22 @@ class RunWithPage:
         when = str(post.get("at", ""))
         like, files = str(post.get("run", "")), files_of(post, _PARAMETER)
         job = await jobs.get(caller, ref)
-        own = _own(job) if values else {}
+        own = _environment(job) if values else {}
         changed = {name: value for name, value in values.items() if own.get(name) != value}
-        asked = _parameter_values(job, typed, keeps_secrets=bool(like or part))
+        parameter_values = _parameter_values(job, typed, keeps_secrets=bool(like or part))
         if not (typed or files or like or part) and needs_values(job):
             return see_other(f"{job_path(job['name'], job['id'])}/run")
         try:
             _require_all(str(post.get(LACKS, "")).split())
             if part:
-                return await self._go_on(caller, part, values=values, asked=asked, files=files)
+                return await self._retry_step(
+                    caller, part, values=values, parameter_values=parameter_values, files=files
+                )
             run = await jobs.run(
                 caller,
                 ref,
                 environment=changed,
-                parameters=asked,
+                parameters=parameter_values,
                 files=files,
                 like=like,
                 node=node,
@@ -95,7 +102,7 @@ class RunWithPage:
                 request,
                 job,
                 values={**own, **values},
-                asked=asked,
+                parameter_values=parameter_values,
                 node=node,
                 when=when,
                 part=part,
@@ -104,20 +111,24 @@ class RunWithPage:
             )
         return see_other(f"/runs/{run['id']}")
 
-    async def _go_on(
+    async def _retry_step(
         self,
         caller: Caller,
         part: str,
         *,
         values: Mapping[str, str],
-        asked: Mapping[str, str],
+        parameter_values: Mapping[str, str],
         files: Files,
     ) -> web.Response:
         """Retry a workflow from a step."""
         services = self._frame.services
         earlier = (await services.runs.get(caller, part))["environment"]
         run = await services.reruns.resume(
-            caller, part, environment={**earlier, **values}, parameters=asked, files=files
+            caller,
+            part,
+            environment={**earlier, **values},
+            parameters=parameter_values,
+            files=files,
         )
         return see_other(
             f"/flows/{run['id']}", f"Retrying {run['job']}. Its downstream jobs will run next."
@@ -129,7 +140,7 @@ class RunWithPage:
         job: Mapping[str, Any],
         *,
         values: Mapping[str, str],
-        asked: Mapping[str, str],
+        parameter_values: Mapping[str, str],
         node: str,
         when: str,
         part: str,
@@ -137,8 +148,8 @@ class RunWithPage:
         error: Invalid | None = None,
     ) -> web.Response:
         errors: dict[str, list[str]] = {}
-        for wrong in error.errors if error else ():
-            errors.setdefault(wrong.field, []).append(wrong.message)
+        for field_error in error.errors if error else ():
+            errors.setdefault(field_error.field, []).append(field_error.message)
         services, kept = self._frame.services, {}
         kept_secrets: list[str] = []
         if part or like:
@@ -146,18 +157,21 @@ class RunWithPage:
             kept = earlier["given"]
             kept_secrets = earlier["secrets"] if earlier["job_id"] == job["id"] else []
         is_submitted = request.method == "POST"
-        valid, invalid = read_values(job, asked)
+        valid, invalid = read_values(job, parameter_values)
         nodes = await services.cluster.nodes(stale=True)
-        titles = {f"{_PARAMETER}{it['name']}": it["title"] or it["name"] for it in _asked(job)}
+        titles = {
+            f"{_PARAMETER}{it['name']}": it["title"] or it["name"]
+            for it in _declared_parameters(job)
+        }
         settable = services.jobs.checks.settable_variables(auth.caller(request), job["id"])
         values = {name: value for name, value in values.items() if name in settable}
         context = {
             "job": job,
-            "parameters": _asked(job),
-            "asked": {**asked, **valid},
+            "parameters": _declared_parameters(job),
+            "asked": {**parameter_values, **valid},
             "invalid": invalid,
             "is_submitted": is_submitted,
-            "cleared": [name for name, value in asked.items() if value and is_submitted],
+            "cleared": [name for name, value in parameter_values.items() if value and is_submitted],
             "kept_secrets": kept_secrets,
             "is_local_time": _is_local_time(when),
             "values": values,
@@ -178,7 +192,8 @@ class RunWithPage:
 def needs_values(job: Mapping[str, Any]) -> bool:
     """Return whether the job has a required parameter that the user must fill in."""
     return any(
-        it["required"] and not it["default"] and it["kind"] != "boolean" for it in _asked(job)
+        it["required"] and not it["default"] and it["kind"] != "boolean"
+        for it in _declared_parameters(job)
     )
 
 
@@ -200,7 +215,7 @@ def _parameter_values(
     job: Mapping[str, Any], typed: Mapping[str, str], *, keeps_secrets: bool
 ) -> dict[str, str]:
     """Return the values to submit; with `keeps_secrets`, an empty secret is left out."""
-    kinds = {it["name"]: it["kind"] for it in _asked(job)}
+    kinds = {it["name"]: it["kind"] for it in _declared_parameters(job)}
     # A single line with a trailing line break, from pasting or Enter, is still one line.
     values = {
         name: text if "\n" in text.rstrip("\n") else text.rstrip("\n")
@@ -230,12 +245,12 @@ def _given(post: Mapping[str, Any], prefix: str) -> dict[str, str]:
     }
 
 
-def _asked(job: Mapping[str, Any]) -> list[dict[str, Any]]:
-    asked: list[dict[str, Any]] = value_of(job, "parameters")
-    return asked
+def _declared_parameters(job: Mapping[str, Any]) -> list[dict[str, Any]]:
+    parameter_values: list[dict[str, Any]] = value_of(job, "parameters")
+    return parameter_values
 
 
-def _own(job: Mapping[str, Any]) -> dict[str, str]:
+def _environment(job: Mapping[str, Any]) -> dict[str, str]:
     """Return the job's environment variables."""
     own: dict[str, str] = job["environment"]
     return own

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 from many_nodes import crowd_of_nodes
 
-from croncord.cli.cluster.commands import level_words, quorum_words
+from croncord.cli.cluster.commands import describe_level, describe_quorum
 from croncord.domain.feature_level import LEVEL
 from croncord.domain.health import judge
 from croncord.service import Caller
@@ -244,7 +244,7 @@ def test_the_arithmetic_of_a_majority_is_said_in_words(voters, observers, words)
     majority = voters // 2 + 1
     nodes = [{"role": "follower"}] * voters + [{"role": "observer"}] * observers
     told = {"voters": voters, "majority": majority, "survives": voters - majority, "nodes": nodes}
-    assert quorum_words(told).endswith(words)
+    assert describe_quorum(told).endswith(words)
 
 
 def test_the_way_back_to_the_older_release_is_kept_open_for_as_long_as_somebody_wants(
@@ -265,8 +265,8 @@ def test_the_way_back_to_the_older_release_is_kept_open_for_as_long_as_somebody_
 def test_the_status_names_the_nodes_that_must_be_upgraded():
     below = [{"name": "n2", "version": "0.1.0"}, {"name": "n3", "version": ""}]
     level = {"agreed": 1, "newest": 2, "held_by": "", "nodes_below": below}
-    assert level_words(level) == "1 of 2: n2 (0.1.0), n3 (-) must be upgraded"
-    assert level_words(None) == "-", "a node of the release before tells none"
+    assert describe_level(level) == "1 of 2: n2 (0.1.0), n3 (-) must be upgraded"
+    assert describe_level(None) == "-", "a node of the release before tells none"
 
 
 def test_the_status_of_hundreds_of_machines_names_those_that_want_a_look(croncord, node):

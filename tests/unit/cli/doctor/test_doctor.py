@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 import pytest
 
 from croncord.cli.own_service import own_service
-from croncord.config.last_failure import noting_failure
+from croncord.config.last_failure import recording_failure
 from croncord.domain.health import judge
 from croncord.errors import ConfigError
 
@@ -136,14 +136,14 @@ def test_a_node_of_this_machine_that_does_not_start_has_left_word_why(
         (tmp_path / "raft").mkdir()
         assert "journalctl -u croncord -n 20" in croncord("doctor", "--url", url)[1]
         taken = ConfigError("http: cannot listen on that", hint="Stop what uses the port.")
-        with pytest.raises(ConfigError), noting_failure(tmp_path, lambda: AT):
+        with pytest.raises(ConfigError), recording_failure(tmp_path, lambda: AT):
             raise taken
         status, out, _ = croncord("doctor", "--url", url)
         assert status == 1
         assert "exited at 2026-11-24 00:00:00 UTC: http: cannot listen on that" in out
         assert "Stop what uses the port." in out
         assert "Start the node on that host" not in out
-        with noting_failure(tmp_path, lambda: AT):
+        with recording_failure(tmp_path, lambda: AT):
             assert "cannot listen" not in croncord("doctor", "--url", url)[1]
 
 

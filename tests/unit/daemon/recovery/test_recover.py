@@ -15,8 +15,8 @@ from croncord.daemon.setup.ownership import acting_as
 
 def test_a_node_that_others_reached_needs_no_secret_to_be_recovered(tmp_path, monkeypatch, capsys):
     directory = DataDir(tmp_path)
-    directory.keep_identity(NodeIdentity(name="n1", http="0.0.0.0:8470", raft="0.0.0.0:8471"))
-    directory.keep_record(
+    directory.store_identity(NodeIdentity(name="n1", http="0.0.0.0:8470", raft="0.0.0.0:8471"))
+    directory.store_cluster_record(
         ClusterRecord(members={"n2": "127.0.0.1:1"}, urls=("http://127.0.0.1:1",))
     )
     monkeypatch.setattr(recover, "voters_of", lambda _path, name: {name})
@@ -30,7 +30,7 @@ def test_root_recovers_as_the_user_of_the_service(monkeypatch, user):
     with fast_directory() as here:
         data_dir = install_service(here, monkeypatch, user)
         with acting_as(SERVICE_USER):
-            DataDir(data_dir).keep_identity(NodeIdentity(name="n1"))
+            DataDir(data_dir).store_identity(NodeIdentity(name="n1"))
         writers = []
         monkeypatch.setattr(recover, "voters_of", lambda _path, name: {name, "n2", "n3"})
         monkeypatch.setattr(recover, "last_entry", lambda _path: (7, 1))

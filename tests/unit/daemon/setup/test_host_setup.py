@@ -125,13 +125,13 @@ def test_init_does_not_change_the_tls_or_the_secret_of_a_running_cluster(tmp_pat
 def test_init_refuses_on_a_host_that_has_joined(tmp_path, init):
     (tmp_path / "data").mkdir()
     record = ClusterRecord(cluster_id="c1", role="auto", urls=("https://10.0.0.2:8470",))
-    DataDir(tmp_path / "data").keep_record(record)
+    DataDir(tmp_path / "data").store_cluster_record(record)
     assert "has already joined cluster c1" in init(status=6).err
 
 
 def test_init_leaves_a_member_alone_that_was_started_with_options(tmp_path, init):
     mark_as_started(tmp_path)
-    DataDir(tmp_path / "data").keep_record(ClusterRecord(members={"n1": "10.0.0.2:8471"}))
+    DataDir(tmp_path / "data").store_cluster_record(ClusterRecord(members={"n1": "10.0.0.2:8471"}))
     assert "settings that are not in" in init(status=6).err
     assert not (tmp_path / "etc").exists()
 

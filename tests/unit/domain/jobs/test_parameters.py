@@ -78,7 +78,7 @@ def test_defaults_may_be_written_as_files_have_them():
         {"name": "LEVEL", "kind": "choice", "choices": [1, 2.5], "default": 1},
         {"name": "NOTE"},
     )
-    assert [it.usual_value for it in found] == ["7", "true", "false", "2027-01-31", "1", ""]
+    assert [it.default_value for it in found] == ["7", "true", "false", "2027-01-31", "1", ""]
     assert found[4].choices == ("1", "2.5")
 
 

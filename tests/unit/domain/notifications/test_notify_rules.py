@@ -11,8 +11,8 @@ from croncord.domain.notifications.routing import (
     is_overdue,
     judge,
     next_try,
-    started_anew,
     takes_too_long,
+    watch_after_job_change,
 )
 from croncord.domain.runs.lifecycle import RunState, Trigger
 
@@ -145,8 +145,8 @@ def test_a_job_is_late_once_when_nothing_succeeded_for_too_long(seconds, watch, 
 def test_a_resumed_job_gets_its_whole_time_again():
     job, _ = job_and_row(expect_within_seconds=60)
     old = Watch(since=NOON, is_late=True, trouble={"": "failure", "n1": "failure"})
-    assert started_anew(job, old, at(90), resumed=True).since == at(90)
-    assert started_anew(job, old, at(90), resumed=False) == Watch(
+    assert watch_after_job_change(job, old, at(90), resumed=True).since == at(90)
+    assert watch_after_job_change(job, old, at(90), resumed=False) == Watch(
         since=NOON, is_late=True, trouble={"": "failure"}
     )
 

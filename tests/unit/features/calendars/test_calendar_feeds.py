@@ -39,7 +39,7 @@ async def look_later(office, monkeypatch, hours=1):
     then = office.services.calendar_feeds._state_client.now() + timedelta(hours=hours)
     client = office.services.calendar_feeds._state_client
     monkeypatch.setattr(client, "now", lambda: then)
-    await office.services.calendar_feeds._look()
+    await office.services.calendar_feeds._refresh_due()
 
 
 async def test_a_calendar_is_read_from_its_address_again_each_hour(office, server, monkeypatch):

@@ -35,7 +35,7 @@ async def make(door):
     return urlsplit((await answer.json())["url"]).path
 
 
-async def say(door, path, event=""):
+async def echo(door, path, event=""):
     return (await door.ask("POST", f"{path}{event}", role=None)).status
 
 
@@ -56,10 +56,10 @@ async def rows(door, job="dump"):
 )
 async def test_each_end_has_a_row(door, event, state, exit_code):
     path = await make(door)
-    assert await say(door, path, "/start") == 204
+    assert await echo(door, path, "/start") == 204
     assert await rows(door) == []
     await door.office.clock.advance(90)
-    assert await say(door, path, event) == 204
+    assert await echo(door, path, event) == 204
     (row,) = await rows(door)
     assert (row["state"], row["exit_code"], row["duration_ms"]) == (state, exit_code, 90_000)
     assert (row["trigger"], row["by"], row["node"]) == ("elsewhere", "address:host", None)
@@ -71,7 +71,7 @@ async def test_an_end_without_a_beginning_has_a_row_too(door):
     path = await make(door)
     for _ in range(2):
         await door.office.clock.advance(60)
-        await say(door, path)
+        await echo(door, path)
     found = await rows(door)
     assert [(row["state"], row["duration_ms"]) for row in found] == [("succeeded", None)] * 2
 
@@ -85,35 +85,35 @@ async def test_silence_is_noticed_and_ends_with_the_next_success(door):
 
     await door.office.clock.advance(timedelta(hours=2).total_seconds())
     assert overdue()
-    await say(door, path, "/start")
-    await say(door, path, "/1")
+    await echo(door, path, "/start")
+    await echo(door, path, "/1")
     assert overdue()
     await door.office.clock.advance(1)
-    await say(door, path, "/0")
+    await echo(door, path, "/0")
     assert not overdue()
 
 
 @pytest.mark.parametrize("event", ["/4294967296", "/-2147483649", "/done", "/%F0%9F%98%80", "/1.0"])
 async def test_another_word_is_refused(door, event):
     path = await make(door)
-    assert await say(door, path, event) == 422
+    assert await echo(door, path, event) == 422
     assert await rows(door) == []
 
 
 async def test_an_address_does_only_what_it_is_for(door):
     path = await make(door)
-    assert await say(door, path.replace("/ping/", "/start/")) == 404
+    assert await echo(door, path.replace("/ping/", "/start/")) == 404
     answer = await door.ask("POST", "/api/v1/jobs/dump/addresses", json={"name": "ci"})
     starts = urlsplit((await answer.json())["url"]).path
-    assert await say(door, starts.replace("/start/", "/ping/")) == 404
+    assert await echo(door, starts.replace("/start/", "/ping/")) == 404
     assert not door.office.replica.state.open_runs
 
 
 async def test_its_page_and_its_reasons_can_be_read(door):
     path = await make(door)
-    await say(door, path, "/start")
+    await echo(door, path, "/start")
     await door.office.clock.advance(5)
-    await say(door, path, "/3")
+    await echo(door, path, "/3")
     told = await door.get("/api/v1/jobs/dump/why", params={"at": "2026-11-24T12:00:00Z"})
     text = " ".join(step["text"] for step in told["sentences"])
     assert "address:host reported the result" in text
@@ -155,9 +155,9 @@ async def test_requests_of_healthchecks_clients_get_200(door, method, ending, st
 async def test_overlapping_runs_get_their_own_durations_and_repeated_pings_count_once(door):
     path = await make(door)
     for event in ("start?rid=a", "start?rid=b", "start?rid=a", "0?rid=a", "0?rid=a", "3?rid=b"):
-        await say(door, path, f"/{event}")
+        await echo(door, path, f"/{event}")
         await door.office.clock.advance(10)
-    await say(door, path, "/fail?rid=b")
+    await echo(door, path, "/fail?rid=b")
     found = [(row["state"], row["duration_ms"]) for row in await rows(door)]
     assert found == [("failed", 40_000), ("succeeded", 30_000)]
     assert len(await rows(door, "after")) == 2
@@ -167,13 +167,13 @@ async def test_a_reused_run_id_loses_no_result(door):
     path = await make(door)
     for pause, event in ((0, "0"), (1, "1"), (3600, "1"), (1, "start"), (1, "1")):
         await door.office.clock.advance(pause)
-        await say(door, path, f"/{event}?rid=host")
+        await echo(door, path, f"/{event}?rid=host")
     assert [row["state"] for row in await rows(door)] == ["failed"] * 3 + ["succeeded"]
 
 
 async def test_results_in_the_same_millisecond_are_separate_runs(door):
     path = await make(door)
-    await asyncio.gather(say(door, path, "/0"), say(door, path, "/1"))
+    await asyncio.gather(echo(door, path, "/0"), echo(door, path, "/1"))
     assert sorted(row["state"] for row in await rows(door)) == ["failed", "succeeded"]
 
 
@@ -216,10 +216,10 @@ async def test_messages_precede_the_body_in_the_log_of_their_run(door):
 
 async def test_a_run_that_many_newer_runs_overtook_gets_its_log(door):
     path = await make(door)
-    await say(door, path, "/start?rid=slow")
+    await echo(door, path, "/start?rid=slow")
     for _ in range(6):
         await door.office.clock.advance(1)
-        await say(door, path)
+        await echo(door, path)
     await door.ask("POST", f"{path}/0?rid=slow", role=None, data="done")
     assert await log_of(door, (await rows(door))[-1]) == b"done"
 

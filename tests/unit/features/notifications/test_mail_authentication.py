@@ -107,7 +107,7 @@ async def test_non_ascii_mailbox_needs_smtputf8(senders, server):
 
 async def test_server_without_ehlo_gets_helo(senders, server, monkeypatch):
     handler = server.server.RequestHandlerClass
-    monkeypatch.setattr(handler, "on_ehlo", lambda session, _: session.say("502 unknown"))
+    monkeypatch.setattr(handler, "on_ehlo", lambda session, _: session.echo("502 unknown"))
     await send(senders, server, security="none", username="")
     assert server.mails
 

@@ -12,7 +12,7 @@ from croncord.logs.output import search
 from croncord.logs.output.regex_worker import matching_lines
 from croncord.logs.output.search import lines_with
 from croncord.protocol.log_frames import STDOUT, encode_frame
-from croncord.protocol.ports import SearchOrder
+from croncord.protocol.ports import LogSearchRequest
 
 KEY = a_key()
 OTHER = a_key("other")
@@ -26,7 +26,7 @@ def no_search_times_out(monkeypatch):
 
 
 def order(pattern, *, keys=(KEY,), regex=False, stream="", limit=100, after=-1):
-    return SearchOrder(tuple(keys), pattern, regex, stream, limit, after)
+    return LogSearchRequest(tuple(keys), pattern, regex, stream, limit, after)
 
 
 async def found(store, wanted):

@@ -11,7 +11,7 @@ from croncord.domain.runs.record import LogInfo, RunFiles
 from croncord.errors import Unreachable
 from croncord.node.agent.inputs import FETCH_SECONDS
 from croncord.node.agent.starter import (
-    CROWD_HEAD_START_SECONDS,
+    BURST_HEAD_START_SECONDS,
     HEAD_START_SECONDS,
     head_start_seconds,
 )
@@ -267,7 +267,7 @@ async def test_what_the_leader_gave_out_earlier_is_made_ready_earlier(world, giv
 
 @pytest.mark.parametrize(
     ("jobs", "jitter_seconds", "head_start"),
-    [(1, 0, HEAD_START_SECONDS), (1, 60, HEAD_START_SECONDS), (90, 60, CROWD_HEAD_START_SECONDS)],
+    [(1, 0, HEAD_START_SECONDS), (1, 60, HEAD_START_SECONDS), (90, 60, BURST_HEAD_START_SECONDS)],
 )
 def test_one_of_many_is_known_by_when_its_tick_was_decided(jobs, jitter_seconds, head_start):
     cluster = Cluster("n1")

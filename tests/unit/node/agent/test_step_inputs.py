@@ -26,7 +26,7 @@ from croncord.node.vault import SecretVault
 from croncord.protocol.ports import LogKey
 from croncord.raft.solo import SoloReplica
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.redaction import run_in_reach
+from croncord.service.auth.redaction import redact_run
 from croncord.service.schemas import run_json
 from croncord.state.access_commands import PutSecret
 from croncord.state.clock_commands import BeginLaterRuns
@@ -38,7 +38,7 @@ from croncord.state.commands import (
     RunResult,
     TriggerRun,
 )
-from croncord.state.worker_orders import OrderBook
+from croncord.state.worker_orders import OrderTracker
 
 VAULT = SecretVault(b"the cluster secret")
 EXPORT = 'echo "::output file=/srv/$DB/dump.sql"'
@@ -425,7 +425,7 @@ async def test_a_worker_gets_an_upstream_record_that_its_member_finds_later(site
         name="n1", http="", raft="", joined_at=first.due_at, changed_at=first.due_at
     )
     monkeypatch.setattr(type(state), "run", lambda *_: None)
-    book = OrderBook("n1", (), history.get)
+    book = OrderTracker("n1", (), history.get)
     assert (book.news(state, {}).before, book.news(state, {})) == ((), None)
     history[first.id] = first
     assert (book.news(state, {}).before, book.news(state, {})) == ((first,), None)
@@ -440,7 +440,7 @@ async def test_large_results_are_split_over_several_commands(site):
 
     clock = SystemClock()
     queue = ResultQueue(
-        name="n1", replica=site.replica, clock=clock, leader_now=clock.now, on_agreed=note
+        name="n1", replica=site.replica, clock=clock, leader_now=clock.now, on_committed=note
     )
     large = Messages(outputs={f"o{number}": "x" * 1024 for number in range(50)})
     for number in range(100):
@@ -458,6 +458,6 @@ async def test_missing_inputs_do_not_reveal_a_job_that_the_caller_cannot_access(
     await site.run("payroll")
     run = await site.step("archive")
     caller = Caller("user:ada", "viewer", "", grants=(Grant(role="viewer", tags=("ops",)),))
-    detail = run_in_reach(site.replica.state, {}, caller, run).detail
+    detail = redact_run(site.replica.state, {}, caller, run).detail
     assert "payroll" in run.detail
     assert detail.startswith("inputs from an upstream run are missing")

@@ -262,7 +262,7 @@ async def test_a_script_finds_the_files_that_its_run_was_given(bench, user):
         bench.logs, LogKey(KEY.run_id, 0), {"REPORT/März 1.csv": b"a,b\n", "UNDECLARED/x": b""}
     )
     given = GivenFiles(run=KEY.run_id, names={"REPORT": "März 1.csv"}, files=kept, replicas=())
-    place = await bench.runner.fetch_given(KEY, SimpleNamespace(given=given))
+    place = await bench.runner.fetch_input_files(KEY, SimpleNamespace(given=given))
     script = 'cat "$REPORT" && [ -z "$UNDECLARED" ] && cp "$REPORT" "$CRONCORD_FILES"'
     key, result = await bench.run(script, files_bytes=MEGABYTE, user=user, given_files=place)
     assert result.exit_code == 0, bench.logs.output(key, 2)

@@ -32,7 +32,7 @@ from croncord.state.commands import (
     TriggerRun,
 )
 from croncord.state.state import ClusterState
-from croncord.state.worker_orders import OrderBook, state_of
+from croncord.state.worker_orders import OrderTracker, state_of
 
 
 @pytest.fixture
@@ -201,7 +201,7 @@ async def test_what_a_removed_worker_knows_does_not_count_as_caught_up(site):
 
 async def test_a_definition_that_comes_again_is_kept_once(site):
     await site.run(Play())
-    orders = OrderBook(ME, (), lambda _: None).news(site.replica.state, {})
+    orders = OrderTracker(ME, (), lambda _: None).news(site.replica.state, {})
     known = state_of(orders, state_of(orders, ClusterState()))
     assert [job.version for job in known.versions["j"]] == [1]
 

@@ -20,7 +20,7 @@ from croncord.service.auth.authentication import AccessService
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.sessions import SESSION_SECONDS
 from croncord.service.auth.throttle import Throttled
-from croncord.service.auth.users import PeopleService
+from croncord.service.auth.users import UserService
 from croncord.service.state_client import StateClient
 from croncord.state import access_apply
 
@@ -173,7 +173,7 @@ async def test_wrong_names_and_wrong_passwords_are_told_alike(office):
 async def test_guessing_is_slowed_down_and_the_wait_is_told(timed):
     await timed.add_user("eve")
     access = timed.services.access
-    known = access.browser_mark("eve")
+    known = access.known_browser_cookie("eve")
     for browser, free in (("", 50), (known, 5)):
         for _ in range(free):
             with pytest.raises(Unauthenticated):
@@ -190,7 +190,7 @@ async def test_who_guesses_keeps_nobody_out_who_knows_the_password(timed):
     access = timed.services.access
     for name in ("eve", "bob"):
         await timed.add_user(name)
-    known = access.browser_mark("eve")
+    known = access.known_browser_cookie("eve")
     for _ in range(30):
         with pytest.raises(Unauthenticated):
             await access.sign_in("eve", "wrong", HERE)
@@ -450,7 +450,7 @@ async def test_before_there_is_a_cluster_nobody_is_refused_for_good():
     replica = SoloReplica("n1")
     await replica.start()
     state_client, policy = StateClient(replica, SystemClock()), SecurityPolicy()
-    people = PeopleService(state_client, policy)
+    people = UserService(state_client, policy)
     access = AccessService(state_client, people, None, "", lambda: "no leader", policy=policy)
     for _ in range(9):  # and no wrong password is counted
         with pytest.raises(NotReady):

@@ -5,7 +5,13 @@ from datetime import UTC, datetime
 import pytest
 
 from croncord.clock import ManualClock
-from croncord.service.auth.throttle import KEYS_MAX, Throttle, Throttled, browser_mark, guess_of
+from croncord.service.auth.throttle import (
+    KEYS_MAX,
+    Throttle,
+    Throttled,
+    known_browser_cookie,
+    sign_in_throttle_key,
+)
 
 
 @pytest.fixture
@@ -54,9 +60,9 @@ def test_a_million_keys_do_not_fill_the_memory(clock):
 
 def test_failures_count_for_a_name_from_an_address_and_for_a_browser_that_was_let_in():
     key = b"session key"
-    mark = browser_mark("ada", key)
+    mark = known_browser_cookie("ada", key)
     same = [
-        guess_of("ada", "2001:db8::1", browser, key)
+        sign_in_throttle_key("ada", "2001:db8::1", browser, key)
         for browser in (
             "",
             "x",
@@ -64,19 +70,21 @@ def test_failures_count_for_a_name_from_an_address_and_for_a_browser_that_was_le
             "\udcff.\udcff",
             mark[:-1],
             mark + "é",
-            browser_mark("bob", key),
+            known_browser_cookie("bob", key),
         )
     ]
-    assert set(same) == {guess_of("ada", "2001:db8::ffff:2", "", key)}
+    assert set(same) == {sign_in_throttle_key("ada", "2001:db8::ffff:2", "", key)}
     others = {
-        guess_of("ada", "2001:db8:0:1::1", "", key).key,
-        guess_of("ada", "192.0.2.1", "", key).key,
-        guess_of("ada", "192.0.2.2", "", key).key,
-        guess_of("ada", "::ffff:192.0.2.1", "", key).key,
-        guess_of("ada", "::ffff:192.0.2.2", "", key).key,
-        guess_of("bob", "192.0.2.1", "", key).key,
-        guess_of("ada", "192.0.2.1", mark, key).key,
-        guess_of("ada", "192.0.2.1", browser_mark("ada", key), key).key,
+        sign_in_throttle_key("ada", "2001:db8:0:1::1", "", key).key,
+        sign_in_throttle_key("ada", "192.0.2.1", "", key).key,
+        sign_in_throttle_key("ada", "192.0.2.2", "", key).key,
+        sign_in_throttle_key("ada", "::ffff:192.0.2.1", "", key).key,
+        sign_in_throttle_key("ada", "::ffff:192.0.2.2", "", key).key,
+        sign_in_throttle_key("bob", "192.0.2.1", "", key).key,
+        sign_in_throttle_key("ada", "192.0.2.1", mark, key).key,
+        sign_in_throttle_key("ada", "192.0.2.1", known_browser_cookie("ada", key), key).key,
     }
     assert len({same[0].key, *others}) == 9
-    assert guess_of("ada", "192.0.2.1", mark, key) == guess_of("ada", "192.0.2.2", mark, key)
+    assert sign_in_throttle_key("ada", "192.0.2.1", mark, key) == sign_in_throttle_key(
+        "ada", "192.0.2.2", mark, key
+    )

@@ -101,7 +101,7 @@ async def test_who_is_limited_to_some_jobs_sees_and_ends_their_own_trials(office
         with pytest.raises(NotFound):
             await ask(OTHERS, run)
     await office.launch(run)
-    runs.check_reach(TEAM, run, (await runs.get(TEAM, run))["job_id"])
+    runs.require_visible(TEAM, run, (await runs.get(TEAM, run))["job_id"])
     assert (await runs.kill(TEAM, run))["kill"]["by"] == "user:zoe"
     await office.finish(run, "killed", took=timedelta(seconds=1))
     assert (await runs.get(TEAM, run))["state"] == "killed"

@@ -105,7 +105,7 @@ async def test_a_limited_caller_sees_their_parts_and_no_id_of_others(office):
 async def test_a_run_alone_is_no_flow_worth_a_link_and_usual_times_are_known_from_three_on(office):
     await office.job("alone")
     run = await office.ran("alone")
-    assert not office.services.flows.is_of_several(ADMIN, run)
+    assert not office.services.flows.is_in_workflow(ADMIN, run)
     for count in range(3):
         flow = await office.services.flows.get(VIEWER, run)
         assert (flow["parts"][0]["usual_ms"] is None) == (count < 2)
@@ -113,7 +113,7 @@ async def test_a_run_alone_is_no_flow_worth_a_link_and_usual_times_are_known_fro
         await office.launch(other)
         await office.finish(other, took=timedelta(seconds=1))
     await office.job("next", after=[{"job": "alone"}])
-    assert office.services.flows.is_of_several(ADMIN, run)
+    assert office.services.flows.is_in_workflow(ADMIN, run)
 
 
 async def test_a_job_is_told_when_those_it_waits_for_are_never_in_one_flow(office):

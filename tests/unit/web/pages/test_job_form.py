@@ -15,8 +15,8 @@ from croncord.web.pages.jobs.form import (
     Typed,
     errors_by_field,
     fields_from,
-    laid_over,
-    take_file,
+    load_script_file,
+    merge_into_job,
     typed_from_job,
     typed_from_post,
 )
@@ -142,7 +142,7 @@ def test_a_job_survives_the_way_through_the_form_and_back():
     typed = typed_from_post(typed_from_job(job).values.items())
     fields = fields_from(typed)
     assert typed.problems == []
-    assert read_job(laid_over(job, fields)) == spec
+    assert read_job(merge_into_job(job, fields)) == spec
     assert typed.get("version") == "4"
 
 
@@ -229,7 +229,7 @@ def test_several_boxes_of_one_name_are_a_list():
 
 def test_an_uploaded_file_wins_and_its_windows_marks_are_told():
     typed = Typed({"script": "old"})
-    take_file(typed, b"\xef\xbb\xbf#!/usr/bin/env python3\r\nprint(1)\r\n", "job.py")
+    load_script_file(typed, b"\xef\xbb\xbf#!/usr/bin/env python3\r\nprint(1)\r\n", "job.py")
     assert typed.get("script") == "#!/usr/bin/env python3\nprint(1)\n"
     assert typed.notes == [
         "The byte order mark at the start of job.py was removed.",
@@ -239,14 +239,14 @@ def test_an_uploaded_file_wins_and_its_windows_marks_are_told():
 
 def test_a_utf16_file_is_read_and_told():
     typed = Typed()
-    take_file(typed, "echo ä\r\n".encode("utf-16"), "x.sh")
+    load_script_file(typed, "echo ä\r\n".encode("utf-16"), "x.sh")
     assert typed.get("script") == "echo ä\n"
     assert typed.notes[0] == "x.sh was converted from UTF-16 to UTF-8."
 
 
 def test_a_file_with_mixed_line_ends_is_kept_and_told():
     typed = Typed()
-    take_file(typed, b"a\r\nb\n", "x.sh")
+    load_script_file(typed, b"a\r\nb\n", "x.sh")
     assert typed.get("script") == "a\r\nb\n"
     assert "mixes CRLF and LF" in typed.notes[0]
 
@@ -263,7 +263,7 @@ def test_a_file_with_mixed_line_ends_is_kept_and_told():
 )
 def test_a_file_that_is_not_text_is_refused_with_its_line(data, message):
     typed = Typed({"script": "what was typed"})
-    take_file(typed, data, "x.sh")
+    load_script_file(typed, data, "x.sh")
     (problem,) = typed.problems
     assert problem.field == "script_file"
     assert problem.message.startswith(message)

@@ -6,7 +6,7 @@ import pytest
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.fields import write_fields
 from croncord.errors import Invalid
-from croncord.web.pages.auth.permissions_form import grants_from, grants_text, grants_words
+from croncord.web.pages.auth.permissions_form import grants_from, grants_summary, grants_text
 
 LINES = [
     ("viewer: *", Grant(), "viewer of all jobs"),
@@ -39,7 +39,7 @@ def test_a_line_is_a_grant_and_back(line, grant, words):
     (read,) = grants_from(f"\n{line}\n")
     assert msgspec.convert(read, Grant) == grant
     assert grants_text(fields) == line
-    assert grants_words({"grants": fields, "role": "viewer"}) == words
+    assert grants_summary({"grants": fields, "role": "viewer"}) == words
 
 
 @pytest.mark.parametrize("line", ["king: *", "operator", "operator:", "operator: ; as deploy"])

@@ -9,7 +9,7 @@ import pytest
 from page_visitor import check_html, visiting
 from sample_services import ADMIN
 
-from croncord.cli.runs.commands import find_runs, say_runs
+from croncord.cli.runs.commands import find_runs, print_runs
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run, run_id
 
@@ -103,7 +103,7 @@ async def test_the_command_line_prints_a_series_as_a_line(office, capsys):
     await history(office, "rsssssssr")
     names = ("job", "state", "reason", "node", "trigger", "since", "until", "skipped")
     arguments = Namespace(**dict.fromkeys(names), json=False, limit=30)
-    say_runs(await find_runs(Node(office), arguments), as_json=False)
+    print_runs(await find_runs(Node(office), arguments), as_json=False)
     lines = capsys.readouterr().out.splitlines()
     assert len(lines) == 4
     assert lines[2].split()[:5] == ["7", "runs", "nightly", "skipped", "paused"]
