@@ -5,9 +5,11 @@ from collections.abc import Sequence
 from importlib.util import find_spec
 
 from croncord.cli.errors import report
-from croncord.cli.main import NOUNS as CLIENT_NOUNS
-from croncord.cli.main import Noun, run_command
+from croncord.cli.main import NOUNS as CORE_NOUNS
+from croncord.cli.main import run_command
+from croncord.cli.noun import Noun
 from croncord.errors import ConfigError
+from croncord.features import feature_modules
 
 RUNS_NODES = find_spec("fcntl") is not None
 """False on Windows, which has no `fcntl`. Only the client subcommands work there."""
@@ -16,10 +18,22 @@ NODE_NOUNS = {
     "serve": Noun("croncord.daemon.serve", "run a node in the foreground"),
     "demo": Noun("croncord.daemon.demo", "run a local demo cluster with sample jobs"),
 }
-NOUNS = CLIENT_NOUNS
-if RUNS_NODES:
-    recovering = CLIENT_NOUNS["cluster"]._replace(module="croncord.daemon.recovery.recover")
-    NOUNS = {**NODE_NOUNS, **CLIENT_NOUNS, "cluster": recovering}
+
+
+def _all_nouns() -> dict[str, Noun]:
+    nouns = {**(NODE_NOUNS if RUNS_NODES else {}), **CORE_NOUNS}
+    extensions: list[tuple[str, str]] = []
+    for feature in feature_modules():
+        nouns |= getattr(feature, "NOUNS", {})
+        extensions += getattr(feature, "VERBS", {}).items()
+    if RUNS_NODES:
+        extensions.append(("cluster", "croncord.daemon.recovery.recover"))
+    for name, module in extensions:
+        nouns[name] = nouns[name]._replace(extensions=(*nouns[name].extensions, module))
+    return nouns
+
+
+NOUNS = _all_nouns()
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

@@ -7,8 +7,8 @@ from typing import Any
 
 import msgspec
 
+from croncord.features.web import ENDPOINTS
 from croncord.web.api.openapi import CHANGE, describe
-from croncord.web.api.table import ENDPOINTS
 
 PAGE = Path(__file__).parent / "api.md"
 Json = dict[str, Any]

@@ -33,6 +33,7 @@ from croncord.daemon.audit_writer import AuditWriter
 from croncord.domain.model import Job, Node
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import LogInfo, Run, run_id
+from croncord.features.web import ENDPOINTS, PAGE_MODULES
 from croncord.logs.history.audit_log import AuditLog
 from croncord.logs.history.run_history import RunLedger
 from croncord.logs.log_store import LogStore
@@ -205,8 +206,8 @@ async def house(directory: Path) -> AsyncIterator[House]:
 @contextlib.asynccontextmanager
 async def served(parts: House) -> AsyncIterator[str]:
     """Serve the pages on a port of loopback."""
-    app = create_app(parts.services, error_page=render_error)
-    setup_pages(app, parts.services, parts.logs)
+    app = create_app(parts.services, ENDPOINTS, error_page=render_error)
+    setup_pages(app, parts.services, PAGE_MODULES)
     runner = web.AppRunner(app, access_log=None, shutdown_timeout=1)
     await runner.setup()
     site = web.TCPSite(runner, "127.0.0.1", 0)

@@ -3,12 +3,20 @@
 import argparse
 import asyncio
 import os
+import typing
 from collections.abc import Awaitable, Callable
+from typing import Any
 
-from croncord.cli.connection import find_connection
-from croncord.cli.output import note
-from croncord.cli.parser import Handler
+import msgspec
+
+from croncord.cli.format import cell
+from croncord.cli.output import echo, note, print_json
+from croncord.cli.parser import Handler, Verbs, add_verb
+from croncord.client.connection import find_connection
 from croncord.client.http import Client
+from croncord.client.typed import I, Reply, T
+from croncord.domain.fields import field_types
+from croncord.operations import NO_CONTENT, Operation
 
 Call = Callable[[Client, argparse.Namespace], Awaitable[int | None]]
 """A command that needs the cluster. It returns the exit status, or None for 0."""
@@ -35,3 +43,64 @@ async def _run(call: Call, args: argparse.Namespace) -> int:
                     f"note: this data may be out of date, because a quorum of nodes did not confirm it in time; "
                     f"showing the copy stored on {node} ({seconds} s old)"
                 )
+
+
+def print_reply(args: argparse.Namespace, reply: Reply[T], show: Callable[[T], None]) -> None:
+    """Print the response unchanged with `--json`, and through `show` otherwise."""
+    if getattr(args, "json", False):
+        print_json(reply.json)
+    else:
+        show(reply.value)
+
+
+def add_operation(
+    verbs: Verbs[Any],
+    name: str,
+    operation: Operation[I, T],
+    show: Callable[[T], None] | str,
+    about: str,
+    *,
+    example: str,
+) -> argparse.ArgumentParser:
+    """Add a command that calls one operation and prints its output.
+
+    Path parameters become arguments, described by their `Meta(title=METAVAR, description=HELP)`.
+    An option that you add to the returned parser sets the field of the input or its body with the
+    same name. `show` may be a message with input fields in braces. For a list, `--json` prints the
+    items, and all pages are fetched.
+    """
+    types = field_types(operation.input)
+    output: Any = operation.output
+    is_list = output is not NO_CONTENT and "items" in field_types(output)
+
+    async def call(client: Client, args: argparse.Namespace) -> None:
+        fields = _options_for(operation.input, args)
+        if "body" in types:
+            fields["body"] = _options_for(operation.body, args)
+        given = operation.input(**fields)
+        reply: Reply[Any]
+        if "cursor" in types:
+            pages = [page.json async for page in client.call_pages(operation, given)]
+            items = [item for page in pages for item in page["items"]]
+            reply = Reply(pages[-1] | {"items": items}, output)
+        else:
+            reply = await client.call(operation, given)
+        if getattr(args, "json", False):
+            print_json(reply.json["items"] if is_list else reply.json)
+        elif isinstance(show, str):
+            echo(show.format_map({name: cell(value) for name, value in fields.items()}))
+        else:
+            show(reply.value)
+
+    has_output = output is not NO_CONTENT
+    verb = add_verb(verbs, name, connected(call), about, example=example, prints_data=has_output)
+    for parameter in operation.path_parameters:
+        meta = typing.get_args(types[parameter])[1]
+        verb.add_argument(parameter, metavar=meta.title, help=meta.description)
+    return verb
+
+
+def _options_for(kind: type[msgspec.Struct], args: argparse.Namespace) -> dict[str, Any]:
+    """Return the given options that are fields of a struct. Connection options are never fields."""
+    names = (name for name in kind.__struct_fields__ if name not in ("url", "token", "ca"))
+    return {name: value for name in names if (value := getattr(args, name, None)) is not None}

@@ -10,22 +10,13 @@ import io
 import os
 import sys
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple
+from typing import Any
 
 from croncord import __version__
 from croncord.cli.errors import BROKEN_PIPE, INTERRUPTED, report
-from croncord.cli.parser import Handler, Parser, add_connection_options, did_you_mean
+from croncord.cli.noun import Noun
+from croncord.cli.parser import Handler, Parser, Verbs, add_connection_options, did_you_mean
 from croncord.errors import ConfigError, CronCordError
-
-
-class Noun(NamedTuple):
-    """A top-level command: the module with its `add_parser`, and its help text."""
-
-    module: str
-    about: str
-    old_name: str = ""
-    """A hidden alias; the module adds it with `add_old_name`."""
-
 
 Nouns = Mapping[str, Noun]
 
@@ -38,30 +29,14 @@ NOUNS: Nouns = {
     "run": Noun(
         "croncord.cli.runs.commands", "inspect and control runs: logs, artifacts, workflows (DAGs)"
     ),
-    "calendar": Noun(
-        "croncord.features.calendars.cli",
-        "manage calendars that allow or block runs, such as holidays",
-    ),
     "schedule": Noun("croncord.cli.schedule", "preview the run times of a cron expression"),
-    "crontab": Noun("croncord.features.imports.crontab.cli", "migrate jobs from crontabs"),
-    "import": Noun("croncord.features.imports.cli", "migrate jobs from Cronicle or Dkron"),
     "node": Noun("croncord.cli.cluster.nodes", "list, drain and remove nodes"),
     "cluster": Noun(
         "croncord.cli.cluster.commands",
         "manage the cluster: health, failover, join tokens, backup, TLS",
     ),
     "user": Noun("croncord.cli.auth.users", "manage users and their roles (RBAC)"),
-    "secret": Noun("croncord.features.secrets.cli", "manage encrypted secrets for jobs"),
-    "notification": Noun(
-        "croncord.features.notifications.cli", "manage alerts and notification channels"
-    ),
     "token": Noun("croncord.cli.auth.tokens", "manage API tokens"),
-    "webhook": Noun(
-        "croncord.features.webhooks.cli",
-        "manage webhooks that start jobs, and ping URLs for heartbeats",
-        old_name="address",
-    ),
-    "audit": Noun("croncord.features.audit.cli", "show, export or verify the audit log"),
     "doctor": Noun(
         "croncord.cli.doctor.command", "troubleshoot: run health checks and suggest fixes"
     ),
@@ -89,8 +64,14 @@ def root_parser(nouns: Nouns) -> Parser:
 def noun_parser(noun: Noun) -> Parser:
     """Return the parser of one noun and its subcommands."""
     parser = Parser(prog="croncord")
-    importlib.import_module(noun.module).add_parser(parser.add_subparsers(dest="noun"))
+    add_command(parser.add_subparsers(dest="noun"), noun)
     return parser
+
+
+def add_command(nouns: Verbs[Any], noun: Noun) -> None:
+    verbs = importlib.import_module(noun.module).add_parser(nouns)
+    for module in noun.extensions:
+        importlib.import_module(module).add_verbs(verbs)
 
 
 def run_command(arguments: Sequence[str], nouns: Nouns) -> int:

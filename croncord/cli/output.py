@@ -10,7 +10,7 @@ import shutil
 import sys
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, Literal, TextIO
+from typing import Any, Generic, Literal, TextIO, TypeVar
 
 import msgspec
 
@@ -32,6 +32,7 @@ _STATE_COLOURS = {
     "paused": "yellow",
 }
 _GAP = 2
+T = TypeVar("T")
 _NARROWEST = 8
 
 
@@ -83,16 +84,16 @@ def _colourful(stream: TextIO) -> bool:
 
 
 @dataclass(frozen=True)
-class Column:
+class Column(Generic[T]):
     """A table column: its heading and the function that formats a row's cell."""
 
     heading: str
-    text: Callable[[dict[str, Any]], str]
+    text: Callable[[T], str]
     align: Literal["left", "right"] = "left"
     colour: Callable[[str], str] | None = None
 
 
-def print_table(columns: Sequence[Column], rows: Sequence[dict[str, Any]], empty: str) -> None:
+def print_table(columns: Sequence[Column[T]], rows: Sequence[T], empty: str) -> None:
     """Print an aligned table, or `empty` to standard error if there are no rows.
 
     On a terminal, the widest columns are truncated until a row fits on one line.
@@ -125,7 +126,7 @@ def _fit(widths: list[int], available: int) -> list[int]:
 
 
 def _line(
-    columns: Sequence[Column],
+    columns: Sequence[Column[T]],
     texts: Sequence[str],
     widths: Sequence[int],
     *,

@@ -8,7 +8,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any, NoReturn, Protocol, TypeVar
 
-from croncord.cli.connection import DEFAULT_URL
+from croncord.client.connection import DEFAULT_URL
 from croncord.text.parsing import parse_list, parse_pair, parse_seconds
 
 Handler = Callable[[argparse.Namespace], int]

@@ -71,7 +71,7 @@ def _print_preview(answer: Preview, expr: str, tz: str) -> None:
     echo(f"{answer['description']}.")
     echo(f"{expr.strip()}   time zone {tz}")
     echo()
-    columns = [
+    columns: list[Column[Any]] = [
         Column(f"in {tz}", lambda row: row["local"]),
         Column("zone", lambda row: row["letters"]),
         Column("offset", lambda row: row["offset"]),

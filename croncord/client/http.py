@@ -17,12 +17,15 @@ import aiohttp
 from yarl import URL
 
 from croncord import __version__
-from croncord.cli.connection import Connection, is_this_machine
+from croncord.client.connection import Connection, is_this_machine
 from croncord.client.problem import error_of, is_problem
+from croncord.client.typed import I, Listing, Reply, T, path_for, query_for
 from croncord.client.wire import Answer, Query, Request, target
+from croncord.domain.fields import field_types
 from croncord.errors import CronCordError, NotReady, OutcomeUnknown, Unreachable
 from croncord.net.http_client import ProxyError, client_session, proxy_refusal
 from croncord.net.proxies import bypass_hint
+from croncord.operations import Operation
 from croncord.text.os_errors import os_error_text
 from croncord.tls import UNTRUSTED_CODES
 from croncord.tls.trust import client_context, with_common_rules
@@ -80,6 +83,53 @@ class Client:
     ) -> None:
         if self._session is not None:
             await self._session.close()
+
+    async def call(
+        self,
+        operation: Operation[I, T],
+        given: I,
+        *,
+        body: Any = None,
+        form: Mapping[str, str | Path] | None = None,
+        if_match: int | None = None,
+        is_idempotent: bool = False,
+        retry_unreachable_seconds: float = 0,
+    ) -> Reply[T]:
+        """Call an operation. `body` or `form` is for an operation whose input has no `body`.
+
+        `is_idempotent` says that this request is safe to repeat although the operation is not.
+        """
+        is_replacement = operation.method in ("GET", "PUT", "PATCH") and if_match is None
+        request = Request(
+            method=operation.method,
+            path=path_for(operation, given),
+            query=query_for(operation, given),
+            body=getattr(given, "body", body),
+            form=form,
+            if_match=if_match,
+            repeatable=is_replacement or operation.is_idempotent or is_idempotent,
+        )
+        return Reply(
+            (await self._call(request, retry_unreachable_seconds)).json(), operation.output
+        )
+
+    async def call_pages(
+        self, operation: Operation[I, T], given: I, *, at_most: int | None = None
+    ) -> AsyncIterator[Reply[T]]:
+        """Yield the pages of a list, up to `at_most` items in total."""
+        async for page in self.pages(
+            path_for(operation, given), query_for(operation, given), at_most=at_most
+        ):
+            yield Reply(page, operation.output)
+
+    async def call_all(
+        self, operation: Operation[I, Listing[T]], given: I, *, at_most: int | None = None
+    ) -> Reply[list[T]]:
+        """Return the items of all pages of a list, or the first `at_most`."""
+        pages = self.call_pages(operation, given, at_most=at_most)
+        items = [item async for page in pages for item in page.json["items"]]
+        output: Any = operation.output
+        return Reply(items, field_types(output)["items"])
 
     async def get(
         self, path: str, query: Query | None = None, *, retry_unreachable_seconds: float = 0

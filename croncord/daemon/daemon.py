@@ -50,8 +50,10 @@ from croncord.daemon.sd_notify import ServiceManager
 from croncord.daemon.sole_copies import SoleCopyCheck
 from croncord.daemon.watchdog import STUCK_SECONDS, Watchdog
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, NoLeader
-from croncord.features.notifications.tasks import notify_parts
+from croncord.features import feature_modules
+from croncord.features.audit.verification import AuditVerifier
 from croncord.features.sso.oidc import OidcProvider
+from croncord.features.web import ENDPOINTS, PAGE_MODULES
 from croncord.logs.age_clock import AgeClock
 from croncord.logs.history.audit_log import AuditLog
 from croncord.logs.history.audit_sync import AuditFiller
@@ -394,8 +396,6 @@ class Daemon(BackgroundTasks):
             hint=replica.hint_address,
         )
         self._in_background("peer-check", self._peer_check.run())
-        for part, work in notify_parts(settings, replica, clock, self._vault, self._ledger):
-            self._in_background(part, work)
         self._on_stop(self._hand_over)
         self._on_stop(lambda: agent.drain(timeout_seconds=DRAIN_SECONDS))
 
@@ -424,11 +424,13 @@ class Daemon(BackgroundTasks):
         )
         self._node_reports.on_progress(self._services.publish_progress)
         self._in_background("token-usage", self._services.access.token_usage.run())
-        self._in_background("calendar-feeds", self._services.calendar_feeds.run())
-        self._in_background("worker-keys", self._services.secrets.keep_worker_keys_current())
+        for module in feature_modules("tasks"):
+            for name, task in module.tasks(self._services, settings):
+                self._in_background(name, task)
         self._in_background("audit-events", self._services.audit_events.run())
         app = create_app(
             self._services,
+            ENDPOINTS,
             tls=self._requires_tls,
             allowed_hosts={socket.gethostname(), split_address(settings.http, "http")[0]},
             trusted_proxies=settings.proxy_networks,
@@ -444,7 +446,7 @@ class Daemon(BackgroundTasks):
                 freeze=freezer.freeze,
                 ledger=self._ledger,
                 audit=self._audit,
-                verify_audit=self._services.audit_verifier.verify_for_peer,
+                verify_audit=self._services.get(AuditVerifier).verify_for_peer,
                 wants_certificate=self._requires_tls,
                 status=partial(self._services.cluster.peer_status, settings.raft_address),
                 workers=WorkerEndpoint(self._workers),
@@ -453,7 +455,7 @@ class Daemon(BackgroundTasks):
             error_page=render_error,
         )
         app[MEASURES] = self._measures
-        setup_pages(app, self._services, self._logs)
+        setup_pages(app, self._services, PAGE_MODULES)
         self._on_stop(await listen(app, *split_address(settings.http, "http"), tls=self._tls))
         write_address_file(settings.data_dir, settings.local_url)
         self._say(f"CronCord is running at {settings.http_url}")

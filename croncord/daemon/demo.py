@@ -15,8 +15,8 @@ from typing import Any
 
 from yarl import URL
 
-from croncord.cli.connection import Connection
 from croncord.cli.parser import Nouns, at_least_one
+from croncord.client.connection import Connection
 from croncord.client.http import Client
 from croncord.errors import CronCordError, NotReady
 from croncord.net.addresses import HTTP_PORT

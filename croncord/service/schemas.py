@@ -8,9 +8,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
 from types import MappingProxyType
-from typing import Annotated, Any, Final, Self
-
-import msgspec
+from typing import Final
 
 from croncord.domain.feature_level import drop_unset
 from croncord.domain.fields import write_fields
@@ -21,30 +19,14 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.outcome import describe_states, group_outcome
 from croncord.domain.runs.record import LogInfo, Run
 from croncord.domain.runs.summary import ms_between
+from croncord.operations import Json, Time, View
 from croncord.service.jobs.next_allowed_time import next_manual_run
 from croncord.state.state import ClusterState
 
-Json = dict[str, Any]
 Rows = list[Json]
 
-Time = Annotated[str, msgspec.Meta(extra_json_schema={"format": "date-time"})]
 
 _LISTED_MAX: Final = 500
-
-
-class View(msgspec.Struct, frozen=True, kw_only=True):
-    """Base class of all response schemas."""
-
-    @classmethod
-    def of(cls, value: object, **more: Any) -> Self:
-        """Build a view from `more`, copying the other fields from `value` by name."""
-        for name in cls.__struct_fields__:
-            if name not in more:
-                field = getattr(value, name)
-                if type(field) is datetime:
-                    field = iso_utc(field)
-                more[name] = list(field) if type(field) is tuple else field
-        return cls(**more)
 
 
 class LastRun(View, frozen=True, kw_only=True):

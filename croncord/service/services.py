@@ -1,34 +1,19 @@
 """Service container for one replica, built once by the daemon."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
+from typing import Any, TypeVar, cast
 
 from croncord.clock import Clock
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.auth.identity_provider import IdentityProvider
 from croncord.domain.backup_format import CA_SECRET_NAME
-from croncord.features.audit.service import AuditService
-from croncord.features.audit.verification import AuditVerifier
-from croncord.features.backfills.service import BackfillService
-from croncord.features.backups.service import BackupService
-from croncord.features.calendars.feeds import CalendarFeeds
-from croncord.features.calendars.ical_reader import CalendarReader
-from croncord.features.calendars.service import CalendarService
-from croncord.features.drills.service import DrillService, Freezer
-from croncord.features.heartbeats.service import PingService
-from croncord.features.imports.service import ImportService
-from croncord.features.notifications.service import NotificationService
-from croncord.features.saved_views.service import SavedViewService
-from croncord.features.search.service import SearchService
-from croncord.features.secrets.service import SecretService
-from croncord.features.sso.service import ProviderSignIn
-from croncord.features.webhooks.service import JobAddressService
+from croncord.domain.model import FreezeOrder
 from croncord.protocol.join import Invitations
 from croncord.protocol.peer_status import PeerAnswer
 from croncord.protocol.ports import AuditTrail, Ledger, Peers, RunLogs, Vault
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.audit_events import AuditEvents
 from croncord.service.auth.authentication import AccessService
-from croncord.service.auth.offboarding import CreatedCredentialsService
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.users import UserService
 from croncord.service.cluster.admission import AdmissionService
@@ -56,9 +41,13 @@ from croncord.service.runs.workflows import FlowService
 from croncord.service.state_client import StateClient
 from croncord.state.port import Replica
 
+T = TypeVar("T")
+Tasks = Iterator[tuple[str, Coroutine[Any, Any, None]]]
+"""Background tasks with their names."""
+
 
 class Services:
-    """The application services behind the HTTP API and the web UI."""
+    """The core services, and the components that the services of features are built from."""
 
     def __init__(
         self,
@@ -77,7 +66,7 @@ class Services:
         vault: Vault | None = None,
         authority: Callable[[], str] = str,
         ca_with_key: str = "",
-        freeze: Freezer | None = None,
+        freeze: Callable[[FreezeOrder], Awaitable[None]] | None = None,
         provider: IdentityProvider | None = None,
         peer_answers: Callable[[], Mapping[str, PeerAnswer]] = dict,
         policy: SecurityPolicy | None = None,
@@ -88,17 +77,24 @@ class Services:
         is the CA of a node with automatic TLS. `freeze` suspends this node for a drill.
         `peer_answers` returns the status of other nodes while this node has no leader.
         """
-        state_client = StateClient(replica, clock, vault, node_reports)
+        self.state_client = state_client = StateClient(replica, clock, vault, node_reports)
         self.policy = policy = policy or SecurityPolicy()
         self.name = name
         self.clock = clock
         self.replica = replica
+        self.ledger = ledger
         self.logs = logs
+        self.audit = audit
+        self.peers = peers
+        self.vault = vault
+        self.freeze = freeze
+        self.provider = provider
+        self.encrypted_ca = (
+            vault.seal(CA_SECRET_NAME, ca_with_key) if vault and ca_with_key else b""
+        )
         self._events = EventFeed(replica)
         self.live = LivePages(replica, self._events)
-        self.audit = AuditService(state_client, audit)
         self.audit_events = AuditEvents(state_client)
-        self.audit_verifier = AuditVerifier(state_client, name, audit, peers)
         self.people = UserService(state_client, policy)
         self.cluster = ClusterService(state_client, name, node_reports, peers, peer_answers)
         self.access = AccessService(
@@ -109,18 +105,7 @@ class Services:
             self.cluster.not_ready,
             policy=policy,
         )
-        self.provider_sign_in = ProviderSignIn(state_client, self.access, provider)
         self.level = LevelService(state_client)
-        self.backup = BackupService(
-            state_client,
-            name,
-            ledger=ledger,
-            logs=logs,
-            audit=audit,
-            peers=peers,
-            encrypted_ca=vault.seal(CA_SECRET_NAME, ca_with_key) if vault and ca_with_key else b"",
-        )
-        self.drills = DrillService(state_client, name, peers, freeze)
         self.membership = MembershipService(state_client, name)
         self.join_tokens = JoinTokenService(
             state_client, name, invitations, authority, tls_auto=bool(ca_with_key)
@@ -130,7 +115,7 @@ class Services:
         keys = WorkerKeys(replica, vault, state_client.now) if vault else None
         self.admission = AdmissionService(state_client, invitations, keys, authority, ca_with_key)
         given_files = GivenFilesService(state_client, logs, name)
-        patterns = PatternChecker()
+        self.patterns = patterns = PatternChecker()
         self.runs = RunService(
             state_client,
             ledger,
@@ -144,9 +129,6 @@ class Services:
         self.reruns = RerunService(
             state_client, ledger, self.runs, vault, given_files=given_files, patterns=patterns
         )
-        self.search = SearchService(
-            state_client, self.runs, logs, peers, name, ledger=ledger, patterns=patterns
-        )
         self.jobs = JobService(
             state_client,
             self.runs,
@@ -158,22 +140,16 @@ class Services:
             vault=vault,
         )
         self.trials = TrialService(state_client, self.runs, patterns)
-        self.addresses = JobAddressService(
-            state_client, self.access, self.jobs, self.runs, self.flows, policy=policy
-        )
-        self.created_credentials = CreatedCredentialsService(state_client, self.addresses, policy)
-        self.pings = PingService(state_client, self.addresses, self.audit_events, logs, name)
-        self.imports = ImportService(state_client, self.jobs)
-        self.backfills = BackfillService(state_client)
-        reader = CalendarReader()
-        self.calendar_feeds = CalendarFeeds(state_client, name, vault, reader)
-        self.calendars = CalendarService(state_client, reader, self.calendar_feeds)
-        self.views = SavedViewService(state_client)
-        self.secrets = SecretService(state_client, vault)
-        self.notifications = NotificationService(state_client, vault, policy)
         self.why = WhyService(state_client, ledger, node_reports)
         self.figures = MetricsService(state_client, self.cluster, ledger, name)
         self.timeline = TimelineService(state_client, ledger)
+        self._by_class: dict[Any, Any] = {type(it): it for it in vars(self).values()}
+
+    def get(self, kind: type[T]) -> T:
+        """Return the service of that class. A feature's service is built on first use: `kind(self)`."""
+        if kind not in self._by_class:
+            self._by_class[kind] = cast("Callable[[Services], T]", kind)(self)
+        return cast("T", self._by_class[kind])
 
     def watch_as(self, caller: Caller, listener: EventListener) -> Callable[[], None]:
         """Subscribe to the events that the caller may see. Return an unsubscribe function."""

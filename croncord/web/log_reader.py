@@ -8,10 +8,10 @@ from typing import Literal
 import msgspec
 
 from croncord.errors import NotFound, Unreachable
+from croncord.operations import Json
 from croncord.protocol.ports import LogChunk, LogKey
 from croncord.service import Caller, Services
 from croncord.service.runs.service import open_log
-from croncord.service.schemas import Json
 
 POLL_SECONDS = 1.0
 """Polling interval for following logs when no event arrives."""

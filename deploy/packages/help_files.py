@@ -1,6 +1,5 @@
 """Writes the man page and what shells complete, made of the help texts of the command line."""
 
-import importlib
 import sys
 from pathlib import Path
 
@@ -8,7 +7,7 @@ import shtab
 from argparse_manpage.manpage import Manpage
 
 from croncord.__main__ import NOUNS
-from croncord.cli.main import DESCRIPTION
+from croncord.cli.main import DESCRIPTION, add_command
 from croncord.cli.parser import Parser, add_connection_options
 
 
@@ -19,7 +18,7 @@ def whole_parser() -> Parser:
     add_connection_options(parser)
     nouns = parser.add_subparsers(title="commands", metavar="COMMAND")
     for noun in NOUNS.values():
-        importlib.import_module(noun.module).add_parser(nouns)
+        add_command(nouns, noun)
     parser.drop_old_names()
     return parser
 

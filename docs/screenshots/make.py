@@ -18,7 +18,7 @@ from pathlib import Path
 from playwright.async_api import Browser, Page, async_playwright
 from yarl import URL
 
-from croncord.cli.connection import Connection
+from croncord.client.connection import Connection
 from croncord.client.http import Client
 
 HERE = Path(__file__).parent

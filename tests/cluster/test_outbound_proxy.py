@@ -22,7 +22,7 @@ from outbound_proxy import BLOCKED_HOST, PASSWORD, USER, resolving, tinyproxy
 from tuned_nodes import STEADY, tuned
 from yarl import URL
 
-from croncord.cli.connection import find_connection
+from croncord.client.connection import find_connection
 from croncord.client.http import Client
 from croncord.errors import OutcomeUnknown, Unreachable
 from croncord.features.notifications.channels.webhook import DeliveryError, post_json

@@ -16,6 +16,7 @@ from page_visitor import Visitor
 from sample_services import ADMIN_TOKEN, Office, fast_directory
 from web_clients import NodeServer
 
+from croncord.features.web import ENDPOINTS, PAGE_MODULES
 from croncord.web.app import create_app
 from croncord.web.pages import render_error, setup_pages
 
@@ -74,8 +75,8 @@ async def longest_turns(jobs):
 
 
 async def request_everything(office, ids):
-    app = create_app(office.services, error_page=render_error)
-    setup_pages(app, office.services, office.logs)
+    app = create_app(office.services, ENDPOINTS, error_page=render_error)
+    setup_pages(app, office.services, PAGE_MODULES)
     async with TestClient(NodeServer(app)) as client:
         await Visitor(office, client).sign_in()
         measure = asyncio.get_running_loop().longest_turn

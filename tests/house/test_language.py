@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from croncord.features.web import ENDPOINTS
 from croncord.web.api.openapi import describe
-from croncord.web.api.table import ENDPOINTS
 
 ROOT = Path(__file__).parents[2]
 
@@ -98,7 +98,7 @@ def markdown_text(source):
     ("files", "text_of"),
     [
         ("croncord/**/*.py", python_text),
-        ("croncord/web/templates/*.html", template_text),
+        ("croncord/**/templates/*.html", template_text),
         ("*.md", markdown_text),
         ("docs/*.md", markdown_text),
         ("deploy/**/*.md", markdown_text),

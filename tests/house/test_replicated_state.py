@@ -1,6 +1,6 @@
 """Who opens a file of the replicated state reads at its top where it says how to change it."""
 
-from test_floors import MODULES, ROOT, imports
+from test_structure import MODULES, ROOT, imports
 
 LINE = "# Replicated state: CONTRIBUTING.md says how to change it.\n"
 HARMLESS = {"croncord", "croncord.raft", "croncord.errors"}

@@ -8,7 +8,7 @@ import pytest
 import yaml
 from container_engine import CONTAINER_FILES, DATA_DIR, header_commands, run
 
-from croncord.cli.connection import local_data_dir
+from croncord.client.connection import local_data_dir
 from croncord.config.settings import load_settings
 from croncord.daemon.container_init import EXIT_DELAY
 

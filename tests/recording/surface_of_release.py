@@ -24,8 +24,8 @@ from croncord.config.settings import Settings
 from croncord.domain.jobs.schema import file_schema
 from croncord.domain.notifications.model import Notice
 from croncord.domain.notifications.text import payload
+from croncord.features.web import ENDPOINTS
 from croncord.web.api.openapi import describe
-from croncord.web.api.table import ENDPOINTS
 from croncord.web.errors import problem_of
 
 _TALK = {"description", "title", "summary", "operationId"}

@@ -14,6 +14,7 @@ from workflow_jobs import DAY_SECONDS, api_fields
 
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.errors import Conflict, Invalid, NoLeader, NotFound, NotReady, OutcomeUnknown
+from croncord.features.webhooks.service import JobAddressService
 from croncord.service import Caller, Services
 from croncord.service.auth.users import NODES_TOKEN
 from croncord.service.runs.outcomes import with_outcome
@@ -295,14 +296,14 @@ class Users:
 
 
 async def _post(services: Services, job_id: str, key: str, options: dict):
-    webhook = await services.addresses.webhook(job_id, key, USER.address)
-    return await services.addresses.start(
+    webhook = await services.get(JobAddressService).webhook(job_id, key, USER.address)
+    return await services.get(JobAddressService).start(
         webhook, USER.address, environment={}, files={}, **options
     )
 
 
 async def _reply(services: Services, job_id: str, started, of: str) -> str:
-    reply = await services.addresses.outcome(
+    reply = await services.get(JobAddressService).outcome(
         job_id, started, USER.address, "", workflow=of == "workflow"
     )
     return str(reply.state)

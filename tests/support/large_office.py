@@ -11,6 +11,8 @@ from croncord.domain.jobs.scheduled_times import ticks_after
 from croncord.domain.model import Dependency
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import run_id
+from croncord.features.calendars.service import CalendarService
+from croncord.features.secrets.service import SecretService
 
 SCRIPT = "#!/bin/sh\n" + "pg_dump --format=custom customers | gzip > /backups/customers.gz\n" * 31
 QUEUED_JOBS = 10
@@ -23,8 +25,8 @@ async def populate(office, *, jobs, queued, steps, hours):
     records of the last `hours`. The `queued` runs wait for a lock.
     """
     services, state = office.services, office.replica.state
-    await services.calendars.put(ADMIN, "holidays", {"dates": ["02-29"]})
-    await services.secrets.put(ADMIN, "PASSWORD", {"value": "secret"})
+    await services.get(CalendarService).put(ADMIN, "holidays", {"dates": ["02-29"]})
+    await services.get(SecretService).put(ADMIN, "PASSWORD", {"value": "secret"})
     await office.job("job-00000", script=SCRIPT, calendars=["holidays"], secrets=["PASSWORD"])
     first, now = state.job_named("job-00000"), office.clock.now()
     chance, records = random.Random(34), []

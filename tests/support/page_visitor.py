@@ -10,6 +10,7 @@ from aiohttp.test_utils import TestClient
 from sample_services import PASSWORD
 from web_clients import NodeServer
 
+from croncord.features.web import ENDPOINTS, PAGE_MODULES
 from croncord.web.app import create_app
 from croncord.web.pages import render_error, setup_pages
 
@@ -75,8 +76,8 @@ def pages_of(office):
         if request.headers.get("Sec-Fetch-Mode") == "navigate":
             office.shown = route_name(request.method, request.match_info.route)
 
-    app = create_app(office.services, error_page=render_error)
-    setup_pages(app, office.services, office.logs)
+    app = create_app(office.services, ENDPOINTS, error_page=render_error)
+    setup_pages(app, office.services, PAGE_MODULES)
     aiohttp_jinja2.get_env(app).bytecode_cache = _COMPILED
     app.on_response_prepare.append(note)
     return NodeServer(app)

@@ -103,8 +103,8 @@ async def planned_office():
         office = await PlannedOffice.open(path, clock=ManualClock(NOON), nodes=("n1", "n2", "n3"))
         try:
             channel = {"kind": "webhook", "url": "http://127.0.0.1:9/hook"}
-            await office.services.notifications.put_channel(ADMIN, "ops", channel)
-            await office.services.notifications.put_settings(ADMIN, {"channels": ["ops"]})
+            await office.notification_service.put_channel(ADMIN, "ops", channel)
+            await office.notification_service.put_settings(ADMIN, {"channels": ["ops"]})
             yield office
         finally:
             await office.close()

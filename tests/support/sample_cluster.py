@@ -9,6 +9,8 @@ from sample_services import ADMIN, OPERATOR, STDERR
 from croncord.domain.model import CalendarSource, CalendarSpec, Period
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Messages
+from croncord.features.notifications.service import NotificationService
+from croncord.features.secrets.service import SecretService
 from croncord.protocol.ports import LogKey
 from croncord.service.runs.input_files import GivenFile
 from croncord.state.commands import PutCalendar
@@ -117,10 +119,12 @@ async def fill_corners(office):
         await office.job(f"midnight {name}", schedule="0 0 * * *", tags=["team-a"])
     await office.add_user("eve", "viewer")
     await office.add_token("operator")
-    await services.secrets.put(ADMIN, "DB_PASSWORD", {"value": "geheim", "tags": ["prod"]})
+    await services.get(SecretService).put(
+        ADMIN, "DB_PASSWORD", {"value": "geheim", "tags": ["prod"]}
+    )
     chat = {"kind": "webhook", "url": "https://hooks.example.com/very-secret"}
-    await services.notifications.put_channel(ADMIN, "chat", chat)
-    await services.notifications.test(ADMIN, "chat")
+    await services.get(NotificationService).put_channel(ADMIN, "chat", chat)
+    await services.get(NotificationService).test(ADMIN, "chat")
 
 
 async def _flow(office):
@@ -146,7 +150,7 @@ async def _add_calendars(office):
         "times": ["09:00-17:00", "22:00-02:00"],
         "dates": ["12-25"],
     }
-    await office.services.calendars.put(ADMIN, "office", {"kind": "allowed"} | fields)
+    await office.put_calendar("office", {"kind": "allowed"} | fields)
     start = datetime(2027, 1, 4, 8, tzinfo=UTC)
     periods = (Period(start=start, end=start + timedelta(days=3)),)
     now = office.clock.now()

@@ -16,7 +16,21 @@ from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Node
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import LogInfo
+from croncord.features.audit.service import AuditService
+from croncord.features.backfills.service import BackfillService
+from croncord.features.backups.service import BackupService
+from croncord.features.calendars.feeds import CalendarFeeds
+from croncord.features.calendars.operations import CalendarDefinition
+from croncord.features.calendars.service import CalendarService
+from croncord.features.drills.service import DrillService
+from croncord.features.heartbeats.service import PingService
+from croncord.features.imports.service import ImportService
 from croncord.features.notifications import service as notifications
+from croncord.features.notifications.service import NotificationService
+from croncord.features.saved_views.service import SavedViewService
+from croncord.features.search.service import SearchService
+from croncord.features.secrets.service import SecretService
+from croncord.features.webhooks.service import JobAddressService
 from croncord.logs.history.audit_log import AuditLog
 from croncord.logs.history.run_history import RunLedger
 from croncord.logs.log_store import LogStore
@@ -94,6 +108,19 @@ class Office:
             policy=policy,
             peer_answers=lambda: self.peer_answers,
         )
+        self.audit_service = self.services.get(AuditService)
+        self.backup = self.services.get(BackupService)
+        self.drills = self.services.get(DrillService)
+        self.search = self.services.get(SearchService)
+        self.addresses = self.services.get(JobAddressService)
+        self.pings = self.services.get(PingService)
+        self.imports = self.services.get(ImportService)
+        self.backfills = self.services.get(BackfillService)
+        self.calendar_feeds = self.services.get(CalendarFeeds)
+        self.calendars = self.services.get(CalendarService)
+        self.views = self.services.get(SavedViewService)
+        self.secrets = self.services.get(SecretService)
+        self.notification_service = self.services.get(NotificationService)
 
     @classmethod
     async def open(
@@ -134,6 +161,9 @@ class Office:
             term = replica.state.term
             await office.do(RaiseLevel(at=now, by="node:n1", term=term, level=level))
         return office
+
+    async def put_calendar(self, name, fields):
+        return await self.calendars.put(ADMIN, CalendarDefinition(calendar=name, body=fields))
 
     async def close(self):
         await self.replica.stop()

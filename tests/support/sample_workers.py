@@ -70,6 +70,6 @@ def report_secret_file(office, name):
 
 async def send_secret(office, name, secret):
     """Start a run with that secret on a worker."""
-    await office.services.secrets.put(ADMIN, secret, {"value": "long enough"})
+    await office.secrets.put(ADMIN, secret, {"value": "long enough"})
     job = await office.job(f"job {len(office.replica.state.jobs)}", secrets=[secret])
     await office.launch((await office.run(job["name"]))["id"], node=name)

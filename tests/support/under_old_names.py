@@ -15,11 +15,8 @@ from types import SimpleNamespace
 import croncord
 
 PACKAGE = Path(croncord.__file__).parent
-AMBIGUOUS = {
-    "ENDPOINTS": "croncord.web.api.table",
-    "describe": "croncord.web.api.openapi",
-}
-"""The module for each name that several modules of a release define."""
+PREFERRED = ("croncord.domain.", "croncord.state.", "croncord.raft.", "croncord.web.api.")
+"""Where to take a name from if several modules of the release define it."""
 _DEFINITION = re.compile(r"^(?:class |def |async def )(\w+)|^(\w+) *[:=]", re.MULTILINE)
 _import = builtins.__import__
 
@@ -43,7 +40,9 @@ def find(module, name):
     if f"{module}.{name}" in known:
         return importlib.import_module(f"{module}.{name}")
     if module not in known or not hasattr(importlib.import_module(module), name):
-        homes = {AMBIGUOUS[name]} if name in AMBIGUOUS else known.get(name, ())
+        homes = known.get(name, ())
+        for prefix in PREFERRED:
+            homes = [home for home in homes if home.startswith(prefix)] or homes
         if len(homes) != 1:
             raise ImportError(f"this release defines {name} in {sorted(homes) or 'no module'}")
         (module,) = homes

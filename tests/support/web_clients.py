@@ -7,6 +7,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 from sample_services import ADMIN_TOKEN, PASSWORD
 
+from croncord.features.web import ENDPOINTS
 from croncord.web.app import create_app
 from croncord.web.app_keys import SITE
 from croncord.web.request_origin import install_proxy_handling
@@ -77,7 +78,7 @@ class Door:
 @asynccontextmanager
 async def door_to(office, **options):
     """Serve the services on loopback."""
-    app = create_app(office.services, **options)
+    app = create_app(office.services, ENDPOINTS, **options)
     tokens = {role: await office.add_token(role) for role in ("viewer", "operator")}
     async with TestClient(NodeServer(app)) as client:
         yield Door(office, client, tokens)

@@ -9,6 +9,7 @@ from waiting import HANG_SECONDS
 from web_clients import door_to
 
 from croncord.__main__ import main
+from croncord.features.web import ENDPOINTS
 from croncord.web.app import create_app
 
 
@@ -55,7 +56,9 @@ class Backstage:
 
     async def open_doors_here(self):
         # A test that shuts the door must not wait for those who read output.
-        self._runner = web.AppRunner(create_app(self.office.services), shutdown_timeout=0.1)
+        self._runner = web.AppRunner(
+            create_app(self.office.services, ENDPOINTS), shutdown_timeout=0.1
+        )
         await self._runner.setup()
         await web.TCPSite(self._runner, "127.0.0.1", self.port).start()
         self.port = self._runner.addresses[0][1]

@@ -104,7 +104,7 @@ async def list_tokens(client: Client, args: argparse.Namespace) -> None:
         print_json({"items": tokens, "next_cursor": None, "total": len(tokens)})
         return
     now = datetime.now(UTC)
-    columns = [
+    columns: list[Column[Any]] = [
         Column("ID", lambda t: t["id"]),
         Column("NAME", lambda t: fmt.cell(t["name"])),
         Column("PREFIX", lambda t: fmt.cell(t["prefix"])),

@@ -159,7 +159,7 @@ async def list_users(client: Client, args: argparse.Namespace) -> None:
         print_json({"items": users, "next_cursor": None, "total": len(users)})
         return
     now = datetime.now(UTC)
-    columns = [
+    columns: list[Column[Any]] = [
         Column("NAME", lambda u: fmt.cell(u["name"])),
         Column("ROLE", lambda u: fmt.cell(describe_permissions(u))),
         Column("CREATED", lambda u: fmt.relative(u["created_at"], now)),

@@ -24,7 +24,6 @@ from croncord.client.http import Client
 from croncord.client.wire import path_of
 from croncord.domain.health import counted, has_leader, named, voters_in
 from croncord.errors import FieldError, Invalid, NoLeader
-from croncord.features.backups.cli import add_backup
 
 _NODES_MAX = 30
 
@@ -67,7 +66,7 @@ async def label_limit(client: Client, args: argparse.Namespace) -> None:
     if args.json:
         print_json(answer)
         return
-    columns = [
+    columns: list[Column[Any]] = [
         Column("LABEL", lambda item: fmt.cell(item["label"])),
         Column("MAX CONCURRENT RUNS", lambda item: str(item["limit"]), align="right"),
     ]
@@ -113,7 +112,6 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
     )
     for name, (about, _) in _CHANGES.items():
         add_verb(verbs, name, connected(change_cluster), about, example=f"croncord cluster {name}")
-    add_backup(verbs)
     add_join_tokens(verbs)
     add_require_node_keys(verbs)
     add_label_limit(verbs)
@@ -164,7 +162,7 @@ def print_catch_up(jobs: list[dict[str, Any]]) -> None:
     if not jobs:
         return
     now = datetime.now(UTC)
-    columns = [
+    columns: list[Column[Any]] = [
         Column("CATCHING UP", lambda j: fmt.cell(j["job"])),
         Column("MISSED SINCE", lambda j: fmt.relative(j["oldest"], now)),
         Column("MISSED RUNS", lambda j: str(j["undecided"]), align="right"),

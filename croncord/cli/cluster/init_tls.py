@@ -110,7 +110,7 @@ def init_tls(args: argparse.Namespace) -> int:
 
 def _print_instructions(directory: "Directory", files: "Sequence[NodeFiles]") -> None:
     echo(f"CA {'created' if directory.made_authority else 'unchanged'}: {directory.ca}")
-    columns = [
+    columns: list[Column[Any]] = [
         Column("NODE", lambda row: row["name"]),
         Column("CERTIFICATE", lambda row: _OUTCOMES[row["outcome"]]),
         Column("EXPIRES", lambda row: f"{row['expires_at']:%Y-%m-%d}"),

@@ -178,7 +178,7 @@ async def list_join_tokens(client: Client, args: argparse.Namespace) -> None:
         print_json(tokens)
         return
     now = datetime.now(UTC)
-    columns = [
+    columns: list[Column[Any]] = [
         Column("ID", lambda it: fmt.cell(it["id"])),
         Column("ROLE", lambda it: fmt.cell(it["role"])),
         Column("NAME", lambda it: fmt.cell(it["name"])),

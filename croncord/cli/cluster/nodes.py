@@ -115,7 +115,7 @@ async def list_nodes(client: Client, args: argparse.Namespace) -> None:
 def print_nodes(nodes: list[dict[str, Any]], empty: str = "") -> None:
     """Print a table of nodes, with a version column if their versions differ."""
     now = datetime.now(UTC)
-    columns = [
+    columns: list[Column[Any]] = [
         Column("NAME", lambda n: fmt.cell(n["name"])),
         Column("STATE", lambda n: n["state"], colour=state_colour),
         Column("ROLE", lambda n: fmt.cell(n["role"])),

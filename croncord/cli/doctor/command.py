@@ -11,18 +11,13 @@ import msgspec
 from yarl import URL
 
 from croncord.cli.cluster.health import health_of, print_checks
-from croncord.cli.connection import (
-    Connection,
-    find_connection,
-    is_this_machine,
-    local_data_dir,
-)
 from croncord.cli.doctor.grants import grant_checks
 from croncord.cli.doctor.workers import worker_checks
 from croncord.cli.notify_warning import failures_check, list_of_channels
 from croncord.cli.output import echo, print_json
 from croncord.cli.own_service import own_service
 from croncord.cli.parser import Nouns, add_verb
+from croncord.client.connection import Connection, find_connection, is_this_machine, local_data_dir
 from croncord.client.http import Client
 from croncord.client.wire import path_of
 from croncord.config.last_failure import last_failure

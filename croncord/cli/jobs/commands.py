@@ -19,15 +19,14 @@ from croncord.cli.output import (
     print_table,
     state_colour,
 )
-from croncord.cli.parser import Nouns, add_noun, add_verb, at_least_one
+from croncord.cli.parser import Nouns, Verbs, add_noun, add_verb, at_least_one
 from croncord.cli.runs.commands import add_run_filters, find_runs, print_runs
 from croncord.client.http import Client
 from croncord.client.wire import path_of
 from croncord.domain.jobs.field_table import unusual
-from croncord.features.backfills import cli as job_backfill
 
 
-def add_parser(nouns: Nouns[Any]) -> None:
+def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
     verbs = add_noun(
         nouns,
         "job",
@@ -115,7 +114,6 @@ def add_parser(nouns: Nouns[Any]) -> None:
     job_run.add_verb_run(verbs)
     job_run.add_verb_try(verbs)
     job_run.add_verb_why(verbs)
-    job_backfill.add_verb_backfill(verbs)
     versions.add_verbs_versions_and_restore(verbs)
     history = add_verb(
         verbs,
@@ -127,6 +125,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
     history.add_argument("job", metavar="NAME", help="job name")
     add_run_filters(history)
     apply.add_verbs_export_and_apply(verbs)
+    return verbs
 
 
 async def list_jobs(client: Client, args: argparse.Namespace) -> None:
@@ -137,7 +136,7 @@ async def list_jobs(client: Client, args: argparse.Namespace) -> None:
         print_json(jobs)
         return
     now = datetime.now(UTC)
-    columns = [
+    columns: list[Column[Any]] = [
         Column("NAME", lambda j: fmt.cell(j["name"])),
         Column("SCHEDULE", _schedule),
         Column("TIME ZONE", lambda j: fmt.cell(j["timezone"])),

@@ -57,7 +57,7 @@ async def show_versions(client: Client, args: argparse.Namespace) -> None:
         print_json(items)
     else:
         now = datetime.now(UTC)
-        columns = [
+        columns: list[Column[Any]] = [
             Column("VERSION", lambda v: str(v["version"]), align="right"),
             Column("SAVED", lambda v: fmt.relative(v["updated_at"], now)),
             Column("BY", lambda v: fmt.cell(v["updated_by"])),

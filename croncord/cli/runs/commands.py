@@ -16,7 +16,15 @@ from croncord.cli.output import (
     print_table,
     state_colour,
 )
-from croncord.cli.parser import Nouns, SingleValue, add_noun, add_verb, at_least_one, duration
+from croncord.cli.parser import (
+    Nouns,
+    SingleValue,
+    Verbs,
+    add_noun,
+    add_verb,
+    at_least_one,
+    duration,
+)
 from croncord.cli.runs.approval import add_verbs_approval, print_inputs
 from croncord.cli.runs.logs import add_verb_log
 from croncord.cli.runs.wait import wait_until_ended
@@ -24,14 +32,11 @@ from croncord.cli.since_until import add_since_and_until, since_and_until
 from croncord.client.http import Client
 from croncord.client.wire import path_of
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
-from croncord.features.artifacts.cli import add_verb_files
-from croncord.features.search.cli import add_verb_search
-from croncord.features.workflows.cli import add_verbs_flow
 
 _SHOWN = 30
 
 
-def add_parser(nouns: Nouns[Any]) -> None:
+def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
     verbs = add_noun(
         nouns, "run", "inspect and control runs: logs, artifacts, workflows (DAGs) and approvals"
     )
@@ -68,10 +73,8 @@ def add_parser(nouns: Nouns[Any]) -> None:
     )
     kill.add_argument("--wait", action="store_true", help="wait until the run has finished")
     add_verbs_approval(verbs)
-    add_verbs_flow(verbs)
     add_verb_log(verbs)
-    add_verb_files(verbs)
-    add_verb_search(verbs)
+    return verbs
 
 
 def add_run_filters(parser: argparse.ArgumentParser) -> None:
@@ -153,7 +156,7 @@ def print_runs(runs: list[dict[str, Any]], *, as_json: bool) -> None:
         print_json(runs)
         return
     now = datetime.now(UTC)
-    columns = [
+    columns: list[Column[Any]] = [
         Column("RUN", lambda r: r["id"]),
         Column("JOB", lambda r: fmt.cell(r["job"])),
         Column("STATE", lambda r: r["state"], colour=state_colour),

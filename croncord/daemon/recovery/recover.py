@@ -12,9 +12,8 @@ from typing import Any
 
 import msgspec
 
-from croncord.cli.cluster import commands as cluster
 from croncord.cli.output import echo
-from croncord.cli.parser import Nouns
+from croncord.cli.parser import Verbs
 from croncord.config.node_identity import StoredIdentity
 from croncord.config.settings import Settings, load_settings
 from croncord.daemon.data_dir import DataDir
@@ -39,9 +38,8 @@ After the recovery, start that node normally. Then join the other members to it 
 data (see `croncord cluster join-token` and `croncord join --replace-data`)."""
 
 
-def add_parser(nouns: Nouns[Any]) -> None:
-    """Add `cluster`, with its subcommands for running and for stopped nodes."""
-    verbs = cluster.add_parser(nouns)
+def add_verbs(verbs: Verbs[Any]) -> None:
+    """Add the `cluster` subcommands that work on this host instead of through the API."""
     verb = verbs.add_parser(
         "recover",
         help="recover from permanent loss of quorum (run on a stopped node)",

@@ -10,8 +10,8 @@ from typing import Any, Final, Literal
 
 import tomlkit
 
-from croncord.cli.connection import find_connection
 from croncord.cli.output import echo, note, print_json
+from croncord.client.connection import find_connection
 from croncord.client.http import Client
 from croncord.clock import SystemClock
 from croncord.config.file import read_config_file

@@ -1,1 +1,3 @@
 """Listing and download of artifacts."""
+
+VERBS = {"run": "croncord.features.artifacts.cli"}

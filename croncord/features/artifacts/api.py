@@ -5,8 +5,8 @@ from urllib.parse import quote
 import msgspec
 from aiohttp import web
 
+from croncord.operations import Json
 from croncord.protocol.artifacts import KeptFile, LeftOutFile, StoredFiles
-from croncord.service.schemas import Json
 from croncord.web.api.endpoint import Call, Endpoint, ReadQuery, json_response
 from croncord.web.api.logs import Count, prefetch_first
 from croncord.web.stream import send_bytes

@@ -20,7 +20,7 @@ from croncord.text.os_errors import os_error_text
 _QUIET_SECONDS: Final = 60
 
 
-def add_verb_files(verbs: Verbs[Any]) -> None:
+def add_verbs(verbs: Verbs[Any]) -> None:
     files = add_verb(
         verbs,
         "artifacts",
@@ -59,7 +59,7 @@ async def show_files(client: Client, args: argparse.Namespace) -> None:
         print_json(found | {"items": wanted})
         return
     if args.to is None:
-        columns = [
+        columns: list[Column[Any]] = [
             Column("NAME", lambda file: fmt.cell(file["name"])),
             Column("SIZE", lambda file: fmt.size(file["size"]), align="right"),
         ]

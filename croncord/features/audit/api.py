@@ -15,8 +15,9 @@ from aiohttp import web
 from croncord.domain.audit.entry import AuditFilter
 from croncord.domain.audit.verification import parse_anchor
 from croncord.domain.model import Value
-from croncord.features.audit.verification import Verification
-from croncord.service.schemas import Json, Time, View
+from croncord.features.audit.service import AuditService
+from croncord.features.audit.verification import AuditVerifier, Verification
+from croncord.operations import Json, Time, View
 from croncord.text.printable import printable
 from croncord.web.api.endpoint import Call, Endpoint, json_response
 from croncord.web.stream import send_bytes
@@ -106,14 +107,14 @@ async def list_entries(call: Call[AuditQuery]) -> web.StreamResponse:
         detail = "; ".join((kind, *(f"{name} {str(it)[:200]}" for name, it in filters if it)))
         if call.request.method != "HEAD":
             await call.services.audit_events.record(call.caller, "audit.export", "cluster", detail)
-        entries = call.services.audit.all(call.caller, where)
+        entries = call.services.get(AuditService).all(call.caller, where)
         headers = {
             "Content-Type": NDJSON if kind == "ndjson" else f"{CSV}; charset=utf-8",
             "Content-Disposition": f'attachment; filename="audit.{kind}"',
         }
         lines = _ndjson(entries) if kind == "ndjson" else _csv(entries)
         return await send_bytes(call.request, web.StreamResponse(headers=headers), lines)
-    page = await call.services.audit.page(
+    page = await call.services.get(AuditService).page(
         call.caller, where, limit=query.limit, cursor=query.cursor
     )
     return json_response(page)
@@ -121,7 +122,7 @@ async def list_entries(call: Call[AuditQuery]) -> web.StreamResponse:
 
 async def verify(call: Call[VerifyQuery]) -> web.Response:
     anchors = [parse_anchor(text) for text in call.query.anchor]
-    return json_response(await call.services.audit_verifier.verify(call.caller, anchors))
+    return json_response(await call.services.get(AuditVerifier).verify(call.caller, anchors))
 
 
 def _accepted(request: web.Request) -> str:

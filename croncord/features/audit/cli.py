@@ -91,7 +91,7 @@ async def show_audit(client: Client, args: argparse.Namespace) -> None:
     if args.json:
         print_json({"items": items, "next_cursor": cursor or None})
         return
-    columns = [
+    columns: list[Column[Any]] = [
         Column("TIME", lambda e: e["at"].partition(".")[0] + "Z"),
         Column("ACTOR", lambda e: fmt.cell(e["by"]) or "-"),
         Column("SOURCE", lambda e: fmt.cell(e["from"]) or "-"),

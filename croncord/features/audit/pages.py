@@ -7,6 +7,7 @@ from aiohttp import web
 from croncord.domain.audit.entry import AuditFilter
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.errors import Invalid
+from croncord.features.audit.service import AuditService
 from croncord.web import auth
 from croncord.web.pages.frame import Frame
 from croncord.web.pages.paging import SIZE, shown
@@ -53,7 +54,9 @@ class AuditPage:
             )
             wanted["since"], wanted["until"] = (iso_utc(at) if at else "" for at in (since, until))
             cursor = request.query.get("cursor", "")
-            answer = await self._frame.services.audit.page(caller, where, limit=SIZE, cursor=cursor)
+            answer = await self._frame.services.get(AuditService).page(
+                caller, where, limit=SIZE, cursor=cursor
+            )
         except Invalid as error:
             problem = error.message
         context = {
@@ -68,3 +71,6 @@ class AuditPage:
             },
         }
         return await self._frame.page(request, "audit.html", context)
+
+
+PAGES = (AuditPage,)

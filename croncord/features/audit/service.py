@@ -10,12 +10,11 @@ from collections.abc import AsyncGenerator
 from croncord.clock.pacing import checkpoint
 from croncord.domain.audit.entry import AuditEntry, AuditFilter
 from croncord.domain.audit.json_format import DONE, entry_json
-from croncord.protocol.ports import AuditTrail
+from croncord.operations import Json
+from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.lookup import sees_job_id
 from croncord.service.paging import LIMIT_MAX, check_limit
-from croncord.service.schemas import Json
-from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
 
 _PAGES_MAX = 100
@@ -25,9 +24,9 @@ _PAGES_MAX = 100
 class AuditService:
     """Reads the audit log."""
 
-    def __init__(self, state_client: StateClient, trail: AuditTrail | None) -> None:
-        self._state_client = state_client
-        self._trail = trail
+    def __init__(self, services: Services) -> None:
+        self._state_client = services.state_client
+        self._trail = services.audit
 
     async def page(
         self, caller: Caller, where: AuditFilter, *, limit: int = 100, cursor: str = ""

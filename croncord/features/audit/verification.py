@@ -8,9 +8,8 @@ import msgspec
 from croncord.clock.pacing import checkpoint
 from croncord.domain.audit.verification import Anchor, ChainCheck, ChainReport
 from croncord.errors import Conflict, CronCordError, NotFound
-from croncord.protocol.ports import AuditTrail, Peers
+from croncord.service import Services
 from croncord.service.auth.rbac import Caller
-from croncord.service.state_client import StateClient
 from croncord.state.worker_orders import is_worker
 
 
@@ -37,13 +36,11 @@ class Verification(msgspec.Struct, frozen=True, kw_only=True):
 class AuditVerifier:
     """Verifies this member's audit log, and asks the other members to verify theirs."""
 
-    def __init__(
-        self, state_client: StateClient, name: str, trail: AuditTrail | None, peers: Peers | None
-    ) -> None:
-        self._state_client = state_client
-        self._name = name
-        self._trail = trail
-        self._peers = peers
+    def __init__(self, services: Services) -> None:
+        self._state_client = services.state_client
+        self._name = services.name
+        self._trail = services.audit
+        self._peers = services.peers
         self._one_at_a_time = asyncio.Lock()
 
     async def verify(self, caller: Caller, anchors: Sequence[Anchor]) -> Verification:

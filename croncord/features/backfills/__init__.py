@@ -1,1 +1,3 @@
 """Backfills: runs for scheduled times in the past."""
+
+VERBS = {"job": "croncord.features.backfills.cli"}

@@ -15,7 +15,7 @@ from croncord.errors import FieldError, Invalid
 from croncord.schedule import instant_in
 
 
-def add_verb_backfill(verbs: Verbs[Any]) -> None:
+def add_verbs(verbs: Verbs[Any]) -> None:
     verb = add_verb(
         verbs,
         "backfill",
@@ -98,7 +98,7 @@ def _print_backfills(found: list[dict[str, Any]], *, as_json: bool) -> None:
     if as_json:
         print_json(found)
         return
-    columns = [
+    columns: list[Column[Any]] = [
         Column("BACKFILL", lambda b: fmt.cell(b["id"])),
         Column("QUEUED", lambda b: str(b["waiting"]), align="right"),
         Column("RUNNING", lambda b: str(b["running"]), align="right"),

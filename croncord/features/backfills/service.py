@@ -10,11 +10,12 @@ from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.scheduled_times import scheduled_values, ticks_after
 from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import FieldError, Invalid, NotFound
+from croncord.operations import Json, Time, View
+from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.idempotency import canonical, handling_repetition, key_reused
 from croncord.service.lookup import find_job
-from croncord.service.schemas import Json, Rows, Time, View
-from croncord.service.state_client import StateClient
+from croncord.service.schemas import Rows
 from croncord.state.backfill_apply import TICKS_MAX, runs_of_backfill
 from croncord.state.backfill_commands import Backfill, CancelBackfill
 from croncord.state.state import ClusterState
@@ -38,8 +39,8 @@ class BackfillView(View, frozen=True, kw_only=True):
 class BackfillService:
     """Starts, lists and cancels backfills."""
 
-    def __init__(self, state_client: StateClient) -> None:
-        self._state_client = state_client
+    def __init__(self, services: Services) -> None:
+        self._state_client = services.state_client
 
     async def start(
         self,

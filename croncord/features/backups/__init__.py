@@ -1,1 +1,3 @@
 """Cluster backups."""
+
+VERBS = {"cluster": "croncord.features.backups.cli"}

@@ -22,7 +22,7 @@ _QUIET_SECONDS: Final = 300
 """The stream can stall while the node fetches logs from other nodes."""
 
 
-def add_backup(verbs: Verbs[Any]) -> None:
+def add_verbs(verbs: Verbs[Any]) -> None:
     verb = add_verb(
         verbs,
         "backup",

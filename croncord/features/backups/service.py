@@ -21,9 +21,9 @@ from croncord.domain.backup_format import BackupWriter, Header, Kind, OutputPiec
 from croncord.domain.model import Value
 from croncord.domain.runs.record import FILES_FROM, Run, milliseconds
 from croncord.errors import CronCordError
-from croncord.protocol.ports import AuditTrail, Ledger, LogKey, Peers, RunFilter, RunLogs
+from croncord.protocol.ports import LogKey, Peers, RunFilter
+from croncord.service import Services
 from croncord.service.auth.rbac import Caller
-from croncord.service.state_client import StateClient
 from croncord.state.image import encode_image
 from croncord.state.snapshot import StateCopy, copy_state
 
@@ -56,24 +56,14 @@ class BackupOrder(Value, frozen=True, kw_only=True):
 class BackupService:
     """Creates backups. Admins only."""
 
-    def __init__(
-        self,
-        state_client: StateClient,
-        name: str,
-        *,
-        ledger: Ledger,
-        logs: RunLogs,
-        audit: AuditTrail | None,
-        peers: Peers | None,
-        encrypted_ca: bytes,
-    ) -> None:
-        self._encrypted_ca = encrypted_ca
-        self._state_client = state_client
-        self._name = name
-        self._ledger = ledger
-        self._logs = logs
-        self._audit = audit
-        self._peers = peers
+    def __init__(self, services: Services) -> None:
+        self._encrypted_ca = services.encrypted_ca
+        self._state_client = services.state_client
+        self._name = services.name
+        self._ledger = services.ledger
+        self._logs = services.logs
+        self._audit = services.audit
+        self._peers = services.peers
 
     async def begin(self, caller: Caller, order: BackupOrder) -> AsyncIterator[bytes]:
         """Copy the state and return the chunks of the file. Raises Forbidden, NoLeader."""

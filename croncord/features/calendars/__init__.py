@@ -1,1 +1,10 @@
 """Calendars that allow or block scheduled runs."""
+
+from croncord.cli.noun import Noun
+
+NOUNS = {
+    "calendar": Noun(
+        "croncord.features.calendars.cli",
+        "manage calendars that allow or block runs, such as holidays",
+    )
+}

@@ -4,17 +4,15 @@ import argparse
 from typing import Any
 
 from croncord.cli import format as fmt
-from croncord.cli.calling import connected
-from croncord.cli.output import Column, echo, print_fields, print_json, print_table
+from croncord.cli.calling import add_operation, connected, print_reply
+from croncord.cli.output import Column, echo, print_fields, print_table
 from croncord.cli.parser import Nouns, add_noun, add_verb, existing_path
+from croncord.cli.secret_input import read_value
 from croncord.client.http import Client
-from croncord.client.wire import path_of
 from croncord.errors import FieldError, Invalid
+from croncord.features.calendars import operations as ops
 from croncord.features.calendars.ical_files import BYTES_MAX, calendar_text
-from croncord.features.secrets.cli import read_value
 from croncord.text.files import read_bytes
-
-_PARTS = ("dates", "weekdays", "times")
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
@@ -23,21 +21,22 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "calendar",
         "manage calendars that allow or block scheduled runs, such as holidays or working hours",
     )
-    add_verb(
+    add_operation(
         verbs,
         "list",
-        connected(list_calendars),
+        ops.LIST_CALENDARS,
+        _print_list,
         "list calendars",
         example="croncord calendar list",
     )
-    show = add_verb(
+    add_operation(
         verbs,
         "show",
-        connected(show_calendar),
+        ops.GET_CALENDAR,
+        _print_calendar,
         "show the details of a calendar",
         example="croncord calendar show holidays",
     )
-    show.add_argument("calendar", metavar="NAME", help="calendar name")
     put = add_verb(
         verbs,
         "set",
@@ -97,15 +96,14 @@ def add_parser(nouns: Nouns[Any]) -> None:
     follow.add_argument(
         "--file", metavar="FILE|-", help="read the URL from this file instead of prompting for it"
     )
-    delete = add_verb(
+    add_operation(
         verbs,
         "delete",
-        connected(delete_calendar),
+        ops.DELETE_CALENDAR,
+        "Deleted {calendar}.",
         "delete a calendar that no job uses",
         example="croncord calendar delete holidays",
-        prints_data=False,
     )
-    delete.add_argument("calendar", metavar="NAME", help="calendar name")
 
 
 def _add_kind(verb: argparse.ArgumentParser) -> None:
@@ -121,79 +119,70 @@ def _add_kind(verb: argparse.ArgumentParser) -> None:
     verb.add_argument("--tz", default="UTC", metavar="ZONE", help="time zone; default: UTC")
 
 
-async def list_calendars(client: Client, args: argparse.Namespace) -> None:
-    calendars = (await client.get(path_of("calendars")))["items"]
-    if args.json:
-        print_json(calendars)
-        return
-    columns = [
-        Column("NAME", lambda c: fmt.cell(c["name"])),
-        Column("TYPE", lambda c: c["kind"]),
-        Column("TIME ZONE", lambda c: fmt.cell(c["timezone"])),
+def _print_list(calendars: ops.CalendarList) -> None:
+    columns: list[Column[ops.CalendarView]] = [
+        Column("NAME", lambda c: fmt.cell(c.name)),
+        Column("TYPE", lambda c: c.kind),
+        Column("TIME ZONE", lambda c: fmt.cell(c.timezone)),
         Column("TIMES", _summary),
-        Column("JOBS", lambda c: fmt.cell(c["jobs"])),
+        Column("JOBS", lambda c: fmt.cell(c.jobs)),
     ]
-    print_table(columns, calendars, "There are no calendars yet.")
+    print_table(columns, calendars.items, "There are no calendars yet.")
 
 
-def _summary(calendar: dict[str, Any]) -> str:
-    parts = [fmt.cell(calendar[name]) for name in _PARTS if calendar[name]]
-    if calendar["periods"]:
-        parts.append(fmt.plural(len(calendar["periods"]), "period"))
-    if source := calendar.get("source"):
-        parts.append("sync failed" if source["error"] else f"from {source['address']}")
+def _summary(calendar: ops.CalendarView) -> str:
+    parts = [fmt.cell(it) for it in (calendar.dates, calendar.weekdays, calendar.times) if it]
+    if calendar.periods:
+        parts.append(fmt.plural(len(calendar.periods), "period"))
+    if source := calendar.source:
+        parts.append("sync failed" if source.error else f"from {source.address}")
     return "; ".join(parts)
 
 
-async def show_calendar(client: Client, args: argparse.Namespace) -> None:
-    _print_calendar(await client.get(path_of("calendars", args.calendar)), as_json=args.json)
-
-
-def _print_calendar(calendar: dict[str, Any], *, as_json: bool) -> None:
-    if as_json:
-        print_json(calendar)
-        return
-    rule = "do not run during" if calendar["kind"] == "blackout" else "run only during"
-    echo(f"{fmt.cell(calendar['name'])}: jobs {rule} these times.")
-    facts = [(name, fmt.cell(calendar[name])) for name in ("description", "timezone", *_PARTS)]
-    facts += [("period", f"{p['start']} to {p['end']}") for p in calendar["periods"]]
-    if source := calendar.get("source"):
-        facts.append(("synced from", f"{source['address']} at {source['read_at']}"))
-        facts.append(("sync error", fmt.cell(source["error"])))
-    print_fields([*facts, ("jobs", fmt.cell(calendar["jobs"]))])
+def _print_calendar(calendar: ops.CalendarView) -> None:
+    rule = "do not run during" if calendar.kind == "blackout" else "run only during"
+    echo(f"{fmt.cell(calendar.name)}: jobs {rule} these times.")
+    fields = [
+        ("description", fmt.cell(calendar.description)),
+        ("timezone", fmt.cell(calendar.timezone)),
+        ("dates", fmt.cell(calendar.dates)),
+        ("weekdays", fmt.cell(calendar.weekdays)),
+        ("times", fmt.cell(calendar.times)),
+    ]
+    fields += [("period", f"{it.start} to {it.end}") for it in calendar.periods]
+    if source := calendar.source:
+        fields.append(("synced from", f"{source.address} at {source.read_at}"))
+        fields.append(("sync error", fmt.cell(source.error)))
+    print_fields([*fields, ("jobs", fmt.cell(calendar.jobs))])
 
 
 async def set_calendar(client: Client, args: argparse.Namespace) -> None:
-    fields = {name: getattr(args, name) for name in ("kind", "description", *_PARTS)}
-    fields["timezone"] = args.tz
-    _print_calendar(
-        await client.put(path_of("calendars", args.calendar), fields), as_json=args.json
-    )
+    names = ("kind", "description", "dates", "weekdays", "times")
+    body = {name: getattr(args, name) for name in names} | {"timezone": args.tz}
+    definition = ops.CalendarDefinition(calendar=args.calendar, body=body)
+    print_reply(args, await client.call(ops.PUT_CALENDAR, definition), _print_calendar)
 
 
 async def import_file(client: Client, args: argparse.Namespace) -> None:
     name = str(args.file)
     text = calendar_text(read_bytes(args.file, at_most=BYTES_MAX), name)
-    body = {"text": text, "kind": args.kind, "timezone": args.tz}
-    path = path_of("calendars", args.calendar, "import")
     try:
-        calendar = await client.post(path, body, repeatable=True)
+        await _import(client, args, text=text)
     except Invalid as invalid:
-        problems = ((name if it.field == "text" else it.field, it.message) for it in invalid.errors)
-        raise Invalid([FieldError(*it) for it in problems], hint=invalid.hint) from None
-    _print_calendar(calendar, as_json=args.json)
+        errors = ((name if it.field == "text" else it.field, it.message) for it in invalid.errors)
+        raise Invalid([FieldError(*it) for it in errors], hint=invalid.hint) from None
 
 
 async def follow_url(client: Client, args: argparse.Namespace) -> None:
-    """Create or replace a calendar that is synced from a URL."""
     url = read_value(args.file, "URL: ").strip()
     if not url:
         raise Invalid([FieldError("address", "is empty")])
-    body = {"url": url, "kind": args.kind, "timezone": args.tz}
-    path = path_of("calendars", args.calendar, "import")
-    _print_calendar(await client.post(path, body, repeatable=True), as_json=args.json)
+    await _import(client, args, url=url)
 
 
-async def delete_calendar(client: Client, args: argparse.Namespace) -> None:
-    await client.delete(path_of("calendars", args.calendar), {})
-    echo(f"Deleted {fmt.cell(args.calendar)}.")
+async def _import(
+    client: Client, args: argparse.Namespace, *, text: str = "", url: str = ""
+) -> None:
+    body = ops.ImportBody(text=text, url=url, kind=args.kind, timezone=args.tz)
+    request = ops.CalendarImport(calendar=args.calendar, body=body)
+    print_reply(args, await client.call(ops.IMPORT_CALENDAR, request), _print_calendar)

@@ -18,8 +18,7 @@ from croncord.features.calendars.ical_files import BYTES_MAX
 from croncord.features.calendars.ical_reader import CalendarReader
 from croncord.net.addresses import is_secure_url
 from croncord.net.http_client import CallError, call, read_body, redacted_url, url_error
-from croncord.protocol.ports import Vault
-from croncord.service.state_client import StateClient
+from croncord.service import Services
 from croncord.state.calendars_apply import READ_AGAIN
 from croncord.state.commands import RecordCalendar
 
@@ -36,13 +35,11 @@ _ERROR_PAGE: Final = re.compile(
 class CalendarFeeds:
     """Fetches and refreshes calendar feeds."""
 
-    def __init__(
-        self, state_client: StateClient, name: str, vault: Vault | None, reader: CalendarReader
-    ) -> None:
-        self._state_client = state_client
-        self._by = f"node:{name}"
-        self._vault = vault
-        self._reader = reader
+    def __init__(self, services: Services) -> None:
+        self._state_client = services.state_client
+        self._by = f"node:{services.name}"
+        self._vault = services.vault
+        self.reader = CalendarReader()
 
     async def begin(
         self, calendar: str, url: str, timezone: str
@@ -136,7 +133,7 @@ class CalendarFeeds:
         if status != 200:
             raise CallError(f"{redacted_url(url)} responded with HTTP {status}")
         try:
-            return await self._reader.periods(data, timezone, self._state_client.now())
+            return await self.reader.periods(data, timezone, self._state_client.now())
         except Invalid as invalid:
             raise CallError("; ".join(error.message for error in invalid.errors)) from None
 

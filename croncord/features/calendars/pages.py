@@ -11,9 +11,18 @@ from urllib.parse import quote
 from aiohttp import web
 
 from croncord.domain.calendars import WEEKDAYS, Hours, named_hours, read_calendar
+from croncord.domain.fields import write_fields
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import CalendarSpec
 from croncord.errors import CronCordError, FieldError, Invalid
+from croncord.features.calendars.operations import (
+    CalendarDefinition,
+    CalendarQuery,
+    CalendarRef,
+    CalendarView,
+)
+from croncord.features.calendars.service import CalendarService
+from croncord.operations import ReadInput
 from croncord.schedule import zone_info, zone_names
 from croncord.service.auth.rbac import Caller
 from croncord.web import auth
@@ -57,7 +66,7 @@ class CalendarPages:
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
-        self._calendars = frame.services.calendars
+        self._calendars = frame.services.get(CalendarService)
 
     def routes(self) -> list[web.RouteDef]:
         """Return the routes. `/calendar/` is separate because a calendar may have any name."""
@@ -72,7 +81,7 @@ class CalendarPages:
         ]
 
     async def show_all(self, request: web.Request) -> web.Response:
-        calendars = await self._calendars.list(auth.caller(request))
+        calendars = (await self._calendars.list_all(auth.caller(request), ReadInput())).items
         return await self._frame.page(request, "calendars.html", {"calendars": calendars})
 
     async def show(self, request: web.Request) -> web.Response:
@@ -81,8 +90,8 @@ class CalendarPages:
 
     async def _show(self, request: web.Request, error: CronCordError | None = None) -> web.Response:
         caller, name = auth.caller(request), request.match_info["name"]
-        calendar = await self._calendars.get(caller, name)
-        today = self._frame.services.clock.now().astimezone(zone_info(calendar["timezone"])).date()
+        calendar = await self._get(request)
+        today = self._frame.services.clock.now().astimezone(zone_info(calendar.timezone)).date()
         first = _first_day(request.query.get("month", ""), today)
         weeks = Month().monthdatescalendar(first.year, first.month)
         hours = await self._calendars.days(caller, name, weeks[0][0], 7 * len(weeks))
@@ -99,6 +108,10 @@ class CalendarPages:
             request, "calendar.html", context, status=error.status if error else 200
         )
 
+    async def _get(self, request: web.Request) -> CalendarView:
+        query = CalendarQuery(calendar=request.match_info["name"])
+        return await self._calendars.get(auth.caller(request), query)
+
     async def new(self, request: web.Request) -> web.Response:
         auth.caller(request).require("operator")
         zone = self._frame.choices(request).zone
@@ -108,9 +121,9 @@ class CalendarPages:
     async def edit(self, request: web.Request) -> web.Response:
         caller = auth.caller(request)
         caller.require("operator")
-        existing = await self._calendars.get(caller, request.match_info["name"])
-        lists = {name: "\n".join(existing[name]) for name in _LISTS}
-        typed = existing | lists | {"forget": False, "periods": ""}
+        existing = await self._get(request)
+        lists = {"dates": "\n".join(existing.dates), "times": "\n".join(existing.times)}
+        typed = write_fields(existing) | lists | {"forget": False, "periods": ""}
         return await self._form(request, typed, existing=existing)
 
     async def create(self, request: web.Request) -> web.Response:
@@ -118,18 +131,15 @@ class CalendarPages:
         return await self._submit(request, None)
 
     async def save(self, request: web.Request) -> web.Response:
-        name = request.match_info["name"]
-        return await self._submit(request, await self._calendars.get(auth.caller(request), name))
+        return await self._submit(request, await self._get(request))
 
-    async def _submit(self, request: web.Request, existing: Typed | None) -> web.Response:
+    async def _submit(self, request: web.Request, existing: CalendarView | None) -> web.Response:
         """Save the submitted form, or only preview the result."""
         caller, typed = auth.caller(request), await _typed(request)
         caller.require("operator")
-        name = typed["name"] if existing is None else existing["name"]
+        name = typed["name"] if existing is None else existing.name
         try:
-            if existing is None and name in {
-                it["name"] for it in await self._calendars.list(caller)
-            }:
+            if existing is None and await self._calendars.exists(caller, name):
                 raise Invalid([FieldError("name", "a calendar with this name already exists")])
             if typed["file"] and typed["file"].size > FILES_BYTES_MAX:
                 raise Invalid([FieldError("file", _TOO_LARGE % typed["file"].filename)])
@@ -143,7 +153,7 @@ class CalendarPages:
     async def delete(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]
         try:
-            await self._calendars.delete(auth.caller(request), name)
+            await self._calendars.delete(auth.caller(request), CalendarRef(calendar=name))
         except CronCordError as error:
             if error.status != 409:
                 raise
@@ -151,18 +161,19 @@ class CalendarPages:
         return see_other("/calendars", f"Calendar {name} deleted.")
 
     async def _put(
-        self, caller: Caller, name: str, typed: Typed, existing: Typed | None
-    ) -> dict[str, Any]:
+        self, caller: Caller, name: str, typed: Typed, existing: CalendarView | None
+    ) -> CalendarView:
         """Save the calendar. Its periods are kept unless a file or URL replaces them."""
         fields = _fields(typed)
         if typed["file"]:
             return await self._calendars.import_file(caller, name, typed["file"].data, fields)
         if typed["url"]:
-            return await self._calendars.import_address(caller, name, typed["url"], fields)
-        return await self._calendars.put(caller, name, fields | _kept(typed, existing))
+            return await self._calendars.import_url(caller, name, typed["url"], fields)
+        definition = CalendarDefinition(calendar=name, body=fields | _kept(typed, existing))
+        return await self._calendars.put(caller, definition)
 
     async def _preview(
-        self, caller: Caller, name: str, typed: dict[str, Any], existing: Typed | None
+        self, caller: Caller, name: str, typed: dict[str, Any], existing: CalendarView | None
     ) -> CalendarSpec:
         """Return the calendar that would be saved.
 
@@ -177,14 +188,14 @@ class CalendarPages:
         typed["periods"] = " ".join(f"{iso_utc(p.start)}/{iso_utc(p.end)}" for p in spec.periods)
         return spec
 
-    def _done(self, saved: dict[str, Any]) -> web.Response:
+    def _done(self, saved: CalendarView) -> web.Response:
         """Redirect to the calendar, at the month in which its next imported period ends."""
         now = self._frame.services.clock.now()
-        ends = (instant(period["end"]) for period in saved["periods"])
+        ends = (instant(period.end) for period in saved.periods)
         coming = next((end for end in ends if end is not None and end > now), None)
         month = f"?month={coming:%Y-%m}" if coming is not None else ""
-        note = f"Calendar {saved['name']} saved."
-        return see_other(f"/calendar/{quote(saved['name'], safe='')}{month}", note)
+        note = f"Calendar {saved.name} saved."
+        return see_other(f"/calendar/{quote(saved.name, safe='')}{month}", note)
 
     def _coming(self, spec: CalendarSpec) -> Iterator[Day]:
         """Yield the days in the next year that the calendar covers, fully or in part."""
@@ -197,7 +208,7 @@ class CalendarPages:
         request: web.Request,
         typed: Typed,
         *,
-        existing: Typed | None = None,
+        existing: CalendarView | None = None,
         error: CronCordError | None = None,
         spec: CalendarSpec | None = None,
     ) -> web.Response:
@@ -232,14 +243,14 @@ def _fields(typed: Typed) -> dict[str, Any]:
     return fields | {key: _SEPARATOR.split(typed[key]) if typed[key] else [] for key in _LISTS}
 
 
-def _kept(typed: Typed, existing: Typed | None) -> dict[str, Any]:
+def _kept(typed: Typed, existing: CalendarView | None) -> dict[str, Any]:
     """Return the periods of the previewed file, or else the calendar's existing ones."""
     if typed["periods"]:
         pairs = (period.partition("/") for period in typed["periods"].split())
         return {"periods": [{"start": start, "end": end} for start, _, end in pairs]}
     if existing is None or typed["forget"]:
         return {}
-    return {"periods": existing["periods"], "source": existing["source"]}
+    return {"periods": write_fields(existing.periods), "source": existing.source}
 
 
 def _end(end: datetime) -> str:
@@ -258,3 +269,6 @@ async def _typed(request: web.Request) -> dict[str, Any]:
         "periods": str(post.get("periods", "")),
         "file": file if isinstance(file, Upload) else None,
     }
+
+
+PAGES = (CalendarPages,)

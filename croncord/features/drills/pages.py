@@ -10,6 +10,7 @@ from aiohttp import web
 
 from croncord.domain.health import voters_in
 from croncord.errors import FieldError, Invalid
+from croncord.features.drills.service import DrillService
 from croncord.web import auth
 from croncord.web.format import instant
 from croncord.web.forms import form_of
@@ -91,7 +92,7 @@ class DrillPage:
         if not seconds.isdecimal() or len(seconds) > 4:
             raise Invalid([FieldError("seconds", f"{seconds[:64]!r} is not a number")])
         report = await self._report(request)
-        done = await self._frame.services.drills.freeze(
+        done = await self._frame.services.get(DrillService).freeze(
             auth.caller(request), node, {"seconds": int(seconds)}
         )
         return see_other(f"{report}&{urlencode({'frozen': node, 'seconds': done['seconds']})}")
@@ -130,3 +131,6 @@ def _start(text: str) -> datetime | None:
     except ValueError:
         message = f"{text[:64]!r} is not a valid time; use a format such as 2027-01-01T02:30:00Z"
         raise Invalid([FieldError("since", message)]) from None
+
+
+PAGES = (DrillPage,)

@@ -6,27 +6,21 @@ from functools import partial
 from croncord.domain.fields import read_fields
 from croncord.domain.model import Freeze, FreezeOrder
 from croncord.errors import Conflict, NotFound, Unreachable
-from croncord.protocol.ports import Peers
+from croncord.operations import Json
+from croncord.service import Services
 from croncord.service.auth.rbac import Caller
-from croncord.service.schemas import Json
-from croncord.service.state_client import StateClient
 from croncord.state.commands import FreezeNode
 from croncord.state.worker_orders import is_worker
-
-Freezer = Callable[[FreezeOrder], Awaitable[None]]
 
 
 class DrillService:
     """Freezes nodes, unless the cluster would lose quorum."""
 
-    def __init__(
-        self, state_client: StateClient, name: str, peers: Peers | None, freeze: Freezer | None
-    ) -> None:
-        """`freeze` freezes this node; None if that is not possible."""
-        self._state_client = state_client
-        self._name = name
-        self._peers = peers
-        self._freeze = freeze
+    def __init__(self, services: Services) -> None:
+        self._state_client = services.state_client
+        self._name = services.name
+        self._peers = services.peers
+        self._freeze = services.freeze
 
     async def freeze(self, caller: Caller, name: str, fields: Json) -> Json:
         """Freeze a node for a few seconds; it resumes automatically.
@@ -56,7 +50,7 @@ class DrillService:
         await freeze(order)
         return {"node": name, "seconds": order.seconds}
 
-    def _freezer_for(self, name: str, http: str) -> Freezer:
+    def _freezer_for(self, name: str, http: str) -> Callable[[FreezeOrder], Awaitable[None]]:
         """Return the function that freezes the node. Raises Unreachable."""
         if name == self._name and self._freeze is not None:
             return self._freeze

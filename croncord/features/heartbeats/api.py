@@ -11,7 +11,7 @@ from aiohttp.http import HttpProcessingError
 
 from croncord.clock.pacing import checkpoint
 from croncord.domain.model import Value
-from croncord.features.heartbeats.service import BODY_BYTES_MAX, Body
+from croncord.features.heartbeats.service import BODY_BYTES_MAX, Body, PingService
 from croncord.web import auth
 from croncord.web.api.body import BODY_SECONDS
 from croncord.web.api.endpoint import Call, Endpoint
@@ -30,7 +30,7 @@ class PingQuery(Value, frozen=True, kw_only=True):
 async def report(call: Call[PingQuery]) -> web.Response:
     request = call.request
     event = request.match_info.get("event", "success")
-    await call.services.pings.report(
+    await call.services.get(PingService).report(
         call.part("job_id"),
         call.part("key"),
         auth.address_of(request),

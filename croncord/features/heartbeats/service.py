@@ -17,10 +17,11 @@ from croncord.errors import CronCordError, FieldError, Invalid
 from croncord.features.webhooks.service import JobAddressService
 from croncord.protocol.artifacts import FullFrames
 from croncord.protocol.log_frames import STDOUT, encode_frame, encode_gap
-from croncord.protocol.ports import LogKey, RunLogs
-from croncord.service.auth.audit_events import PING_REPEAT_SECONDS, AuditEvents
+from croncord.protocol.ports import LogKey
+from croncord.service import Services
+from croncord.service.auth.audit_events import PING_REPEAT_SECONDS
 from croncord.service.auth.users import sha256
-from croncord.service.state_client import StateClient, caller_check
+from croncord.service.state_client import caller_check
 from croncord.state.commands import ReportRun
 from croncord.state.ping_commands import AttachPingLog, PingEvent, RecordPing
 from croncord.state.worker_orders import is_worker
@@ -49,19 +50,12 @@ class Body(NamedTuple):
 class PingService:
     """Records the pings that are sent to ping URLs, and stores their bodies as logs."""
 
-    def __init__(
-        self,
-        state_client: StateClient,
-        addresses: JobAddressService,
-        audit_events: AuditEvents,
-        logs: RunLogs,
-        name: str,
-    ) -> None:
-        self._state_client = state_client
-        self._addresses = addresses
-        self._audit_events = audit_events
-        self._logs = logs
-        self._name = name
+    def __init__(self, services: Services) -> None:
+        self._state_client = services.state_client
+        self._addresses = services.get(JobAddressService)
+        self._audit_events = services.audit_events
+        self._logs = services.logs
+        self._name = services.name
 
     async def report(
         self,

@@ -2,13 +2,13 @@
 
 from aiohttp import web
 
-from croncord.features.imports.service import ImportAnswer, ImportWish
+from croncord.features.imports.service import ImportAnswer, ImportService, ImportWish
 from croncord.web.api.endpoint import Call, Endpoint, NoQuery, json_response
 
 
 async def take(call: Call[NoQuery]) -> web.Response:
     body = await call.body(ImportWish)
-    return json_response(await call.services.imports.take(call.caller, body))
+    return json_response(await call.services.get(ImportService).take(call.caller, body))
 
 
 ENDPOINTS = (

@@ -7,10 +7,11 @@ from croncord.clock.pacing import paced
 from croncord.domain.jobs.validation import composed
 from croncord.domain.model import Job, script_sha256
 from croncord.features.imports.crontab.origin import may_come_from
+from croncord.operations import Json
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job
 from croncord.service.lookup import seen_jobs
-from croncord.service.schemas import Json, spec_json
+from croncord.service.schemas import spec_json
 from croncord.state.state import ClusterState
 
 

@@ -9,7 +9,7 @@ from aiohttp import web
 from croncord.domain.fields import read_fields
 from croncord.errors import CronCordError, FieldError, Invalid
 from croncord.features.imports.crontab import CRONS
-from croncord.features.imports.service import JOBS_MAX, ImportAnswer, ImportWish
+from croncord.features.imports.service import JOBS_MAX, ImportAnswer, ImportService, ImportWish
 from croncord.schedule import zone_names
 from croncord.text.files import decode_text
 from croncord.text.parsing import parse_list, parse_pairs
@@ -64,7 +64,7 @@ class ImportPage:
             import_request = _import_request(
                 typed, post.getall("job", []) if then == "make" else None
             )
-            found = await self._frame.services.imports.take(caller, import_request)
+            found = await self._frame.services.get(ImportService).take(caller, import_request)
         except CronCordError as error:
             return await self._form(request, typed, error)
         return await self._found(request, typed, found, is_done=not import_request.dry_run)
@@ -144,3 +144,6 @@ def _take_upload(typed: dict[str, Any], upload: object) -> None:
             hint="To import a larger file, use `croncord import`.",
         )
     typed["text"], typed["file"] = decode_text(upload.data, "text"), upload.filename[:255]
+
+
+PAGES = (ImportPage,)

@@ -31,16 +31,15 @@ from croncord.features.imports.sources import read_cronicle, read_dkron
 from croncord.features.imports.unmatched_targets import unmatched_warning
 from croncord.jobfiles.formats import TextKind, jobs_in, kind_of, parse
 from croncord.jobfiles.plan import Difference, plan
+from croncord.operations import Time, View
 from croncord.schedule import zone_info
 from croncord.schedule.explain import explain_all
+from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.concurrency_limit import Slots
 from croncord.service.idempotency import handling_repetition
 from croncord.service.jobs.check import JobChanges
 from croncord.service.jobs.matching_nodes import eligible_nodes, placement
-from croncord.service.jobs.service import JobService
-from croncord.service.schemas import Time, View
-from croncord.service.state_client import StateClient
 from croncord.text.files import normalize_newlines
 
 JOBS_MAX: Final = 500
@@ -177,9 +176,9 @@ class Around:
 class ImportService:
     """Previews and imports jobs."""
 
-    def __init__(self, state_client: StateClient, jobs: JobService) -> None:
-        self._state_client = state_client
-        self._jobs = jobs
+    def __init__(self, services: Services) -> None:
+        self._state_client = services.state_client
+        self._jobs = services.jobs
         self._slots = Slots("imports", 1)
 
     async def take(self, caller: Caller, request: ImportWish) -> ImportAnswer:

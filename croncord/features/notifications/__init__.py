@@ -1,1 +1,9 @@
 """Notification delivery, alert checks and the cluster heartbeat for external monitoring."""
+
+from croncord.cli.noun import Noun
+
+NOUNS = {
+    "notification": Noun(
+        "croncord.features.notifications.cli", "manage alerts and notification channels"
+    )
+}

@@ -9,8 +9,8 @@ from croncord.features.notifications.schemas import (
     NotifySettingsBody,
     NotifySettingsView,
 )
-from croncord.features.notifications.service import State
-from croncord.service.schemas import View
+from croncord.features.notifications.service import NotificationService, State
+from croncord.operations import View
 from croncord.web.api.endpoint import (
     Call,
     Endpoint,
@@ -60,7 +60,7 @@ class ChannelList(View, frozen=True, kw_only=True):
 async def list_notifications(call: Call[NotificationQuery]) -> web.Response:
     query = call.query
     return json_response(
-        await call.services.notifications.list(
+        await call.services.get(NotificationService).list(
             call.caller,
             job=query.job,
             state=query.state,
@@ -72,34 +72,40 @@ async def list_notifications(call: Call[NotificationQuery]) -> web.Response:
 
 
 async def list_channels(call: Call[ReadQuery]) -> web.Response:
-    service = call.services.notifications
+    service = call.services.get(NotificationService)
     items = await service.channels(call.caller, stale=bool(call.query.stale))
     return json_response({"items": items, "reports_failures": service.reports_failures()})
 
 
 async def put_channel(call: Call[NoQuery]) -> web.Response:
     name, fields = call.part("channel"), await call.fields()
-    return json_response(await call.services.notifications.put_channel(call.caller, name, fields))
+    return json_response(
+        await call.services.get(NotificationService).put_channel(call.caller, name, fields)
+    )
 
 
 async def delete_channel(call: Call[NoQuery]) -> web.Response:
-    await call.services.notifications.delete_channel(call.caller, call.part("channel"))
+    await call.services.get(NotificationService).delete_channel(call.caller, call.part("channel"))
     return no_content()
 
 
 async def test_channel(call: Call[NoQuery]) -> web.Response:
-    notification = await call.services.notifications.test(call.caller, call.part("channel"))
+    notification = await call.services.get(NotificationService).test(
+        call.caller, call.part("channel")
+    )
     return json_response(notification, status=202)
 
 
 async def settings(call: Call[ReadQuery]) -> web.Response:
     stale = bool(call.query.stale)
-    return json_response(await call.services.notifications.settings(call.caller, stale=stale))
+    return json_response(
+        await call.services.get(NotificationService).settings(call.caller, stale=stale)
+    )
 
 
 async def put_settings(call: Call[NoQuery]) -> web.Response:
     return json_response(
-        await call.services.notifications.put_settings(call.caller, await call.fields())
+        await call.services.get(NotificationService).put_settings(call.caller, await call.fields())
     )
 
 

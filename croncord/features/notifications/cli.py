@@ -9,13 +9,13 @@ from croncord.cli.calling import connected
 from croncord.cli.notify_warning import list_of_channels, warn_of_unreported_failures
 from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import Nouns, SingleValue, Verbs, add_noun, add_verb, at_least_one, entries
+from croncord.cli.secret_input import read_value
 from croncord.client.http import Client
 from croncord.client.wire import path_of
 from croncord.domain.notifications.channel_kinds import KINDS
 from croncord.domain.notifications.model import ChannelKind
 from croncord.errors import CronCordError, FieldError, Invalid
 from croncord.features.notifications.cli_settings import add_settings
-from croncord.features.secrets.cli import read_value
 
 _STATES = ("pending", "delivered", "dropped")
 
@@ -138,7 +138,7 @@ async def list_notifications(client: Client, args: argparse.Namespace) -> None:
         print_json(answer)
         return
     now = datetime.now(UTC)
-    columns = [
+    columns: list[Column[Any]] = [
         Column("CREATED", lambda n: fmt.relative(n["created_at"], now)),
         Column("MESSAGE", lambda n: fmt.cell(n["text"])),
         Column("CHANNEL", lambda n: fmt.cell(n["channel"])),
@@ -164,7 +164,7 @@ async def list_channels(client: Client, args: argparse.Namespace) -> None:
     if args.json:
         print_json(answer)
         return
-    columns = [
+    columns: list[Column[Any]] = [
         Column("NAME", lambda c: fmt.cell(c["name"])),
         Column("TYPE", lambda c: c["kind"]),
         Column("DESTINATION", lambda c: fmt.cell(c["shown"])),

@@ -8,11 +8,11 @@ from croncord.cli.calling import connected
 from croncord.cli.notify_warning import list_of_channels, warn_of_unreported_failures
 from croncord.cli.output import Column, print_json, print_table
 from croncord.cli.parser import Verbs, add_verb, at_least_one, duration, entries
+from croncord.cli.secret_input import read_value
 from croncord.client.http import Client
 from croncord.client.wire import path_of
 from croncord.domain.notifications.model import DEFAULT_SMTP_PORTS, JOB_KINDS, WEEKDAYS
 from croncord.errors import FieldError, Invalid
-from croncord.features.secrets.cli import read_value
 from croncord.text.parsing import parse_routes, route_entries
 
 _SECURITY = ("starttls", "tls", "none")
@@ -149,7 +149,7 @@ async def settings(client: Client, args: argparse.Namespace) -> None:
     if args.json:
         print_json(shown)
         return
-    columns = [
+    columns: list[Column[Any]] = [
         Column("SETTING", lambda row: row["name"]),
         Column("VALUE", lambda row: row["value"]),
     ]

@@ -9,6 +9,7 @@ from croncord.domain.notifications.body_template import NAMES
 from croncord.domain.notifications.channel_kinds import KINDS
 from croncord.domain.notifications.model import DEFAULT_SMTP_PORTS, JOB_KINDS, WEEKDAYS
 from croncord.errors import Conflict, CronCordError, FieldError, Invalid
+from croncord.features.notifications.service import NotificationService
 from croncord.text.parsing import parse_list, parse_routes, parse_seconds, route_entries
 from croncord.web import auth
 from croncord.web.forms import form_of
@@ -32,7 +33,7 @@ class NotificationPages:
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
-        self._notifications = frame.services.notifications
+        self._notifications = frame.services.get(NotificationService)
 
     def routes(self) -> list[web.RouteDef]:
         return [
@@ -236,3 +237,6 @@ def _settings_from(post: Any) -> dict[str, Any]:
 
 def _text(post: Post, name: str) -> str:
     return str(post.get(name, "")).strip()
+
+
+PAGES = (NotificationPages,)

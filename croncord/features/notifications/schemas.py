@@ -21,7 +21,7 @@ from croncord.domain.notifications.model import (
     Route,
     SmtpOAuth,
 )
-from croncord.service.schemas import Time, View
+from croncord.operations import Time, View
 
 URL_CHARACTERS_MAX = 2000
 Url = Annotated[str, msgspec.Meta(max_length=URL_CHARACTERS_MAX)]

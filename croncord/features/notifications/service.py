@@ -10,7 +10,6 @@ from urllib.parse import urlsplit
 import msgspec
 
 from croncord.clock import to_milliseconds
-from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.fields import read_fields, write_fields
 from croncord.domain.notifications.body_template import body_template_error
 from croncord.domain.notifications.channel_kinds import KINDS, ChannelField
@@ -41,15 +40,15 @@ from croncord.features.notifications.schemas import (
 )
 from croncord.features.notifications.smtp_settings import smtp_errors, updated_smtp
 from croncord.net.http_client import mail_address_error, redacted_url, url_error
-from croncord.protocol.ports import Vault
+from croncord.operations import Json
 from croncord.schedule.zones import zone_info
+from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.filters import Values, values_of
 from croncord.service.jobs.references import job_names_by
 from croncord.service.lookup import find_job, sees_job_id
 from croncord.service.paging import page
-from croncord.service.schemas import Json, Rows
-from croncord.service.state_client import StateClient
+from croncord.service.schemas import Rows
 from croncord.state.notify_commands import DeleteChannel, PutChannel, SendTest, SetNotifySettings
 
 State = Literal["", "pending", "delivered", "dropped"]
@@ -68,12 +67,10 @@ class Recipients(NamedTuple):
 class NotificationService:
     """Manages notification channels and settings, and lists deliveries."""
 
-    def __init__(
-        self, state_client: StateClient, vault: Vault | None, policy: SecurityPolicy
-    ) -> None:
-        self._policy = policy
-        self._state_client = state_client
-        self._vault = vault
+    def __init__(self, services: Services) -> None:
+        self._policy = services.policy
+        self._state_client = services.state_client
+        self._vault = services.vault
 
     # Delivery history
 

@@ -1,9 +1,7 @@
 """Assembles a node's notification background tasks."""
 
-from collections.abc import Callable, Coroutine, Iterator
-from typing import Any
+from collections.abc import Callable
 
-from croncord.clock import Clock
 from croncord.config.settings import Settings
 from croncord.domain.notifications.model import Channel, Delivery
 from croncord.features.notifications.alerts.anomalies import UnusualRuns
@@ -14,16 +12,15 @@ from croncord.features.notifications.channels.webhook import Receipt
 from croncord.features.notifications.cluster_heartbeat import Heartbeat
 from croncord.features.notifications.notifier import Notifier
 from croncord.features.notifications.weekly_report import WeeklyReport
-from croncord.protocol.ports import Ledger, Vault
-from croncord.state.port import Replica
+from croncord.service import Services
+from croncord.service.services import Tasks
 from croncord.state.state import ClusterState
 
 
-def notify_parts(
-    settings: Settings, replica: Replica, clock: Clock, vault: Vault, ledger: Ledger
-) -> Iterator[tuple[str, Coroutine[Any, Any, None]]]:
-    """Yield the name and coroutine of each background task."""
-    name = settings.name
+def tasks(services: Services, settings: Settings) -> Tasks:
+    name, replica, clock = services.name, services.replica, services.clock
+    vault, ledger = services.vault, services.ledger
+    assert vault is not None, "every member has a vault"
     sinks = Senders(
         node=name, vault=vault, commands=settings.notify_commands, policy=settings.security_policy
     )

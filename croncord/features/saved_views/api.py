@@ -7,7 +7,8 @@ from aiohttp import web
 
 from croncord.domain.model import QUERY_CHARACTERS_MAX, Value
 from croncord.errors import NotFound
-from croncord.service.schemas import View
+from croncord.features.saved_views.service import SavedViewService
+from croncord.operations import View
 from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_response, no_content
 
 VIEWS = "/api/v1/views"
@@ -43,7 +44,9 @@ class SavedViewList(View, frozen=True, kw_only=True):
 
 async def list_views(call: Call[ListQuery]) -> web.Response:
     stale = bool(call.query.stale)
-    found = await call.services.views.list(call.caller, listing=call.query.listing, stale=stale)
+    found = await call.services.get(SavedViewService).list(
+        call.caller, listing=call.query.listing, stale=stale
+    )
     return json_response({"items": found})
 
 
@@ -51,12 +54,14 @@ async def put(call: Call[NoQuery]) -> web.Response:
     body = await call.body(ViewBody)
     listing = _listing(call)
     return json_response(
-        await call.services.views.put(call.caller, listing, call.part("view"), body.query)
+        await call.services.get(SavedViewService).put(
+            call.caller, listing, call.part("view"), body.query
+        )
     )
 
 
 async def delete(call: Call[NoQuery]) -> web.Response:
-    await call.services.views.delete(call.caller, _listing(call), call.part("view"))
+    await call.services.get(SavedViewService).delete(call.caller, _listing(call), call.part("view"))
     return no_content()
 
 

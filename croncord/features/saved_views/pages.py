@@ -8,6 +8,7 @@ from urllib.parse import parse_qsl, urlencode
 from aiohttp import web
 
 from croncord.errors import Conflict, CronCordError, Invalid, NotFound
+from croncord.features.saved_views.service import SavedViewService
 from croncord.service.auth.rbac import Caller
 from croncord.web import auth
 from croncord.web.forms import form_of
@@ -35,7 +36,7 @@ class Views(NamedTuple):
 async def views_of(frame: Frame, caller: Caller, listing: str, query: Mapping[str, str]) -> Views:
     """Return the caller's saved views of a list, marking the one that matches `query`."""
     now = kept_query(listing, query.items())
-    found = await frame.services.views.list(caller, listing=listing, stale=True)
+    found = await frame.services.get(SavedViewService).list(caller, listing=listing, stale=True)
     items = [(v["name"], view_path(listing, v["query"]), v["query"] == now) for v in found]
     is_new = bool(now) and not any(is_current for _, _, is_current in items)
     manage = address("/views", {}, listing=listing)
@@ -77,7 +78,9 @@ class SavedViewPages:
         query = kept_query(listing, parse_qsl(fields.get("query", "")))
         name = fields.get("name", "").strip()
         try:
-            await self._frame.services.views.put(auth.caller(request), listing, name, query)
+            await self._frame.services.get(SavedViewService).put(
+                auth.caller(request), listing, name, query
+            )
         except (Invalid, Conflict) as error:
             return await self._page(request, fields, error)
         return see_other(view_path(listing, query), f"View {name} saved.")
@@ -85,7 +88,7 @@ class SavedViewPages:
     async def forget(self, request: web.Request) -> web.Response:
         fields = await _texts(request)
         listing, name = _listing(fields), fields.get("name", "")
-        await self._frame.services.views.delete(auth.caller(request), listing, name)
+        await self._frame.services.get(SavedViewService).delete(auth.caller(request), listing, name)
         return see_other(address("/views", {}, listing=listing), f"View {name} deleted.")
 
     async def _page(
@@ -93,7 +96,7 @@ class SavedViewPages:
     ) -> web.Response:
         listing = _listing(fields)
         query = kept_query(listing, parse_qsl(fields.get("query", "")))
-        found = await self._frame.services.views.list(
+        found = await self._frame.services.get(SavedViewService).list(
             auth.caller(request), listing=listing, stale=True
         )
         messages = [each.message for each in getattr(error, "errors", ())]
@@ -121,3 +124,6 @@ def _listing(fields: Mapping[str, str]) -> str:
 
 async def _texts(request: web.Request) -> dict[str, str]:
     return {k: v for k, v in (await form_of(request)).items() if isinstance(v, str)}
+
+
+PAGES = (SavedViewPages,)

@@ -3,17 +3,18 @@
 from croncord.domain.fields import read_fields, write_fields
 from croncord.domain.model import SavedView
 from croncord.errors import FieldError, Invalid
+from croncord.operations import Json
+from croncord.service import Services
 from croncord.service.auth.rbac import Caller
-from croncord.service.schemas import Json, Rows
-from croncord.service.state_client import StateClient
+from croncord.service.schemas import Rows
 from croncord.state.commands import DeleteView, PutView
 
 
 class SavedViewService:
     """Manages the caller's saved views."""
 
-    def __init__(self, state_client: StateClient) -> None:
-        self._state_client = state_client
+    def __init__(self, services: Services) -> None:
+        self._state_client = services.state_client
 
     async def list(self, caller: Caller, *, listing: str = "", stale: bool = False) -> Rows:
         """Return the caller's views, sorted by list and name."""

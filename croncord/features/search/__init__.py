@@ -1,1 +1,3 @@
 """Log search across runs."""
+
+VERBS = {"run": "croncord.features.search.cli"}

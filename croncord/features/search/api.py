@@ -8,7 +8,8 @@ from typing import Literal
 import msgspec
 from aiohttp import web
 
-from croncord.service.schemas import Json, Time, View
+from croncord.features.search.service import SearchService
+from croncord.operations import Json, Time, View
 from croncord.web.api.endpoint import Call, Endpoint, ReadQuery, json_response
 from croncord.web.stream import send_bytes
 
@@ -71,7 +72,7 @@ class Found(View, frozen=True, kw_only=True):
 async def search(call: Call[SearchQuery]) -> web.StreamResponse:
     """Return a JSON page, or one line per hit with `Accept: application/x-ndjson`."""
     query = call.query
-    hits = call.services.search.search(
+    hits = call.services.get(SearchService).search(
         call.caller,
         pattern=query.q,
         regex=query.regex,

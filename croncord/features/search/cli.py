@@ -15,7 +15,7 @@ _SHOWN = 100
 _PAGE = 1000
 
 
-def add_verb_search(verbs: Verbs[Any]) -> None:
+def add_verbs(verbs: Verbs[Any]) -> None:
     search = add_verb(
         verbs,
         "search",

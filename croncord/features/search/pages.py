@@ -11,8 +11,9 @@ from typing import Any, NamedTuple
 from aiohttp import web
 
 from croncord.errors import CronCordError, Invalid, NotFound
+from croncord.features.search.service import SearchService
+from croncord.operations import Json
 from croncord.service.auth.rbac import Caller
-from croncord.service.schemas import Json
 from croncord.text.ansi import plain_text
 from croncord.web import auth
 from croncord.web.pages.frame import Frame
@@ -92,7 +93,7 @@ class LogSearch:
         self, caller: Caller, query: Mapping[str, str], zone: str
     ) -> AsyncGenerator[Json, None]:
         stream = query.get("stream", "")
-        return self._frame.services.search.search(
+        return self._frame.services.get(SearchService).search(
             caller,
             pattern=query.get("q", ""),
             regex=bool(query.get("regex")),
@@ -208,3 +209,6 @@ def _parts_of(text: str, wanted: str) -> list[str]:
 
 def _output(hit: Json) -> tuple[Any, Any]:
     return hit.get("run"), hit.get("attempt")
+
+
+PAGES = (LogSearch,)

@@ -14,24 +14,19 @@ from croncord.clock.pacing import checkpoint
 from croncord.domain.runs.policy import keepers
 from croncord.domain.runs.record import Run
 from croncord.errors import CronCordError, FieldError, Invalid
+from croncord.operations import Json
 from croncord.protocol.ports import (
-    Ledger,
     LogKey,
     LogSearchRequest,
-    Peers,
     RunFilter,
-    RunLogs,
     SearchAnswer,
     SearchHit,
 )
+from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.concurrency_limit import Slots
 from croncord.service.paging import check_limit
-from croncord.service.patterns import PatternChecker
 from croncord.service.runs.history import RunScan
-from croncord.service.runs.service import RunService
-from croncord.service.schemas import Json
-from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
 from croncord.state.worker_orders import members_of
 
@@ -71,24 +66,14 @@ class _SearchTarget(msgspec.Struct):
 class SearchService:
     """Sends a search to the nodes that store the logs and merges the results in order."""
 
-    def __init__(
-        self,
-        state_client: StateClient,
-        runs: RunService,
-        logs: RunLogs,
-        peers: Peers | None,
-        name: str,
-        *,
-        ledger: Ledger,
-        patterns: PatternChecker,
-    ) -> None:
-        self._state_client = state_client
-        self._runs = runs
-        self._logs = logs
-        self._peers = peers
-        self._name = name
-        self._ledger = ledger
-        self._patterns = patterns
+    def __init__(self, services: Services) -> None:
+        self._state_client = services.state_client
+        self._runs = services.runs
+        self._logs = services.logs
+        self._peers = services.peers
+        self._name = services.name
+        self._ledger = services.ledger
+        self._patterns = services.patterns
         self._slots = Slots("log searches", BATCHES_AT_ONCE)
 
     async def search(

@@ -4,8 +4,8 @@ from aiohttp import web
 
 from croncord.domain.model import Value
 from croncord.features.secrets.key_rotation import ResealReport
-from croncord.features.secrets.service import SecretBody, SecretView
-from croncord.service.schemas import View
+from croncord.features.secrets.service import SecretBody, SecretService, SecretView
+from croncord.operations import View
 from croncord.web.api.endpoint import Call, Endpoint, NoQuery, json_response, no_content
 
 SECRETS = "/api/v1/secrets"
@@ -26,20 +26,22 @@ class DeleteSecretQuery(Value, frozen=True, kw_only=True):
 
 
 async def list_secrets(call: Call[NoQuery]) -> web.Response:
-    return json_response({"items": await call.services.secrets.list(call.caller)})
+    return json_response({"items": await call.services.get(SecretService).list(call.caller)})
 
 
 async def put(call: Call[NoQuery]) -> web.Response:
     name, fields = call.part("secret"), await call.fields()
-    return json_response(await call.services.secrets.put(call.caller, name, fields))
+    return json_response(await call.services.get(SecretService).put(call.caller, name, fields))
 
 
 async def reseal(call: Call[NoQuery]) -> web.Response:
-    return json_response(await call.services.secrets.reseal(call.caller))
+    return json_response(await call.services.get(SecretService).reseal(call.caller))
 
 
 async def delete(call: Call[DeleteSecretQuery]) -> web.Response:
-    await call.services.secrets.delete(call.caller, call.part("secret"), force=call.query.force)
+    await call.services.get(SecretService).delete(
+        call.caller, call.part("secret"), force=call.query.force
+    )
     return no_content()
 
 

@@ -1,8 +1,6 @@
 """`croncord secret`: manage encrypted secrets for jobs."""
 
 import argparse
-import getpass
-import sys
 from datetime import UTC, datetime
 from typing import Any
 
@@ -10,9 +8,9 @@ from croncord.cli import format as fmt
 from croncord.cli.calling import connected
 from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import Nouns, add_noun, add_verb, entries
+from croncord.cli.secret_input import read_value
 from croncord.client.http import Client
 from croncord.client.wire import path_of
-from croncord.text.files import STANDARD_INPUT, decode_text, name_of, read_bytes
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
@@ -95,25 +93,13 @@ async def set_secret(client: Client, args: argparse.Namespace) -> None:
         )
 
 
-def read_value(source: str | None, prompt: str = "Value: ") -> str:
-    """Read a value from a file, from standard input for `-`, or from a hidden prompt.
-
-    It is never taken from the command line, which other users can read. Raises Invalid.
-    """
-    if source is None and sys.stdin.isatty():
-        return getpass.getpass(prompt)
-    file = source or STANDARD_INPUT
-    text = decode_text(read_bytes(file), name_of(file))
-    return text.removesuffix("\n").removesuffix("\r")
-
-
 async def list_secrets(client: Client, args: argparse.Namespace) -> None:
     answer = await client.get(path_of("secrets"))
     if args.json:
         print_json(answer)
         return
     now = datetime.now(UTC)
-    columns = [
+    columns: list[Column[Any]] = [
         Column("NAME", lambda s: fmt.cell(s["name"])),
         Column("AVAILABLE TO", lambda s: fmt.cell(", ".join(s["tags"]) or "all jobs")),
         Column("USED BY", lambda s: fmt.cell(", ".join(s["jobs"])) or "-"),

@@ -6,9 +6,9 @@ from collections.abc import Iterable, Iterator
 from croncord.clock.pacing import paced
 from croncord.domain.workers import WORKER_KEY_SEAL, seal_name
 from croncord.errors import CronCordError, NotReady, StoreError
+from croncord.operations import View
 from croncord.protocol.ports import Vault
 from croncord.service.auth.rbac import Caller
-from croncord.service.schemas import View
 from croncord.service.state_client import StateClient
 from croncord.state.access_commands import Reseal, Resealed
 from croncord.state.sealed_values import SealedValue, sealed_values

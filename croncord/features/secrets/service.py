@@ -14,12 +14,12 @@ from croncord.domain.jobs.validation import environment_errors
 from croncord.domain.model import Value
 from croncord.errors import FieldError, Invalid, NotReady
 from croncord.features.secrets.key_rotation import ResealReport, keep_worker_keys_current, reseal
-from croncord.protocol.ports import Vault
+from croncord.operations import Json, Time, View
+from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.references import job_names_by
 from croncord.service.lookup import may_use_secret
-from croncord.service.schemas import Json, Rows, Time, View
-from croncord.service.state_client import StateClient
+from croncord.service.schemas import Rows
 from croncord.state.access_commands import DeleteSecret, PutSecret
 
 CHARACTERS_MIN = 4
@@ -58,9 +58,9 @@ class SecretView(View, frozen=True, kw_only=True):
 class SecretService:
     """Lists, sets, deletes and re-encrypts secrets."""
 
-    def __init__(self, state_client: StateClient, vault: Vault | None) -> None:
-        self._state_client = state_client
-        self._vault = vault
+    def __init__(self, services: Services) -> None:
+        self._state_client = services.state_client
+        self._vault = services.vault
 
     async def list(self, caller: Caller) -> Rows:
         """Return the metadata of the secrets that the caller's jobs may use, sorted by name."""

@@ -5,7 +5,7 @@ from typing import Final
 from aiohttp import web
 
 from croncord.errors import CronCordError
-from croncord.features.sso.service import AUTH_REQUEST_SECONDS
+from croncord.features.sso.service import AUTH_REQUEST_SECONDS, ProviderSignIn
 from croncord.web import auth
 from croncord.web.pages.auth.sign_in_form import show_sign_in
 from croncord.web.pages.frame import Frame, see_other
@@ -20,7 +20,7 @@ class SsoPages:
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
-        self._sign_in = frame.services.provider_sign_in
+        self._sign_in = frame.services.get(ProviderSignIn)
 
     def routes(self) -> list[web.RouteDef]:
         return [web.get("/login/oidc", self.redirect_to_provider), web.get(CALLBACK, self.callback)]
@@ -72,3 +72,6 @@ def _callback_url(request: web.Request) -> str:
 
 def _cookie_name(request: web.Request) -> str:
     return f"{auth.cookie_name(request)}_errand"
+
+
+PAGES = (SsoPages,)

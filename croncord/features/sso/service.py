@@ -15,11 +15,10 @@ import msgspec
 
 from croncord.domain.auth.identity_provider import AuthRequest, IdentityProvider
 from croncord.errors import CronCordError, NotFound, NotReady, Unauthenticated
-from croncord.service.auth.authentication import AccessService
+from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.sessions import derive, read_signed, sign
 from croncord.service.auth.throttle import Throttle
-from croncord.service.state_client import StateClient
 
 AUTH_REQUEST_SECONDS: Final = 600
 NEXT_BYTES_MAX: Final = 2000
@@ -50,13 +49,11 @@ class SignInRedirect(NamedTuple):
 class ProviderSignIn:
     """Signs users in through the identity provider, if one is configured."""
 
-    def __init__(
-        self, state_client: StateClient, access: AccessService, provider: IdentityProvider | None
-    ) -> None:
-        self._state_client = state_client
-        self._access = access
-        self._provider = provider
-        self._throttle = Throttle(state_client.clock)
+    def __init__(self, services: Services) -> None:
+        self._state_client = services.state_client
+        self._access = services.access
+        self._provider = services.provider
+        self._throttle = Throttle(services.state_client.clock)
 
     @property
     def name(self) -> str:

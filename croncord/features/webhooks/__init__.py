@@ -1,1 +1,11 @@
 """Webhooks that trigger jobs, including GitHub and GitLab events."""
+
+from croncord.cli.noun import Noun
+
+NOUNS = {
+    "webhook": Noun(
+        "croncord.features.webhooks.cli",
+        "manage webhooks that start jobs, and ping URLs for heartbeats",
+        old_name="address",
+    )
+}

@@ -15,9 +15,15 @@ from croncord.errors import FieldError, Forbidden, Invalid, Malformed, TooLarge
 from croncord.features.webhooks.repository_deliveries import read_delivery, sender_of
 from croncord.features.webhooks.repository_events import FORGE_NAMES, why_ignored
 from croncord.features.webhooks.results import RunOutcome
-from croncord.features.webhooks.service import JobAddressView, NewJobAddress, Started, Webhook
+from croncord.features.webhooks.service import (
+    JobAddressService,
+    JobAddressView,
+    NewJobAddress,
+    Started,
+    Webhook,
+)
+from croncord.operations import View
 from croncord.service.runs.input_files import Files, GivenFile
-from croncord.service.schemas import View
 from croncord.web import auth
 from croncord.web.api.body import read_bytes
 from croncord.web.api.endpoint import Call, Endpoint, NoQuery, json_response, no_content
@@ -86,24 +92,26 @@ class StartBody(Value, frozen=True, kw_only=True):
 
 async def list_addresses(call: Call[NoQuery]) -> web.Response:
     return json_response(
-        {"items": await call.services.addresses.list(call.caller, call.part("job"))}
+        {"items": await call.services.get(JobAddressService).list(call.caller, call.part("job"))}
     )
 
 
 async def create(call: Call[NoQuery]) -> web.Response:
-    created = await call.services.addresses.create(
+    created = await call.services.get(JobAddressService).create(
         call.caller, call.part("job"), await call.fields(), site_of(call.request)
     )
     return json_response(created, status=201)
 
 
 async def withdraw(call: Call[NoQuery]) -> web.Response:
-    await call.services.addresses.withdraw(call.caller, call.part("job"), call.part("address"))
+    await call.services.get(JobAddressService).withdraw(
+        call.caller, call.part("job"), call.part("address")
+    )
     return no_content()
 
 
 async def start(call: Call[ResultQuery]) -> web.Response:
-    addresses, remote = call.services.addresses, auth.address_of(call.request)
+    addresses, remote = call.services.get(JobAddressService), auth.address_of(call.request)
     webhook = await addresses.webhook(call.part("job_id"), call.part("key"), remote)
     hook = webhook.address.repository
     if hook is None:
@@ -119,7 +127,7 @@ async def _start_generic(call: Call[ResultQuery], webhook: Webhook) -> Started:
     request = call.request
     try:
         start_body, files = await _read_body(call, webhook.parameters)
-        return await call.services.addresses.start(
+        return await call.services.get(JobAddressService).start(
             webhook,
             auth.address_of(request),
             environment=start_body.environment,
@@ -147,7 +155,12 @@ async def _outcome(call: Call[ResultQuery], started: Started) -> web.Response:
     query = call.query
     job_id, remote, site = call.part("job_id"), auth.address_of(call.request), site_of(call.request)
     read = partial(
-        call.services.addresses.outcome, job_id, started, remote, site, workflow=query.workflow
+        call.services.get(JobAddressService).outcome,
+        job_id,
+        started,
+        remote,
+        site,
+        workflow=query.workflow,
     )
     outcome = await read()
     if query.wait and not outcome.ended:

@@ -125,7 +125,7 @@ async def list_addresses(client: Client, args: argparse.Namespace) -> None:
         print_json(found)
         return
     now = datetime.now(UTC)
-    columns = [
+    columns: list[Column[Any]] = [
         Column("ID", lambda it: it["id"]),
         Column("NAME", lambda it: fmt.cell(it["name"])),
         Column("TYPE", _type),

@@ -4,7 +4,8 @@ from aiohttp import web
 
 from croncord.errors import Conflict, CronCordError, Invalid
 from croncord.features.webhooks.repository_events import FORGE_NAMES
-from croncord.service.schemas import Json
+from croncord.features.webhooks.service import JobAddressService
+from croncord.operations import Json
 from croncord.web import auth
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, see_other
@@ -19,7 +20,7 @@ class JobAddressesPage:
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
-        self._addresses = frame.services.addresses
+        self._addresses = frame.services.get(JobAddressService)
 
     def routes(self) -> list[web.RouteDef]:
         page = "/jobs/{job}/addresses"
@@ -85,3 +86,6 @@ def _request(typed: dict[str, str]) -> Json:
         "branches": typed["branches"].replace(",", " ").split(),
         "respect_pauses": bool(typed["respect_pauses"]) and kind != "report",
     }
+
+
+PAGES = (JobAddressesPage,)

@@ -5,9 +5,9 @@ from typing import NamedTuple
 from croncord.domain.runs.explanation import REASONS
 from croncord.domain.runs.outcome import GroupOutcome, StepOutcome, WorkflowOutcome
 from croncord.domain.runs.record import Run
+from croncord.operations import View
 from croncord.service.auth.rbac import Caller
 from croncord.service.lookup import sees_job_id
-from croncord.service.schemas import View
 from croncord.state.state import ClusterState
 
 

@@ -13,7 +13,6 @@ from dataclasses import replace
 from types import MappingProxyType
 from typing import Any, Final, Literal, NamedTuple
 
-from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.auth.credentials import AddressPurpose, JobAddress
 from croncord.domain.fields import read_fields, write_fields
 from croncord.domain.jobs.validation import look_alike_errors, name_errors
@@ -27,20 +26,18 @@ from croncord.features.webhooks.repository_events import (
     RepositoryEvent,
 )
 from croncord.features.webhooks.results import Links, RunOutcome, webhook_result
+from croncord.operations import Json, Time, View
+from croncord.service import Services
 from croncord.service.auth.approval_permissions import may_report, require_ping_url
-from croncord.service.auth.authentication import AccessService
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.sessions import derive
 from croncord.service.auth.throttle import Throttle, address_throttle_key
 from croncord.service.auth.users import sha256
 from croncord.service.idempotency import handling_repetition
-from croncord.service.jobs.service import JobService
 from croncord.service.lookup import find_job
 from croncord.service.runs.input_files import Files, GivenFile
-from croncord.service.runs.service import RunService
-from croncord.service.runs.workflows import FlowService
-from croncord.service.schemas import Json, Rows, Time, View
-from croncord.service.state_client import StateClient, caller_check
+from croncord.service.schemas import Rows
+from croncord.service.state_client import caller_check
 from croncord.state.access_commands import PutJobAddress, WithdrawJobAddress
 
 _PURPOSE: Final = "the end of a run"
@@ -111,23 +108,14 @@ class Webhook(NamedTuple):
 class JobAddressService:
     """Manages webhooks and ping URLs, and starts jobs for webhook requests."""
 
-    def __init__(
-        self,
-        state_client: StateClient,
-        access: AccessService,
-        jobs: JobService,
-        runs: RunService,
-        flows: FlowService,
-        *,
-        policy: SecurityPolicy,
-    ) -> None:
-        self._state_client = state_client
-        self._access = access
-        self._jobs = jobs
-        self._runs = runs
-        self._flows = flows
-        self._throttle = Throttle(state_client.clock)
-        self._limits = AddressLimits(state_client, policy)
+    def __init__(self, services: Services) -> None:
+        self._state_client = services.state_client
+        self._access = services.access
+        self._jobs = services.jobs
+        self._runs = services.runs
+        self._flows = services.flows
+        self._throttle = Throttle(services.state_client.clock)
+        self._limits = AddressLimits(services.state_client, services.policy)
 
     # Management, for callers who can run the job
 

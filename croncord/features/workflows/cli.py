@@ -13,7 +13,7 @@ from croncord.client.http import Client
 from croncord.client.wire import path_of
 
 
-def add_verbs_flow(verbs: Verbs[Any]) -> None:
+def add_verbs(verbs: Verbs[Any]) -> None:
     flow = add_verb(
         verbs,
         "workflow",
@@ -125,7 +125,7 @@ def _print_steps(flow: dict[str, Any]) -> None:
         for part in flow["parts"]
         for run in _lines(part)
     ]
-    columns = [
+    columns: list[Column[Any]] = [
         Column("JOB", lambda r: fmt.cell(r["job"])),
         Column("STATE", lambda r: r["state"], colour=state_colour),
         Column("RUN", lambda r: fmt.cell(r.get("id"))),

@@ -32,3 +32,6 @@ class FlowPage:
         return see_other(
             f"/flows/{run['id']}", f"Retrying {run['job']}. Its downstream jobs will run next."
         )
+
+
+PAGES = (FlowPage,)

@@ -11,8 +11,8 @@ from collections import OrderedDict, deque
 from typing import Final
 
 from croncord.errors import CronCordError
+from croncord.operations import Json
 from croncord.service.auth.rbac import Caller
-from croncord.service.schemas import Json
 from croncord.service.state_client import StateClient
 from croncord.state.access_commands import RecordEvent
 from croncord.state.envelope import REQUEST_ID_BYTES

@@ -20,6 +20,7 @@ from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.validation import look_alike_errors, name_errors
 from croncord.domain.model import Value
 from croncord.errors import Conflict, FieldError, Invalid, NotFound, NotReady, Unauthenticated
+from croncord.operations import Json
 from croncord.service.auth.audit_events import AuditEvents
 from croncord.service.auth.password_attempts import PasswordAttempts
 from croncord.service.auth.passwords import hash_password, is_password, waste_time
@@ -40,7 +41,6 @@ from croncord.service.auth.sessions import (
 from croncord.service.auth.throttle import Throttle, known_browser_cookie, sign_in_throttle_key
 from croncord.service.auth.token_usage import TokenUsage
 from croncord.service.auth.users import NODES_TOKEN, UserService, sha256
-from croncord.service.schemas import Json
 from croncord.service.state_client import StateClient
 from croncord.state.access_commands import (
     AdmitUser,

@@ -14,10 +14,11 @@ from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.validation import look_alike_errors, name_errors
 from croncord.domain.model import Label, Name, Value
 from croncord.errors import Conflict, FieldError, Forbidden, Invalid, NotFound
+from croncord.operations import Json
 from croncord.service.auth.passwords import hash_password
 from croncord.service.auth.rbac import Caller
 from croncord.service.paging import page
-from croncord.service.schemas import Json, iso
+from croncord.service.schemas import iso
 from croncord.service.state_client import StateClient
 from croncord.state.access_commands import (
     EndAllSessions,

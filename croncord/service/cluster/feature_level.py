@@ -2,8 +2,8 @@
 
 from croncord.domain.feature_level import LEVEL
 from croncord.domain.fields import write_fields
+from croncord.operations import Json, View
 from croncord.service.auth.rbac import Caller
-from croncord.service.schemas import Json, View
 from croncord.service.state_client import StateClient
 from croncord.state.level_apply import held_by, hold_level, nodes_to_upgrade, release_level
 from croncord.state.state import ClusterState

@@ -25,10 +25,11 @@ from croncord.domain.model import (
 )
 from croncord.errors import FieldError, Invalid, NotFound
 from croncord.net.addresses import is_loopback, split_address
+from croncord.operations import Json, Time, View
 from croncord.protocol.join import Invitations, ca_fingerprint
 from croncord.service.auth.rbac import Caller
 from croncord.service.cluster.admission import host_of, inviting
-from croncord.service.schemas import Json, Rows, Time, View
+from croncord.service.schemas import Rows
 from croncord.service.state_client import StateClient
 from croncord.state.commands import PutJoinToken, RevokeJoinToken
 from croncord.state.worker_orders import members_of

@@ -6,11 +6,12 @@ from typing import Literal
 from croncord.domain.fields import write_fields
 from croncord.domain.model import RemovedNode
 from croncord.errors import NotFound
+from croncord.operations import Json, Time, View
 from croncord.protocol.ports import Vault
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
 from croncord.service.cluster.join_tokens import JoinTokenView, token_view
-from croncord.service.schemas import Json, Time, View, iso
+from croncord.service.schemas import iso
 from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
 from croncord.state.workers_apply import removal_record, worker_policy

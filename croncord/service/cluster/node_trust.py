@@ -6,11 +6,11 @@ from contextlib import contextmanager
 from croncord.domain.fields import write_fields
 from croncord.domain.model import Label, Value
 from croncord.errors import Conflict
+from croncord.operations import Json, View
 from croncord.protocol.ports import Vault
 from croncord.service.auth.rbac import Caller
 from croncord.service.cluster.join_tokens import Tags
 from croncord.service.cluster.service import ClusterService
-from croncord.service.schemas import Json, View
 from croncord.service.state_client import StateClient
 from croncord.state.worker_commands import AcceptLabels, RequireWorkerKeys, ReserveNode
 from croncord.state.workers_apply import worker_policy

@@ -13,9 +13,10 @@ from croncord.domain.health import HealthCheck
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Node
 from croncord.domain.runs.lifecycle import RunState
+from croncord.operations import Time, View
 from croncord.protocol.peer_status import PeerAnswer
 from croncord.protocol.vitals import NodeReport, Vitals
-from croncord.service.schemas import Time, View, iso
+from croncord.service.schemas import iso
 from croncord.service.state_client import StateClient
 from croncord.state.port import ReplicaStatus
 from croncord.state.worker_orders import is_worker

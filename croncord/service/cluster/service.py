@@ -14,6 +14,7 @@ from croncord.domain.jobs.scheduled_times import undecided_ticks
 from croncord.domain.model import Job, LogLevel, PositiveSeconds, Value
 from croncord.domain.notifications.delay_alert import WINDOW_MINUTES
 from croncord.errors import Conflict, FieldError, Invalid, NoLeader, NotFound, ScheduleError
+from croncord.operations import Json, Time, View
 from croncord.protocol.peer_status import PeerAnswer, PeerStatus
 from croncord.protocol.ports import Peers
 from croncord.protocol.vitals import NodeReport
@@ -24,7 +25,7 @@ from croncord.service.cluster.node_views import Elsewhere, NodeView, NodeWatch
 from croncord.service.jobs.attention import FailingJobs, TroubledJob
 from croncord.service.lookup import open_runs_of, sees_job_id, visible_job_ids
 from croncord.service.runs.overdue import StrandedRun, stranded_runs
-from croncord.service.schemas import Json, Rows, Time, View, iso
+from croncord.service.schemas import Rows, iso
 from croncord.service.state_client import StateClient
 from croncord.state.commands import DrainNode, PauseCluster, SetLabelLimits, SetLogLevel
 from croncord.state.port import ReplicaStatus

@@ -8,6 +8,7 @@ from croncord.domain.jobs.parameters import preset_values
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Job, JobSpec, Value
 from croncord.errors import Conflict, CronCordError, FieldError, Forbidden, Invalid, NotFound
+from croncord.operations import Json, View
 from croncord.protocol.vitals import NodeReport
 from croncord.schedule import clock_change_notes, reading_notes
 from croncord.schedule.explain import explain
@@ -23,7 +24,6 @@ from croncord.service.jobs.script_check import ScriptFacts, script_facts
 from croncord.service.jobs.warnings import JobWarnings
 from croncord.service.lookup import find_job, naming_errors, normalize_names, sees
 from croncord.service.patterns import PatternChecker
-from croncord.service.schemas import Json, View
 from croncord.service.state_client import StateClient
 from croncord.state.jobs_apply import TIMING_FIELDS
 from croncord.state.level_apply import NeedsUpgrade

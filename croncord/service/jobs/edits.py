@@ -9,7 +9,8 @@ from croncord.domain.fields import write_fields
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.scheduled_times import ticks_after
 from croncord.domain.model import Job, JobSpec
-from croncord.service.schemas import Json, Rows, Time, View, spec_json
+from croncord.operations import Json, Time, View
+from croncord.service.schemas import Rows, spec_json
 from croncord.state.jobs_apply import timing
 
 _DAY = timedelta(days=1)

@@ -8,11 +8,12 @@ from croncord.domain.model import Job
 from croncord.domain.runs.explanation import Step, actor, span, when
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
+from croncord.operations import Json, Time, View
 from croncord.protocol.vitals import NodeReport
 from croncord.service.jobs.matching_nodes import placement
 from croncord.service.jobs.next_allowed_time import OpenTicks, next_manual_run
 from croncord.service.runs.pending_reason import waits_for
-from croncord.service.schemas import Json, PlacementView, Time, View, iso
+from croncord.service.schemas import PlacementView, iso
 from croncord.state.state import ClusterState
 
 _RUNS_SHOWN = 20

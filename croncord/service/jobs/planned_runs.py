@@ -10,7 +10,7 @@ from croncord.domain.calendars import closed_by
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.scheduled_times import ticks_after
 from croncord.domain.model import Job
-from croncord.service.schemas import Json
+from croncord.operations import Json
 from croncord.state.state import ClusterState
 
 AHEAD_HOURS: Final = 25

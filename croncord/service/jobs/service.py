@@ -16,10 +16,11 @@ from croncord.domain.jobs.eligibility import exclusions, may_run
 from croncord.domain.jobs.input_fields import expand_short_forms
 from croncord.domain.jobs.schedule_preview import Preview, iso_utc, preview
 from croncord.domain.jobs.validation import READ_ONLY, decode_script, environment_errors
-from croncord.domain.model import Job, JobSpec
+from croncord.domain.model import Calendar, Job, JobSpec
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import GivenSecret, run_id
 from croncord.errors import Conflict, FieldError, Invalid, NotFound, VersionChanged
+from croncord.operations import Json
 from croncord.protocol.ports import Vault
 from croncord.protocol.vitals import NodeReport
 from croncord.schedule.instants import instant_in
@@ -43,7 +44,6 @@ from croncord.service.runs.parameters import run_values
 from croncord.service.runs.request import RepeatedRuns, RunRequest
 from croncord.service.runs.service import RunService
 from croncord.service.schemas import (
-    Json,
     ListedSpecs,
     Rows,
     count_states,
@@ -222,6 +222,11 @@ class JobService:
         return await self.checks.report(caller, fields, await self._state_client.read())
 
     # Changing
+
+    def calendars(self, caller: Caller) -> Sequence[Calendar]:
+        """Return the calendars that a job can use, sorted by name, from the local state."""
+        caller.require("viewer")
+        return [calendar for _, calendar in sorted(self._state_client.state.calendars.items())]
 
     async def create(self, caller: Caller, fields: Json) -> Json:
         """Create a job. Raises Invalid, and Conflict when the name is taken."""

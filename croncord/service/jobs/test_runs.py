@@ -9,13 +9,13 @@ from croncord.domain.model import MEGABYTE, JobSpec
 from croncord.domain.runs.lifecycle import Trigger
 from croncord.domain.runs.record import run_id
 from croncord.errors import Conflict
+from croncord.operations import Json
 from croncord.service.auth.approval_permissions import require_test_run
 from croncord.service.auth.job_permissions import require_definition
 from croncord.service.auth.rbac import Caller
 from croncord.service.lookup import find_job
 from croncord.service.patterns import PatternChecker
 from croncord.service.runs.service import RunService
-from croncord.service.schemas import Json
 from croncord.service.state_client import StateClient
 from croncord.state.trial_commands import TryJob
 

@@ -14,13 +14,13 @@ from typing import Generic, TypeVar
 
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.operations import Json
 from croncord.protocol.ports import Ledger
 from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.next_allowed_time import OpenTicks
 from croncord.service.jobs.planned_runs import PlannedRuns
 from croncord.service.jobs.upcoming import coming
 from croncord.service.lookup import seen_jobs, visible_job_ids
-from croncord.service.schemas import Json
 from croncord.service.state_client import StateClient
 
 FRESH_SECONDS = (5.0, 60.0)

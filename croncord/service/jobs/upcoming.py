@@ -12,10 +12,10 @@ from croncord.domain.fields import write_fields
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.scheduled_times import pace
 from croncord.domain.model import Job
+from croncord.operations import Json, Time, View
 from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.next_allowed_time import OpenTicks
 from croncord.service.lookup import sees, visible_job_ids
-from croncord.service.schemas import Json, Time, View
 from croncord.state.state import ClusterState
 
 OFTEN_SECONDS = 3600

@@ -12,6 +12,7 @@ from croncord.domain.runs.explanation import RULES, Step, explain_run, step_json
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Run
 from croncord.errors import FieldError, Invalid
+from croncord.operations import Json
 from croncord.protocol.ports import Ledger, RunFilter
 from croncord.protocol.vitals import NodeReport
 from croncord.schedule import ClockChange, clock_changes, zone_info
@@ -19,7 +20,7 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job, redact_run, redact_text
 from croncord.service.jobs.next_run import explain_job_status, next_json
 from croncord.service.lookup import find_job
-from croncord.service.schemas import Json, iso, run_json
+from croncord.service.schemas import iso, run_json
 from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
 

@@ -3,10 +3,11 @@
 from croncord.domain.auth.credentials import Scope
 from croncord.domain.runs.record import Run
 from croncord.errors import Conflict, Forbidden
+from croncord.operations import Json
 from croncord.service.auth.rbac import Caller
 from croncord.service.lookup import sees_job_id
 from croncord.service.runs.service import RunService
-from croncord.service.schemas import Json, Rows, run_json
+from croncord.service.schemas import Rows, run_json
 from croncord.service.state_client import StateClient
 from croncord.state.approval_rules import is_own_request
 from croncord.state.commands import DecideApproval

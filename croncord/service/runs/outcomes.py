@@ -2,7 +2,8 @@
 
 from croncord.domain.fields import write_fields
 from croncord.domain.runs.outcome import GroupOutcome
-from croncord.service.schemas import Json, RunView, View
+from croncord.operations import Json, View
+from croncord.service.schemas import RunView
 
 
 class NodeRun(View, frozen=True, kw_only=True):

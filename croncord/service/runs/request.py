@@ -9,13 +9,13 @@ from croncord.domain.jobs.parameters import as_text, read_value
 from croncord.domain.model import Job, JobSpec, Parameter
 from croncord.domain.runs.record import PARAMETER_SEAL, GivenFiles, Run
 from croncord.errors import CronCordError, StoreError
+from croncord.operations import Json
 from croncord.protocol.ports import Vault
 from croncord.schedule.instants import instant_in
 from croncord.service.auth.rbac import Caller
 from croncord.service.idempotency import canonical, key_reused
 from croncord.service.runs.input_files import Files, GivenFilesService, read_checksums
 from croncord.service.runs.service import RunService
-from croncord.service.schemas import Json
 from croncord.service.state_client import StateClient
 
 

@@ -21,6 +21,7 @@ from croncord.domain.runs.record import (
 )
 from croncord.domain.runs.record import run_id as id_of_run
 from croncord.errors import Conflict, Invalid, NotFound
+from croncord.operations import Json
 from croncord.protocol.ports import Ledger, Vault
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_run
@@ -30,7 +31,6 @@ from croncord.service.runs.input_files import Files, GivenFilesService
 from croncord.service.runs.parameters import RunValues, run_values
 from croncord.service.runs.service import RunService
 from croncord.service.runs.workflows import run_record, workflow_runs
-from croncord.service.schemas import Json
 from croncord.service.state_client import StateClient
 from croncord.state.commands import TriggerRun
 from croncord.state.flow_commands import ContinueFlow

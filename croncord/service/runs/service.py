@@ -18,6 +18,7 @@ from croncord.domain.runs.policy import confirmed, keepers
 from croncord.domain.runs.record import Attempt, LogInfo, Run
 from croncord.domain.runs.summary import RunSummary, summary_of
 from croncord.errors import Conflict, CronCordError, FieldError, Invalid, NotFound
+from croncord.operations import Json
 from croncord.protocol.artifacts import StoredFiles
 from croncord.protocol.ports import Absence, Ledger, LogKey, LogStatus, Peers, RunFilter, RunLogs
 from croncord.protocol.vitals import NodeReport
@@ -35,7 +36,7 @@ from croncord.service.runs.history import job_ids_of, list_order, page_in_event_
 from croncord.service.runs.input_files import stored_files
 from croncord.service.runs.pending_reason import waits_for
 from croncord.service.runs.skipped_series import Series, Which, series_json, shorten
-from croncord.service.schemas import Json, run_json
+from croncord.service.schemas import run_json
 from croncord.service.state_client import StateClient
 from croncord.state.commands import FinishRuns, RequestKill, RunResult
 from croncord.state.state import ClusterState

@@ -10,7 +10,7 @@ from croncord.domain.fields import write_fields
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
-from croncord.service.schemas import Json, Time, View
+from croncord.operations import Json, Time, View
 
 LONG: Final = 4
 """Minimum number of consecutive skipped runs that are collapsed."""

@@ -21,6 +21,7 @@ from croncord.domain.runs.outcome import (
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.summary import RunSummary, summary_of
 from croncord.errors import NotFound
+from croncord.operations import Json, Time, View
 from croncord.protocol.ports import Ledger, RunFilter
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
@@ -28,7 +29,7 @@ from croncord.service.auth.redaction import redact_job, redact_run, redact_text
 from croncord.service.lookup import sees_job_id, visible_job_ids
 from croncord.service.runs.pending_reason import waits_for
 from croncord.service.runs.service import RunService
-from croncord.service.schemas import Json, RunView, Time, View, run_json
+from croncord.service.schemas import RunView, run_json
 from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
 

@@ -8,12 +8,12 @@ from croncord.domain.auth.credentials import Grant, Scope
 from croncord.domain.health import Verdict
 from croncord.domain.model import JobSpec
 from croncord.features.backfills.service import BackfillView
-from croncord.features.calendars.service import CalendarView
+from croncord.operations import Time, View
 from croncord.service.cluster.node_views import NodeView
 from croncord.service.jobs.edits import TickChanges
 from croncord.service.jobs.next_run import NextView
 from croncord.service.runs.skipped_series import SeriesView
-from croncord.service.schemas import JobFacts, RunView, Time, View
+from croncord.service.schemas import JobFacts, RunView
 
 
 class JobAnswer(View, frozen=True, kw_only=True):
@@ -160,12 +160,6 @@ class BackfillList(View, frozen=True, kw_only=True):
     """The active backfills of a job."""
 
     items: list[BackfillView]
-
-
-class CalendarList(View, frozen=True, kw_only=True):
-    """All calendars."""
-
-    items: list[CalendarView]
 
 
 class Paused(View, frozen=True, kw_only=True):

@@ -9,8 +9,8 @@ from aiohttp import web
 from croncord.domain.fields import write_fields
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Value
+from croncord.features.offboarding.service import CreatedCredentials, CreatedCredentialsService
 from croncord.service.auth.authentication import LINK_SECONDS, PasswordChange
-from croncord.service.auth.offboarding import CreatedCredentials
 from croncord.service.auth.users import NewToken, NewUser, UserChange
 from croncord.web import auth
 from croncord.web.api.answers import (
@@ -69,7 +69,7 @@ async def revoke_token(call: Call[NoQuery]) -> web.Response:
 
 
 async def list_created(call: Call[CreatorQuery]) -> web.Response:
-    created = call.services.created_credentials
+    created = call.services.get(CreatedCredentialsService)
     return json_response(await created.of(call.caller, call.query.created_by or call.caller.name))
 
 

@@ -3,7 +3,7 @@
 from aiohttp import web
 
 from croncord.domain.model import Value
-from croncord.features.backups.service import BackupOrder
+from croncord.features.backups.service import BackupOrder, BackupService
 from croncord.service.cluster.feature_level import LevelView
 from croncord.service.cluster.node_trust import NodeKeyPolicy, NodeKeysView
 from croncord.service.cluster.service import ClusterView
@@ -53,7 +53,7 @@ async def require_node_keys(call: Call[NoQuery]) -> web.Response:
 
 async def backup(call: Call[NoQuery]) -> web.StreamResponse:
     order = await call.body(BackupOrder, optional=True)
-    pieces = await call.services.backup.begin(call.caller, order)
+    pieces = await call.services.get(BackupService).begin(call.caller, order)
     await call.services.audit_events.record(
         call.caller, "cluster.backup", "cluster", order.contents
     )

@@ -3,9 +3,12 @@
 The routes and the OpenAPI document are generated from the same endpoint table, so they match.
 """
 
+import inspect
 import re
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass
+from functools import cache
+from types import ModuleType
 from typing import Any, Generic, Literal, TypeVar, get_origin
 
 import msgspec
@@ -15,6 +18,7 @@ from croncord.domain.auth.credentials import Role
 from croncord.domain.fields import field_types, read_fields
 from croncord.domain.model import Value
 from croncord.errors import Malformed
+from croncord.operations import NO_CONTENT, Input, Operation
 from croncord.service import Caller, Services
 from croncord.service.idempotency import RepeatableRequest, note_content, repeatable
 from croncord.web import auth
@@ -23,9 +27,9 @@ from croncord.web.app_keys import SERVICES
 from croncord.web.query import Pairs, single_valued
 
 Q = TypeVar("Q", bound=Value)
+I = TypeVar("I", bound=Input)  # noqa: E741
 S = TypeVar("S", bound=msgspec.Struct)
 
-Method = Literal["GET", "POST", "PUT", "PATCH", "DELETE"]
 KEY_CHARACTERS_MAX = 128
 _CONDITIONS = ("If-Match", "If-None-Match")
 _PLUS_LOST = re.compile(r"T\d\d:\d\d[\d:.]* \d\d:\d\d$")
@@ -43,11 +47,15 @@ class ReadQuery(Value, frozen=True, kw_only=True):
 
 @dataclass(frozen=True)
 class Call(Generic[Q]):
-    """A request to an endpoint, with its parsed query."""
+    """A request to an endpoint, with its parsed input."""
 
     request: web.Request
     services: Services
-    query: Q
+    input: Q
+
+    @property
+    def query(self) -> Q:
+        return self.input
 
     @property
     def caller(self) -> Caller:
@@ -71,14 +79,17 @@ class Call(Generic[Q]):
         return read_fields(kind, await self.fields(optional=optional, at_most=at_most))
 
 
-Handler = Callable[[Call[Any]], Awaitable[web.StreamResponse]]
+HandlerOf = Callable[[Call[I]], Awaitable[web.StreamResponse]]
+Handler = HandlerOf[Any]
+_fields = cache(msgspec.structs.fields)
 
 
 @dataclass(frozen=True, kw_only=True)
 class Endpoint:
     """One HTTP method on one path."""
 
-    method: Method
+    operation: Operation[Any, Any] | None = None
+    method: str
     path: str
     handler: Handler
     summary: str
@@ -114,13 +125,72 @@ class Endpoint:
         if self.is_lenient:
             given = [pair for pair in given if pair[0] in self.query.__struct_fields__]
         query = read_fields(self.query, _parameters(given, self.query), from_text=True)
-        call = Call(request, request.app[SERVICES], query)
         token = repeatable.set(_repeatable(request))
         try:
             note_content([ascii(request.headers.get(name)) for name in _CONDITIONS])
-            return await self.handler(call)
+            if self.operation is not None:
+                query = await _read_input(self.operation, request, query)
+            return await self.handler(Call(request, request.app[SERVICES], query))
         finally:
             repeatable.reset(token)
+
+
+def handles(operation: Operation[I, Any]) -> Callable[[HandlerOf[I]], HandlerOf[I]]:
+    """Route the operation to this function: for streams, uploads, waiting and response headers."""
+
+    def mark(handler: HandlerOf[I]) -> HandlerOf[I]:
+        vars(handler)["operation"] = operation
+        return handler
+
+    return mark
+
+
+def endpoints_in(module: ModuleType) -> Iterator[Endpoint]:
+    """Yield an endpoint for each `@handles` function and `@implements` method that a module defines."""
+    yield from getattr(module, "ENDPOINTS", ())
+    for member in vars(module).values():
+        if getattr(member, "__module__", None) != module.__name__:
+            continue
+        if inspect.isclass(member):
+            for method in vars(member).values():
+                if inspect.isfunction(method) and "operation" in vars(method):
+                    yield _endpoint(vars(method)["operation"], _service_handler(member, method))
+        elif inspect.isfunction(member) and "operation" in vars(member):
+            yield _endpoint(vars(member)["operation"], member)
+
+
+def _endpoint(operation: Operation[Any, Any], handler: Handler) -> Endpoint:
+    same = ("method", "path", "summary", "role", "query", "body", "form", "media", "status")
+    return Endpoint(
+        operation=operation,
+        handler=handler,
+        answer=None if operation.output is NO_CONTENT else operation.output,
+        **{name: getattr(operation, name) for name in (*same, "other_status", "is_lenient")},
+    )
+
+
+def _service_handler(service: type, method: Any) -> Handler:
+    async def handler(call: Call[Any]) -> web.Response:
+        output = await method(call.services.get(service), call.caller, call.input)
+        return (
+            no_content()
+            if output is None
+            else json_response(output, status=method.operation.status)
+        )
+
+    return handler
+
+
+async def _read_input(operation: Operation[I, Any], request: web.Request, query: Value) -> I:
+    """Combine the path, the query and the JSON body. Raises Malformed, Invalid, TooLarge."""
+    fields = msgspec.structs.asdict(query)
+    fields |= {name: request.match_info[name] for name in operation.path_parameters}
+    if kind := field_types(operation.input).get("body"):
+        is_optional = not any(it.required for it in _fields(operation.input) if it.name == "body")
+        at_most = operation.body_bytes_max or JSON_BYTES_MAX
+        body = await read_object(request, optional=is_optional, at_most=at_most)
+        fields["body"] = body if get_origin(kind) is dict else read_fields(kind, body)
+    return operation.input(**fields)
 
 
 def _repeatable(request: web.Request) -> RepeatableRequest | None:

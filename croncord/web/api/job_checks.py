@@ -2,8 +2,8 @@
 
 from aiohttp import web
 
+from croncord.operations import View
 from croncord.service.jobs.check import ChangesReport, JobChanges
-from croncord.service.schemas import View
 from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_response
 from croncord.web.api.jobs import JOB, JOBS
 

@@ -5,7 +5,7 @@ from datetime import datetime
 from aiohttp import web
 
 from croncord.domain.model import Value
-from croncord.features.backfills.service import BackfillView
+from croncord.features.backfills.service import BackfillService, BackfillView
 from croncord.web.api.answers import BackfillList, WhyAnswer
 from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_response
 from croncord.web.api.jobs import JOB
@@ -41,7 +41,7 @@ class CancelQuery(Value, frozen=True, kw_only=True):
 async def backfill(call: Call[NoQuery]) -> web.Response:
     body = await call.body(BackfillBody)
     key = body.idempotency_key or call.request.headers.get("Idempotency-Key", "")
-    created = await call.services.backfills.start(
+    created = await call.services.get(BackfillService).start(
         call.caller,
         call.part("job"),
         since=body.since,
@@ -55,12 +55,14 @@ async def backfill(call: Call[NoQuery]) -> web.Response:
 
 async def list_backfills(call: Call[ReadQuery]) -> web.Response:
     stale = bool(call.query.stale)
-    found = await call.services.backfills.list(call.caller, call.part("job"), stale=stale)
+    found = await call.services.get(BackfillService).list(
+        call.caller, call.part("job"), stale=stale
+    )
     return json_response({"items": found})
 
 
 async def cancel_backfill(call: Call[CancelQuery]) -> web.Response:
-    left = await call.services.backfills.cancel(
+    left = await call.services.get(BackfillService).cancel(
         call.caller, call.part("job"), call.part("backfill"), kill=call.query.kill
     )
     return json_response(left, status=202)

@@ -2,8 +2,8 @@
 
 from aiohttp import web
 
+from croncord.operations import View
 from croncord.service.cluster.join_tokens import JoinTokenAnswer, JoinTokenView, NewJoinToken
-from croncord.service.schemas import View
 from croncord.web.api.cluster import CLUSTER
 from croncord.web.api.endpoint import Call, Endpoint, NoQuery, json_response, no_content
 

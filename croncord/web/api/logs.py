@@ -9,8 +9,8 @@ import msgspec
 from aiohttp import web
 
 from croncord.errors import FieldError, Invalid, Malformed
+from croncord.operations import Json
 from croncord.protocol.ports import LogChunk
-from croncord.service.schemas import Json
 from croncord.web.api.endpoint import Call, Endpoint, ReadQuery
 from croncord.web.log_reader import Output, count_lines, without_first_lines
 from croncord.web.stream import Event, send_bytes, send_events

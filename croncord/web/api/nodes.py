@@ -5,12 +5,13 @@ from typing import Literal
 from aiohttp import web
 
 from croncord.domain.model import Freeze, Value
+from croncord.features.drills.service import DrillService
+from croncord.operations import View
 from croncord.service.cluster.node_filter import CurrentRole, NodeFilter, NodeState
 from croncord.service.cluster.node_secrets import NodeSecretsView
 from croncord.service.cluster.node_trust import AcceptedLabels, Reservation
 from croncord.service.cluster.node_views import NodeView
 from croncord.service.cluster.service import WantedLogLevel
-from croncord.service.schemas import View
 from croncord.web.api.answers import NodeList
 from croncord.web.api.endpoint import (
     Call,
@@ -90,7 +91,8 @@ class Frozen(View, frozen=True, kw_only=True):
 async def freeze(call: Call[NoQuery]) -> web.Response:
     fields = await call.fields(optional=True)
     return json_response(
-        await call.services.drills.freeze(call.caller, call.part("name"), fields), status=202
+        await call.services.get(DrillService).freeze(call.caller, call.part("name"), fields),
+        status=202,
     )
 
 

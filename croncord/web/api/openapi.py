@@ -15,7 +15,8 @@ from croncord.domain.fields import field_types
 from croncord.domain.jobs.parameters import JSON_FIELD
 from croncord.domain.jobs.schema import one_or_many
 from croncord.domain.model import JobSpec
-from croncord.service.schemas import JobFacts, Json
+from croncord.operations import Json
+from croncord.service.schemas import JobFacts
 from croncord.web.api.endpoint import KEY_CHARACTERS_MAX, Call, Endpoint, NoQuery, json_response
 from croncord.web.errors import Problem
 from croncord.web.forms import MULTIPART

@@ -1,62 +1,41 @@
-"""All API endpoints, in the order of the OpenAPI document."""
+"""The table of API endpoints: each declared operation with its implementation."""
 
-from croncord.features.artifacts import api as files
-from croncord.features.audit import api as audit
-from croncord.features.calendars import api as calendars
-from croncord.features.heartbeats import api as pings
-from croncord.features.imports import api as imports
-from croncord.features.notifications import api as notifications
-from croncord.features.saved_views import api as saved_views
-from croncord.features.search import api as search
-from croncord.features.secrets import api as secrets
-from croncord.features.webhooks import api as job_addresses
-from croncord.features.workflows import api as flows
-from croncord.web.api import (
-    auth,
-    cluster,
-    events,
-    health,
-    job_checks,
-    job_why,
-    jobs,
-    join_tokens,
-    logs,
-    metrics,
-    nodes,
-    runs,
-    schedule,
-    timeline,
-)
-from croncord.web.api.endpoint import Endpoint
+import importlib
+import pkgutil
+from collections.abc import Iterable, Iterator
+from types import ModuleType
+
+from croncord import operations, service
+from croncord.operations import Operation
+from croncord.web import api
+from croncord.web.api.endpoint import Endpoint, endpoints_in
 from croncord.web.api.openapi import openapi_endpoint
 
-_RESOURCES = (
-    health,
-    metrics,
-    cluster,
-    join_tokens,
-    nodes,
-    jobs,
-    job_checks,
-    imports,
-    job_why,
-    job_addresses,
-    pings,
-    runs,
-    flows,
-    calendars,
-    saved_views,
-    secrets,
-    notifications,
-    search,
-    logs,
-    files,
-    schedule,
-    timeline,
-    events,
-    audit,
-    auth,
-)
-_DESCRIBED: tuple[Endpoint, ...] = tuple(e for resource in _RESOURCES for e in resource.ENDPOINTS)
 
-ENDPOINTS: tuple[Endpoint, ...] = (*_DESCRIBED, openapi_endpoint(_DESCRIBED))
+def all_endpoints(
+    declarations: Iterable[ModuleType], implementations: Iterable[ModuleType]
+) -> tuple[Endpoint, ...]:
+    """Return the endpoints of the core and of these modules, in the order of declaration.
+
+    Raises ValueError unless each operation has exactly one implementation.
+    """
+    declared = dict.fromkeys(
+        member
+        for module in (*_modules_of(operations), *declarations)
+        for member in vars(module).values()
+        if isinstance(member, Operation)
+    )
+    modules = (*_modules_of(service), *_modules_of(api), *implementations)
+    found = [endpoint for module in modules for endpoint in endpoints_in(module)]
+    endpoints = [it for it in found if it.operation is None]
+    for operation in declared:
+        implemented = [it for it in found if it.operation is operation]
+        if len(implemented) != 1:
+            raise ValueError(f"{operation.route} has {len(implemented)} implementations, not one")
+        endpoints += implemented
+    return (*endpoints, openapi_endpoint(endpoints))
+
+
+def _modules_of(package: ModuleType) -> Iterator[ModuleType]:
+    for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
+        yield importlib.import_module(module.name)

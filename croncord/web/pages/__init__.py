@@ -1,18 +1,12 @@
 """The pages of the web UI, one module per page."""
 
+from collections.abc import Sequence
+from pathlib import Path
+from types import ModuleType
+from typing import Any
+
 from aiohttp import web
 
-from croncord.features.audit.pages import AuditPage
-from croncord.features.calendars.pages import CalendarPages
-from croncord.features.drills.pages import DrillPage
-from croncord.features.imports.pages import ImportPage
-from croncord.features.notifications.pages import NotificationPages
-from croncord.features.saved_views.pages import SavedViewPages
-from croncord.features.search.pages import LogSearch
-from croncord.features.sso.pages import SsoPages
-from croncord.features.webhooks.pages import JobAddressesPage
-from croncord.features.workflows.pages import FlowPage
-from croncord.protocol.ports import RunLogs
 from croncord.service import Services
 from croncord.web.pages.auth.login import LoginPages
 from croncord.web.pages.auth.settings import SettingsPages
@@ -38,49 +32,37 @@ from croncord.web.pages.runs.log_stream import OutputStream
 from croncord.web.pages.runs.start_form import RunWithPage
 from croncord.web.routes import with_any_names
 
-__all__ = ["page_routes", "render_error", "setup_pages", "setup_templates"]
+__all__ = ["render_error", "setup_pages"]
+
+_CORE_PAGES: tuple[Any, ...] = (
+    CommonRoutes,
+    ChangeStream,
+    LoginPages,
+    Overview,
+    DayPage,
+    FindPage,
+    JobList,
+    BulkPages,
+    JobEditor,
+    JobPage,
+    RunWithPage,
+    VersionPage,
+    WhyPage,
+    RunList,
+    RunPage,
+    OutputStream,
+    NodePages,
+    ClusterPage,
+    SettingsPages,
+)
 
 
-def page_routes(frame: Frame) -> list[web.RouteDef]:
-    """Return the routes of all pages. Fixed paths must precede paths with variables."""
-    pages = (
-        CommonRoutes,
-        ChangeStream,
-        LoginPages,
-        SsoPages,
-        Overview,
-        DayPage,
-        FindPage,
-        JobList,
-        BulkPages,
-        ImportPage,
-        JobEditor,
-        JobPage,
-        JobAddressesPage,
-        RunWithPage,
-        VersionPage,
-        WhyPage,
-        RunList,
-        RunPage,
-        FlowPage,
-        OutputStream,
-        LogSearch,
-        NodePages,
-        ClusterPage,
-        DrillPage,
-        CalendarPages,
-        AuditPage,
-        SavedViewPages,
-        NotificationPages,
-        SettingsPages,
-    )
-    return [route for page in pages for route in page(frame).routes()]
-
-
-def setup_pages(app: web.Application, services: Services, logs: RunLogs) -> None:
-    """Register the pages, templates and static assets with the application."""
-    frame = Frame(services, logs)
+def setup_pages(app: web.Application, services: Services, features: Sequence[ModuleType]) -> None:
+    """Register the pages, templates and static assets of the core and of the features' `pages`."""
+    frame = Frame(services, [getattr(module, "SLOTS", {}) for module in features])
     app[FRAME] = frame
-    setup_templates(app)
+    folders = (Path(str(module.__file__)).with_name("templates") for module in features)
+    setup_templates(app, folders)
     app.middlewares.extend([check_repeated_parameters, SharedPages(frame).middleware])
-    app.add_routes(with_any_names(page_routes(frame)))
+    pages = (*_CORE_PAGES, *(page for module in features for page in getattr(module, "PAGES", ())))
+    app.add_routes(with_any_names(route for page in pages for route in page(frame).routes()))

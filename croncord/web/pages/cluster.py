@@ -7,8 +7,8 @@ from aiohttp import web
 
 from croncord.domain.health import voters_in
 from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.operations import Json
 from croncord.service.auth.rbac import Caller
-from croncord.service.schemas import Json
 from croncord.tls.node_certificate import WARN_SECONDS
 from croncord.web import auth
 from croncord.web.charts import Quorum

@@ -2,6 +2,7 @@
 
 from typing import NamedTuple
 
+from croncord.features.notifications.service import NotificationService
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 
@@ -30,7 +31,7 @@ async def first_steps(
     """Return the checklist, or None if it is complete or not relevant to the caller."""
     if jobs > _JOBS_MAX or not caller.may_some_job("edit"):
         return None
-    has_channel = bool(await services.notifications.channels(caller, stale=True))
-    reports_failures = services.notifications.reports_failures()
+    has_channel = bool(await services.get(NotificationService).channels(caller, stale=True))
+    reports_failures = services.get(NotificationService).reports_failures()
     is_done = has_run and nodes > 1 and reports_failures
     return None if is_done else FirstSteps(has_run, nodes, has_channel, reports_failures)

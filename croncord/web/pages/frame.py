@@ -1,11 +1,12 @@
 """Page rendering: templates, cluster status header, banners, preferences and CSRF token."""
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from functools import cache, lru_cache
 from itertools import islice
-from typing import Any
+from pathlib import Path
+from typing import Any, Generic, TypeVar
 from urllib.parse import quote, unquote
 
 import aiohttp_jinja2
@@ -13,13 +14,13 @@ import jinja2
 from aiohttp import web
 from jinja2.ext import Extension
 from jinja2.runtime import Context
+from markupsafe import Markup
 
 import croncord
 from croncord.clock.pacing import checkpoint
 from croncord.domain.jobs import field_table
 from croncord.domain.runs.approval_text import quoted
 from croncord.errors import ScheduleError, Unauthenticated
-from croncord.protocol.ports import RunLogs
 from croncord.schedule import zone_info
 from croncord.schedule.explain import every, explain_all
 from croncord.service import Services
@@ -70,7 +71,7 @@ def below(path: str, root: str) -> str:
     return f"{root}{path}" if root and path.startswith("/") else path
 
 
-def setup_templates(app: web.Application) -> None:
+def setup_templates(app: web.Application, feature_folders: Iterable[Path]) -> None:
     """Set up the Jinja environment and its filters."""
     filters: dict[str, Callable[..., Any]] = {
         "duration": format.duration,
@@ -88,7 +89,7 @@ def setup_templates(app: web.Application) -> None:
     }
     environment = aiohttp_jinja2.setup(
         app,
-        loader=jinja2.PackageLoader("croncord.web", "templates"),
+        loader=jinja2.FileSystemLoader([Path(__file__).parents[1] / "templates", *feature_folders]),
         autoescape=True,
         trim_blocks=True,
         lstrip_blocks=True,
@@ -107,12 +108,28 @@ def setup_templates(app: web.Application) -> None:
     environment.getattr = key_or_attribute  # type: ignore[method-assign]  # setup takes no subclass
 
 
+S = TypeVar("S")
+Part = tuple[str, Mapping[str, Any]]
+"""A template and its context."""
+
+
+class Slot(Generic[S]):
+    """A place on a core page that features can fill, about a subject such as the page's job.
+
+    A feature's `SLOTS` maps it to `async def fill(frame, request, subject) -> Part | None`.
+    """
+
+
+Fill = Callable[["Frame", web.Request, Any], Awaitable[Part | None]]
+
+
 class Frame:
     """Renders pages and gives their handlers access to the services."""
 
-    def __init__(self, services: Services, logs: RunLogs) -> None:
+    def __init__(self, services: Services, fills: Sequence[Mapping[Slot[Any], Fill]]) -> None:
         self.services = services
-        self.logs = logs
+        self.logs = services.logs
+        self._fills = fills
         self.assets = Assets()
         self._compiler = TemplateCompiler()
 
@@ -128,6 +145,21 @@ class Frame:
         status: int = 200,
     ) -> web.Response:
         """Render a full page. The flash message of the last action is shown once."""
+        text = await self._render(request, template, context)
+        response = web.Response(text=text, content_type="text/html", status=status)
+        if NOTE in request.cookies and not is_refresh(request):
+            response.del_cookie(NOTE, path="/")
+        return response
+
+    async def slot(self, request: web.Request, slot: Slot[S], subject: S) -> Markup:
+        """Render what the features put into a slot."""
+        parts = [await it[slot](self, request, subject) for it in self._fills if slot in it]
+        texts = [await self._render(request, *part) for part in parts if part]
+        return Markup("".join(texts))  # noqa: S704 - rendered with autoescape
+
+    async def _render(
+        self, request: web.Request, template: str, context: Mapping[str, Any] | None
+    ) -> str:
         merged = {**self._common(request), **(context or {})}
         compiled = await self._compiler.get(aiohttp_jinja2.get_env(request.app), template)
         pieces = compiled.generate(merged)
@@ -135,10 +167,7 @@ class Frame:
         while batch := list(islice(pieces, _PIECES_AT_ONCE)):
             text += batch
             await checkpoint()
-        response = web.Response(text="".join(text), content_type="text/html", status=status)
-        if NOTE in request.cookies and not is_refresh(request):
-            response.del_cookie(NOTE, path="/")
-        return response
+        return "".join(text)
 
     def fragment(
         self,

@@ -12,6 +12,7 @@ from croncord.domain.jobs.result import TROUBLES
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
+from croncord.features.notifications.service import NotificationService
 from croncord.protocol.ports import RunFilter
 from croncord.schedule import zone_info
 from croncord.service.jobs.attention import FAILURE_WINDOW
@@ -96,7 +97,7 @@ class Overview:
                 job_id: await history(services, caller, job_id, rows, _STRIP)
                 for job_id, rows in recent.items()
             },
-            "reports_failures": services.notifications.reports_failures(),
+            "reports_failures": services.get(NotificationService).reports_failures(),
             "first_steps": await first_steps(
                 services,
                 caller,

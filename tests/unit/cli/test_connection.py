@@ -2,7 +2,7 @@ import pytest
 from certificates import AUTHORITY, STRANGER
 from yarl import URL
 
-from croncord.cli.connection import find_connection
+from croncord.client.connection import find_connection
 from croncord.errors import ConfigError
 from croncord.net.addresses import address_towards
 

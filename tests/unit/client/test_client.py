@@ -14,7 +14,7 @@ from waiting import HANG_SECONDS, eventually
 from yarl import URL
 
 from croncord import errors
-from croncord.cli.connection import Connection, find_connection
+from croncord.client.connection import Connection, find_connection
 from croncord.client.http import Client
 from croncord.client.wire import path_of, target
 from croncord.web.listen import listen

@@ -15,7 +15,7 @@ from aiohttp.test_utils import TestServer
 from certificates import STRANGER, expired, plain_authority, write_files
 from notice_servers import http_sink
 
-from croncord.cli.connection import find_connection
+from croncord.client.connection import find_connection
 from croncord.client.http import Client
 from croncord.errors import Unreachable
 from croncord.features.notifications.channels.command import run_command

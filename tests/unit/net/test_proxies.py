@@ -5,7 +5,7 @@ import base64
 import pytest
 from yarl import URL
 
-from croncord.cli.connection import find_connection
+from croncord.client.connection import find_connection
 from croncord.errors import ConfigError
 from croncord.net.proxies import proxy_for
 
@@ -98,7 +98,7 @@ def test_the_cli_reaches_the_node_of_its_data_directory_directly(tmp_path):
 
 
 def test_the_local_admin_token_never_goes_to_a_proxy(tmp_path, monkeypatch):
-    monkeypatch.setattr("croncord.cli.connection.address_towards", lambda _url: "10.0.0.1")
+    monkeypatch.setattr("croncord.client.connection.address_towards", lambda _url: "10.0.0.1")
     (tmp_path / "admin.token").write_text("local")
     environment = BOTH | {"CRONCORD_DATA_DIR": str(tmp_path)}
     found = find_connection("http://10.0.0.1:8470,http://10.0.0.2:8470", None, environment)

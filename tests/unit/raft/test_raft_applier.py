@@ -183,7 +183,7 @@ async def test_s6_a_failing_listener_does_not_disturb_the_state():
 
 async def test_without_the_guard_a_failing_listener_leaves_its_proposer_waiting():
     class Unguarded(Applier):
-        def _tell(self, index, command, outcome):
+        def _notify_listeners(self, index, command, outcome):
             for listener in self._listeners:
                 listener(index, command, outcome)
 

@@ -1,5 +1,5 @@
 import msgspec
-from sample_services import OPERATOR, VIEWER
+from sample_services import VIEWER
 
 from croncord.node.peers.node_reports import NodeReports
 from croncord.protocol.vitals import Vitals
@@ -19,7 +19,7 @@ async def test_runs_that_follow_from_something_else_are_told_too(office):
     await office.run("everywhere")
     assert len([event for event in events if event["kind"] == "run"]) == 2
     events.clear()
-    await office.services.calendars.put(OPERATOR, "holidays", {"dates": ["12-25"]})
+    await office.put_calendar("holidays", {"dates": ["12-25"]})
     assert [(e["kind"], e["change"]) for e in events] == [("calendar", "saved")]
     stop()
 

@@ -61,7 +61,7 @@ def processes(monkeypatch):
 
 async def import_job(office, fields, *, dry_run=True):
     wish = ImportWish(text=json.dumps(fields), dry_run=dry_run)
-    (item,) = (await office.services.imports.take(ADMIN, wish)).items
+    (item,) = (await office.imports.take(ADMIN, wish)).items
     return item
 
 
@@ -76,7 +76,7 @@ async def test_daemon_compiles_no_pattern_of_a_user(office, compiled):
     await jobs.run(ADMIN, "job", parameters={"P0": f"{MARK}2"})
     await office.services.trials.start(ADMIN, job_with(f"{MARK}6"))
     assert (await import_job(office, job_with(f"{MARK}7"), dry_run=False)).done
-    assert [it async for it in office.services.search.search(VIEWER, pattern=MARK, regex=True)]
+    assert [it async for it in office.search.search(VIEWER, pattern=MARK, regex=True)]
     assert compiled == []
     read_job(job_with(MARK))  # as the command line does
     assert compiled == [MARK]

@@ -46,7 +46,7 @@ async def client(office):
 
 
 async def create_url(office, name="ci", job="deploy", **fields):
-    made = await office.services.addresses.create(ADMIN, job, {"name": name, **fields}, "")
+    made = await office.addresses.create(ADMIN, job, {"name": name, **fields}, "")
     return urlsplit(made["url"]).path, made["secret"]
 
 
@@ -89,7 +89,7 @@ async def test_parallel_pings_from_one_address_are_all_accepted(office, client):
 
 
 async def test_rejected_requests_are_reported_once_an_hour(office, client):
-    await office.services.notifications.put_channel(ADMIN, "chat", CHAT)
+    await office.notification_service.put_channel(ADMIN, "chat", CHAT)
     path, _ = await create_url(office)
     await statuses(client, path, 6)
     await office.clock.advance(120)
@@ -108,7 +108,7 @@ async def test_nothing_is_replicated_about_rejections_below_level_4(office, clie
     path, _ = await create_url(office)
     office.replica.state.level = 3
     assert (await statuses(client, path, 4))[-1] == 429
-    (listed,) = await office.services.addresses.list(ADMIN, "deploy")
+    (listed,) = await office.addresses.list(ADMIN, "deploy")
     assert listed["throttled_at"] is None
     assert "rejecting requests to the webhook or ping URL 'ci'" in caplog.text
 
@@ -224,7 +224,7 @@ async def test_daemon_log_has_no_key_of_a_mistyped_url(office, client, caplog):
 
 
 async def test_only_admins_see_what_a_channel_responded(office):
-    notifications = office.services.notifications
+    notifications = office.notification_service
     await notifications.put_channel(ADMIN, "chat", CHAT)
     await office.ran("deploy", state="failed")
     (delivery,) = office.replica.state.deliveries
@@ -250,7 +250,7 @@ async def test_only_admins_see_what_a_channel_responded(office):
 )
 async def test_channel_with_a_host_that_is_not_allowed_cannot_be_saved(office, fields):
     with pytest.raises(Invalid, match=r"url: the host .* is not allowed"):
-        await office.services.notifications.put_channel(ADMIN, "chat", fields)
+        await office.notification_service.put_channel(ADMIN, "chat", fields)
 
 
 async def test_smtp_server_and_heartbeat_need_an_allowed_host(office):
@@ -259,5 +259,5 @@ async def test_smtp_server_and_heartbeat_need_an_allowed_host(office):
         "heartbeat": {"url": "https://other.test/ping"},
     }
     with pytest.raises(Invalid) as refusal:
-        await office.services.notifications.put_settings(ADMIN, fields)
+        await office.notification_service.put_settings(ADMIN, fields)
     assert [it.field for it in refusal.value.errors] == ["smtp.host", "heartbeat.url"]

@@ -15,6 +15,8 @@ from croncord.domain.auth.credentials import Account
 from croncord.domain.auth.identity_provider import Person
 from croncord.errors import Conflict, Forbidden, Invalid, Unauthenticated
 from croncord.features.audit.service import AuditFilter
+from croncord.features.offboarding.service import CreatedCredentialsService
+from croncord.features.webhooks.service import JobAddressService
 from croncord.service.auth import authentication as access_module
 from croncord.service.auth.password_attempts import (
     FREE_FAILURES_PER_ADDRESS,
@@ -115,7 +117,7 @@ async def test_turning_passwords_off_ends_their_sessions_and_setup_links(office)
 
 async def test_sso_tokens_and_webhooks_work_without_passwords(office):
     await office.job("deploy")
-    webhook = await office.services.addresses.create(ADMIN, "deploy", {"name": "ci"}, "")
+    webhook = await office.addresses.create(ADMIN, "deploy", {"name": "ci"}, "")
     node = restarted(office, password_sign_in=False)
     account = Account(issuer="https://sso.example.com", subject="7")
     person = Person(name="sam", account=account, role="admin", grants=())
@@ -135,7 +137,7 @@ async def test_maximum_age_applies_to_existing_tokens_until_they_are_rotated(off
     token = await create_token(office)
     await office.job("deploy")
     creator = await office.services.access.authenticate_token(token["token"], SHARED)
-    await office.services.addresses.create(creator, "deploy", {"name": "hook"}, "")
+    await office.addresses.create(creator, "deploy", {"name": "hook"}, "")
     await office.clock.advance(30 * DAY - 1)
     node = restarted(office, token_max_age_days=30)
     access = node.services.access
@@ -146,11 +148,11 @@ async def test_maximum_age_applies_to_existing_tokens_until_they_are_rotated(off
         await access.authenticate_token(token["token"], SHARED)
     assert "rotate" in refusal.value.hint
     assert access.session(cookie, SHARED) is None
-    assert (await node.services.addresses.list(ADMIN, "deploy"))[0]["problem"]
+    assert (await node.services.get(JobAddressService).list(ADMIN, "deploy"))[0]["problem"]
     await access.authenticate_token(ADMIN_TOKEN, SHARED)
     rotated = await node.services.people.rotate_token(ADMIN, token["id"])
     await access.authenticate_token(rotated["token"], SHARED)
-    assert not (await node.services.addresses.list(ADMIN, "deploy"))[0]["problem"]
+    assert not (await node.services.get(JobAddressService).list(ADMIN, "deploy"))[0]["problem"]
 
 
 async def test_new_token_cannot_outlast_the_maximum_age(office):
@@ -187,7 +189,7 @@ async def test_token_use_is_replicated_once_a_day_without_an_audit_entry(office)
     assert (await listed_token(office))["last_used_on"] is None
     commands = []
     office.replica.subscribe(lambda _index, command, _outcome: commands.append(command))
-    entries = await office.services.audit.page(ADMIN, AuditFilter())
+    entries = await office.audit_service.page(ADMIN, AuditFilter())
     nodes = [office.services.access, restarted(office).services.access]
     for day in (NOON, NOON + timedelta(1)):
         for access in nodes * 3:
@@ -197,7 +199,7 @@ async def test_token_use_is_replicated_once_a_day_without_an_audit_entry(office)
         assert (await listed_token(office))["last_used_on"] == str(day.date())
         await office.clock.advance(DAY)
     assert [type(it) for it in commands] == [RecordTokenUse] * 2
-    assert await office.services.audit.page(ADMIN, AuditFilter()) == entries
+    assert await office.audit_service.page(ADMIN, AuditFilter()) == entries
 
 
 async def test_token_use_is_recorded_in_the_background_from_level_4(office):
@@ -224,8 +226,8 @@ async def test_removing_a_user_lists_the_credentials_that_still_work(office):
     as_parent = await services.access.authenticate_token(parent["token"], SHARED)
     await create_token(office, "child", as_parent)
     await create_token(office, "expired", expires_at=(NOON + timedelta(seconds=1)).isoformat())
-    await services.addresses.create(ADMIN, "deploy", {"name": "own"}, "")
-    await services.addresses.create(as_parent, "deploy", {"name": "indirect"}, "")
+    await services.get(JobAddressService).create(ADMIN, "deploy", {"name": "own"}, "")
+    await services.get(JobAddressService).create(as_parent, "deploy", {"name": "indirect"}, "")
     await office.clock.advance(1)
     async with visiting(office) as visitor:
         await visitor.sign_in()
@@ -241,4 +243,4 @@ async def test_removing_a_user_lists_the_credentials_that_still_work(office):
         assert "remain valid: child." in page
         assert "have stopped working: indirect (job deploy)." in page
     with pytest.raises(Forbidden):
-        await services.created_credentials.of(OPERATOR, "user:ada")
+        await services.get(CreatedCredentialsService).of(OPERATOR, "user:ada")

@@ -16,8 +16,8 @@ from sample_services import ADMIN
 
 from croncord.domain.audit.entry import AuditEntry
 from croncord.domain.runs.lifecycle import RunState
+from croncord.features.web import ENDPOINTS
 from croncord.protocol.ports import RunFilter
-from croncord.web.api.table import ENDPOINTS
 
 pytestmark = pytest.mark.heavy
 
@@ -47,9 +47,7 @@ VALIDATIONS = {
 async def fill(office) -> str:
     """Create jobs, silent finished runs, queued runs and audit entries; return a run with a log."""
     await office.job("job-0", schedule="17 4 * * *", tags=["team"])
-    await office.services.calendars.put(
-        ADMIN, "never", {"kind": "allowed", "dates": ["2020-01-01"]}
-    )
+    await office.put_calendar("never", {"kind": "allowed", "dates": ["2020-01-01"]})
     with_log = await office.ran("job-0", b"hello\n")
     state, now = office.replica.state, office.clock.now()
     first = state.job_named("job-0")

@@ -12,9 +12,9 @@ from page_visitor import visiting
 from sample_services import ADMIN, PASSWORD
 
 from croncord.domain.auth.credentials import Token
+from croncord.features.web import ENDPOINTS
 from croncord.service.auth.users import sha256
 from croncord.web.api.openapi import describe
-from croncord.web.api.table import ENDPOINTS
 from croncord.web.app_keys import PUBLIC_PATHS, SECRET_PREFIXES
 
 DOCUMENT = describe(ENDPOINTS)

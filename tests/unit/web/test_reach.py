@@ -15,7 +15,8 @@ from test_api_table import WORKS, address
 from waiting import HANG_SECONDS
 
 from croncord.errors import Forbidden
-from croncord.web.api.table import ENDPOINTS
+from croncord.features.saved_views.service import SavedViewService
+from croncord.features.web import ENDPOINTS
 
 HIDDEN = "theirs"
 MARK = "hidden-mark"
@@ -60,7 +61,7 @@ async def introduce(door, caller):
     door.tokens[caller] = token = (await answer.json())["token"]
     services = door.office.services
     with contextlib.suppress(Forbidden):
-        await services.views.put(
+        await services.get(SavedViewService).put(
             await services.access.authenticate_token(token, ""), "jobs", "mine", "state=failed"
         )
     return caller
@@ -132,7 +133,7 @@ async def test_a_hidden_job_and_one_that_does_not_exist_are_refused_in_the_same_
 async def two_teams(door):
     """Ours and theirs, each with a final run whose output and environment name the hidden one."""
     office = door.office
-    await office.services.calendars.put(await admin(door), "holidays", {"dates": ["2001-12-25"]})
+    await office.put_calendar("holidays", {"dates": ["2001-12-25"]})
     for name, tag in (("ours", "team-a"), (HIDDEN, "team-b")):
         await office.job(
             name,

@@ -12,6 +12,8 @@ from croncord.domain.auth.credentials import Role, Scope
 from croncord.domain.auth.offboarding import leftovers
 from croncord.domain.fields import write_fields
 from croncord.errors import Conflict, CronCordError, FieldError, Invalid, NotFound
+from croncord.features.offboarding.service import CreatedCredentialsService
+from croncord.features.secrets.service import SecretService
 from croncord.service import Caller
 from croncord.service.auth.throttle import Throttled
 from croncord.text.parsing import parse_list
@@ -105,7 +107,9 @@ class SettingsPages:
             "lasts": _lifetimes(services.policy.token_max_age_days),
             "users": (await people.users(caller, limit=SHOWN_MAX))["items"] if is_admin else [],
             "tokens": (await people.tokens(caller, limit=SHOWN_MAX))["items"] if is_admin else [],
-            "secrets": await services.secrets.list(caller) if caller.may_some_job("edit") else [],
+            "secrets": await services.get(SecretService).list(caller)
+            if caller.may_some_job("edit")
+            else [],
             "limits": (await services.cluster.label_limits(caller))["limits"],
         }
         return await self._frame.page(
@@ -159,7 +163,9 @@ class SettingsPages:
         return f"User {post['name']} removed and signed out.{left}"
 
     async def _leftovers(self, caller: Caller, creator: str) -> str:
-        created = write_fields(await self._services.created_credentials.of(caller, creator))
+        created = write_fields(
+            await self._services.get(CreatedCredentialsService).of(caller, creator)
+        )
         groups = leftovers(created, creator)
         return "".join(f" {heading}: {_first_names(names)}." for heading, names in groups)
 
@@ -252,12 +258,12 @@ class SettingsPages:
             "tags": parse_list(_text(post, "tags")),
             "all_jobs": bool(post.get("all_jobs")),
         }
-        secret = await self._services.secrets.put(caller, _text(post, "name"), fields)
+        secret = await self._services.get(SecretService).put(caller, _text(post, "name"), fields)
         whom = f"jobs tagged {' or '.join(secret['tags'])}" if secret["tags"] else "all jobs"
         return f"Secret {secret['name']} saved for {whom}. New runs will use this value."
 
     async def delete_secret(self, caller: Caller, post: Post) -> str:
-        await self._services.secrets.delete(
+        await self._services.get(SecretService).delete(
             caller, str(post["name"]), force=bool(post.get("force"))
         )
         return f"Secret {post['name']} deleted."

@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from aiohttp import web
 
 from croncord.errors import CronCordError
+from croncord.features.sso.service import ProviderSignIn
 from croncord.web.pages.auth.resubmit import Carried
 from croncord.web.pages.frame import Frame
 from croncord.web.query import local_path
@@ -28,7 +29,7 @@ async def show_sign_in(
         "link": typed.get("link") or ("" if carried else request.query.get("token", "")),
         "carried": carried,
         "password_sign_in": frame.services.policy.password_sign_in,
-        "provider": frame.services.provider_sign_in.name,
+        "provider": frame.services.get(ProviderSignIn).name,
     }
     status = error.status if error else web.HTTPUnauthorized.status_code if carried else 200
     return await frame.page(request, "login.html", context, status=status)

@@ -7,6 +7,7 @@ from urllib.parse import unquote
 from aiohttp import web
 
 from croncord.domain.jobs.field_table import with_default_fields
+from croncord.features.notifications.service import NotificationService
 from croncord.web import auth, charts, format  # noqa: A004  # the module's name says it best
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, see_other
@@ -63,10 +64,14 @@ class JobPage:
             "skipped": newest["skipped"],
             "more": len(runs) > _SHOWN,
             "durations": durations(rows, title=title, places=places),
-            "told": (await self._frame.services.notifications.list(caller, job=job["id"], limit=5))[
-                "items"
-            ],
-            "recipients": self._frame.services.notifications.recipients(caller, job["id"]),
+            "told": (
+                await self._frame.services.get(NotificationService).list(
+                    caller, job=job["id"], limit=5
+                )
+            )["items"],
+            "recipients": self._frame.services.get(NotificationService).recipients(
+                caller, job["id"]
+            ),
             "warnings": await jobs.checks.warnings(caller, job["id"], stale=True),
             "versions": await jobs.versions(caller, job["id"]),
             "target": describe_target(job["target"]),

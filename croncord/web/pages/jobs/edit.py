@@ -5,6 +5,7 @@ from urllib.parse import quote
 
 from aiohttp import web
 
+from croncord.domain.calendars import closed_by
 from croncord.domain.jobs.validation import tidy_script
 from croncord.domain.model import SCRIPT_BYTES_MAX, JobSpec
 from croncord.domain.notifications.model import JOB_KINDS
@@ -17,6 +18,7 @@ from croncord.errors import (
     TooLarge,
     VersionChanged,
 )
+from croncord.features.notifications.service import NotificationService
 from croncord.schedule import zone_names
 from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.check import field_errors
@@ -309,7 +311,7 @@ class JobEditor:
     ) -> web.Response:
         errors = errors_by_field(typed.problems)
         nodes = await self._frame.services.cluster.nodes(stale=True)
-        calendars = await self._frame.services.calendars.list(auth.caller(request), stale=True)
+        calendars = self._frame.services.jobs.calendars(auth.caller(request))
         context = {
             "typed": typed,
             "ref": ref,
@@ -318,7 +320,7 @@ class JobEditor:
             "verdict": verdict,
             "trial": trial,
             "nodes": nodes,
-            "calendars": calendars,
+            "calendars": [calendar.spec for calendar in calendars],
             "listed": listed,
             "parameter_rows": parameter_rows,
             "unusual": {k for k, v in typed.values.items() if v and v != _DEFAULTS.get(k)},
@@ -336,7 +338,7 @@ class JobEditor:
     async def _channels(self, caller: Caller) -> list[str]:
         if not caller.may_some_job("edit"):
             return []
-        channels = await self._frame.services.notifications.channels(caller, stale=True)
+        channels = await self._frame.services.get(NotificationService).channels(caller, stale=True)
         return [channel["name"] for channel in channels]
 
     async def _preview(self, caller: Caller, typed: Typed) -> dict[str, Any]:
@@ -362,12 +364,15 @@ class JobEditor:
             except Invalid as error:
                 problems.extend(error.errors)
         times = {at: instant(at) for answer in answers for at in answer["times"]}
-        closing = self._frame.services.calendars.closing(
-            caller, typed.chosen("calendars"), filter(None, times.values())
-        )
+        names = typed.chosen("calendars")
+        available = {it.spec.name: it for it in self._frame.services.jobs.calendars(caller)}
+        chosen = [available[name] for name in names if name in available]
+        closing = {
+            at: name for at, when in times.items() if when and (name := closed_by(chosen, when))
+        }
         return {
             "previews": answers,
-            "closing": {at: closing[when] for at, when in times.items() if when in closing},
+            "closing": closing,
             "preview_problems": problems,
             "preview_zone": timezone,
             "where": await self._frame.services.jobs.validate(caller, {"target": target}),

@@ -8,9 +8,9 @@ from aiohttp import web
 from croncord.domain.runs.summary import RunSummary
 from croncord.errors import Invalid
 from croncord.features.saved_views.pages import views_of
+from croncord.operations import Json
 from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.service import JOB_STATES
-from croncord.service.schemas import Json
 from croncord.web import auth, charts
 from croncord.web.pages.frame import Choices, Frame
 from croncord.web.pages.jobs.durations import usual

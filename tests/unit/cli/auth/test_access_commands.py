@@ -122,7 +122,7 @@ def test_a_secret_is_set_from_a_file_listed_and_deleted(croncord, node, tmp_path
     status, out, _ = croncord("secret", "set", "TOKEN", "--file", str(file), "--tag", "team-a")
     assert (status, out) == (0, "Saved secret TOKEN. It is available to jobs tagged team-a.\n")
     sealed = node.state.secrets["TOKEN"]
-    assert node.office.services.secrets._vault.open("TOKEN", sealed.sealed) == "s3cr3t-value"
+    assert node.office.secrets._vault.open("TOKEN", sealed.sealed) == "s3cr3t-value"
     listed = croncord("secret", "list")[1]
     assert "TOKEN" in listed
     assert "team-a" in listed

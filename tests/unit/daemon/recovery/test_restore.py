@@ -54,10 +54,10 @@ async def taken(path, *, output=True, secret=False, worker=False, channel=False)
     await office.job("backup", schedule="* * * * *")
     await office.job("report")
     if secret:
-        await office.services.secrets.put(ADMIN, "DB_PASSWORD", {"value": "hunter22"})
+        await office.secrets.put(ADMIN, "DB_PASSWORD", {"value": "hunter22"})
     if channel:
         fields = {"kind": "webhook", "url": "https://example.com/hook"}
-        await office.services.notifications.put_channel(ADMIN, "ops", fields)
+        await office.notification_service.put_channel(ADMIN, "ops", fields)
     if worker:
         await join(office, "w1", reusable=True)
         await send_secret(office, "w1", "API_KEY")
@@ -67,7 +67,7 @@ async def taken(path, *, output=True, secret=False, worker=False, channel=False)
     await office.launch(running["id"])
     await office.write(running["id"], b"half\n")
     order = BackupOrder(ledger=output, output=output)
-    pieces = [piece async for piece in await office.services.backup.begin(ADMIN, order)]
+    pieces = [piece async for piece in await office.backup.begin(ADMIN, order)]
     state = office.replica.state
     await office.close()
     file = path / "b.backup"
@@ -83,7 +83,7 @@ async def test_a_backup_can_hold_a_job_whose_versions_exceed_the_size_limit_of_a
     spec = replace(first.spec, script="#" * (BODY_BYTES_MAX // 10))
     for version in range(2, 14):
         state.put_version(replace(first, version=version, spec=spec))
-    pieces = [piece async for piece in await office.services.backup.begin(ADMIN, BackupOrder())]
+    pieces = [piece async for piece in await office.backup.begin(ADMIN, BackupOrder())]
     await office.close()
     (here / "b.backup").write_bytes(b"".join(pieces))
     restored, _ = check_backup(here / "b.backup", lambda _share, _doing: None)
@@ -156,7 +156,7 @@ async def test_only_an_admin_gets_a_backup_and_it_holds_no_key_to_come_in_with(h
     assert (state.session_key, len(state.links), len(state.join_tokens)) == (b"", 0, 0)
     office = await Office.open(here / "office")
     with pytest.raises(Forbidden):
-        await office.services.backup.begin(OPERATOR, BackupOrder())
+        await office.backup.begin(OPERATOR, BackupOrder())
     await office.close()
 
 

@@ -18,7 +18,6 @@ from croncord.errors import Conflict, Forbidden, Unreachable
 from croncord.features.audit.verification import AuditVerifier
 from croncord.logs.history.audit_log import AuditLog
 from croncord.logs.history.audit_sync import AuditFiller
-from croncord.service.state_client import StateClient
 from croncord.state.access_commands import RemoveUser
 from croncord.state.image import decode_image, encode_image
 from croncord.state.snapshot import copy_state
@@ -39,8 +38,8 @@ async def member(tmp_path):
 
 
 async def verify(office, *anchors, peers=None):
-    client = StateClient(office.replica, office.clock)
-    return await AuditVerifier(client, "n1", office.audit, peers).verify(ADMIN, anchors)
+    office.services.peers = peers
+    return await AuditVerifier(office.services).verify(ADMIN, anchors)
 
 
 async def problems(office, *anchors):
@@ -164,7 +163,7 @@ async def test_a_changed_entry_is_not_copied_to_other_members(member, tmp_path):
 
 async def test_verification_needs_an_admin_and_a_chain(member):
     with pytest.raises(Forbidden):
-        await member.services.audit_verifier.verify(OPERATOR, [])
+        await member.services.get(AuditVerifier).verify(OPERATOR, [])
     member.replica.state.audit_head = None
     with pytest.raises(Conflict, match="starts at cluster feature level 4"):
         await verify(member)

@@ -7,6 +7,7 @@ import pytest
 from notice_servers import http_sink
 from sample_services import ADMIN, OPERATOR
 
+from croncord.domain.fields import write_fields
 from croncord.domain.notifications.model import NotifySettings
 from croncord.domain.notifications.text import headline
 from croncord.errors import Forbidden, Invalid
@@ -27,7 +28,7 @@ def server(office):
 
 
 async def follow(office, url, **more):
-    return await office.services.calendars.import_address(ADMIN, "freeze", url, more)
+    return await office.calendars.import_url(ADMIN, "freeze", url, more)
 
 
 def held(office):
@@ -36,16 +37,16 @@ def held(office):
 
 async def look_later(office, monkeypatch, hours=1):
     """Have the leader look when that time has passed."""
-    then = office.services.calendar_feeds._state_client.now() + timedelta(hours=hours)
-    client = office.services.calendar_feeds._state_client
+    then = office.calendar_feeds._state_client.now() + timedelta(hours=hours)
+    client = office.calendar_feeds._state_client
     monkeypatch.setattr(client, "now", lambda: then)
-    await office.services.calendar_feeds._refresh_due()
+    await office.calendar_feeds._refresh_due()
 
 
 async def test_a_calendar_is_read_from_its_address_again_each_hour(office, server, monkeypatch):
     shown = await follow(office, server.url, timezone="Europe/Berlin")
-    assert len(shown["periods"]) == 1
-    assert shown["source"]["address"] == server.url.replace("hook/very-secret-path", "…")
+    assert len(shown.periods) == 1
+    assert shown.source.address == server.url.replace("hook/very-secret-path", "…")
     server.body = FREEZE.format(server.year + 1).encode()
     await look_later(office, monkeypatch, hours=0.9)
     assert len(server.requests) == 1
@@ -67,8 +68,8 @@ async def test_a_calendar_is_read_from_its_address_again_each_hour(office, serve
 async def test_the_last_good_copy_counts_and_somebody_is_told(
     office, server, monkeypatch, status, body, words
 ):
-    client = office.services.calendar_feeds._state_client
-    await office.services.notifications.put_channel(
+    client = office.calendar_feeds._state_client
+    await office.notification_service.put_channel(
         ADMIN, "chat", {"kind": "webhook", "url": "http://127.0.0.1:1/"}
     )
     settings = NotifySettings(channels=("chat",))
@@ -94,12 +95,13 @@ async def test_the_last_good_copy_counts_and_somebody_is_told(
 
 
 async def test_what_is_sent_back_goes_on_being_read_and_what_is_not_does_not(office, server):
-    calendars = office.services.calendars
     shown = await follow(office, server.url)
-    changed = await calendars.put(OPERATOR, "freeze", shown | {"description": "Year's end"})
-    assert changed["source"]["address"] == shown["source"]["address"]
-    changed = await calendars.put(OPERATOR, "freeze", shown | {"source": None})
-    assert (changed["source"], changed["periods"]) == (None, shown["periods"])
+    changed = await office.put_calendar(
+        "freeze", write_fields(shown) | {"description": "Year's end"}
+    )
+    assert changed.source.address == shown.source.address
+    changed = await office.put_calendar("freeze", write_fields(shown) | {"source": None})
+    assert (changed.source, changed.periods) == (None, shown.periods)
 
 
 @pytest.mark.parametrize(
@@ -118,7 +120,7 @@ async def test_an_address_must_be_one_that_nobody_listens_to(office, monkeypatch
 
 async def test_only_admins_decide_where_nodes_connect_to(office, server):
     with pytest.raises(Forbidden):
-        await office.services.calendars.import_address(OPERATOR, "freeze", server.url, {})
+        await office.calendars.import_url(OPERATOR, "freeze", server.url, {})
     assert server.requests == []
 
 
@@ -133,7 +135,7 @@ async def test_a_compressed_calendar_is_limited_by_its_decompressed_size(
 ):
     text = server.body.replace(b"END:VEVENT", b"SUMMARY:" + b"x" * 1000 + b"\nEND:VEVENT")
     server.headers, server.body = {"Content-Encoding": "gzip"}, gzip.compress(text)
-    assert len((await follow(office, server.url))["periods"]) == 1
+    assert len((await follow(office, server.url)).periods) == 1
     monkeypatch.setattr(calendar_feeds, "BYTES_MAX", len(text) - 1)
     with pytest.raises(Invalid, match="larger than"):
         await follow(office, server.url)
@@ -157,7 +159,7 @@ async def test_a_redirect_is_explained_by_its_target(office, server, location, a
 
 async def test_a_lost_secret_is_told(office, server, monkeypatch):
     await follow(office, server.url)
-    feeds = office.services.calendar_feeds
+    feeds = office.calendar_feeds
     monkeypatch.setattr(feeds, "_vault", SecretVault(b"another secret of the cluster"))
     await look_later(office, monkeypatch)
     assert "the cluster secret has changed" in held(office).source.error

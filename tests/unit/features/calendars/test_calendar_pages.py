@@ -70,7 +70,7 @@ async def test_a_calendar_is_made_looked_at_changed_and_deleted(visitor):
     ],
 )
 async def test_what_is_wrong_is_told_and_what_was_typed_is_kept(visitor, wrong, words):
-    await visitor.office.services.calendars.put(ADMIN, "office", {"weekdays": ["mon"]})
+    await visitor.office.put_calendar("office", {"weekdays": ["mon"]})
     typed = FIELDS | {"description": "Nobody is here", "weekdays": "sun"} | wrong
     page = await refused(await visitor.post("/calendars/new", typed))
     assert words in page
@@ -128,7 +128,7 @@ async def test_a_calendar_is_read_from_an_address(visitor):
 
 
 async def test_viewers_look_and_change_nothing(office):
-    await office.services.calendars.put(ADMIN, "office", {"weekdays": ["mon"]})
+    await office.put_calendar("office", {"weekdays": ["mon"]})
     async with visiting(office) as visitor:
         await visitor.sign_in("viewer")
         pages = await look(visitor, "/calendars") + await look(visitor, "/calendar/office")

@@ -42,10 +42,10 @@ async def office():
 
 
 async def test_a_node_is_frozen_while_the_rest_is_a_majority(office):
-    drills = office.services.drills
+    drills = office.drills
     assert await drills.freeze(ADMIN, "n3", {"seconds": 7}) == {"node": "n3", "seconds": 7}
     assert office.frozen == [("http://n3:1", 7, "user:ada")]
-    (entry,) = (await office.services.audit.page(ADMIN, AuditFilter(action="node.freeze")))["items"]
+    (entry,) = (await office.audit_service.page(ADMIN, AuditFilter(action="node.freeze")))["items"]
     assert (entry["subject"], entry["by"], entry["detail"]) == ("node:n3", "user:ada", "7 s")
     at, term = office.clock.now(), office.replica.state.term
     await office.do(MarkNodes(at=at, term=term, down=("n2",)))
@@ -59,7 +59,7 @@ async def test_a_node_is_frozen_while_the_rest_is_a_majority(office):
 
 
 async def test_who_may_not_or_asks_nonsense_freezes_nothing(office):
-    drills = office.services.drills
+    drills = office.drills
     with pytest.raises(Forbidden):
         await drills.freeze(OPERATOR, "n3", {})
     with pytest.raises(NotFound):

@@ -54,7 +54,7 @@ async def visitor(office):
 
 
 async def took(office, text, caller=ADMIN, **wish):
-    answer = await office.services.imports.take(caller, ImportWish(text=text, **wish))
+    answer = await office.imports.take(caller, ImportWish(text=text, **wish))
     return {it.job or it.source: it for it in answer.items}
 
 

@@ -45,7 +45,7 @@ async def test_a_job_with_its_own_channel_ends_the_warning(visitor):
     office = visitor.office
     for number in range(4):
         await office.job(name=f"job-{number}")
-    await office.services.notifications.put_channel(ADMIN, "ops", MAIL)
+    await office.notification_service.put_channel(ADMIN, "ops", MAIL)
     assert WARNING in await visitor.text("/")
     await office.job(name="quiet", notify={"channels": ["ops"], "on": ["late"]})
     assert WARNING in await visitor.text("/")
@@ -54,7 +54,7 @@ async def test_a_job_with_its_own_channel_ends_the_warning(visitor):
 
 
 async def test_the_job_page_names_the_channels_after_routing(visitor):
-    service = visitor.office.services.notifications
+    service = visitor.office.notification_service
     await visitor.office.job(name="etl-load")
 
     async def shown():
@@ -72,7 +72,7 @@ async def test_the_job_page_names_the_channels_after_routing(visitor):
 
 
 async def test_one_default_channel_too_many_is_rejected_before_it_is_saved(office):
-    service = office.services.notifications
+    service = office.notification_service
     for number in range(CHANNELS_LISTED_MAX):
         await service.put_channel(ADMIN, f"c{number}", MAIL | {"make_default": True})
     with pytest.raises(Invalid, match="at most 20 default channels"):

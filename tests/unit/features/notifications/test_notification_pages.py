@@ -203,8 +203,8 @@ async def test_a_wrong_channel_is_told_at_its_field(visitor):
 
 @pytest.mark.parametrize("role", ["viewer", "operator"])
 async def test_what_was_told_is_seen_with_each_attempt_by_everybody(office, role):
-    await office.services.notifications.put_channel(ADMIN, "chat", {"kind": "webhook", "url": URL})
-    await office.services.notifications.put_settings(ADMIN, {"channels": ["chat"]})
+    await office.notification_service.put_channel(ADMIN, "chat", {"kind": "webhook", "url": URL})
+    await office.notification_service.put_settings(ADMIN, {"channels": ["chat"]})
     await office.job("<b>job")
     run = await office.ran("<b>job", state="failed")
     (delivery,) = office.replica.state.deliveries.values()

@@ -31,7 +31,7 @@ async def wrong_fields(door, smtp):
 
 def stored_secrets(office):
     """Return the values that backups and a rotation of the cluster secret work with."""
-    vault = office.services.notifications._vault
+    vault = office.notification_service._vault
     return {it.name: vault.open(it.name, it.sealed) for it in sealed_values(office.replica.state)}
 
 
@@ -88,7 +88,7 @@ async def test_invalid_oauth_settings_are_rejected(door, changes, field):
 
 async def test_token_url_must_be_an_allowed_host(door, monkeypatch):
     policy = SecurityPolicy(notify_allowed_hosts=("smtp.example.com",))
-    monkeypatch.setattr(door.office.services.notifications, "_policy", policy)
+    monkeypatch.setattr(door.office.notification_service, "_policy", policy)
     assert await wrong_fields(door, OAUTH) == ["smtp.oauth.token_url"]
 
 
@@ -140,7 +140,7 @@ async def test_form_shows_only_a_port_that_is_not_the_default(admin, office, typ
 
 async def test_history_shows_an_email_that_awaits_confirmation(admin, office, monkeypatch):
     monkeypatch.setattr(notifications, "ANSWER_SECONDS", 0)
-    service = office.services.notifications
+    service = office.notification_service
     await service.put_channel(ADMIN, "mail", {"kind": "email", "to": ["ops@example.com"]})
     queued = await service.test(ADMIN, "mail")
     assert not queued["awaits_confirmation"]

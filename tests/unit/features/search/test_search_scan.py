@@ -29,7 +29,7 @@ async def add_silent_runs(office, *, finished, queued):
 
 
 async def page(office, caller=VIEWER, **options):
-    found = office.services.search.search(caller, pattern="needle", **options)
+    found = office.search.search(caller, pattern="needle", **options)
     *hits, summary = [it async for it in found]
     return [hit["run"] for hit in hits], summary["next_cursor"]
 
@@ -69,7 +69,7 @@ async def test_run_that_finishes_during_the_search_is_found_once(office, monkeyp
     await eventually(lambda: office.clock.now() > started, "a later millisecond")
     newest = await office.ran("newest", b"needle\n")
     monkeypatch.setattr(search, "ROWS_AT_ONCE", 1)
-    found = office.services.search.search(VIEWER, pattern="needle")
+    found = office.search.search(VIEWER, pattern="needle")
     assert (await anext(found))["run"] == newest
     await office.finish(running)
     assert [it.get("run") async for it in found] == [running, None]

@@ -116,6 +116,6 @@ async def test_a_team_cannot_reach_for_another_team_s_secret(kept):
 
 async def test_a_secret_sealed_under_another_key_is_told_as_such(kept):
 
-    kept.office.services.secrets._vault = SecretVault(b"a new cluster secret")
-    (listed,) = await kept.office.services.secrets.list(ADMIN)
+    kept.office.secrets._vault = SecretVault(b"a new cluster secret")
+    (listed,) = await kept.office.secrets.list(ADMIN)
     assert not listed["is_readable"]

@@ -19,6 +19,7 @@ from croncord.domain.notifications.model import (
 )
 from croncord.errors import Forbidden
 from croncord.features.secrets.key_rotation import keep_worker_keys_current, reseal
+from croncord.features.secrets.service import SecretService
 from croncord.node.vault import SecretVault
 from croncord.state.access_commands import Reseal, Resealed
 from croncord.state.commands import PutCalendar
@@ -33,13 +34,13 @@ BOTH = SecretVault(NEW, accepted=(OLD,))
 async def kept(office, monkeypatch):
     """Services that sealed one value of each kind with the old secret."""
     old = SecretVault(OLD)
-    for service in (office.services.secrets, office.services.notifications):
+    for service in (office.secrets, office.notification_service):
         monkeypatch.setattr(service, "_vault", old)
-    await office.services.secrets.put(ADMIN, "TOKEN", {"value": "a value", "tags": ["a"]})
-    await office.services.notifications.put_channel(ADMIN, "chat", {"kind": "webhook", "url": URL})
+    await office.secrets.put(ADMIN, "TOKEN", {"value": "a value", "tags": ["a"]})
+    await office.notification_service.put_channel(ADMIN, "chat", {"kind": "webhook", "url": URL})
     smtp = {"host": "mail.example.com", "sender": "a@example.com", "username": "a"}
     settings = {"smtp": smtp | {"password": "pass"}, "heartbeat": {"url": URL}}
-    await office.services.notifications.put_settings(ADMIN, settings)
+    await office.notification_service.put_settings(ADMIN, settings)
     source = CalendarSource(
         shown="",
         sealed=old.seal(f"{CALENDAR_SEAL}freeze", URL),
@@ -53,7 +54,7 @@ async def kept(office, monkeypatch):
 
 
 def state_client(office):
-    return office.services.secrets._state_client
+    return office.secrets._state_client
 
 
 async def test_everything_is_sealed_anew_and_opens_without_the_old_secret(kept):
@@ -94,7 +95,7 @@ async def test_what_cannot_be_opened_stays_and_is_named(kept):
 
 async def test_a_value_that_was_set_meanwhile_is_not_overwritten(kept):
     old = kept.replica.state.secrets["TOKEN"].sealed
-    await kept.services.secrets.put(ADMIN, "TOKEN", {"value": "set meanwhile"})
+    await kept.services.get(SecretService).put(ADMIN, "TOKEN", {"value": "set meanwhile"})
     values = (Resealed(name="TOKEN", old=old, new=b"x"), Resealed(name="GONE", old=b"", new=b""))
     assert await kept.do(Reseal(at=NOON, key_id="k", values=values)) == 0
     assert SecretVault(OLD).open("TOKEN", kept.replica.state.secrets["TOKEN"].sealed) == (

@@ -78,7 +78,7 @@ async def test_who_agrees_at_the_provider_lands_where_they_wanted(visitor, compa
     assert '<strong class="wrap">ada</strong>' in await visitor.text("/jobs?q=night")
     assert (await come_in(visitor))[0] == 200  # again, which is no change and needs no command
     where = AuditFilter(action="user.admit")
-    (entry,) = (await visitor.office.services.audit.page(ADMIN, where))["items"]
+    (entry,) = (await visitor.office.audit_service.page(ADMIN, where))["items"]
     assert (entry["by"], entry["subject"]) == ("provider:localhost", "user:ada")
     assert entry["detail"] == f"identity provider {company.issuer}; role operator"
 

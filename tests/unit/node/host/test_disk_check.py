@@ -7,7 +7,7 @@ import pytest
 
 from croncord.clock import ManualClock
 from croncord.errors import StoreError
-from croncord.node.host.disk_check import TOLD_SECONDS, DiskCheck
+from croncord.node.host.disk_check import ROLLBACK_WARNING_SECONDS, DiskCheck
 
 
 @pytest.mark.parametrize(
@@ -47,7 +47,7 @@ async def test_a_disk_that_went_back_is_told_for_a_while_after_it_was_filled():
     await clock.advance(5)
     (found,) = check.look()
     assert "the node has resynced" in found.message
-    await clock.advance(TOLD_SECONDS)
+    await clock.advance(ROLLBACK_WARNING_SECONDS)
     assert check.look() == ()
 
 

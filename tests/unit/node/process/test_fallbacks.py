@@ -58,7 +58,7 @@ def test_signal_reaches_only_the_right_process_without_pidfds(monkeypatch, call,
 
 WITH_FEW_DESCRIPTORS = """
 import os, resource, signal, sys
-from croncord.node import kill
+from croncord.node.shim import kill
 
 process = kill.look(int(sys.argv[1]))
 lowest_free = os.dup(0)

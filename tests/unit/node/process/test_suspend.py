@@ -11,7 +11,7 @@ from croncord.node.shim import rundir
 HOUR_MS = 3_600_000
 SHIM = """
 import os, sys
-from croncord.node import capture, launch, rundir, shim, spawn
+from croncord.node.shim import launch, log_capture as capture, rundir, spawn, supervisor as shim
 awake = spawn.boottime
 
 def boottime():

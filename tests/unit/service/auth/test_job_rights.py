@@ -43,7 +43,7 @@ def saved(office, name="grab"):
 
 
 async def put_secret(office, **more):
-    await office.services.secrets.put(ADMIN, "DB", {"value": "only-for-b"} | more)
+    await office.secrets.put(ADMIN, "DB", {"value": "only-for-b"} | more)
 
 
 # Secrets
@@ -129,7 +129,7 @@ async def test_moving_the_upstream_job_suspends_the_dependency(office, jobs):
     (warning,) = await jobs.checks.warnings(TEAM_A, "grab")
     assert "no longer starts this job" in warning
     assert "exp" not in warning
-    assert "is suspended" in str(await office.services.why.tell(TEAM_A, "grab"))
+    assert "is suspended" in str(await office.services.why.explain(TEAM_A, "grab"))
     await jobs.patch(TEAM_B, "exp", {"name": "export"})
     await jobs.patch(ADMIN, "grab", {"description": "an unrelated change"})
     assert not await starts_downstream(office, "export")

@@ -120,7 +120,7 @@ async def test_tokens_of_one_name_are_told_apart_and_leave_nothing_to_the_next(o
     made = [await people.create_token(ADMIN, {"name": name}) for name in ("ci", "ci", "admin")]
     assert [token["name"] for token in made] == ["ci", "ci (2)", "admin (2)"]
     first = await access.authenticate_token(made[0]["token"], HERE)
-    await office.services.views.put(first, "jobs", "mine", "state=failed")
+    await office.views.put(first, "jobs", "mine", "state=failed")
     await people.revoke_token(ADMIN, made[0]["id"])
     again = await people.create_token(ADMIN, {"name": "ci"})
     assert again["name"] == "ci"

@@ -36,7 +36,7 @@ async def test_variables_are_fixed_in_imported_jobs_and_jobs_with_parameters(off
 
 async def test_webhook_of_an_admin_sets_parameters_only(office):
     job = await office.job(environment={"BASH_ENV": "/etc/profile"}, parameters=[{"name": "V"}])
-    addresses = office.services.addresses
+    addresses = office.addresses
     await office.add_user("ada", "admin")
     url = (await addresses.create(ADMIN, "backup", {"name": "ci"}, ""))["url"]
     webhook = await addresses.webhook(job["id"], url.rpartition("/")[2], "")

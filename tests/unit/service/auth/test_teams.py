@@ -6,6 +6,7 @@ from sample_services import ADMIN, PASSWORD
 from croncord.domain.audit.entry import AuditFilter
 from croncord.domain.auth.credentials import Grant
 from croncord.errors import Conflict, Forbidden, Invalid
+from croncord.features.audit.service import AuditService
 from croncord.service import Caller
 from croncord.state.commands import ConcludeRuns, Conclusion
 
@@ -43,7 +44,7 @@ async def test_a_refusal_names_no_job_that_the_caller_does_not_see(shared):
     assert HIDDEN not in f"{refused.value} {refused.value.hint}"
     with pytest.raises(Conflict, match=f"{HIDDEN} depends on 'grab'"):
         await jobs.delete(ADMIN, "grab")
-    seen = await shared.services.audit.page(TEAM_A, AuditFilter())
+    seen = await shared.services.get(AuditService).page(TEAM_A, AuditFilter())
     outcomes = [entry["outcome"] for entry in seen["items"]]
     assert outcomes[:2] == ["reason hidden because it may name jobs that you cannot access"] * 2
     assert HIDDEN not in str(seen)
@@ -70,7 +71,7 @@ async def test_a_job_that_follows_a_hidden_one_does_not_name_it_and_goes_on_foll
         await services.jobs.restore(TEAM_A, "report", 1),
         await services.jobs.versions(TEAM_A, "report"),
         await services.runs.get(TEAM_A, run["id"]),
-        await services.why.tell(TEAM_A, "report"),
+        await services.why.explain(TEAM_A, "report"),
         run,
     ]
     upstream = (await services.runs.list(ADMIN, job=HIDDEN))["items"][0]["id"]
@@ -109,9 +110,9 @@ async def test_a_lock_that_a_hidden_run_holds_is_told_without_that_run(office):
     async def told(caller):
         return [
             (await services.runs.get(caller, waits))["waits_for"],
-            (await services.why.tell(caller, "ours"))["now"][-1]["text"],
+            (await services.why.explain(caller, "ours"))["now"][-1]["text"],
             (await services.runs.get(caller, skipped))["detail"],
-            (await services.why.tell(caller, "ours too"))["summary"],
+            (await services.why.explain(caller, "ours too"))["summary"],
         ]
 
     assert all(f"the lock db is held by run {holder}" in text for text in await told(ADMIN))
@@ -137,15 +138,15 @@ async def test_numbers_are_of_jobs_in_reach(office):
 
 
 async def test_a_secret_for_two_teams_serves_both_and_no_third(office):
-    await office.services.secrets.put(ADMIN, "DB", {"value": "long enough", "tags": ["a", "b"]})
+    await office.secrets.put(ADMIN, "DB", {"value": "long enough", "tags": ["a", "b"]})
     for team in ("a", "b"):
         caller = operator(tags=(team,))
         job = {"name": team, "script": "true\n", "tags": [team], "secrets": ["DB"]}
         assert (await office.services.jobs.create(caller, job))["secrets"] == ["DB"]
-        (told,) = await office.services.secrets.list(caller)
+        (told,) = await office.secrets.list(caller)
         assert (told["jobs"], told["tags"]) == ([team], [team])
     third = operator(tags=("c",))
-    assert await office.services.secrets.list(third) == []
+    assert await office.secrets.list(third) == []
     with pytest.raises(Invalid, match="no secret is named 'DB'"):
         await office.services.jobs.create(third, job | {"name": "c", "tags": ["c", "a"]})
 

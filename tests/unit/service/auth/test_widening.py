@@ -70,7 +70,7 @@ async def test_an_empty_list_of_tags_is_no_grant_for_all_jobs(office):
 
 
 async def test_a_secret_keeps_its_tags_until_they_are_said_to_end(office):
-    secrets = office.services.secrets
+    secrets = office.secrets
 
     async def tags(**fields):
         return (await secrets.put(ADMIN, "DB", {"value": "long enough", **fields}))["tags"]
@@ -83,7 +83,7 @@ async def test_a_secret_keeps_its_tags_until_they_are_said_to_end(office):
     with pytest.raises(Invalid):
         await tags(tags=["team-c"], all_jobs=True)
     assert await tags(all_jobs=True) == []
-    told = (await office.services.audit.page(ADMIN, AuditFilter(action="secret.put")))["items"]
+    told = (await office.audit_service.page(ADMIN, AuditFilter(action="secret.put")))["items"]
     assert [entry["detail"] for entry in told[:2]] == ["for all jobs", "for team-c"]
 
 

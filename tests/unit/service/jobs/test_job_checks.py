@@ -49,12 +49,12 @@ async def check(office, *save, caller=ADMIN, **changes):
     ],
 )
 async def test_all_checks_agree_with_saving(office, caller, fields, message):
-    await office.services.secrets.put(ADMIN, "OF_B", {"value": "a value", "tags": ["b"]})
+    await office.secrets.put(ADMIN, "OF_B", {"value": "a value", "tags": ["b"]})
     await office.job(**job("waiting", "x", tags=["b"]))
     (checked,) = await check(office, fields, caller=caller)
     report = await office.services.jobs.validate(caller, fields)
     wish = ImportWish(text=json.dumps({"jobs": [fields]}), kind="json", dry_run=True)
-    (imported,) = (await office.services.imports.take(caller, wish)).items
+    (imported,) = (await office.imports.take(caller, wish)).items
     with pytest.raises(CronCordError, match=message) as refused:
         await office.services.jobs.replace(caller, fields["name"], fields)
     assert (checked.error, checked.status) == (refused.value.message, refused.value.status)
@@ -99,7 +99,7 @@ async def test_warnings_consider_the_other_jobs_of_the_file(office):
 
 
 async def test_a_viewer_gets_the_other_checks_and_learns_nothing_about_secrets(office):
-    await office.services.secrets.put(ADMIN, "REAL", {"value": "a value"})
+    await office.secrets.put(ADMIN, "REAL", {"value": "a value"})
     real, missing, calendar = await check(
         office,
         job("a", secrets=["REAL"]),
@@ -149,7 +149,7 @@ async def test_a_limited_user_renames_a_job_that_has_hidden_dependents(office):
     assert (await jobs.validate(TEAM, ours | {"name": "new"}))["valid"]
     assert "theirs" not in str(await jobs.patch(TEAM, "ours", {"name": "new"}))
     assert state.job_named("theirs").spec.after[0].job == "new"
-    assert "theirs" not in str([it async for it in office.services.audit.all(TEAM, AuditFilter())])
+    assert "theirs" not in str([it async for it in office.audit_service.all(TEAM, AuditFilter())])
     assert await jobs.checks.warnings(TEAM, "report") == []
 
 

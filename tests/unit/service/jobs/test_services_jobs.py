@@ -363,7 +363,7 @@ async def test_jobs_that_a_calendar_keeps_from_running_stand_where_they_run_next
     day = office.clock.now().date()
     days = [f"{day + timedelta(days=n):%Y-%m-%d}" for n in range(-1, 3)]
     fields = {"dates": [f"{days[0]}/{days[-1]}"]}
-    await office.services.calendars.put(ADMIN, "freeze", fields)
+    await office.put_calendar("freeze", fields)
     await office.job("often", schedule="* * * * *", calendars=["freeze"])
     await office.job("daily", schedule="@daily")
     await office.job("yearly", schedule="@at 2190-01-01T00:00:00Z")

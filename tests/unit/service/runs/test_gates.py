@@ -11,6 +11,8 @@ from sample_services import ADMIN
 from croncord.domain.runs.gates import Source, source_of
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.errors import Conflict
+from croncord.features.backfills.service import BackfillService
+from croncord.features.webhooks.service import JobAddressService
 from croncord.state.commands import ConcludeRuns, Conclusion
 
 MANUAL = Path(__file__).parents[4] / "docs" / "concurrency.md"
@@ -87,7 +89,7 @@ class Webhook(Trial):
 
     async def fire(self):
         await self.office.add_user("ada", "admin")
-        webhooks = self.services.addresses
+        webhooks = self.services.get(JobAddressService)
         made = await webhooks.create(ADMIN, "job", {"name": "ci", **self.options}, "")
         webhook = await webhooks.webhook(*made["url"].split("/")[-2:], "127.0.0.1")
         inputs = {"parameters": {}, "files": {}, "idempotency_key": ""}
@@ -123,7 +125,9 @@ class Backfill(Trial):
 
     async def fire(self):
         period = {"since": NOON - timedelta(days=1), "until": NOON}
-        await self.services.backfills.start(ADMIN, self.first, **period, fire_dependents=True)
+        await self.services.get(BackfillService).start(
+            ADMIN, self.first, **period, fire_dependents=True
+        )
 
 
 class BackfillStep(Backfill):
@@ -219,7 +223,7 @@ async def cluster_paused(office, kind):
 
 
 async def calendar(office, kind):
-    await office.services.calendars.put(ADMIN, "freeze", {"dates": ["2020-01-01/2035-12-31"]})
+    await office.put_calendar("freeze", {"dates": ["2020-01-01/2035-12-31"]})
     run = await trigger(office, kind, calendars=["freeze"])
     result = fate(run, Reason.CALENDAR)
     assert result != "skipped" or "freeze" in run.detail

@@ -46,9 +46,7 @@ async def backfill_a_week(office, **downstream):
     await office.job("extract", schedule="0 2 * * *")
     await office.job("load", after=after("extract"), **downstream)
     period = {"since": NOON - timedelta(days=7), "until": NOON}
-    backfill = await office.services.backfills.start(
-        ADMIN, "extract", **period, fire_dependents=True
-    )
+    backfill = await office.backfills.start(ADMIN, "extract", **period, fire_dependents=True)
     await office.schedule()
     days = [(await office.end("extract")).nominal_time for _ in range(7)]
     return backfill["id"], days
@@ -77,9 +75,9 @@ async def test_canceling_a_backfill_cancels_its_queued_steps(office):
     backfill_id, _ = await backfill_a_week(office)
     await office.job("page", after=after("load", on="failure"))
     other = await office.start("load", environment={"A": "1"})
-    (listed,) = await office.services.backfills.list(ADMIN, "extract")
+    (listed,) = await office.backfills.list(ADMIN, "extract")
     assert (listed["job"], listed["waiting"], listed["running"]) == ("extract", 6, 1)
-    await office.services.backfills.cancel(ADMIN, "extract", backfill_id)
+    await office.backfills.cancel(ADMIN, "extract", backfill_id)
     assert states(office, "load") == ["running", *["killed requested"] * 6, "pending"]
     assert office.runs("load")[-1].id == other
     assert office.runs("page") == []
@@ -89,7 +87,7 @@ async def test_a_join_does_not_start_with_the_nodes_that_ran_before_a_backfill_w
     await office.job("collect", schedule="0 2 * * *", target=EVERY_NODE)
     await office.job("merge", after=after("collect"), after_mode="all")
     period = {"since": NOON - timedelta(days=1), "until": NOON}
-    backfills = office.services.backfills
+    backfills = office.backfills
     backfill = await backfills.start(ADMIN, "collect", **period, fire_dependents=True)
     await office.schedule()
     await backfills.cancel(ADMIN, "collect", backfill["id"])

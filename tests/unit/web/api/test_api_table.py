@@ -12,10 +12,16 @@ from left_files import leave
 from sample_services import ADMIN, OPERATOR, PASSWORD
 from sample_workers import introduce, join
 
-from croncord.features.webhooks.service import Started
+from croncord.features.backfills.service import BackfillService
+from croncord.features.calendars.operations import CalendarDefinition
+from croncord.features.calendars.service import CalendarService
+from croncord.features.notifications.service import NotificationService
+from croncord.features.saved_views.service import SavedViewService
+from croncord.features.secrets.service import SecretService
+from croncord.features.web import ENDPOINTS
+from croncord.features.webhooks.service import JobAddressService, Started
 from croncord.protocol.ports import LogKey
 from croncord.web.api.openapi import describe
-from croncord.web.api.table import ENDPOINTS
 
 DOCUMENT = describe(ENDPOINTS)
 
@@ -92,19 +98,21 @@ async def address(door, endpoint):
     await door.office.job(schedule="@daily")
     await door.office.add_user("zed")
     services = door.office.services
-    await services.secrets.put(ADMIN, "DB_PASSWORD", {"value": "long enough"})
-    await services.calendars.put(OPERATOR, "holidays", {"dates": ["12-25"]})
+    await services.get(SecretService).put(ADMIN, "DB_PASSWORD", {"value": "long enough"})
+    await services.get(CalendarService).put(
+        OPERATOR, CalendarDefinition(calendar="holidays", body={"dates": ["12-25"]})
+    )
     for role in ("viewer", "operator", "admin"):
         caller = await services.access.authenticate_token(door.tokens[role], "")
-        await services.views.put(caller, "jobs", "mine", "state=failed")
+        await services.get(SavedViewService).put(caller, "jobs", "mine", "state=failed")
     mail = {"kind": "email", "to": ["ops@example.com"]}
-    await services.notifications.put_channel(ADMIN, "ops", mail)
+    await services.get(NotificationService).put_channel(ADMIN, "ops", mail)
     backfill = ""
     if "{backfill}" in endpoint.path:
         since, until = (datetime.fromisoformat(PAST[name]) for name in ("since", "until"))
-        backfill = (await services.backfills.start(OPERATOR, "backup", since=since, until=until))[
-            "id"
-        ]
+        backfill = (
+            await services.get(BackfillService).start(OPERATOR, "backup", since=since, until=until)
+        )["id"]
     token = await door.office.services.people.create_token(
         (await door.office.services.access.authenticate_token(door.tokens["admin"], "")),
         {"name": "old"},
@@ -112,12 +120,12 @@ async def address(door, endpoint):
     admin = await services.access.authenticate_token(door.tokens["admin"], "")
     purpose = "report" if "/ping/" in endpoint.path else "start"
     fields = {"name": "ci", "purpose": purpose}
-    made = await services.addresses.create(admin, "backup", fields, "")
+    made = await services.get(JobAddressService).create(admin, "backup", fields, "")
     job_id, key = made["url"].split("/")[-2:]
     started = Started("", "")
     if "/started/" in endpoint.path:
-        webhook = await services.addresses.webhook(job_id, key, "")
-        started = await services.addresses.start(
+        webhook = await services.get(JobAddressService).webhook(job_id, key, "")
+        started = await services.get(JobAddressService).start(
             webhook, "", environment={}, parameters={}, files={}, idempotency_key=""
         )
     if endpoint.path.endswith(("/approve", "/refuse")):

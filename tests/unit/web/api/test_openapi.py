@@ -6,8 +6,8 @@ import aiohttp
 import msgspec
 import pytest
 
+from croncord.features.web import ENDPOINTS
 from croncord.web.api.openapi import describe
-from croncord.web.api.table import ENDPOINTS
 
 DOCUMENT = describe(ENDPOINTS)
 

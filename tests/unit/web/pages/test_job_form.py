@@ -119,9 +119,9 @@ def job_fields(kind=JobSpec, path=""):
 async def test_every_field_of_a_job_is_in_the_form(office):
     async with visiting(office) as visitor:
         await visitor.sign_in()
-        await visitor.office.services.calendars.put(ADMIN, "holidays", {"dates": ["12-25"]})
+        await visitor.office.put_calendar("holidays", {"dates": ["12-25"]})
         mail = {"kind": "email", "to": ["ops@example.com"]}
-        await visitor.office.services.notifications.put_channel(ADMIN, "chat", mail)
+        await visitor.office.notification_service.put_channel(ADMIN, "chat", mail)
         page = await visitor.text("/jobs/new")
     shown = set(re.findall(r'<(?:input|select|textarea)[^>]* name="([^"]+?)(?:\.0\.\w+)?"', page))
     assert set(job_fields()) - shown == set(NOT_IN_THE_FORM)

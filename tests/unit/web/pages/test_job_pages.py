@@ -193,7 +193,7 @@ async def test_the_preview_tells_times_words_and_what_is_wrong(visitor):
 async def test_the_preview_and_the_next_run_keep_to_calendars(visitor):
     office = visitor.office
     days = [(office.clock.now() + timedelta(days=n)).date().isoformat() for n in range(4)]
-    await office.services.calendars.put(ADMIN, "freeze", {"dates": [f"{days[0]}/{days[2]}"]})
+    await office.put_calendar("freeze", {"dates": [f"{days[0]}/{days[2]}"]})
     job = await office.job("nightly", schedule="59 23 * * *", calendars=["freeze"])
     assert job["next_run"] == f"{days[3]}T23:59:00.000Z"
     await office.job("sooner", schedule="0 0 * * *")

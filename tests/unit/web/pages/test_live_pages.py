@@ -110,7 +110,7 @@ async def test_teams_roles_and_preferences_get_their_own_renderings(office, sign
 
 async def test_a_users_note_and_saved_views_are_not_shared(office, sign_in):
     ada, bo = await sign_in("ada"), await sign_in("bo")
-    await office.services.views.put(ada.caller, "runs", "private view", "state=failed")
+    await office.views.put(ada.caller, "runs", "private view", "state=failed")
     assert "private note" not in await bo.refresh("/runs", 1, {"croncord_note": "private%20note"})
     assert "private view" in await ada.refresh("/runs", 1)
     assert "private" not in await bo.refresh("/runs", 1)

@@ -81,10 +81,10 @@ async def test_the_first_steps_tick_themselves_and_lead_to_a_first_run(visitor):
     assert "View the runs" in page
     assert "Getting started" in page
     channel = {"kind": "email", "to": ["ops@example.com"]}
-    await visitor.office.services.notifications.put_channel(ADMIN, "ops", channel)
+    await visitor.office.notification_service.put_channel(ADMIN, "ops", channel)
     assert "No channel receives job failures yet." in await visitor.text("/")
     channel |= {"make_default": True}
-    await visitor.office.services.notifications.put_channel(ADMIN, "ops", channel)
+    await visitor.office.notification_service.put_channel(ADMIN, "ops", channel)
     assert "Getting started" not in await visitor.text("/")
 
 

@@ -4,7 +4,7 @@ import re
 
 import pytest
 from page_visitor import check_html, refused, visiting
-from sample_services import ADMIN, ADMIN_TOKEN, PASSWORD
+from sample_services import ADMIN_TOKEN, PASSWORD
 
 SECRET = "s3cr3t-value"
 
@@ -144,7 +144,7 @@ async def test_the_audit_page_tells_who_did_what(visitor):
 
 async def test_the_audit_page_leads_to_older_entries(visitor):
     for number in range(105):
-        await visitor.office.services.calendars.put(ADMIN, f"c{number}", {"dates": ["12-25"]})
+        await visitor.office.put_calendar(f"c{number}", {"dates": ["12-25"]})
     page = await visitor.text("/audit?action=calendar")
     assert "calendar:c104" in page
     older = re.search(r'rel="next" href="([^"]+)"', page)[1].replace("&amp;", "&")

@@ -1,7 +1,7 @@
-"""A cluster's own certificate authority: it signs one certificate per node and nothing else.
+"""The cluster's certificate authority (CA), which signs only node certificates.
 
-Needs nothing but the standard library and `cryptography`, because the Ansible module uses it on
-machines without CronCord. Keys are EC P-256, signatures ECDSA with SHA-256, in PEM.
+Depends only on the standard library and `cryptography`, because the Ansible module uses it on hosts
+without CronCord. Keys are EC P-256, signatures are ECDSA with SHA-256, and the encoding is PEM.
 """
 
 import ipaddress
@@ -25,34 +25,34 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 AUTHORITY_DAYS: Final = 3650
 OWN_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
-"""Every node is also called from its own machine."""
+"""Every node also accepts connections from its own host."""
 NODE_URI: Final = "croncord:node:"
 """A certificate names its node in a URI, because a node's name need not be a host name."""
 _BACKDATE: Final = timedelta(hours=1)
-"""Clocks of machines that were just installed may be behind."""
+"""The clock of a freshly installed host may be behind."""
 _COMMON_NAME_MAX: Final = 64
 
 
 @dataclass(frozen=True)
 class Authority:
-    """What signs: a certificate that all nodes know, and a key that only its owner has."""
+    """A CA certificate and its private key."""
 
     certificate: x509.Certificate
     key: ec.EllipticCurvePrivateKey
 
     @property
     def pem(self) -> bytes:
-        """The certificate, for everybody."""
+        """The public CA certificate."""
         return self.certificate.public_bytes(Encoding.PEM)
 
     @property
     def key_pem(self) -> bytes:
-        """The key, for nobody else."""
+        """The CA's private key."""
         return _private_pem(self.key)
 
 
 def new_authority(at: datetime) -> Authority:
-    """Make an authority, good for ten years from `at` on."""
+    """Create a CA that is valid for ten years from `at`."""
     key = ec.generate_private_key(ec.SECP256R1())
     serial = x509.random_serial_number()
     name = x509.Name(
@@ -60,7 +60,7 @@ def new_authority(at: datetime) -> Authority:
     )
     identifier = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
     certificate = (
-        _begin(name, key, at, at + timedelta(days=AUTHORITY_DAYS), serial)
+        _certificate_builder(name, key, at, at + timedelta(days=AUTHORITY_DAYS), serial)
         .issuer_name(name)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(_usage(signs_certificates=True), critical=True)
@@ -71,12 +71,12 @@ def new_authority(at: datetime) -> Authority:
 
 
 def read_authority(pem: bytes, key_pem: bytes) -> Authority:
-    """Read what `new_authority` made. Raises ValueError saying what is wrong."""
+    """Load a CA from its certificate and key. Raises ValueError if they are invalid."""
     certificate = x509.load_pem_x509_certificate(pem)
     key = load_pem_private_key(key_pem, password=None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise ValueError("the key is not an elliptic curve key")  # noqa: TRY004 - a wrong file
-    # By their bytes: older releases of `cryptography` take equal keys for different ones.
+    # Compare bytes: older releases of `cryptography` treat equal key objects as different.
     ours, certified = (
         each.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
         for each in (key.public_key(), certificate.public_key())
@@ -89,10 +89,10 @@ def read_authority(pem: bytes, key_pem: bytes) -> Authority:
 def issue(
     authority: Authority, name: str, hosts: Sequence[str], at: datetime, *, days: int
 ) -> tuple[bytes, bytes]:
-    """Return certificate and key of a node that is reached under `hosts`.
+    """Return the certificate and key for a node that is reachable at `hosts`.
 
-    It proves a server and a client. It ends no later than the authority. Raises ValueError for a
-    host that is neither a name nor an address.
+    The certificate is valid for server and client authentication and expires no later than the CA.
+    Raises ValueError for a host that is neither a host name nor an IP address.
     """
     key = ec.generate_private_key(ec.SECP256R1())
     ends = min(at + timedelta(days=days), ends_at(authority.certificate))
@@ -102,7 +102,7 @@ def issue(
     identifier = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
     issuer = authority.certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier)
     certificate = (
-        _begin(subject, key, at, ends, x509.random_serial_number())
+        _certificate_builder(subject, key, at, ends, x509.random_serial_number())
         .issuer_name(authority.certificate.subject)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(_usage(signs_certificates=False), critical=True)
@@ -133,14 +133,13 @@ def host_error(host: str) -> str:
 
 
 def ends_at(certificate: x509.Certificate) -> datetime:
-    """Return when a certificate ends, also with releases of `cryptography` before 42."""
+    """Return a certificate's expiry time. Also works with `cryptography` before version 42."""
     if hasattr(certificate, "not_valid_after_utc"):
         return certificate.not_valid_after_utc
     return certificate.not_valid_after.replace(tzinfo=timezone.utc)  # noqa: UP017 - older Pythons
 
 
 def is_signed_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
-    """Whether the authority's key made the signature."""
     try:
         certificate.verify_directly_issued_by(authority)
     except Exception:  # noqa: BLE001 - the fallback is no: it raises many kinds for "not by this one"
@@ -149,12 +148,12 @@ def is_signed_by(certificate: x509.Certificate, authority: x509.Certificate) -> 
 
 
 def with_own_hosts(hosts: Sequence[str]) -> tuple[str, ...]:
-    """Return hosts in one spelling, each once, followed by those of the machine itself."""
+    """Return the normalized hosts and the loopback hosts, without duplicates."""
     return tuple(dict.fromkeys([*map(spelling, hosts), *OWN_HOSTS]))
 
 
 def spelling(host: str) -> str:
-    """Return the one spelling of a host: lower case, an address without brackets."""
+    """Normalize a host: lower case, without brackets or a trailing dot."""
     bare = host.strip().removeprefix("[").removesuffix("]").lower()
     try:
         return str(ipaddress.ip_address(bare))
@@ -163,7 +162,7 @@ def spelling(host: str) -> str:
 
 
 def hosts_of(certificate: x509.Certificate) -> tuple[str, ...]:
-    """Return the host names and addresses that a certificate is good for."""
+    """Return the host names and IP addresses that a certificate is valid for."""
     names = _alternative_names(certificate)
     found = [*names.get_values_for_type(x509.DNSName)]
     found += [str(address) for address in names.get_values_for_type(x509.IPAddress)]
@@ -171,9 +170,10 @@ def hosts_of(certificate: x509.Certificate) -> tuple[str, ...]:
 
 
 def nodes_of(certificate: x509.Certificate) -> frozenset[str]:
-    """Return the node names that a certificate may stand for.
+    """Return the node names that a certificate may represent.
 
-    Those in its URIs; for certificates of another authority also its common name and host names.
+    These are the names in its node URIs. Without any, as with an external CA, they are its common
+    name and host names.
     """
     names = _alternative_names(certificate)
     uris = names.get_values_for_type(x509.UniformResourceIdentifier)
@@ -192,7 +192,7 @@ def _alternative_names(certificate: x509.Certificate) -> x509.SubjectAlternative
     return found.value
 
 
-def _begin(
+def _certificate_builder(
     subject: x509.Name,
     key: ec.EllipticCurvePrivateKey,
     begins: datetime,

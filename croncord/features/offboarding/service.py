@@ -3,12 +3,11 @@
 from collections import defaultdict
 
 from croncord.clock.pacing import paced
-from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.auth.credentials import AddressPurpose, Token
 from croncord.features.webhooks.service import JobAddressService
+from croncord.operations import View
+from croncord.service import Services
 from croncord.service.auth.rbac import Caller
-from croncord.service.schemas import View
-from croncord.service.state_client import StateClient
 
 
 class CreatedToken(View, frozen=True, kw_only=True):
@@ -43,12 +42,10 @@ class CreatedCredentials(View, frozen=True, kw_only=True):
 class CreatedCredentialsService:
     """Follows `created_by` from a user or token."""
 
-    def __init__(
-        self, state_client: StateClient, addresses: JobAddressService, policy: SecurityPolicy
-    ) -> None:
-        self._state_client = state_client
-        self._addresses = addresses
-        self._policy = policy
+    def __init__(self, services: Services) -> None:
+        self._state_client = services.state_client
+        self._addresses = services.get(JobAddressService)
+        self._policy = services.policy
 
     async def of(self, caller: Caller, creator: str) -> CreatedCredentials:
         """Return what `user:NAME` or `token:NAME` created, even if it no longer exists."""

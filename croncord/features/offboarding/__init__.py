@@ -1,0 +1,1 @@
+"""The credentials that a user or API token created, for offboarding."""
