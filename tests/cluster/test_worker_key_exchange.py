@@ -13,8 +13,8 @@ pytestmark = pytest.mark.cluster
 DIES_WITH_NEW_KEY = """
 import os, croncord.__main__
 from croncord.daemon.data_dir import DataDir
-store = DataDir.keep_worker_key
-DataDir.keep_worker_key = lambda *given: (store(*given), os.kill(os.getpid(), 9))
+store = DataDir.store_worker_key
+DataDir.store_worker_key = lambda *given: (store(*given), os.kill(os.getpid(), 9))
 raise SystemExit(croncord.__main__.main())
 """
 FIRST_LEADER_DIES = """

@@ -130,7 +130,7 @@ def test_tests_and_sources_that_are_named_exist(page):
 
 @pytest.mark.parametrize(
     "page",
-    [DOCS / "architecture.md", *sorted((ROOT / "croncord").glob("*/DESIGN.md"))],
+    [DOCS / "architecture.md", *sorted((ROOT / "croncord").rglob("DESIGN.md"))],
     ids=name_of,
 )
 def test_modules_that_are_named_exist(page):

@@ -1,9 +1,11 @@
 """Runs a test script with an earlier release, whose modules differ: `under_old_names.py SCRIPT …`.
 
-`from croncord.a.b import name` takes the name from wherever that release defines it.
+`from croncord.a.b import name` takes the name from wherever that release defines it: of
+several modules, from the one with the most similar name.
 """
 
 import builtins
+import difflib
 import importlib
 import re
 import runpy
@@ -15,8 +17,6 @@ from types import SimpleNamespace
 import croncord
 
 PACKAGE = Path(croncord.__file__).parent
-PREFERRED = ("croncord.domain.", "croncord.state.", "croncord.raft.", "croncord.web.api.")
-"""Where to take a name from if several modules of the release define it."""
 _DEFINITION = re.compile(r"^(?:class |def |async def )(\w+)|^(\w+) *[:=]", re.MULTILINE)
 _import = builtins.__import__
 
@@ -40,12 +40,9 @@ def find(module, name):
     if f"{module}.{name}" in known:
         return importlib.import_module(f"{module}.{name}")
     if module not in known or not hasattr(importlib.import_module(module), name):
-        homes = known.get(name, ())
-        for prefix in PREFERRED:
-            homes = [home for home in homes if home.startswith(prefix)] or homes
-        if len(homes) != 1:
-            raise ImportError(f"this release defines {name} in {sorted(homes) or 'no module'}")
-        (module,) = homes
+        if name not in known:
+            raise ImportError(f"this release does not define {name}")
+        (module,) = difflib.get_close_matches(module, known[name], n=1, cutoff=0)
     return getattr(importlib.import_module(module), name)
 
 
