@@ -230,7 +230,7 @@ class _DemoCluster:
 
     async def stop(self) -> None:
         """Kill the running scripts, then stop the nodes."""
-        with contextlib.suppress(CronCordError):
+        with contextlib.suppress(CronCordError, TimeoutError):
             # This fails without a quorum; the scripts are still killed below.
             async with self._client() as client, asyncio.timeout(STOP_SECONDS / 2):
                 for name in [sample["name"] for sample in SAMPLES]:

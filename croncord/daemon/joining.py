@@ -1,5 +1,6 @@
 """Client side of the join protocol."""
 
+import asyncio
 import logging
 import ssl
 from collections.abc import Sequence
@@ -92,7 +93,7 @@ class Joiner:
         async with session.post(
             URL(url) / PATH, data=self._call.body, allow_redirects=False
         ) as response:
-            body = await response.content.read(ANSWER_BYTES_MAX)
+            body = await _read(response)
             if response.status == 200:
                 return body
             message, hint = _problem(body, response.status)
@@ -118,6 +119,14 @@ class _ClusterId(msgspec.Struct):
     cluster_id: str
 
 
+async def _read(response: aiohttp.ClientResponse) -> bytes:
+    """Return the body, up to the limit, in however many pieces it arrives."""
+    try:
+        return await response.content.readexactly(ANSWER_BYTES_MAX)
+    except asyncio.IncompleteReadError as short:
+        return short.partial
+
+
 async def cluster_id_at(urls: Sequence[str]) -> str:
     """Return the cluster ID that the first responding node claims; it is not authenticated.
 
@@ -128,7 +137,7 @@ async def cluster_id_at(urls: Sequence[str]) -> str:
         for url in urls:
             try:
                 async with session.get(URL(url) / PATH, allow_redirects=False) as response:
-                    body = await response.content.read(ANSWER_BYTES_MAX)
+                    body = await _read(response)
                 if response.status == _METHOD_NOT_ALLOWED:
                     return ""
                 if response.status == 200:

@@ -29,7 +29,7 @@ def main(pid: int, seconds: float) -> int:
             time.sleep(DELAY_SECONDS)
             send(pid, begun, signal.SIGSTOP)
             time.sleep(SEEN_SECONDS)
-            stood_still = look(pid)[0] in "tT"
+            stood_still = look(pid)[0] in ("t", "T")
         time.sleep(max(0.0, over - time.monotonic()))
     finally:
         send(pid, begun, signal.SIGCONT)

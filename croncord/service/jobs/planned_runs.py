@@ -11,6 +11,7 @@ from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.scheduled_times import ticks_after
 from croncord.domain.model import Job
 from croncord.operations import Json
+from croncord.schedule.compile import is_spread
 from croncord.state.state import ClusterState
 
 AHEAD_HOURS: Final = 25
@@ -83,8 +84,8 @@ class PlannedRuns:
 def _schedule_key(job: Job) -> Hashable:
     spec = job.spec
     text = " ".join(spec.schedule)
-    own = job.id if "H" in text else ""
-    anchor = job.anchor if "@every" in text else None
+    own = job.id if is_spread(text) else ""
+    anchor = job.anchor if "@every" in text.lower() else None
     return spec.schedule, spec.timezone, spec.dst, spec.start_at, spec.end_at, own, anchor
 
 

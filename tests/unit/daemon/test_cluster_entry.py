@@ -1,7 +1,10 @@
 """How a node comes to its place: it founds, joins, or comes back."""
 
+import asyncio
+
 import msgspec
 import pytest
+from aiohttp import web
 from certificates import AUTHORITY
 from peer_server import SECRET, PeerServer
 from sample_services import ADMIN, CLUSTER_SECRET, Office, fast_directory
@@ -11,7 +14,7 @@ from croncord.clock import SystemClock
 from croncord.config.settings import Settings, load_settings
 from croncord.daemon.cluster_entry import join, resolve_membership
 from croncord.daemon.data_dir import ClusterRecord, DataDir
-from croncord.daemon.joining import Joiner
+from croncord.daemon.joining import Joiner, cluster_id_at
 from croncord.domain.feature_level import LEVEL
 from croncord.errors import ConfigError, StartBlocked
 from croncord.protocol.join import JoinRequest
@@ -288,3 +291,18 @@ async def test_a_worker_with_a_token_is_told_that_its_secret_file_is_in_the_way(
     assert "without --secret-file" in refusal.value.hint
     answer = await join(settings(tmp_path, door, **given), DataDir(tmp_path), SystemClock())
     assert answer.worker_key is not None
+
+
+async def test_a_response_that_arrives_in_pieces_is_read_whole(aiohttp_server):
+    async def in_pieces(request):
+        response = web.StreamResponse()
+        await response.prepare(request)
+        for byte in b'{"cluster_id": "c1"}':
+            await response.write(bytes([byte]))
+            await asyncio.sleep(0)
+        return response
+
+    app = web.Application()
+    app.router.add_get("/{path:.*}", in_pieces)
+    server = await aiohttp_server(app)
+    assert await cluster_id_at([str(server.make_url(""))]) == "c1"

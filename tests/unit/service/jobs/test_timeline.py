@@ -38,6 +38,13 @@ async def test_launches_are_counted_minute_by_minute_from_the_full_hour(office):
     assert (ahead["often"], ahead["collisions"]) == (0, [])
 
 
+async def test_jobs_with_a_lowercase_h_are_counted_at_their_own_minutes(office):
+    for number in range(20):
+        await office.job(f"j{number}", schedule="h * * * *")
+    ahead = await office.services.timeline.ahead(VIEWER)
+    assert max(ahead["minutes"]) < 20
+
+
 async def test_what_runs_more_than_once_a_minute_is_left_out_and_said(office):
     await office.job("breathless", schedule="@every 5s")
     ahead = await office.services.timeline.ahead(VIEWER)
