@@ -20,6 +20,15 @@ from croncord.domain.runs.outcome import describe_states, group_outcome
 from croncord.domain.runs.record import LogInfo, Run
 from croncord.domain.runs.summary import ms_between
 from croncord.operations import Json, Time, View
+from croncord.operations.runs import (
+    ApprovalView,
+    AttemptView,
+    FilesView,
+    KillView,
+    LogView,
+    Messages,
+    RunView,
+)
 from croncord.service.jobs.next_allowed_time import next_manual_run
 from croncord.state.state import ClusterState
 
@@ -78,176 +87,6 @@ class JobFacts(View, frozen=True, kw_only=True):
     script_bytes: int
     placement: PlacementView | None
     """Null in lists."""
-
-
-class LogView(View, frozen=True, kw_only=True):
-    """Size, completeness and replication status of a run's logs."""
-
-    bytes: int
-    lines: int
-    truncated_bytes: int
-    sha256: str
-    complete: bool
-    recovered: str
-    """`quorum` or `partial` if the run's node was lost and the log was recovered from replicas."""
-    copies: list[str] | None
-    """Nodes that confirmed they have a copy. Null in lists, which do not query the nodes."""
-    unavailable: str | None
-    """Why no node provides it: `deleted` to free disk space or by retention, `lost` on all nodes, or
-    `unreachable` while a node that may have it is down. Null if it is available, and in lists."""
-    confirmed_bytes: int | None
-    """Bytes on disk on a majority of the log's replicas. Null in lists."""
-
-
-class FilesView(View, frozen=True, kw_only=True):
-    """Summary of a run's artifacts: the files that its script wrote to `$CRONCORD_FILES`.
-
-    `left_out` counts the files that were not stored.
-    """
-
-    count: int
-    bytes: int
-    left_out: int
-
-
-class Messages(View, frozen=True, kw_only=True):
-    """The annotations, outputs and progress that a script reported.
-
-    Secrets in `outputs` are masked. `rejected_outputs` has the cause for each output that was not accepted.
-    """
-
-    progress: float | None
-    metrics: dict[str, float]
-    notices: list[str]
-    outputs: dict[str, str]
-    rejected_outputs: dict[str, str]
-
-
-class KillView(View, frozen=True, kw_only=True):
-    """A request to kill a run, and the progress of that request."""
-
-    requested_at: Time
-    by: str
-    grace_seconds: int
-    reason: str
-    signalled_at: Time | None
-    confirmed_at: Time | None
-    survivors: list[int]
-
-
-class ApprovalView(View, frozen=True, kw_only=True):
-    """Approval status of a manual run that requires approval.
-
-    The run is skipped if it is not approved by the time in `until`.
-    """
-
-    role: str
-    """Role required to approve: `operator` or `admin` of the job."""
-    asked_by: str
-    """The requester, who cannot approve the run."""
-    until: Time
-    by: str
-    """The approver; empty until the run is approved."""
-    at: Time | None
-
-
-class AttemptView(View, frozen=True, kw_only=True):
-    """An earlier attempt of a run that was retried."""
-
-    number: int
-    node: str
-    state: str
-    reason: str | None
-    claimed_at: Time | None
-    started_at: Time | None
-    finished_at: Time | None
-    duration_ms: int | None
-    exit_code: int | None
-    signal: int | None
-    log: LogView
-    files: FilesView
-
-
-class RunView(View, frozen=True, kw_only=True):
-    """A run record.
-
-    `nominal_time` is the scheduled time, `flow` is the workflow ID, `given` lists the input files,
-    and `files` summarizes the artifacts.
-    """
-
-    id: str
-    job: str
-    job_id: str
-    job_version: int
-    script_sha256: str
-    nominal_time: Time
-    due_at: Time
-    trigger: str
-    state: str
-    reason: str | None
-    by: str
-    is_later: bool
-    """Whether this is a manual run that waits for its requested start time."""
-    detail: str
-    unusual: str
-    """Anomaly description, such as `took 4 s; 18 of the last 20 took 9 to 11 min`."""
-    environment: dict[str, str]
-    """Parameters and variables set for this run only."""
-    secrets: list[str]
-    """Names of its secret parameters; their values are never shown."""
-    given: dict[str, str]
-    """Input file names by parameter. They are listed as `PARAMETER/NAME` in the files of attempt
-    0."""
-    approval: ApprovalView | None
-    upstream: str
-    """The run of the upstream job that triggered this run."""
-    flow: str
-    """The ID of the first run of the workflow run, or this run's own ID if that run is hidden."""
-    rerun_of: str
-    """The run that this run repeats and supersedes."""
-    fire_dependents: bool
-    backfill: str
-    """Backfill ID."""
-    locks: list[str]
-    """Held from assignment until the run ends."""
-    target: str
-    shard_index: int
-    shard_count: int
-    node: str | None
-    replicas: list[str]
-    """Nodes that should store the logs, starting with the executing node."""
-    attempt: int
-    attempts: list[AttemptView]
-    fence: int
-    decided_at: Time
-    decided_by: str
-    """The leader that scheduled the run, such as `node:n1`, or the requester."""
-    decided_term: int
-    assigned_at: Time | None
-    assigned_by: str
-    assigned_term: int
-    claimed_at: Time | None
-    started_at: Time | None
-    finished_at: Time | None
-    ended_by: str
-    ended_term: int
-    lost_at: Time | None
-    """When the run was marked lost, if its node has since reconnected."""
-    reconnected_at: Time | None
-    """When the node reconnected with the run."""
-    lateness_ms: int | None
-    duration_ms: int | None
-    exit_code: int | None
-    signal: int | None
-    cpu_seconds: float | None
-    max_rss_bytes: int | None
-    log: LogView
-    files: FilesView
-    kill: KillView | None
-    messages: Messages
-    excerpt: str
-    waits_for: str
-    """Why a queued run has not started. Set only when a single run is requested."""
 
 
 def iso(instant: datetime | None) -> str | None:

@@ -4,8 +4,7 @@ import msgspec
 from aiohttp import web
 
 from croncord.domain.model import Value
-from croncord.service.runs.workflows import FlowView
-from croncord.service.schemas import RunView
+from croncord.operations.runs import FlowView, RunView
 from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_response
 from croncord.web.api.runs import RUN, RUNS
 from croncord.web.api.start_body import read_start

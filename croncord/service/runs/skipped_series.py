@@ -10,7 +10,8 @@ from croncord.domain.fields import write_fields
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
-from croncord.operations import Json, Time, View
+from croncord.operations import Json
+from croncord.operations.runs import SeriesView
 
 LONG: Final = 4
 """Minimum number of consecutive skipped runs that are collapsed."""
@@ -27,26 +28,6 @@ class Series(msgspec.Struct, frozen=True, kw_only=True):
     ticks: tuple[Run, ...]
     """Newest first, at most `COUNTED_MAX`."""
     is_more: bool
-
-
-class SeriesView(View, frozen=True, kw_only=True):
-    """Summary of consecutive skipped runs in a run list.
-
-    `after` is the ID of the run that precedes them in the list.
-    """
-
-    after: str
-    count: int
-    is_more: bool
-    """Whether the series has more runs than `count`."""
-    since: Time
-    """Scheduled time of the oldest counted run."""
-    until: Time
-    """Scheduled time of the newest run."""
-    job: str | None
-    """Set if all runs belong to the same job."""
-    reason: str | None
-    """Set if all runs were skipped for the same reason."""
 
 
 def series_json(series: Series) -> Json:

@@ -13,7 +13,6 @@ from croncord.domain.runs.outcome import (
     GroupOutcome,
     StepOutcome,
     WorkflowOutcome,
-    WorkflowState,
     event_order,
     group_outcome,
     workflow_outcome,
@@ -21,7 +20,7 @@ from croncord.domain.runs.outcome import (
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.summary import RunSummary, summary_of
 from croncord.errors import NotFound
-from croncord.operations import Json, Time, View
+from croncord.operations import Json
 from croncord.protocol.ports import Ledger, RunFilter
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
@@ -29,7 +28,7 @@ from croncord.service.auth.redaction import redact_job, redact_run, redact_text
 from croncord.service.lookup import sees_job_id, visible_job_ids
 from croncord.service.runs.pending_reason import waits_for
 from croncord.service.runs.service import RunService
-from croncord.service.schemas import RunView, run_json
+from croncord.service.schemas import run_json
 from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
 
@@ -41,51 +40,6 @@ _DURATION_SAMPLES_MIN: Final = 3
 _HISTORIES_MAX: Final = 100
 """The run history is read for the steps of workflows up to this size."""
 WAITING, NOT_STARTED = "waiting", "not_started"
-
-
-class FlowPart(View, frozen=True, kw_only=True):
-    """A step of a workflow: one job and its runs in that workflow."""
-
-    job: str
-    job_id: str
-    state: str
-    """The state of the active run, otherwise the worst state. Without runs: `waiting`, or
-    `not_started` if it will have none."""
-    summary: str
-    """For several runs, for example `failed on 1 of 4 nodes`; otherwise empty."""
-    is_needed: bool
-    """False if the step's condition was not met, so that it did not have to run."""
-    after: list[str]
-    """The upstream jobs in this workflow."""
-    after_mode: str
-    text: str
-    """What it waits for, or why it did not start."""
-    usual_ms: int | None
-    """Typical duration; null if too few runs are known."""
-    runs: list[RunView]
-    """The newest first."""
-    go_on_from: list[str]
-    """IDs of the runs at which the workflow stopped and can be resumed."""
-
-
-class FlowView(View, frozen=True, kw_only=True):
-    """One execution of a workflow.
-
-    It contains the first run and the downstream runs that it triggered, grouped into steps (`parts`).
-    """
-
-    flow: str
-    state: str
-    """`running`; `succeeded` if every step that had to run succeeded; otherwise `failed`."""
-    outcome: WorkflowState
-    """Like `state`, but `incomplete` if no step failed and a step was skipped or never started."""
-    summary: str
-    """For example `2 of 5 steps succeeded`."""
-    nominal_time: Time
-    parts: list[FlowPart]
-    """In dependency order, upstream steps first."""
-    is_more: bool
-    """Whether the list of runs is truncated."""
 
 
 class FlowService:

@@ -9,11 +9,11 @@ from croncord.domain.health import Verdict
 from croncord.domain.model import JobSpec
 from croncord.features.backfills.service import BackfillView
 from croncord.operations import Time, View
+from croncord.operations.runs import RunView
 from croncord.service.cluster.node_views import NodeView
 from croncord.service.jobs.edits import TickChanges
 from croncord.service.jobs.next_run import NextView
-from croncord.service.runs.skipped_series import SeriesView
-from croncord.service.schemas import JobFacts, RunView
+from croncord.service.schemas import JobFacts
 
 
 class JobAnswer(View, frozen=True, kw_only=True):
@@ -139,15 +139,6 @@ class WhyAnswer(View, frozen=True, kw_only=True):
     runs: list[RunView]
     now: list[Sentence]
     next: NextView
-
-
-class RunPage(View, frozen=True, kw_only=True):
-    """A page of runs, sorted by scheduled time, newest first."""
-
-    items: list[RunView]
-    next_cursor: str | None
-    skipped: list[SeriesView]
-    """Long series of skipped runs, if the `skipped` parameter is `series` or `unpaused`."""
 
 
 class NodeList(View, frozen=True, kw_only=True):

@@ -10,8 +10,8 @@ from aiohttp import web
 from croncord.domain.model import SCRIPT_BYTES_MAX, JobSpec, Value
 from croncord.errors import NotFound, VersionChanged
 from croncord.operations import Json
-from croncord.service.runs.outcomes import RunWithOutcome, with_outcome
-from croncord.service.schemas import RunView
+from croncord.operations.runs import RunView, RunWithOutcome
+from croncord.service.runs.outcomes import with_outcome
 from croncord.web.api.answers import JobAnswer, JobPage, JobVersions, Report
 from croncord.web.api.body import read_bytes
 from croncord.web.api.conditions import ANY, tags_in

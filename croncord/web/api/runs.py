@@ -7,9 +7,8 @@ import msgspec
 from aiohttp import web
 
 from croncord.domain.model import Value
-from croncord.service.runs.outcomes import RunWithOutcome, with_outcome
-from croncord.service.schemas import RunView
-from croncord.web.api.answers import RunPage
+from croncord.operations.runs import RunPage, RunView, RunWithOutcome
+from croncord.service.runs.outcomes import with_outcome
 from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_response
 from croncord.web.api.waiting import WaitSeconds, wait_for_end
 
