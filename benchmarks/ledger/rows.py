@@ -15,6 +15,7 @@ import os
 import random
 import resource
 import statistics
+import sys
 import tempfile
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
@@ -22,7 +23,6 @@ from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
 
-from croncord.clock import ManualClock
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import LogInfo, Run, run_id
@@ -33,6 +33,10 @@ from croncord.logs.retention import Retention
 from croncord.protocol.ports import RunFilter
 from croncord.service.jobs.why import nearest
 from croncord.state.state import ClusterState
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tests" / "support"))
+
+from manual_clock import ManualClock
 
 NOW = datetime(2026, 11, 24, 12, tzinfo=UTC)
 DAYS = 80

@@ -13,12 +13,12 @@ import argparse
 import asyncio
 import os
 import random
+import sys
 import tempfile
 import time
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from croncord.clock import ManualClock
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import LogInfo, Run, run_id
 from croncord.logs.history.job_limits import Keep
@@ -27,6 +27,10 @@ from croncord.logs.log_store import LogStore
 from croncord.logs.retention import Retention
 from croncord.protocol.log_frames import END, STDOUT, encode_frame
 from croncord.protocol.ports import LogKey
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tests" / "support"))
+
+from manual_clock import ManualClock
 
 START = datetime(2026, 5, 1, tzinfo=UTC)
 

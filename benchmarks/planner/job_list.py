@@ -9,8 +9,10 @@ these orders; a list that is filtered is looked for in the whole table each time
 
 import argparse
 import asyncio
+import sys
 import time
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Any, cast
 
 import msgspec
@@ -18,7 +20,6 @@ from decisions import state_of, tell
 
 from croncord.clock import SystemClock
 from croncord.config.security_policy import SecurityPolicy
-from croncord.raft.solo import SoloReplica
 from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.service import JobService
 from croncord.service.patterns import PatternChecker
@@ -26,6 +27,10 @@ from croncord.service.runs.input_files import GivenFilesService
 from croncord.service.runs.service import RunService
 from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tests" / "support"))
+
+from solo_replica import SoloReplica
 
 READER = Caller("user:ada", "viewer", "127.0.0.1")
 LISTS: dict[str, dict[str, Any]] = {

@@ -41,12 +41,15 @@ from croncord.node.vault import SecretVault
 from croncord.protocol.log_frames import STDOUT, encode_frame
 from croncord.protocol.ports import LogKey
 from croncord.raft.invitation import Invitations
-from croncord.raft.solo import SoloReplica
 from croncord.service import Caller, Services
 from croncord.state.commands import InitCluster, PutNode
 from croncord.web.app import create_app
 from croncord.web.pages import render_error, setup_pages
 from croncord.web.query import job_path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tests" / "support"))
+
+from solo_replica import SoloReplica
 
 TOKEN = "the token of this benchmark"  # noqa: S105  # of a node that lives as long as this
 ADMIN = Caller("user:ada", "admin", "127.0.0.1")

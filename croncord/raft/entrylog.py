@@ -194,28 +194,6 @@ class EntryLog(Journal):  # type: ignore[misc]  # pysyncobj ships no types
         """Release the files. Unsynced changes may be lost."""
 
 
-class VolatileLog(EntryLog):
-    """A memory-only log, for a single-node cluster without a data directory."""
-
-    def store_entry(self, entry: Entry) -> None:
-        """Do nothing."""
-
-    def store_removal(self, first: int, last: int) -> None:
-        """Do nothing."""
-
-    def store_meta(self) -> None:
-        """Do nothing."""
-
-    def store_marks(self) -> None:
-        """Do nothing."""
-
-    def write(self) -> None:
-        """Do nothing."""
-
-    def close(self) -> None:
-        """Do nothing."""
-
-
 def plain(value: Any) -> Entry:
     """Convert an entry from its wire form (a list) to its stored form."""
     command, index, term = value

@@ -9,7 +9,7 @@ TESTS = Path(__file__).parents[1]
 SLEEPS = {"time.sleep", "asyncio.sleep"}
 ADVICE = (
     "Wait for a condition with `eventually` or `wait_until` (tests/support/waiting.py), "
-    "or advance a `croncord.clock.ManualClock`."
+    "or advance a `ManualClock`."
 )
 ALLOWED = {
     ("unit/raft/raft_member.py", "load"): "it generates load at a given rate per second",

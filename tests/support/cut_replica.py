@@ -1,7 +1,8 @@
 """A replica whose leader can be taken away."""
 
+from solo_replica import SoloReplica
+
 from croncord.errors import NoLeader
-from croncord.raft.solo import SoloReplica
 
 NO_LEADER, STALE, BROKEN = "no leader", "stale", "broken"
 

@@ -5,8 +5,9 @@ from contextlib import asynccontextmanager
 
 import msgspec
 from builders import NOON, node
+from manual_clock import ManualClock
+from solo_replica import SoloReplica
 
-from croncord.clock import ManualClock
 from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import JobSpec
 from croncord.domain.notifications.model import Channel, NotifySettings
@@ -14,7 +15,6 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import run_id
 from croncord.features.notifications.channels.webhook import DeliveryError, Receipt
 from croncord.features.notifications.notifier import Notifier
-from croncord.raft.solo import SoloReplica
 from croncord.state.commands import (
     Assignment,
     AssignRuns,

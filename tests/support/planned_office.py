@@ -3,9 +3,9 @@
 from contextlib import asynccontextmanager
 
 from builders import NOON, running_scripts
+from manual_clock import ManualClock
 from sample_services import ADMIN, Office, fast_directory
 
-from croncord.clock import ManualClock
 from croncord.domain.runs.lifecycle import RunState
 from croncord.features.notifications.alerts.missed_runs import Expectations
 from croncord.features.notifications.alerts.sla import Deadlines

@@ -9,6 +9,8 @@ from contextlib import contextmanager
 from datetime import timedelta
 from pathlib import Path
 
+from solo_replica import SoloReplica
+
 from croncord.clock import SystemClock
 from croncord.daemon.audit_writer import AuditWriter
 from croncord.domain.auth.credentials import User
@@ -38,7 +40,6 @@ from croncord.node.vault import SecretVault
 from croncord.protocol.log_frames import STDERR, STDOUT, encode_frame
 from croncord.protocol.ports import LogKey
 from croncord.raft.invitation import Invitations
-from croncord.raft.solo import SoloReplica
 from croncord.service import Caller, Services
 from croncord.service.auth.passwords import Cost, hash_password
 from croncord.state.access_commands import PutToken, PutUser

@@ -1,8 +1,8 @@
 """Asking why over a cluster of builders: real decisions, a ledger in memory, no machine."""
 
 from builders import Cluster, at
+from manual_clock import ManualClock
 
-from croncord.clock import ManualClock
 from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.why import WhyService
 from croncord.service.state_client import StateClient

@@ -6,6 +6,9 @@ from datetime import UTC, datetime, timedelta
 
 import msgspec
 from peer_server import SECRET, PeerServer
+from scripted_runner import Play, ScriptedMachine, ScriptedRunner
+from solo_replica import SoloReplica
+from volatile_journal import VolatileJournal
 from waiting import eventually
 
 from croncord.clock import SystemClock
@@ -13,8 +16,6 @@ from croncord.domain.model import JobSpec, Node
 from croncord.domain.runs.record import run_id
 from croncord.logs.log_store import LogStore
 from croncord.node.agent.agent import Agent
-from croncord.node.agent.journal import VolatileJournal
-from croncord.node.scripted import Play, ScriptedMachine, ScriptedRunner
 from croncord.node.vault import SecretVault
 from croncord.node.worker.connection import Attachment
 from croncord.node.worker.credentials import WorkerCredentials
@@ -24,7 +25,6 @@ from croncord.node.worker.session_secrets import OrderSecrets
 from croncord.protocol.ports import LogKey
 from croncord.protocol.vitals import Vitals
 from croncord.protocol.worker import Attach, Decided, Propose
-from croncord.raft.solo import SoloReplica
 from croncord.service.cluster.worker_sessions import WorkerSessions
 from croncord.state.commands import (
     Assignment,

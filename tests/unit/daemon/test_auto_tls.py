@@ -5,8 +5,8 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 from cryptography import x509
+from manual_clock import ManualClock
 
-from croncord.clock import ManualClock
 from croncord.config.settings import Settings, load_settings
 from croncord.daemon.auto_tls import AutoTls
 from croncord.daemon.data_dir import ClusterRecord, DataDir

@@ -3,9 +3,11 @@ import socket
 import stat
 
 import pytest
+from manual_clock import ManualClock
 from peer_server import free_port
+from solo_replica import SoloReplica
 
-from croncord.clock import ManualClock, SystemClock
+from croncord.clock import SystemClock
 from croncord.config.settings import Settings
 from croncord.daemon.bootstrap import (
     NodeRegistration,
@@ -18,7 +20,6 @@ from croncord.daemon.bootstrap import (
 )
 from croncord.domain.model import Job, JobSpec, Target
 from croncord.errors import ConfigError
-from croncord.raft.solo import SoloReplica
 from croncord.state.access_commands import RevokeToken
 from croncord.state.commands import RaiseLevel
 

@@ -5,10 +5,10 @@ import logging
 from datetime import timedelta
 
 import pytest
+from manual_clock import ManualClock
 from sample_services import Office, fast_directory
 from waiting import eventually
 
-from croncord.clock import ManualClock
 from croncord.daemon.log_level import LogLevelControl
 from croncord.state.commands import SetLogLevel
 

@@ -5,8 +5,8 @@ from datetime import timedelta
 
 import pytest
 from certificates import AUTHORITY, NOW, STRANGER, node_tls, write_files
+from manual_clock import ManualClock
 
-from croncord.clock import ManualClock
 from croncord.config.settings import Settings
 from croncord.daemon.renewal import Renewal
 from croncord.daemon.renewal import node_tls as certificate_of

@@ -4,9 +4,9 @@ import asyncio
 from datetime import UTC, datetime
 
 import pytest
+from manual_clock import ManualClock
 from notify_socket import NotifySocket
 
-from croncord.clock import ManualClock
 from croncord.daemon.sd_notify import ServiceManager
 from croncord.daemon.watchdog import Watchdog
 

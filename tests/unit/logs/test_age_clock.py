@@ -3,8 +3,8 @@
 from datetime import UTC, datetime, timedelta
 
 import pytest
+from manual_clock import ManualClock
 
-from croncord.clock import ManualClock
 from croncord.clock.cluster import UNCONFIRMED_STEP_SECONDS, ClusterClock
 from croncord.logs.age_clock import AgeClock
 

@@ -6,9 +6,9 @@ from datetime import timedelta
 
 import pytest
 from log_material import NOMINAL, a_key, end, numbered, store_at, write
+from manual_clock import ManualClock
 from waiting import eventually
 
-from croncord.clock import ManualClock
 from croncord.logs.health import LogHealth
 from croncord.logs.output.keys import day_of, pack
 from croncord.logs.replication.gaps import Gap

@@ -7,9 +7,9 @@ import msgspec
 import pytest
 from left_files import leave
 from log_material import end, numbered, store_at, text, write
+from manual_clock import ManualClock
 from waiting import eventually
 
-from croncord.clock import ManualClock
 from croncord.domain import model
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import LogInfo, Run, RunFiles, run_id

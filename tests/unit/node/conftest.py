@@ -12,24 +12,26 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
+from manual_clock import ManualClock
 from msgspec import structs
+from scripted_runner import Play, ScriptedMachine, ScriptedRunner
+from solo_replica import SoloReplica
+from volatile_journal import VolatileJournal
 from waiting import HANG_SECONDS, eventually, wait_until
 
-from croncord.clock import ManualClock, SystemClock
+from croncord.clock import SystemClock
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import LogInfo
 from croncord.errors import NoLeader, OutcomeUnknown, StoreError
 from croncord.node.agent.agent import Agent
-from croncord.node.agent.journal import Note, VolatileJournal
+from croncord.node.agent.journal import Note
 from croncord.node.process import launcher
 from croncord.node.process.cgroup_root import NO_GROUPS, CgroupRoot, find_home, label_of
 from croncord.node.process.runner import ProcessRunner
-from croncord.node.scripted import Play, ScriptedMachine, ScriptedRunner
 from croncord.node.shim.kill import carries, process_table
 from croncord.protocol.log_frames import GAP, SYSTEM, decode_frames
 from croncord.protocol.ports import LaunchRequest, LogChunk, LogKey, LogStatus, ProcessEnd
-from croncord.raft.solo import SoloReplica
 from croncord.state.commands import (
     Assignment,
     AssignRuns,

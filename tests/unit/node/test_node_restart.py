@@ -25,7 +25,7 @@ NODE = """
     from croncord.node.process.runner import ProcessRunner
     from croncord.protocol.ports import LogKey
     from croncord.state.commands import Assignment, AssignRuns, PutJob, TriggerRun
-    from croncord.raft.solo import SoloReplica
+    from solo_replica import SoloReplica
     from waiting import HANG_SECONDS, eventually
 
     SCRIPT = '''

@@ -12,12 +12,12 @@ from unittest import mock
 import pytest
 from raft_commands import put
 from replica_group import QUICK, SECRET, STEADY, Group, in_engine, set_election_timeouts
+from solo_replica import SoloReplica
 from waiting import HANG_SECONDS, eventually
 
 from croncord.errors import ConfigError, NoLeader, NotReady, OutcomeUnknown, StoreError
 from croncord.raft.membership import stand_alone, voters_of
 from croncord.raft.replica import RaftReplica
-from croncord.raft.solo import SoloReplica
 
 
 async def test_any_node_takes_a_command_and_reads_its_own_write(group):

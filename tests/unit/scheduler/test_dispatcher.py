@@ -5,13 +5,14 @@ import asyncio
 import msgspec
 import pytest
 from builders import NOON, node, vitals
+from manual_clock import ManualClock
+from solo_replica import SoloReplica
 from waiting import HANG_SECONDS, eventually
 
-from croncord.clock import ManualClock, SystemClock
+from croncord.clock import SystemClock
 from croncord.clock.cluster import ClusterClock
 from croncord.domain.model import JobSpec
 from croncord.node.peers.node_reports import NodeReports
-from croncord.raft.solo import SoloReplica
 from croncord.scheduler.dispatcher import Dispatcher
 from croncord.state.commands import AssignRuns, ClaimRuns, PutJob, PutNode, TriggerRun
 

@@ -6,13 +6,13 @@ from datetime import timedelta
 
 import pytest
 from builders import NOON, node
+from manual_clock import ManualClock
+from solo_replica import SoloReplica
 from waiting import eventually
 
-from croncord.clock import ManualClock
 from croncord.clock.cluster import ClusterClock
 from croncord.domain.model import JobSpec, Parameter
 from croncord.node.peers.node_reports import NodeReports
-from croncord.raft.solo import SoloReplica
 from croncord.scheduler.dispatcher import POSTPONE_SECONDS, Dispatcher
 from croncord.scheduler.planner_input import PlannerTimeouts
 from croncord.service.cluster.service import backlog

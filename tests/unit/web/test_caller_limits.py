@@ -9,10 +9,10 @@ from urllib.parse import urlsplit
 import pytest
 from aiohttp import FormData
 from builders import NOON
+from manual_clock import ManualClock
 from page_visitor import visiting
 from sample_services import ADMIN, ADMIN_TOKEN, OPERATOR, VIEWER, Office, fast_directory
 
-from croncord.clock import ManualClock
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.notifications.text import headline
 from croncord.errors import Conflict, Invalid

@@ -5,11 +5,11 @@ from datetime import timedelta
 
 import pytest
 from builders import NOON
+from manual_clock import ManualClock
 from page_visitor import check_html, visiting
 from sample_services import ADMIN, ADMIN_TOKEN, OPERATOR, PASSWORD, Office, fast_directory
 from waiting import eventually
 
-from croncord.clock import ManualClock
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.auth.credentials import Account
 from croncord.domain.auth.identity_provider import Person

@@ -6,11 +6,11 @@ from datetime import UTC, datetime, timedelta
 import msgspec
 import pytest
 from audit_tampering import rehashed, stored_entries
+from manual_clock import ManualClock
 from msgspec.structs import replace
 from sample_services import ADMIN, OPERATOR, Office
 from waiting import eventually
 
-from croncord.clock import ManualClock
 from croncord.domain.audit.entry import AuditEntry, AuditFilter
 from croncord.domain.audit.hash_chain import append
 from croncord.domain.audit.verification import PROBLEMS_LISTED, ChainCheck, parse_anchor

@@ -3,11 +3,11 @@
 import msgspec
 import pytest
 from sample_services import ADMIN, OPERATOR, Office, fast_directory
+from solo_replica import SoloReplica
 
 from croncord.domain.audit.entry import AuditFilter
 from croncord.domain.model import Node
 from croncord.errors import Conflict, Forbidden, Invalid, NotFound, Unreachable
-from croncord.raft.solo import SoloReplica
 from croncord.state.commands import MarkNodes, PutNode
 
 

@@ -5,11 +5,11 @@ from datetime import UTC, datetime, timedelta
 from urllib.parse import urlsplit
 
 import pytest
+from manual_clock import ManualClock
 from sample_services import Office, fast_directory
 from waiting import eventually
 from web_clients import door_to
 
-from croncord.clock import ManualClock
 from croncord.domain.notifications.routing import is_overdue
 from croncord.errors import StoreError
 from croncord.features.heartbeats.service import BODY_BYTES_MAX

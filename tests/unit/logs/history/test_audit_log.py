@@ -5,10 +5,10 @@ from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
 
 import pytest
+from manual_clock import ManualClock
 from sample_services import fast_directory
 from waiting import eventually
 
-from croncord.clock import ManualClock
 from croncord.domain.audit.entry import KEPT_DAYS, AuditEntry, AuditFilter
 from croncord.errors import Invalid, Unreachable
 from croncord.logs.history import audit_log

@@ -8,10 +8,10 @@ from datetime import timedelta
 
 import pytest
 from log_material import store_at
+from manual_clock import ManualClock
 from msgspec.structs import replace
 from test_log_retention import NOW, OtherLedger, row
 
-from croncord.clock import ManualClock
 from croncord.domain import model
 from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import Invalid, NotFound, StoreError

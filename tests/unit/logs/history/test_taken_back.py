@@ -3,8 +3,8 @@
 from types import SimpleNamespace
 
 from builders import Cluster, at
+from manual_clock import ManualClock
 
-from croncord.clock import ManualClock
 from croncord.logs.history.future_records import TakenBackRows
 from croncord.logs.history.run_history import RunLedger
 from croncord.protocol.ports import RunFilter

@@ -11,11 +11,11 @@ import msgspec
 import pytest
 from builders import node as agreed_node
 from log_material import end, numbered, write
+from manual_clock import ManualClock
 from peer_server import Member
 from test_log_retention import NOW, row
 from waiting import eventually
 
-from croncord.clock import ManualClock
 from croncord.errors import NotFound
 from croncord.logs.health import ALARM_TIME, LogHealth
 from croncord.logs.history.counts import ROWS

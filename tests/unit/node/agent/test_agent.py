@@ -4,6 +4,7 @@ from datetime import timedelta
 
 import pytest
 from builders import Cluster
+from scripted_runner import Play, ScriptedMachine, ScriptedRunner
 
 from croncord.domain.model import Dependency, JobSpec
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -15,7 +16,6 @@ from croncord.node.agent.starter import (
     HEAD_START_SECONDS,
     head_start_seconds,
 )
-from croncord.node.scripted import Play, ScriptedMachine, ScriptedRunner
 from croncord.protocol.ports import LogKey, UpstreamFiles
 from croncord.state.commands import (
     Claim,

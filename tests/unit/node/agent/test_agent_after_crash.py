@@ -5,12 +5,13 @@ import asyncio
 import pytest
 from builders import node
 from msgspec import structs
+from scripted_runner import Play
+from volatile_journal import VolatileJournal
 
 from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Misfire
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.node.agent.journal import Note, VolatileJournal
-from croncord.node.scripted import Play
+from croncord.node.agent.journal import Note
 from croncord.protocol.ports import LogKey
 from croncord.state.commands import Claim, ClaimRuns, MarkNodes, PutNode
 

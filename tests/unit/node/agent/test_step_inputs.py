@@ -10,6 +10,8 @@ from datetime import timedelta
 
 import msgspec
 import pytest
+from solo_replica import SoloReplica
+from volatile_journal import VolatileJournal
 from waiting import eventually
 
 from croncord.clock import SystemClock
@@ -20,11 +22,9 @@ from croncord.domain.runs.record import PARAMETER_SEAL, GivenSecret, Messages
 from croncord.errors import NotFound
 from croncord.node.agent import inputs
 from croncord.node.agent.agent import Agent
-from croncord.node.agent.journal import VolatileJournal
 from croncord.node.agent.result_queue import ResultQueue
 from croncord.node.vault import SecretVault
 from croncord.protocol.ports import LogKey
-from croncord.raft.solo import SoloReplica
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_run
 from croncord.service.schemas import run_json

@@ -4,8 +4,8 @@ from datetime import UTC, datetime
 from types import SimpleNamespace
 
 import pytest
+from manual_clock import ManualClock
 
-from croncord.clock import ManualClock
 from croncord.errors import StoreError
 from croncord.node.host.disk_check import ROLLBACK_WARNING_SECONDS, DiskCheck
 

@@ -3,11 +3,11 @@
 import msgspec
 import pytest
 from builders import Cluster
+from scripted_runner import Play
 
 from croncord.domain.model import Target
 from croncord.domain.runs.lifecycle import RunState
 from croncord.node.host.pressure import Room, pressure
-from croncord.node.scripted import Play
 
 FINE = Room(
     memory_bytes=8 << 30,

@@ -2,7 +2,8 @@
 
 from datetime import UTC, datetime
 
-from croncord.clock import ManualClock
+from manual_clock import ManualClock
+
 from croncord.node.host.vitals import VitalsProbe
 from croncord.node.process.cgroup_root import NO_GROUPS
 

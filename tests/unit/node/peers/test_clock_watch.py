@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 from builders import node
+from manual_clock import ManualClock
 
-from croncord.clock import ManualClock
 from croncord.clock.cluster import ClockReading, ClusterClock
 from croncord.errors import NotFound, Unreachable
 from croncord.node.peers.clock_watch import ClockWatch

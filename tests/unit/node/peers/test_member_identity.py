@@ -5,13 +5,13 @@ from datetime import UTC, datetime
 
 import msgspec
 import pytest
+from manual_clock import ManualClock
 from sample_services import Office
+from solo_replica import SoloReplica
 from waiting import eventually
 
-from croncord.clock import ManualClock
 from croncord.errors import OutcomeUnknown
 from croncord.node.peers.member_identity import PERIOD_SECONDS, REPORTED_SECONDS, MemberIdentity
-from croncord.raft.solo import SoloReplica
 from croncord.state.port import RefusedCopy
 from croncord.state.worker_commands import TakeIdentity
 

@@ -3,8 +3,8 @@ from datetime import UTC, datetime, timedelta
 import msgspec
 import pytest
 from builders import vitals
+from manual_clock import ManualClock
 
-from croncord.clock import ManualClock
 from croncord.node.peers.node_reports import NodeReports
 
 NOON = datetime(2026, 3, 1, 12, tzinfo=UTC)

@@ -9,10 +9,11 @@ import aiohttp
 import msgspec
 import pytest
 from log_material import NOMINAL, a_key, end, numbered, out, store_at, write
+from manual_clock import ManualClock
 from peer_server import SECRET, PeerServer, free_port
 from waiting import HANG_SECONDS, eventually
 
-from croncord.clock import ManualClock, SystemClock
+from croncord.clock import SystemClock
 from croncord.domain.runs.record import milliseconds
 from croncord.errors import NotFound, Unreachable
 from croncord.net.peer_auth import PeerSigner

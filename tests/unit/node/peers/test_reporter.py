@@ -4,12 +4,12 @@ import asyncio
 
 import msgspec
 from builders import NOON, node, vitals
+from solo_replica import SoloReplica
 from waiting import HANG_SECONDS
 
 from croncord.clock import SystemClock
 from croncord.node.peers.node_reports import NodeReports
 from croncord.node.peers.reporter import Reporter
-from croncord.raft.solo import SoloReplica
 from croncord.state.commands import PutNode
 
 

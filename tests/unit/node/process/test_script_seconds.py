@@ -4,8 +4,8 @@ import time
 
 import msgspec
 from builders import NOON, at, vitals
+from manual_clock import ManualClock
 
-from croncord.clock import ManualClock
 from croncord.node.peers.node_reports import NodeReports
 from croncord.protocol.vitals import RunningScripts
 

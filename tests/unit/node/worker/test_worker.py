@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 from peer_server import SECRET
+from scripted_runner import Play
 from waiting import HANG_SECONDS, eventually
 from worker_site import DISK, ME, Site, vitals
 
@@ -11,7 +12,6 @@ from croncord.domain.model import JobSpec
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import run_id
 from croncord.errors import Conflict, StoreError
-from croncord.node.scripted import Play
 from croncord.node.worker import connection
 from croncord.node.worker.remote_logs import OutputsAtMembers
 from croncord.protocol.ports import LogKey

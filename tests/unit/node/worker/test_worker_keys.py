@@ -6,12 +6,12 @@ from datetime import timedelta
 import msgspec
 import pytest
 from peer_server import SECRET
+from scripted_runner import Play, ScriptedMachine
 from waiting import HANG_SECONDS, eventually
 from worker_site import ME, Site
 
 from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import NoLeader, Unauthenticated
-from croncord.node.scripted import Play, ScriptedMachine
 from croncord.node.worker import connection
 from croncord.protocol.worker import DuplicateNode, NextKey, RenewKey, Revoked
 from croncord.service.cluster import worker_sessions

@@ -5,6 +5,7 @@ from typing import get_args, get_type_hints
 import msgspec
 import pytest
 from peer_server import SECRET
+from scripted_runner import Play
 from waiting import eventually
 from worker_site import DISK, ME, Site
 
@@ -15,7 +16,6 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import PARAMETER_SEAL, GivenFiles, GivenSecret, Messages, RunFiles
 from croncord.errors import Forbidden, Malformed, NotFound
 from croncord.node.agent.encrypted_outputs import output_label, true_outputs
-from croncord.node.scripted import Play
 from croncord.node.vault import SecretVault
 from croncord.protocol.ports import LogKey
 from croncord.protocol.worker import (

@@ -5,6 +5,7 @@ from datetime import UTC, datetime, timedelta
 
 import msgspec
 import pytest
+from scripted_runner import Play
 from waiting import eventually
 from worker_site import DISK, ME, Site
 
@@ -13,7 +14,6 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Messages
 from croncord.errors import CronCordError, Forbidden, Malformed
 from croncord.node.peers.node_reports import NodeReports
-from croncord.node.scripted import Play
 from croncord.protocol.worker import Report
 from croncord.service.cluster.worker_permissions import RUNS_MAX, own_command
 from croncord.state.commands import (

@@ -3,9 +3,11 @@
 from datetime import UTC, datetime, timedelta
 
 import pytest
+from manual_clock import ManualClock
 from sample_services import ADMIN, ADMIN_TOKEN, OPERATOR, PASSWORD, VIEWER, Office, fast_directory
+from solo_replica import SoloReplica
 
-from croncord.clock import ManualClock, SystemClock
+from croncord.clock import SystemClock
 from croncord.config.security_policy import SecurityPolicy
 from croncord.errors import (
     Conflict,
@@ -15,7 +17,6 @@ from croncord.errors import (
     NotReady,
     Unauthenticated,
 )
-from croncord.raft.solo import SoloReplica
 from croncord.service.auth.authentication import AccessService
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.sessions import SESSION_SECONDS

@@ -1,9 +1,9 @@
 """A right ends with its reason: sessions, links and requests under way are looked at again."""
 
 import pytest
+from manual_clock import ManualClock
 from sample_services import ADMIN, ADMIN_TOKEN, PASSWORD
 
-from croncord.clock import ManualClock
 from croncord.errors import Conflict, Forbidden, NotFound, Unauthenticated
 from croncord.service.auth.authentication import AccessService
 from croncord.service.state_client import StateClient, caller_check

@@ -3,8 +3,8 @@
 from datetime import UTC, datetime
 
 import pytest
+from manual_clock import ManualClock
 
-from croncord.clock import ManualClock
 from croncord.service.auth.throttle import (
     KEYS_MAX,
     Throttle,

@@ -5,10 +5,10 @@ from types import MappingProxyType
 
 import pytest
 from sample_services import ADMIN, Office, fast_directory
+from solo_replica import SoloReplica
 
 from croncord.protocol.peer_status import PeerAnswer, PeerStatus
 from croncord.protocol.vitals import NodeReport, Vitals
-from croncord.raft.solo import SoloReplica
 from croncord.state.port import Unreached
 
 

@@ -4,11 +4,11 @@ from datetime import timedelta
 
 import pytest
 from sample_services import ADMIN, OPERATOR, VIEWER, Office, fast_directory
+from solo_replica import SoloReplica
 
 from croncord.domain.feature_level import LEVEL
 from croncord.errors import Conflict, Forbidden, NoLeader, NotFound, NotReady
 from croncord.protocol.vitals import NodeReport, Vitals
-from croncord.raft.solo import SoloReplica
 from croncord.service.cluster.service import WantedLogLevel
 from croncord.service.state_client import ReadNote, read_note
 from croncord.state.commands import SetLogLevel

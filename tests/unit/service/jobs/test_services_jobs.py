@@ -4,10 +4,10 @@ import asyncio
 from datetime import UTC, datetime, timedelta
 
 import pytest
+from manual_clock import ManualClock
 from sample_services import ADMIN, OPERATOR, VIEWER, Office, fast_directory
 from waiting import eventually
 
-from croncord.clock import ManualClock
 from croncord.errors import Conflict, Forbidden, Invalid, NotFound, VersionChanged
 from croncord.service.jobs.sorting import KEPT
 from croncord.state.commands import DecideTicks, JobDecisions

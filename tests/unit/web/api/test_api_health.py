@@ -2,10 +2,10 @@
 
 import pytest
 from sample_services import Office, fast_directory
+from solo_replica import SoloReplica
 from web_clients import door_to
 
 from croncord.errors import NoLeader
-from croncord.raft.solo import SoloReplica
 
 
 class Cut(SoloReplica):

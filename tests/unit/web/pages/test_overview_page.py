@@ -2,10 +2,10 @@ import re
 from datetime import UTC, datetime, timedelta
 
 import pytest
+from manual_clock import ManualClock
 from page_visitor import check_html, visiting
 from sample_services import ADMIN, Office, fast_directory
 
-from croncord.clock import ManualClock
 from croncord.state.notify_commands import RaiseAlarms, UnusualRun
 from croncord.web.format import last_line
 from croncord.web.pages.overview import half_hours, hour_marks

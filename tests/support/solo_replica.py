@@ -1,6 +1,6 @@
 """Single-node `Replica` with the same guarantees and no network.
 
-Without a directory, it keeps everything in memory, for tests and demos. With one, it uses the same
+Without a directory, it keeps everything in memory. With one, it uses the same
 journal and snapshot formats as `RaftReplica`, so the cluster can grow later.
 """
 
@@ -15,7 +15,7 @@ from croncord.errors import CronCordError, NotReady, OutcomeUnknown, StoreError
 from croncord.raft.applier import Applier
 from croncord.raft.engine.membership import founding_entry
 from croncord.raft.engine.pysyncobj_base import NO_OP, REGULAR
-from croncord.raft.entrylog import EntryLog, VolatileLog
+from croncord.raft.entrylog import Entry, EntryLog
 from croncord.raft.journal import LmdbJournal
 from croncord.raft.snapshotfile import SnapshotFiles, SnapshotMeta
 from croncord.state.commands import AnyCommand, encode_command
@@ -31,6 +31,28 @@ _ENTRIES_KEPT: Final = 5000
 _ADDRESS: Final = "127.0.0.1:0"
 
 StatusListener = Callable[[ReplicaStatus], None]
+
+
+class VolatileLog(EntryLog):
+    """A memory-only log, for a single-node cluster without a data directory."""
+
+    def store_entry(self, entry: Entry) -> None:
+        """Do nothing."""
+
+    def store_removal(self, first: int, last: int) -> None:
+        """Do nothing."""
+
+    def store_meta(self) -> None:
+        """Do nothing."""
+
+    def store_marks(self) -> None:
+        """Do nothing."""
+
+    def write(self) -> None:
+        """Do nothing."""
+
+    def close(self) -> None:
+        """Do nothing."""
 
 
 class SoloReplica:
