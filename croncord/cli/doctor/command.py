@@ -3,7 +3,7 @@
 import argparse
 import asyncio
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -13,7 +13,6 @@ from yarl import URL
 from croncord.cli.cluster.health import health_of, print_checks
 from croncord.cli.doctor.grants import grant_checks
 from croncord.cli.doctor.workers import worker_checks
-from croncord.cli.notify_warning import failures_check, list_of_channels
 from croncord.cli.output import echo, print_json
 from croncord.cli.own_service import own_service
 from croncord.cli.parser import Nouns, add_verb
@@ -27,10 +26,12 @@ from croncord.net.proxies import Proxy, bypass_hint
 from croncord.text.os_errors import os_error_text
 
 _CONNECT_SECONDS: Final = 3
+Check = Callable[[Client], Awaitable[list[HealthCheck]]]
 
 
-def add_parser(nouns: Nouns[Any]) -> None:
-    add_verb(
+def add_parser(nouns: Nouns[Any]) -> argparse.ArgumentParser:
+    """Add the command. A feature adds its `Check` to the parser's default for `feature_checks`."""
+    doctor = add_verb(
         nouns,
         "doctor",
         _examine,
@@ -38,11 +39,13 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "exits with 1 if a check fails",
         example="croncord doctor\ncroncord doctor --url http://10.0.0.1:8470,http://10.0.0.2:8470",
     )
+    doctor.set_defaults(feature_checks=[])
+    return doctor
 
 
 def _examine(args: argparse.Namespace) -> int:
     connection = find_connection(args.url, args.token, os.environ, args.ca)
-    checks = asyncio.run(_checks(connection, local_data_dir(os.environ)))
+    checks = asyncio.run(_checks(connection, local_data_dir(os.environ), args.feature_checks))
     if args.json:
         print_json(checks)
     else:
@@ -50,7 +53,9 @@ def _examine(args: argparse.Namespace) -> int:
     return 1 if any(check.verdict == "bad" for check in checks) else 0
 
 
-async def _checks(connection: Connection, data_dir: Path) -> list[HealthCheck]:
+async def _checks(
+    connection: Connection, data_dir: Path, feature_checks: Sequence[Check]
+) -> list[HealthCheck]:
     found = [await _check_port(url, connection.proxy_for(url)) for url in connection.urls]
     closed = [url for url, it in zip(connection.urls, found, strict=True) if it.verdict != "ok"]
     if any(map(is_this_machine, closed)):
@@ -63,7 +68,7 @@ async def _checks(connection: Connection, data_dir: Path) -> list[HealthCheck]:
             return [
                 *found,
                 *health_of(cluster).checks,
-                *await _alerts(client),
+                *[it for check in feature_checks for it in await check(client)],
                 *await grant_checks(client),
                 *await worker_checks(client, cluster),
             ]
@@ -73,15 +78,6 @@ async def _checks(connection: Connection, data_dir: Path) -> list[HealthCheck]:
         return found
     # Another program may be using the node's port.
     return _with_local_failure(found, data_dir) or found
-
-
-async def _alerts(client: Client) -> list[HealthCheck]:
-    """Check that failures are reported, if the token may list channels."""
-    try:
-        check = failures_check(await list_of_channels(client, stale=True))
-    except CronCordError:
-        return []
-    return [check] if check else []
 
 
 async def _check_port(url: URL, proxy: Proxy | None) -> HealthCheck:

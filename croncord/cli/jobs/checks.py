@@ -10,8 +10,6 @@ from croncord.client.wire import path_of
 from croncord.domain.fields import write_fields
 from croncord.domain.model import JobSpec
 from croncord.errors import CronCordError, NotFound, TooLarge
-from croncord.features.imports.crontab.conversion import ImportedLine
-from croncord.features.imports.imported_jobs import ImportedJob, in_order
 
 
 class Verdict(NamedTuple):
@@ -47,14 +45,6 @@ async def check_changes(
         item["job"]: Verdict(item["error"] or "", item["status"], item["warnings"])
         for item in report["items"]
     }
-
-
-async def record_rejections(client: Client, items: Iterable[ImportedJob | ImportedLine]) -> None:
-    """Set the `refusal` of each imported job that the cluster would reject."""
-    ordered = [(item, item.spec) for item in in_order(items) if item.spec]
-    verdicts = await check_changes(client, [spec for _, spec in ordered])
-    for item, spec in ordered:
-        item.refusal = item.refusal or verdicts.get(spec.name, Verdict()).error
 
 
 async def with_warnings(client: Client, answer: dict[str, Any], job_id: str) -> dict[str, Any]:

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 from croncord.cli import format as fmt
 from croncord.cli.calling import connected
 from croncord.cli.jobs.batch_save import CHANGED, Step, save_each
-from croncord.cli.jobs.checks import record_rejections
 from croncord.cli.output import echo, note, paint, print_json
 from croncord.cli.parser import Nouns, Verbs, add_noun, add_verb, at_least_one
 from croncord.client.http import Client
@@ -21,7 +20,7 @@ from croncord.clock import SystemClock
 from croncord.domain.fields import write_fields
 from croncord.domain.model import JobSpec, Origin
 from croncord.errors import CronCordError
-from croncord.features.imports.cli_targets import print_without_node, without_node
+from croncord.features.imports.cli_checks import print_without_node, record_rejections, without_node
 from croncord.features.imports.imported_jobs import ImportedJob, compare, in_order, read_found
 from croncord.features.imports.sources import Found, read_cronicle, read_dkron
 from croncord.features.imports.unmatched_targets import unmatched_warning

@@ -7,3 +7,4 @@ NOUNS = {
         "croncord.features.notifications.cli", "manage alerts and notification channels"
     )
 }
+VERBS = {"doctor": "croncord.features.notifications.doctor"}

@@ -11,6 +11,7 @@ from croncord.features.notifications.schemas import (
 )
 from croncord.features.notifications.service import NotificationService, State
 from croncord.operations import View
+from croncord.service.alert_routing import reports_failures
 from croncord.web.api.endpoint import (
     Call,
     Endpoint,
@@ -74,7 +75,9 @@ async def list_notifications(call: Call[NotificationQuery]) -> web.Response:
 async def list_channels(call: Call[ReadQuery]) -> web.Response:
     service = call.services.get(NotificationService)
     items = await service.channels(call.caller, stale=bool(call.query.stale))
-    return json_response({"items": items, "reports_failures": service.reports_failures()})
+    return json_response(
+        {"items": items, "reports_failures": reports_failures(call.services.replica.state)}
+    )
 
 
 async def put_channel(call: Call[NoQuery]) -> web.Response:

@@ -6,7 +6,6 @@ from typing import Any, get_args
 
 from croncord.cli import format as fmt
 from croncord.cli.calling import connected
-from croncord.cli.notify_warning import list_of_channels, warn_of_unreported_failures
 from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import Nouns, SingleValue, Verbs, add_noun, add_verb, at_least_one, entries
 from croncord.cli.secret_input import read_value
@@ -16,6 +15,7 @@ from croncord.domain.notifications.channel_kinds import KINDS
 from croncord.domain.notifications.model import ChannelKind
 from croncord.errors import CronCordError, FieldError, Invalid
 from croncord.features.notifications.cli_settings import add_settings
+from croncord.features.notifications.doctor import list_of_channels, warn_of_unreported_failures
 
 _STATES = ("pending", "delivered", "dropped")
 

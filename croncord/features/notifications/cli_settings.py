@@ -5,7 +5,6 @@ from typing import Any
 
 from croncord.cli import format as fmt
 from croncord.cli.calling import connected
-from croncord.cli.notify_warning import list_of_channels, warn_of_unreported_failures
 from croncord.cli.output import Column, print_json, print_table
 from croncord.cli.parser import Verbs, add_verb, at_least_one, duration, entries
 from croncord.cli.secret_input import read_value
@@ -13,6 +12,7 @@ from croncord.client.http import Client
 from croncord.client.wire import path_of
 from croncord.domain.notifications.model import DEFAULT_SMTP_PORTS, JOB_KINDS, WEEKDAYS
 from croncord.errors import FieldError, Invalid
+from croncord.features.notifications.doctor import list_of_channels, warn_of_unreported_failures
 from croncord.text.parsing import parse_routes, route_entries
 
 _SECURITY = ("starttls", "tls", "none")

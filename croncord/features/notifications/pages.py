@@ -10,10 +10,12 @@ from croncord.domain.notifications.channel_kinds import KINDS
 from croncord.domain.notifications.model import DEFAULT_SMTP_PORTS, JOB_KINDS, WEEKDAYS
 from croncord.errors import Conflict, CronCordError, FieldError, Invalid
 from croncord.features.notifications.service import NotificationService
+from croncord.service.alert_routing import reports_failures
 from croncord.text.parsing import parse_list, parse_routes, parse_seconds, route_entries
 from croncord.web import auth
 from croncord.web.forms import form_of
-from croncord.web.pages.frame import Frame, see_other
+from croncord.web.pages.frame import Frame, Part, see_other
+from croncord.web.pages.jobs.detail import JOB_CARDS, ShownJob
 
 SHOWN: Final = 50
 HERE: Final = "/settings/notifications"
@@ -67,13 +69,13 @@ class NotificationPages:
         job = request.query.get("job", "")
         result = await self._notifications.list(caller, job=job, limit=SHOWN)
         sees_channels = caller.may_some_job("edit")
-        reports_failures = self._notifications.reports_failures()
+        is_reported = reports_failures(self._frame.services.replica.state)
         is_retyped = typed is not None and section == "channels"
         context = {
-            "reports_failures": reports_failures,
-            "make_default": "make_default" in (typed or {}) if is_retyped else not reports_failures,
+            "reports_failures": is_reported,
+            "make_default": "make_default" in (typed or {}) if is_retyped else not is_reported,
             "job": job,
-            "told": result["items"],
+            "deliveries": result["items"],
             "pending": result["pending"],
             "is_admin": caller.may("admin"),
             "channels": await self._notifications.channels(caller) if sees_channels else [],
@@ -239,4 +241,11 @@ def _text(post: Post, name: str) -> str:
     return str(post.get(name, "")).strip()
 
 
+async def _job_history(frame: Frame, request: web.Request, job: ShownJob) -> Part | None:
+    service = frame.services.get(NotificationService)
+    deliveries = (await service.list(auth.caller(request), job=job.id, limit=5))["items"]
+    return ("job_deliveries.html", {"deliveries": deliveries, "job": job}) if deliveries else None
+
+
 PAGES = (NotificationPages,)
+SLOTS = {JOB_CARDS: _job_history}

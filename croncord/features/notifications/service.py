@@ -4,7 +4,7 @@ import json
 import secrets
 from collections.abc import Iterable, Iterator
 from datetime import datetime
-from typing import Literal, NamedTuple
+from typing import Literal
 from urllib.parse import urlsplit
 
 import msgspec
@@ -24,7 +24,6 @@ from croncord.domain.notifications.model import (
     NotifySettings,
     ReportPlan,
 )
-from croncord.domain.notifications.routing import channels_of, kinds_of
 from croncord.domain.notifications.text import headline
 from croncord.domain.runs.record import milliseconds
 from croncord.errors import FieldError, Invalid, NotReady, ScheduleError
@@ -55,13 +54,6 @@ State = Literal["", "pending", "delivered", "dropped"]
 
 ANSWER_SECONDS = 15.0
 """How long a test notification waits for the channel's response."""
-
-
-class Recipients(NamedTuple):
-    """Where a job's notifications go after defaults and routing rules, and for which events."""
-
-    channels: tuple[str, ...]
-    events: tuple[str, ...]
 
 
 class NotificationService:
@@ -177,24 +169,6 @@ class NotificationService:
             updated_by=caller.name,
         )
         return SetNotifySettings(at=at, by=caller.name, settings=settings)
-
-    def reports_failures(self) -> bool:
-        """Whether any channel receives job failures, according to this node's copy of the state."""
-        state = self._state_client.state
-        rule = state.notify_rule
-        if "failure" in rule.on and (rule.channels or rule.routes):
-            return True
-        return bool(state.channels) and any(
-            "failure" in kinds_of(job, rule) and channels_of(job, rule)
-            for job in state.jobs.values()
-            if job.spec.notify.channels or job.spec.notify.on
-        )
-
-    def recipients(self, caller: Caller, job: str) -> Recipients:
-        """Return the channels and events that apply to a job. Raises NotFound."""
-        state = self._state_client.state
-        found, rule = find_job(state, caller, job), state.notify_rule
-        return Recipients(channels_of(found, rule), kinds_of(found, rule))
 
     async def delete_channel(self, caller: Caller, name: str) -> None:
         """Delete a channel. Raises NotFound, or Conflict if a job or the settings use it."""

@@ -5,7 +5,7 @@ from fnmatch import fnmatchcase
 from types import MappingProxyType
 from typing import Final, NamedTuple
 
-from croncord.domain.repository_hook import Forge, RepositoryHook
+from croncord.domain.repository_hook import EVENT_VARIABLES, Forge, RepositoryHook
 
 FORGE_NAMES: Final[Mapping[Forge, str]] = MappingProxyType({"github": "GitHub", "gitlab": "GitLab"})
 PAYLOAD_PARAMETER: Final = "WEBHOOK_PAYLOAD"
@@ -32,15 +32,9 @@ class RepositoryEvent(NamedTuple):
 
     def variables(self) -> dict[str, str]:
         """Return the environment variables that describe the event."""
-        return {
-            "WEBHOOK_EVENT": self.event,
-            "WEBHOOK_ACTION": self.action,
-            "WEBHOOK_REPOSITORY": self.repository,
-            "WEBHOOK_REF": self.ref,
-            "WEBHOOK_BRANCH": self.branch,
-            "WEBHOOK_TAG": _below(_TAGS, self.ref),
-            "WEBHOOK_COMMIT": self.commit,
-        }
+        tag = _below(_TAGS, self.ref)
+        values = (self.event, self.action, self.repository, self.ref, self.branch, tag, self.commit)
+        return dict(zip(EVENT_VARIABLES, values, strict=True))
 
 
 def github_event(name: str, payload: object) -> RepositoryEvent:
@@ -120,6 +114,3 @@ def _below(prefix: str, ref: str) -> str:
 
 def _matches(text: str, globs: Iterable[str]) -> bool:
     return any(fnmatchcase(text, glob) for glob in globs)
-
-
-EVENT_VARIABLES: Final = frozenset(RepositoryEvent().variables())

@@ -17,11 +17,10 @@ from croncord.domain.auth.credentials import AddressPurpose, JobAddress
 from croncord.domain.fields import read_fields, write_fields
 from croncord.domain.jobs.validation import look_alike_errors, name_errors
 from croncord.domain.model import Job, Name, Parameter, Value
-from croncord.domain.repository_hook import Forge, Globs, RepositoryHook
+from croncord.domain.repository_hook import EVENT_VARIABLES, Forge, Globs, RepositoryHook
 from croncord.errors import FieldError, Forbidden, Invalid, NotFound
 from croncord.features.webhooks.rate_limits import AddressLimits
 from croncord.features.webhooks.repository_events import (
-    EVENT_VARIABLES,
     PAYLOAD_PARAMETER,
     RepositoryEvent,
 )
@@ -351,7 +350,7 @@ def _shared_secret(address: JobAddress, key: str) -> str:
 def _reject_event_variables(job: Job, environment: Mapping[str, str]) -> None:
     """Keep the holder of a generic webhook from imitating an authenticated repository event."""
     defined = {*job.spec.environment, *(parameter.name for parameter in job.spec.parameters)}
-    if names := sorted(EVENT_VARIABLES & environment.keys() - defined):
+    if names := sorted((environment.keys() - defined) & {*EVENT_VARIABLES}):
         raise Forbidden(
             f"cannot set {', '.join(names)}: the job does not define these variables",
             hint="Add the variables to the job's `environment`, with default values.",

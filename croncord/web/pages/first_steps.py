@@ -2,9 +2,9 @@
 
 from typing import NamedTuple
 
-from croncord.features.notifications.service import NotificationService
-from croncord.service import Services
+from croncord.service.alert_routing import reports_failures
 from croncord.service.auth.rbac import Caller
+from croncord.state.state import ClusterState
 
 SCRIPT = (
     'echo "Hello from $CRONCORD_NODE"\nfor i in 5 4 3 2 1; do echo "$i"; sleep 1; done\nuname -a\n'
@@ -25,13 +25,12 @@ class FirstSteps(NamedTuple):
     schedule: str = SCHEDULE
 
 
-async def first_steps(
-    services: Services, caller: Caller, *, jobs: int, has_run: bool, nodes: int
+def first_steps(
+    state: ClusterState, caller: Caller, *, jobs: int, has_run: bool, nodes: int
 ) -> FirstSteps | None:
     """Return the checklist, or None if it is complete or not relevant to the caller."""
     if jobs > _JOBS_MAX or not caller.may_some_job("edit"):
         return None
-    has_channel = bool(await services.get(NotificationService).channels(caller, stale=True))
-    reports_failures = services.get(NotificationService).reports_failures()
-    is_done = has_run and nodes > 1 and reports_failures
-    return None if is_done else FirstSteps(has_run, nodes, has_channel, reports_failures)
+    is_reported = reports_failures(state)
+    is_done = has_run and nodes > 1 and is_reported
+    return None if is_done else FirstSteps(has_run, nodes, bool(state.channels), is_reported)

@@ -12,9 +12,9 @@ from croncord.domain.jobs.result import TROUBLES
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
-from croncord.features.notifications.service import NotificationService
 from croncord.protocol.ports import RunFilter
 from croncord.schedule import zone_info
+from croncord.service.alert_routing import reports_failures
 from croncord.service.jobs.attention import FAILURE_WINDOW
 from croncord.web import auth
 from croncord.web.charts import Quorum, stacks
@@ -97,9 +97,9 @@ class Overview:
                 job_id: await history(services, caller, job_id, rows, _STRIP)
                 for job_id, rows in recent.items()
             },
-            "reports_failures": services.get(NotificationService).reports_failures(),
-            "first_steps": await first_steps(
-                services,
+            "reports_failures": reports_failures(services.replica.state),
+            "first_steps": first_steps(
+                services.replica.state,
                 caller,
                 jobs=jobs_total,
                 has_run=any(job["last_run"] for job in newest["items"]),

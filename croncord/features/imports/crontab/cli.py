@@ -10,7 +10,6 @@ from croncord.cli import format as fmt
 from croncord.cli.calling import connected
 from croncord.cli.jobs.apply import print_change
 from croncord.cli.jobs.batch_save import Step, save_each
-from croncord.cli.jobs.checks import record_rejections
 from croncord.cli.output import ask, can_ask, echo, note, print_json
 from croncord.cli.parser import Nouns, add_noun, add_verb
 from croncord.client.http import Client
@@ -18,7 +17,7 @@ from croncord.client.wire import path_of
 from croncord.clock import SystemClock
 from croncord.domain.fields import write_fields
 from croncord.errors import ConfigError, CronCordError
-from croncord.features.imports.cli_targets import print_without_node, without_node
+from croncord.features.imports.cli_checks import print_without_node, record_rejections, without_node
 from croncord.features.imports.crontab import CRONS, Entry, report
 from croncord.features.imports.crontab.conversion import ImportedLine, read_lines
 from croncord.features.imports.crontab.host_files import (

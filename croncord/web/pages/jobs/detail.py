@@ -1,16 +1,17 @@
 """The job page: status, upcoming and past runs, definition, versions and actions."""
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, NamedTuple
 from urllib.parse import unquote
 
 from aiohttp import web
 
 from croncord.domain.jobs.field_table import with_default_fields
-from croncord.features.notifications.service import NotificationService
+from croncord.service.alert_routing import recipients
+from croncord.service.lookup import find_job
 from croncord.web import auth, charts, format  # noqa: A004  # the module's name says it best
 from croncord.web.forms import form_of
-from croncord.web.pages.frame import Frame, see_other
+from croncord.web.pages.frame import Frame, Slot, see_other
 from croncord.web.pages.jobs.durations import durations
 from croncord.web.pages.jobs.history import history
 from croncord.web.pages.runs.start_form import needs_values
@@ -18,6 +19,18 @@ from croncord.web.query import address, job_path, local_path
 
 _STRIP, _PLACES_MIN = 90, 60
 _SHOWN = 25
+
+
+class ShownJob(NamedTuple):
+    """The job of a job page, and the time zone in which the page shows times."""
+
+    id: str
+    name: str
+    zone: str
+
+
+JOB_CARDS = Slot[ShownJob]()
+"""Cards between the job's definition and its versions."""
 
 
 class JobPage:
@@ -52,6 +65,7 @@ class JobPage:
             return format.stamp(row["nominal_time"], zone)
 
         places = max(len(rows), _PLACES_MIN)
+        state = self._frame.services.replica.state
         context = {
             "job": with_default_fields(job),
             "job_zone": zone,
@@ -64,13 +78,9 @@ class JobPage:
             "skipped": newest["skipped"],
             "more": len(runs) > _SHOWN,
             "durations": durations(rows, title=title, places=places),
-            "told": (
-                await self._frame.services.get(NotificationService).list(
-                    caller, job=job["id"], limit=5
-                )
-            )["items"],
-            "recipients": self._frame.services.get(NotificationService).recipients(
-                caller, job["id"]
+            "recipients": recipients(state, find_job(state, caller, job["id"])),
+            "cards": await self._frame.slot(
+                request, JOB_CARDS, ShownJob(job["id"], job["name"], zone)
             ),
             "warnings": await jobs.checks.warnings(caller, job["id"], stale=True),
             "versions": await jobs.versions(caller, job["id"]),

@@ -18,7 +18,6 @@ from croncord.errors import (
     TooLarge,
     VersionChanged,
 )
-from croncord.features.notifications.service import NotificationService
 from croncord.schedule import zone_names
 from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.check import field_errors
@@ -324,7 +323,7 @@ class JobEditor:
             "listed": listed,
             "parameter_rows": parameter_rows,
             "unusual": {k for k, v in typed.values.items() if v and v != _DEFAULTS.get(k)},
-            "channels": await self._channels(auth.caller(request)),
+            "channels": self._channels(auth.caller(request)),
             "kinds": JOB_KINDS,
             "zones": zone_names(),
             "presets": PRESETS,
@@ -335,11 +334,9 @@ class JobEditor:
             request, "edit.html", context, status=form_error.status if form_error else 200
         )
 
-    async def _channels(self, caller: Caller) -> list[str]:
-        if not caller.may_some_job("edit"):
-            return []
-        channels = await self._frame.services.get(NotificationService).channels(caller, stale=True)
-        return [channel["name"] for channel in channels]
+    def _channels(self, caller: Caller) -> list[str]:
+        state = self._frame.services.replica.state
+        return sorted(state.channels) if caller.may_some_job("edit") else []
 
     async def _preview(self, caller: Caller, typed: Typed) -> dict[str, Any]:
         timezone, dst = typed.get("timezone"), typed.get("dst")

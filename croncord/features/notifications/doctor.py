@@ -1,5 +1,6 @@
-"""The warning that no notification channel receives job failures."""
+"""The check that a channel receives job failures, for `croncord doctor` and as a warning."""
 
+import argparse
 from collections.abc import Mapping
 from typing import Any
 
@@ -7,6 +8,7 @@ from croncord.cli.output import note
 from croncord.client.http import Client
 from croncord.client.wire import path_of
 from croncord.domain.health import HealthCheck
+from croncord.errors import CronCordError
 
 
 def failures_check(channels: Mapping[str, Any]) -> HealthCheck | None:
@@ -36,3 +38,16 @@ def warn_of_unreported_failures(channels: Mapping[str, Any]) -> None:
     check = failures_check(channels)
     if check is not None and check.verdict != "ok":
         note(f"Warning: {check.message}. {check.advice}")
+
+
+async def _alerts(client: Client) -> list[HealthCheck]:
+    """Check that failures are reported, if the token may list channels."""
+    try:
+        check = failures_check(await list_of_channels(client, stale=True))
+    except CronCordError:
+        return []
+    return [check] if check else []
+
+
+def add_verbs(doctor: argparse.ArgumentParser) -> None:
+    doctor.set_defaults(feature_checks=[*doctor.get_default("feature_checks"), _alerts])

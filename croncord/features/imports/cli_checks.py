@@ -1,16 +1,19 @@
-"""Detection of imported jobs whose target matches no node."""
+"""Checks of imported jobs against the cluster: rejected jobs, and targets that match no node."""
 
 from collections.abc import Iterable, Sequence
 
 import msgspec
 
 from croncord.cli import format as fmt
+from croncord.cli.jobs.checks import Verdict, check_changes
 from croncord.cli.output import echo, note, paint
 from croncord.client.http import Client
 from croncord.client.wire import path_of
 from croncord.domain.fields import write_fields
 from croncord.domain.model import JobSpec
 from croncord.errors import CronCordError
+from croncord.features.imports.crontab.conversion import ImportedLine
+from croncord.features.imports.imported_jobs import ImportedJob, in_order
 
 
 async def without_node(client: Client, specs: Iterable[JobSpec]) -> list[str]:
@@ -38,3 +41,11 @@ def print_without_node(names: Sequence[str]) -> None:
     """Print the jobs that no node can run, if any."""
     if names:
         echo(paint(f"No node can run these jobs yet: {', '.join(map(fmt.cell, names))}.", "yellow"))
+
+
+async def record_rejections(client: Client, items: Iterable[ImportedJob | ImportedLine]) -> None:
+    """Set the `refusal` of each imported job that the cluster would reject."""
+    ordered = [(item, item.spec) for item in in_order(items) if item.spec]
+    verdicts = await check_changes(client, [spec for _, spec in ordered])
+    for item, spec in ordered:
+        item.refusal = item.refusal or verdicts.get(spec.name, Verdict()).error
