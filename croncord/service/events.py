@@ -6,7 +6,7 @@ from typing import Any
 from croncord.domain.model import Calendar, Job, Node
 from croncord.domain.runs.record import Run
 from croncord.service.auth.rbac import Caller
-from croncord.service.lookup import sees_job_id
+from croncord.service.auth.visibility import sees_all, sees_job_id, sees_tags
 from croncord.service.schemas import job_state
 from croncord.state import commands
 from croncord.state.backfill_commands import Backfill
@@ -91,10 +91,10 @@ class EventFeed:
 def sees_event(state: ClusterState, caller: Caller, event: Event) -> bool:
     """Whether the event concerns something that the caller can see."""
     if event["kind"] == "job":
-        return caller.may_job("read", event["tags"])
+        return sees_tags(caller, event["tags"])
     if "job_id" in event:
         return sees_job_id(state, caller, event["job_id"])
-    return event["kind"] in _PUBLIC_KINDS or not caller.is_limited
+    return event["kind"] in _PUBLIC_KINDS or sees_all(caller)
 
 
 def _events(state: ClusterState, command: commands.AnyCommand, outcome: Outcome) -> Iterable[Event]:

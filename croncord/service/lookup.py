@@ -18,6 +18,7 @@ from croncord.domain.runs.lifecycle import Trigger
 from croncord.domain.runs.record import Run
 from croncord.errors import Conflict, FieldError, NotFound
 from croncord.service.auth.rbac import Caller
+from croncord.service.auth.visibility import sees, visible_job_ids
 from croncord.state.state import ClusterState
 
 _LIKE_AN_ID = re.compile(r"[0-9a-f]{16}")
@@ -64,7 +65,8 @@ def find_job(
             hint=f"To select job {job.name!r}, use its name. To select the other job, use its ID, "
             f"{found[1].id}.",
         )
-    caller.require_job(act, job.spec.tags)
+    if act != "read":
+        caller.require_job(act, job.spec.tags)
     return job
 
 
@@ -90,13 +92,6 @@ def naming_errors(spec: JobSpec, old: Job | None) -> Iterator[FieldError]:
             yield from look_alike_errors(tag, "tags")
 
 
-def sees(caller: Caller, job: Job) -> bool:
-    """Whether the job is visible to the caller."""
-    if caller.is_limited:
-        return not caller.readable_tags.isdisjoint(job.spec.tags)
-    return caller.may_job("read", job.spec.tags)
-
-
 def seen_jobs(state: ClusterState, caller: Caller) -> Iterator[Job]:
     """Iterate over a snapshot of the jobs that the caller can see, oldest first."""
     return iter(jobs_of(state, visible_job_ids(state, caller)))
@@ -109,22 +104,9 @@ def jobs_of(state: ClusterState, job_ids: frozenset[str] | None) -> list[Job]:
     return [state.jobs[job_id] for job_id in state.tagged.in_table_order(job_ids)]
 
 
-def sees_job_id(state: ClusterState, caller: Caller, job_id: str) -> bool:
-    """Whether the job's data is visible. Limited callers cannot see that of deleted jobs."""
-    if not caller.is_limited:
-        return True
-    job = state.jobs.get(job_id)
-    return job is not None and sees(caller, job)
-
-
 def is_own_test_run(caller: Caller, run: Run) -> bool:
     """Whether this is the caller's test run, which they can see and kill even without a job."""
     return run.trigger is Trigger.TRIAL and run.by == caller.name
-
-
-def visible_job_ids(state: ClusterState, caller: Caller) -> frozenset[str] | None:
-    """Return the IDs of the jobs that the caller can see; None for all jobs."""
-    return state.tagged.with_any(caller.readable_tags) if caller.is_limited else None
 
 
 def job_ids_with_tags(

@@ -1,6 +1,7 @@
 """Rules of the source tree: layers, import direction, the home of each library, and sizes."""
 
 import ast
+import re
 from collections import Counter
 from functools import cache
 from graphlib import TopologicalSorter
@@ -159,6 +160,22 @@ def test_domain_and_state_use_no_clock_no_randomness_and_no_system_calls():
             and target.split(".")[0] in IMPURE
         )
     )
+
+
+def test_only_the_visibility_module_decides_what_a_caller_can_read():
+    homes = {
+        r"\b(may|require)_job\(\s*[\"']read\b": (),
+        r"\bgranted_tags\b": ("service/auth/rbac.py", "service/auth/visibility.py"),
+        r"\.covers\(": ("service/auth/rbac.py", "state/accounts.py", "cli/auth/permissions.py"),
+    }
+    found = [
+        f"{path.relative_to(ROOT)}: {match[0]}"
+        for path in (*MODULES.values(), *PACKAGE.rglob("*.html"))
+        for check, allowed in homes.items()
+        if str(path.relative_to(PACKAGE)) not in allowed
+        and (match := re.search(check, path.read_text()))
+    ]
+    assert not found, "use croncord.service.auth.visibility"
 
 
 def test_there_are_no_import_cycles():

@@ -13,7 +13,7 @@ from croncord.domain.audit.json_format import DONE, entry_json
 from croncord.operations import Json
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
-from croncord.service.lookup import sees_job_id
+from croncord.service.auth.visibility import sees_all, sees_job_id
 from croncord.service.paging import LIMIT_MAX, check_limit
 from croncord.state.state import ClusterState
 
@@ -80,6 +80,6 @@ def _outcome(caller: Caller, entry: AuditEntry) -> str:
         return DONE
     return (
         "reason hidden because it may name jobs that you cannot access"
-        if caller.is_limited
+        if not sees_all(caller)
         else entry.outcome
     )

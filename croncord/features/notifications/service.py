@@ -43,9 +43,10 @@ from croncord.operations import Json
 from croncord.schedule.zones import zone_info
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
+from croncord.service.auth.visibility import sees_job_id
 from croncord.service.filters import Values, values_of
 from croncord.service.jobs.references import job_names_by
-from croncord.service.lookup import find_job, sees_job_id
+from croncord.service.lookup import find_job
 from croncord.service.paging import page
 from croncord.service.schemas import Rows
 from croncord.state.notify_commands import DeleteChannel, PutChannel, SendTest, SetNotifySettings

@@ -4,9 +4,9 @@ from collections import defaultdict
 
 from croncord.clock.pacing import paced
 from croncord.domain.auth.credentials import AddressPurpose, Token
-from croncord.features.webhooks.service import JobAddressService
 from croncord.operations import View
 from croncord.service import Services
+from croncord.service.auth.job_permissions import webhook_problem
 from croncord.service.auth.rbac import Caller
 
 
@@ -44,7 +44,7 @@ class CreatedCredentialsService:
 
     def __init__(self, services: Services) -> None:
         self._state_client = services.state_client
-        self._addresses = services.get(JobAddressService)
+        self._access = services.access
         self._policy = services.policy
 
     async def of(self, caller: Caller, creator: str) -> CreatedCredentials:
@@ -60,7 +60,9 @@ class CreatedCredentialsService:
             for address in addresses
             if address.created_by in creators
             and (job := state.jobs.get(job_id)) is not None
-            and self._addresses.works(job, address)
+            and not webhook_problem(
+                job, address, self._access.maker(address.created_by, address.created_at)
+            )
         ]
         return CreatedCredentials(
             tokens=[CreatedToken.of(it) for it in tokens if not self._policy.is_expired(it, now)],

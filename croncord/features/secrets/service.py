@@ -17,6 +17,7 @@ from croncord.features.secrets.key_rotation import ResealReport, keep_worker_key
 from croncord.operations import Json, Time, View
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
+from croncord.service.auth.visibility import sees_tags
 from croncord.service.jobs.references import job_names_by
 from croncord.service.lookup import may_use_secret
 from croncord.service.schemas import Rows
@@ -127,7 +128,7 @@ class SecretService:
     def _json(self, caller: Caller, secret: Secret, jobs: Iterable[str]) -> Json:
         view = SecretView(
             name=secret.name,
-            tags=[tag for tag in secret.tags if caller.may_job("read", [tag])],
+            tags=[tag for tag in secret.tags if sees_tags(caller, [tag])],
             jobs=[*jobs],
             is_readable=self._vault is not None and self._vault.opens(secret.key_id),
             updated_at=iso_utc(secret.updated_at),

@@ -7,7 +7,7 @@ from croncord.domain.runs.outcome import GroupOutcome, StepOutcome, WorkflowOutc
 from croncord.domain.runs.record import Run
 from croncord.operations import View
 from croncord.service.auth.rbac import Caller
-from croncord.service.lookup import sees_job_id
+from croncord.service.auth.visibility import sees_job_id
 from croncord.state.state import ClusterState
 
 

@@ -27,7 +27,8 @@ from croncord.features.webhooks.repository_events import (
 from croncord.features.webhooks.results import Links, RunOutcome, webhook_result
 from croncord.operations import Json, Time, View
 from croncord.service import Services
-from croncord.service.auth.approval_permissions import may_report, require_ping_url
+from croncord.service.auth.approval_permissions import require_ping_url
+from croncord.service.auth.job_permissions import webhook_problem
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.sessions import derive
 from croncord.service.auth.throttle import Throttle, address_throttle_key
@@ -175,16 +176,12 @@ class JobAddressService:
             )
         )
 
-    def works(self, job: Job, address: JobAddress) -> bool:
-        """Whether the URL's creator still has the permissions that the URL needs."""
-        return not self._view(job, address)["problem"]
-
     def _view(self, job: Job, address: JobAddress) -> Json:
         maker = self._access.maker(address.created_by, address.created_at)
         hook = address.repository
         view = JobAddressView.of(
             address,
-            problem=_problem(job, address, maker),
+            problem=webhook_problem(job, address, maker),
             sender=hook.sender if hook else "generic",
             events=list(hook.events) if hook else [],
             branches=list(hook.branches) if hook else [],
@@ -318,7 +315,7 @@ class JobAddressService:
         """Return the caller that the URL acts as. Raises Forbidden."""
         job = self._state_client.state.jobs.get(job_id)
         maker = self._access.maker(address.created_by, address.created_at)
-        if (problem := _problem(job, address, maker)) or maker is None:
+        if (problem := webhook_problem(job, address, maker)) or maker is None:
             raise Forbidden(problem, hint="Ask a user with that permission to create a new URL.")
         name = f"address:{address.name}"
         return replace(maker, name=name, address=remote, scopes=("run",), session=None)
@@ -362,16 +359,6 @@ def _scoped_key(address: JobAddress, key: str) -> str:
     scoped = f"{address.id}:{key}"
     fits_alone = len(key) <= _KEY_CHARACTERS_MAX < len(scoped) and key.isprintable()
     return f"{address.id}#{sha256(key)}" if fits_alone else scoped
-
-
-def _problem(job: Job | None, address: JobAddress, creator: Caller | None) -> str:
-    """Return why a URL does not work; empty if it works."""
-    created = f"this URL was created by {address.created_by}"
-    if job is None or creator is None or not creator.may_job("run", job.spec.tags):
-        return f"{created}, who is no longer allowed to run the job"
-    if address.purpose == "report" and not may_report(creator, job):
-        return f"{created}, who is not allowed to edit the job, and the job requires approval"
-    return ""
 
 
 def _proof(address: JobAddress, run_id: str) -> str:

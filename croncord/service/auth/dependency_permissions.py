@@ -10,7 +10,7 @@ from functools import cached_property
 from croncord.domain.model import Job, JobSpec
 from croncord.errors import FieldError, Invalid
 from croncord.service.auth.rbac import Caller
-from croncord.service.lookup import sees
+from croncord.service.auth.visibility import sees, sees_all, sees_tags
 from croncord.state.state import ClusterState
 
 
@@ -25,12 +25,12 @@ class DependencyRights:
 
     def require(self, spec: JobSpec, old: Job | None) -> None:
         """Raise Invalid if the definition passes on more than the caller can see."""
-        if not self._caller.is_limited:
+        if sees_all(self._caller):
             return
         kept = {entry.job for entry in old.spec.after} if old is not None else set()
         for name in dict.fromkeys(entry.job for entry in spec.after if entry.job != spec.name):
             upstream = self._state.job_named(name)
-            if upstream is not None and sees(self._caller, upstream):
+            if sees(self._caller, upstream):
                 continue
             if old is None or name not in kept:
                 message = f"job {name!r} does not exist, or you cannot access it"
@@ -63,7 +63,7 @@ class DependencyRights:
 
     def _editors_see(self, tags: Collection[str], upstream_tags: Collection[str]) -> bool:
         editors = (each for each in self._teams if each.may_job("edit", tags))
-        return all(each.may_job("read", upstream_tags) for each in editors)
+        return all(sees_tags(each, upstream_tags) for each in editors)
 
     @cached_property
     def _teams(self) -> list[Caller]:

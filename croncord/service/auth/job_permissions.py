@@ -6,9 +6,11 @@ decided when the job is saved is stored in `JobRights`, and nodes enforce it whe
 
 from msgspec.structs import replace
 
+from croncord.domain.auth.credentials import JobAddress
 from croncord.domain.model import Job, JobRights, JobSpec
 from croncord.domain.runs.policy import matches
 from croncord.errors import FieldError, Invalid
+from croncord.service.auth.approval_permissions import may_report
 from croncord.service.auth.rbac import Caller, UserForbidden
 from croncord.service.lookup import may_use_secret
 from croncord.service.state_client import StateClient
@@ -54,6 +56,16 @@ def denied_reservation(state: ClusterState, caller: Caller, spec: JobSpec) -> st
         tags = tuple(tag for tag in spec.tags if tag in only_for)
         if tags and not caller.may_define(replace(spec, tags=tags)):
             return tags[0]
+    return ""
+
+
+def webhook_problem(job: Job | None, address: JobAddress, creator: Caller | None) -> str:
+    """Return why a webhook or ping URL does not work; empty if it works."""
+    created = f"this URL was created by {address.created_by}"
+    if job is None or creator is None or not creator.may_job("run", job.spec.tags):
+        return f"{created}, who is no longer allowed to run the job"
+    if address.purpose == "report" and not may_report(creator, job):
+        return f"{created}, who is not allowed to edit the job, and the job requires approval"
     return ""
 
 

@@ -2,7 +2,7 @@
 
 A *role* applies to everything unless the caller has *grants*. With grants, jobs and their runs and
 logs are accessible only through a grant, and other resources (nodes, the cluster, calendars) are
-read-only. A token's *scopes* restrict both. A job that no grant covers is invisible to the caller.
+read-only. A token's *scopes* restrict both. `visibility` decides which jobs a caller can read.
 """
 
 from collections.abc import Collection
@@ -65,15 +65,11 @@ class Caller:
     session: Session | None = field(default=None, compare=False, repr=False)
 
     @cached_property
-    def is_limited(self) -> bool:
-        """Whether some jobs may be invisible to the caller."""
-        return bool(self.grants) and not any(not grant.tags for grant in self.grants)
-
-    @cached_property
-    def readable_tags(self) -> frozenset[str]:
-        """The tags of which a job needs at least one to be visible to a limited caller."""
-        tags = {tag for grant in self.grants for tag in grant.tags}
-        return frozenset(tag for tag in tags if self.may_job("read", [tag]))
+    def granted_tags(self) -> frozenset[str] | None:
+        """The tags that the grants name; None if the caller is not limited to tags."""
+        if not self.grants or not all(grant.tags for grant in self.grants):
+            return None
+        return frozenset(tag for grant in self.grants for tag in grant.tags)
 
     @property
     def has_admin_role(self) -> bool:

@@ -13,7 +13,7 @@ from croncord.errors import Conflict, FieldError, Invalid
 from croncord.protocol.ports import Ledger
 from croncord.service.auth.dependency_permissions import suspended_by_deletion
 from croncord.service.auth.rbac import Caller
-from croncord.service.lookup import sees, sees_job_id
+from croncord.service.auth.visibility import sees, sees_all, sees_job_id
 from croncord.state.dependents import circle
 from croncord.state.state import ClusterState
 from croncord.state.upstream_runs import upstream_ids
@@ -47,15 +47,15 @@ def with_hidden_upstream(state: ClusterState, caller: Caller, spec: JobSpec, old
 
 
 def _hidden_upstream(state: ClusterState, caller: Caller, job: Job) -> tuple[Dependency, ...]:
-    if not caller.is_limited:
+    if sees_all(caller):
         return ()
     upstream = ((entry, state.job_named(entry.job)) for entry in job.spec.after)
-    return tuple(entry for entry, found in upstream if found is None or not sees(caller, found))
+    return tuple(entry for entry, found in upstream if not sees(caller, found))
 
 
 def redact_run(state: ClusterState, ledger: Ledger, caller: Caller, run: Run) -> Run:
     """Return the run without references to hidden upstream runs and lock holders."""
-    if not caller.is_limited:
+    if sees_all(caller):
         return run
     upstream, detail = run.upstream, run.detail
     if run.reason is Reason.LOCK_HELD:
@@ -80,7 +80,7 @@ def redact_text(state: ClusterState, ledger: Ledger, caller: Caller, text: str) 
         seen = _sees_run(state, ledger, caller, found[1])
         return found[0] if seen else f"a run of {_HIDDEN}"
 
-    return _RUN.sub(redact, text) if caller.is_limited else text
+    return text if sees_all(caller) else _RUN.sub(redact, text)
 
 
 def _sees_run(state: ClusterState, ledger: Ledger, caller: Caller, run_id: str) -> bool:
@@ -99,17 +99,11 @@ def redacted_errors(
     except Conflict as error:
         taken = spec is not None and state.job_named(spec.name) not in (None, old)
         after = _blocking(state, caller, old) if old is not None else []
-        if (
-            type(error) is not Conflict
-            or not caller.is_limited
-            or old is None
-            or taken
-            or not after
-        ):
+        if type(error) is not Conflict or sees_all(caller) or old is None or taken or not after:
             raise
         raise _dependents_error(caller, old, after) from None
     except Invalid as error:
-        if not caller.is_limited or spec is None or [it.field for it in error.errors] != ["after"]:
+        if sees_all(caller) or spec is None or [it.field for it in error.errors] != ["after"]:
             raise
         former = old.name if old is not None and state.level >= 4 else ""
         found = (state.job_named(name) for name in circle(state, job_id, spec, former))

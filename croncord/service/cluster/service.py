@@ -19,11 +19,12 @@ from croncord.protocol.peer_status import PeerAnswer, PeerStatus
 from croncord.protocol.ports import Peers
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
+from croncord.service.auth.visibility import sees_job_id, visible_job_ids
 from croncord.service.cluster.feature_level import LevelView, level_view
 from croncord.service.cluster.node_filter import ALL_NODES, NodeFilter
 from croncord.service.cluster.node_views import Elsewhere, NodeView, NodeWatch
 from croncord.service.jobs.attention import FailingJobs, TroubledJob
-from croncord.service.lookup import open_runs_of, sees_job_id, visible_job_ids
+from croncord.service.lookup import open_runs_of
 from croncord.service.runs.overdue import StrandedRun, stranded_runs
 from croncord.service.schemas import Rows, iso
 from croncord.service.state_client import StateClient

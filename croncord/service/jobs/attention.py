@@ -13,7 +13,7 @@ from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.runs.lifecycle import RunState
 from croncord.operations import Time, View
 from croncord.service.auth.rbac import Caller
-from croncord.service.lookup import sees
+from croncord.service.auth.visibility import sees
 from croncord.service.state_client import StateClient
 from croncord.state.commands import AnyCommand
 from croncord.state.failing_jobs import Failure, failure_of

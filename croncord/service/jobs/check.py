@@ -16,13 +16,14 @@ from croncord.service.auth.approval_permissions import AdminsOnly
 from croncord.service.auth.rbac import Caller, UserForbidden
 from croncord.service.auth.redaction import redact_job
 from croncord.service.auth.variable_permissions import settable_variables
+from croncord.service.auth.visibility import sees
 from croncord.service.concurrency_limit import Slots
 from croncord.service.jobs.dry_run import JobDraft
 from croncord.service.jobs.edits import tick_changes
 from croncord.service.jobs.matching_nodes import placement
 from croncord.service.jobs.script_check import ScriptFacts, script_facts
 from croncord.service.jobs.warnings import JobWarnings
-from croncord.service.lookup import find_job, naming_errors, normalize_names, sees
+from croncord.service.lookup import find_job, naming_errors, normalize_names
 from croncord.service.patterns import PatternChecker
 from croncord.service.state_client import StateClient
 from croncord.state.jobs_apply import TIMING_FIELDS

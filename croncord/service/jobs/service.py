@@ -27,6 +27,7 @@ from croncord.schedule.instants import instant_in
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job
 from croncord.service.auth.variable_permissions import require_variables
+from croncord.service.auth.visibility import sees
 from croncord.service.filters import Values, values_of
 from croncord.service.idempotency import handling_repetition
 from croncord.service.jobs.check import JobCheck, SyntaxCheck
@@ -36,7 +37,7 @@ from croncord.service.jobs.matching_nodes import placement
 from croncord.service.jobs.next_allowed_time import OpenTicks
 from croncord.service.jobs.saving import delete_job, save_job
 from croncord.service.jobs.sorting import SORTS, Entry, follow, is_kept, sort_key
-from croncord.service.lookup import find_job, job_ids_with_tags, jobs_of, sees
+from croncord.service.lookup import find_job, job_ids_with_tags, jobs_of
 from croncord.service.paging import page, page_in_order
 from croncord.service.patterns import PatternChecker
 from croncord.service.runs.input_files import Files, GivenFilesService

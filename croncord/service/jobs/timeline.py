@@ -17,10 +17,11 @@ from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.operations import Json
 from croncord.protocol.ports import Ledger
 from croncord.service.auth.rbac import Caller
+from croncord.service.auth.visibility import sees_all, visible_job_ids
 from croncord.service.jobs.next_allowed_time import OpenTicks
 from croncord.service.jobs.planned_runs import PlannedRuns
 from croncord.service.jobs.upcoming import coming
-from croncord.service.lookup import seen_jobs, visible_job_ids
+from croncord.service.lookup import seen_jobs
 from croncord.service.state_client import StateClient
 
 FRESH_SECONDS = (5.0, 60.0)
@@ -111,7 +112,7 @@ class TimelineService:
             ahead.forget()
 
     def _of(self, caller: Caller) -> tuple[CachedValue[Json], CachedValue[Json]]:
-        cache_key = caller.grants if caller.is_limited else ()
+        cache_key = () if sees_all(caller) else caller.grants
         if cache_key not in self._cache:
             self._cache[cache_key] = (
                 CachedValue(self._state_client, partial(self._count_past, caller)),

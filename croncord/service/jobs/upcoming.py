@@ -14,8 +14,8 @@ from croncord.domain.jobs.scheduled_times import pace
 from croncord.domain.model import Job
 from croncord.operations import Json, Time, View
 from croncord.service.auth.rbac import Caller
+from croncord.service.auth.visibility import sees, visible_job_ids
 from croncord.service.jobs.next_allowed_time import OpenTicks
-from croncord.service.lookup import sees, visible_job_ids
 from croncord.state.state import ClusterState
 
 OFTEN_SECONDS = 3600

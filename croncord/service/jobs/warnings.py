@@ -16,8 +16,9 @@ from croncord.domain.runs.explanation import span
 from croncord.domain.runs.lifecycle import RunState
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
+from croncord.service.auth.visibility import sees
 from croncord.service.jobs.matching_nodes import eligible_nodes, excluded_nodes
-from croncord.service.lookup import may_use_secret, sees
+from croncord.service.lookup import may_use_secret
 from croncord.service.runs.pending_reason import without_cpu_limits
 from croncord.state.jobs_apply import TIMING_FIELDS, timing
 from croncord.state.state import ClusterState
@@ -138,7 +139,7 @@ class JobWarnings:
     def _suspended(self, spec: JobSpec, old: Job) -> Iterator[str]:
         for name in old.rights.suspended:
             job = self._graph.job_named(name)
-            if self._caller.is_limited and (job is None or not sees(self._caller, job)):
+            if not sees(self._caller, job):
                 yield (
                     "An upstream job was deleted or moved to another team, so it no longer starts "
                     "this job. Saving this job removes that dependency."

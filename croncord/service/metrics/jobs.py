@@ -14,7 +14,7 @@ from croncord.domain.runs.record import Run
 from croncord.metrics import Family, gauge, gauges
 from croncord.protocol.ports import Ledger, RunFilter
 from croncord.service.auth.rbac import Caller
-from croncord.service.lookup import visible_job_ids
+from croncord.service.auth.visibility import visible_job_ids
 from croncord.state.state import ClusterState
 
 JOBS_MAX: Final = 1000

@@ -11,10 +11,11 @@ from croncord.domain.runs.lifecycle import OPEN_STATES
 from croncord.metrics import Family, gauge, gauges
 from croncord.protocol.ports import Ledger
 from croncord.service.auth.rbac import Caller
+from croncord.service.auth.visibility import sees_all, visible_job_ids
 from croncord.service.cluster.feature_level import level_view
 from croncord.service.cluster.node_views import NodeView
 from croncord.service.cluster.service import ClusterService
-from croncord.service.lookup import open_runs_of, visible_job_ids
+from croncord.service.lookup import open_runs_of
 from croncord.service.metrics.jobs import JobMetrics
 from croncord.service.metrics.runs import RunTally
 from croncord.service.state_client import StateClient
@@ -38,7 +39,7 @@ class MetricsService:
         Run results are counted across all jobs, so limited callers do not get them.
         """
         found = [*self._raft(), *self._work(caller)]
-        if not caller.is_limited:
+        if sees_all(caller):
             found += self._tally.families()
         await checkpoint()
         found += _node_metrics(self._cluster.look())

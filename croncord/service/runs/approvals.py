@@ -5,7 +5,7 @@ from croncord.domain.runs.record import Run
 from croncord.errors import Conflict, Forbidden
 from croncord.operations import Json
 from croncord.service.auth.rbac import Caller
-from croncord.service.lookup import sees_job_id
+from croncord.service.auth.visibility import sees_job_id
 from croncord.service.runs.service import RunService
 from croncord.service.schemas import Rows, run_json
 from croncord.service.state_client import StateClient

@@ -11,7 +11,8 @@ from croncord.domain.runs.lifecycle import OPEN_STATES
 from croncord.domain.runs.record import Run
 from croncord.protocol.ports import Ledger, RunFilter
 from croncord.service.auth.rbac import Caller
-from croncord.service.lookup import open_runs_of, sees_job_id, visible_job_ids
+from croncord.service.auth.visibility import sees_job_id, visible_job_ids
+from croncord.service.lookup import open_runs_of
 from croncord.state.state import ClusterState
 
 _SAME_TIME_MAX: Final = 100_000

@@ -16,7 +16,7 @@ from croncord.domain.runs.record import Run
 from croncord.operations import Time, View
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
-from croncord.service.lookup import sees_job_id
+from croncord.service.auth.visibility import sees_job_id
 from croncord.service.runs.pending_reason import drained_nodes, held_up, no_node, refusing_nodes
 from croncord.service.state_client import StateClient
 from croncord.state.reservations import tags_of

@@ -24,13 +24,9 @@ from croncord.protocol.ports import Absence, Ledger, LogKey, LogStatus, Peers, R
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_run, redact_text
+from croncord.service.auth.visibility import sees_all, sees_job_id, visible_job_ids
 from croncord.service.filters import Values, combinations, values_of
-from croncord.service.lookup import (
-    is_own_test_run,
-    open_runs_of,
-    sees_job_id,
-    visible_job_ids,
-)
+from croncord.service.lookup import is_own_test_run, open_runs_of
 from croncord.service.paging import check_limit
 from croncord.service.runs.history import job_ids_of, list_order, page_in_event_order, run_page
 from croncord.service.runs.input_files import stored_files
@@ -357,7 +353,7 @@ class RunService:
             of_job = msgspec.structs.replace(where, job_id=job_id)
             found += await run_page(state, self._ledger, of_job, limit=limit, before=before)
         shown = sorted(found, key=lambda run: run.id, reverse=True)[:limit]
-        if not caller.is_limited:
+        if sees_all(caller):
             return shown
         return [redact_run(state, self._ledger, caller, run) async for run in paced(shown)]
 
@@ -372,7 +368,7 @@ class RunService:
             return run
         if run is None or not sees_job_id(state, caller, run.job_id):
             raise _no_run(wanted)
-        if caller.grants:
+        if caller.grants and act != "read":
             job = state.jobs.get(run.job_id)
             caller.require_job(act, job.spec.tags if job else ())
         return redact_run(state, self._ledger, caller, run)

@@ -25,7 +25,7 @@ from croncord.protocol.ports import Ledger, RunFilter
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job, redact_run, redact_text
-from croncord.service.lookup import sees_job_id, visible_job_ids
+from croncord.service.auth.visibility import sees_all, sees_job_id, visible_job_ids
 from croncord.service.runs.pending_reason import waits_for
 from croncord.service.runs.service import RunService
 from croncord.service.schemas import run_json
@@ -70,7 +70,7 @@ class FlowService:
         jobs = _jobs(state, rows)
         await checkpoint()
         whole = shown = workflow_outcome(rows, jobs)
-        if caller.is_limited:
+        if not sees_all(caller):
             await checkpoint()
             state = self._state_client.state
             rows = [run for run in rows if sees_job_id(state, caller, run.job_id)]

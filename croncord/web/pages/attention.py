@@ -10,8 +10,8 @@ from croncord.domain.runs.outcome import StepOutcome, WorkflowOutcome
 from croncord.errors import NotFound
 from croncord.operations import Json
 from croncord.service.auth.rbac import Caller
+from croncord.service.auth.visibility import sees_job_id
 from croncord.service.jobs.attention import TroubledJob
-from croncord.service.lookup import sees_job_id
 from croncord.service.schemas import run_json
 from croncord.service.services import Services
 

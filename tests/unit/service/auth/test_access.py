@@ -22,6 +22,7 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.auth.sessions import SESSION_SECONDS
 from croncord.service.auth.throttle import Throttled
 from croncord.service.auth.users import UserService
+from croncord.service.auth.visibility import sees_all
 from croncord.service.state_client import StateClient
 from croncord.state import access_apply
 
@@ -374,7 +375,7 @@ async def test_a_user_s_role_grants_and_password_change_at_once(office):
     _, cookie = await access.sign_in("eve", PASSWORD, HERE)
     grants = [{"role": "viewer", "tags": ["team-a"]}]
     await people.change_user(ADMIN, "eve", {"grants": grants})
-    assert access.session(cookie, HERE).is_limited
+    assert not sees_all(access.session(cookie, HERE))
     assert not access.session(cookie, HERE).may_some_job("run")
     ended = await people.change_user(ADMIN, "eve", {"role": "viewer", "grants": []})
     assert (ended["role"], not ended["grants"]) == ("viewer", True)
