@@ -14,6 +14,7 @@ from workflow_jobs import DAY_SECONDS, api_fields
 
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.errors import Conflict, Invalid, NoLeader, NotFound, NotReady, OutcomeUnknown
+from croncord.features.backfills.service import BackfillService
 from croncord.features.webhooks.service import JobAddressService
 from croncord.service import Caller, Services
 from croncord.service.auth.users import NODES_TOKEN
@@ -161,7 +162,7 @@ class Users:
             "fire_dependents": request.dependents,
             "idempotency_key": request.key,
         }
-        await self._submit(request, lambda it: it.backfills.start(USER, name, **options))
+        await self._submit(request, lambda it: it.get(BackfillService).start(USER, name, **options))
 
     async def _rerun(self) -> None:
         steps = await self._steps_of_a_workflow(self._rng.choice(["succeeded", "failed"]))

@@ -5,13 +5,14 @@ import uuid
 from typing import Any
 
 from croncord.cli import format as fmt
-from croncord.cli.calling import connected
+from croncord.cli.calling import connected, print_reply
 from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import SingleValue, Verbs, add_verb, at_least_one, moment
 from croncord.client.http import Client
 from croncord.client.wire import path_of
-from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.fields import utc_milliseconds
 from croncord.errors import FieldError, Invalid
+from croncord.features.backfills import operations as ops
 from croncord.schedule import instant_in
 
 
@@ -58,10 +59,9 @@ def add_verbs(verbs: Verbs[Any]) -> None:
 
 async def backfill(client: Client, args: argparse.Namespace) -> None:
     """Start, cancel or list backfills."""
-    path = path_of("jobs", args.job, "backfill")
     if args.cancel:
-        query = {"kill": "true" if args.kill else None}
-        await client.delete(path_of("jobs", args.job, "backfill", args.cancel), query)
+        request = ops.BackfillCancel(job=args.job, backfill=args.cancel, kill=args.kill)
+        await client.call(ops.CANCEL_BACKFILL, request)
         echo(f"Canceled backfill {fmt.cell(args.cancel)}.")
     elif args.since or args.until:
         missing = [name for name in ("since", "until") if getattr(args, name) is None]
@@ -73,36 +73,35 @@ async def backfill(client: Client, args: argparse.Namespace) -> None:
                 ]
             )
         zone = (await client.get(path_of("jobs", args.job)))["timezone"]
-        body = {
-            "since": iso_utc(instant_in(args.since, zone, field="since")),
-            "until": iso_utc(instant_in(args.until, zone, field="until")),
-            "max_parallel": args.max_parallel,
-            "fire_dependents": args.dependents,
-            "idempotency_key": uuid.uuid4().hex,
-        }
-        _print_started(await client.post(path, body, repeatable=True), as_json=args.json)
-    else:
-        _print_backfills((await client.get(path))["items"], as_json=args.json)
-
-
-def _print_started(created: dict[str, Any], *, as_json: bool) -> None:
-    if as_json:
-        print_json(created)
-    else:
-        echo(
-            f"Backfill {created['id']}: {fmt.plural(created['waiting'] + created['running'], 'run')}."
+        body = ops.BackfillBody(
+            since=utc_milliseconds(instant_in(args.since, zone, field="since")),
+            until=utc_milliseconds(instant_in(args.until, zone, field="until")),
+            max_parallel=args.max_parallel,
+            fire_dependents=args.dependents,
+            idempotency_key=uuid.uuid4().hex,
         )
+        start = ops.BackfillStart(job=args.job, body=body)
+        print_reply(
+            args, await client.call(ops.START_BACKFILL, start, is_idempotent=True), _print_started
+        )
+    else:
+        reply = await client.call(ops.LIST_BACKFILLS, ops.BackfillQuery(job=args.job))
+        if args.json:
+            print_json(reply.json["items"])
+        else:
+            _print_backfills(reply.value.items)
 
 
-def _print_backfills(found: list[dict[str, Any]], *, as_json: bool) -> None:
-    if as_json:
-        print_json(found)
-        return
-    columns: list[Column[Any]] = [
-        Column("BACKFILL", lambda b: fmt.cell(b["id"])),
-        Column("QUEUED", lambda b: str(b["waiting"]), align="right"),
-        Column("RUNNING", lambda b: str(b["running"]), align="right"),
-        Column("FROM", lambda b: fmt.cell(b["since"])),
-        Column("TO", lambda b: fmt.cell(b["until"])),
+def _print_started(started: ops.BackfillView) -> None:
+    echo(f"Backfill {started.id}: {fmt.plural(started.waiting + started.running, 'run')}.")
+
+
+def _print_backfills(found: list[ops.BackfillView]) -> None:
+    columns: list[Column[ops.BackfillView]] = [
+        Column("BACKFILL", lambda b: fmt.cell(b.id)),
+        Column("QUEUED", lambda b: str(b.waiting), align="right"),
+        Column("RUNNING", lambda b: str(b.running), align="right"),
+        Column("FROM", lambda b: fmt.cell(b.since)),
+        Column("TO", lambda b: fmt.cell(b.until)),
     ]
     print_table(columns, found, "There are no active backfills.")

@@ -5,35 +5,24 @@ import secrets
 from datetime import datetime, timedelta
 from itertools import islice, takewhile
 
-from croncord.domain.fields import utc_milliseconds, write_fields
+from croncord.domain.fields import utc_milliseconds
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.scheduled_times import scheduled_values, ticks_after
+from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import FieldError, Invalid, NotFound
-from croncord.operations import Json, Time, View
+from croncord.features.backfills import operations as ops
+from croncord.features.backfills.operations import BackfillView
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.idempotency import canonical, handling_repetition, key_reused
+from croncord.service.implements import implements
 from croncord.service.lookup import find_job
-from croncord.service.schemas import Rows
 from croncord.state.backfill_apply import TICKS_MAX, runs_of_backfill
 from croncord.state.backfill_commands import Backfill, CancelBackfill
 from croncord.state.state import ClusterState
 
 PARALLEL_MAX = 100
-
-
-class BackfillView(View, frozen=True, kw_only=True):
-    """Progress of a backfill: the runs that are still queued or running."""
-
-    id: str
-    job: str
-    waiting: int
-    running: int
-    since: Time | None
-    """Scheduled time of the first unfinished run."""
-    until: Time | None
-    """Scheduled time of the last unfinished run."""
 
 
 class BackfillService:
@@ -52,7 +41,7 @@ class BackfillService:
         max_parallel: int = 1,
         fire_dependents: bool = False,
         idempotency_key: str = "",
-    ) -> Json:
+    ) -> BackfillView:
         """Create a run for each time of the current schedule in [`since`, `until`).
 
         They run oldest first, `max_parallel` at a time, alongside scheduled runs. The concurrency
@@ -104,46 +93,52 @@ class BackfillService:
                     fire_dependents=fire_dependents,
                 )
             )
-        return self._find(job.id, token) or _view(job.name, token, 0, 0)
+        return self._view(job, token)
 
-    async def list(self, caller: Caller, ref: str, *, stale: bool = False) -> Rows:
-        """Return a job's unfinished backfills."""
-        state = await self._state_client.read(stale=stale)
-        job = find_job(state, caller, ref)
+    @implements(ops.LIST_BACKFILLS)
+    async def list_active(self, caller: Caller, query: ops.BackfillQuery) -> ops.BackfillList:
+        state = await self._state_client.read(stale=bool(query.stale))
+        job = find_job(state, caller, query.job)
         names = {run.backfill for run in state.runs_of_job(job.id)}
         keys = (run.inherited.backfill.partition("/") for run in state.open_runs.values())
         names |= {name for job_id, _, name in keys if job_id == job.id}
-        return [found for name in sorted(names - {""}) if (found := self._find(job.id, name))]
+        views = (self._view(job, name) for name in sorted(names - {""}))
+        return ops.BackfillList(items=[view for view in views if view.since])
 
-    async def cancel(
-        self, caller: Caller, ref: str, backfill_id: str, *, kill: bool = False
-    ) -> Json:
-        """Cancel a backfill's queued runs, and with `kill` its running ones.
-
-        Raises NotFound if it has finished.
-        """
-        job = find_job(await self._state_client.read(), caller, ref, "run")
-        if self._find(job.id, backfill_id) is None:
+    @implements(ops.CANCEL_BACKFILL)
+    async def cancel(self, caller: Caller, request: ops.BackfillCancel) -> BackfillView:
+        """Cancel a backfill. Raises NotFound if it has finished."""
+        job = find_job(await self._state_client.read(), caller, request.job, "run")
+        if not self._view(job, request.backfill).since:
             raise NotFound(
-                f"no active backfill has the ID {backfill_id[:64]!r}",
+                f"no active backfill has the ID {request.backfill[:64]!r}",
                 hint="The backfill may have finished already.",
             )
         await self._state_client.propose(
             lambda at: CancelBackfill(
-                at=at, by=caller.name, job_id=job.id, backfill_id=backfill_id, kill=kill
+                at=at,
+                by=caller.name,
+                job_id=job.id,
+                backfill_id=request.backfill,
+                kill=request.kill,
             )
         )
-        return self._find(job.id, backfill_id) or _view(job.name, backfill_id, 0, 0)
+        return self._view(job, request.backfill)
 
-    def _find(self, job_id: str, backfill_id: str) -> Json | None:
+    def _view(self, job: Job, backfill_id: str) -> BackfillView:
+        """Return the backfill's progress; `since` is None if it has no unfinished runs."""
         state = self._state_client.state
-        runs = runs_of_backfill(state, job_id, backfill_id)
-        if not runs or job_id not in state.jobs:
-            return None
+        runs = runs_of_backfill(state, job.id, backfill_id) if job.id in state.jobs else []
         times = sorted(run.nominal_time for run in runs)
         running = sum(run.state is RunState.RUNNING for run in runs)
-        ends = (iso_utc(times[0]), iso_utc(times[-1]))
-        return _view(state.jobs[job_id].name, backfill_id, len(runs) - running, running, ends)
+        return BackfillView(
+            id=backfill_id,
+            job=state.jobs[job.id].name if runs else job.name,
+            waiting=len(runs) - running,
+            running=running,
+            since=iso_utc(times[0]) if runs else None,
+            until=iso_utc(times[-1]) if runs else None,
+        )
 
 
 def _id_for(state: ClusterState, job_id: str, key: str, request: object) -> str:
@@ -162,22 +157,3 @@ def _id_for(state: ClusterState, job_id: str, key: str, request: object) -> str:
     if known not in (of_key, of_both):
         raise key_reused(f"backfill {known}")
     return known
-
-
-def _view(
-    job: str,
-    backfill_id: str,
-    waiting: int,
-    running: int,
-    ends: tuple[str | None, str | None] = (None, None),
-) -> Json:
-    view = BackfillView(
-        id=backfill_id,
-        job=job,
-        waiting=waiting,
-        running=running,
-        since=ends[0],
-        until=ends[1],
-    )
-    fields: Json = write_fields(view)
-    return fields

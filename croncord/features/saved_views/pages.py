@@ -2,20 +2,20 @@
 
 from collections.abc import Mapping
 from types import MappingProxyType
-from typing import NamedTuple
 from urllib.parse import parse_qsl, urlencode
 
 from aiohttp import web
 
+from croncord.domain.model import Listing
 from croncord.errors import Conflict, CronCordError, Invalid, NotFound
+from croncord.features.saved_views import operations as ops
 from croncord.features.saved_views.service import SavedViewService
-from croncord.service.auth.rbac import Caller
 from croncord.web import auth
 from croncord.web.forms import form_of
-from croncord.web.pages.frame import Frame, see_other
+from croncord.web.pages.frame import LIST_FILTERS, Frame, Part, see_other
 from croncord.web.query import Pairs, address
 
-_PARAMETERS: Mapping[str, tuple[str, ...]] = MappingProxyType(
+_PARAMETERS: Mapping[Listing, tuple[str, ...]] = MappingProxyType(
     {
         "jobs": ("q", "tag", "state", "node", "paused", "sort"),
         "runs": ("job", "state", "reason", "node", "trigger", "since", "until", "skipped"),
@@ -23,27 +23,24 @@ _PARAMETERS: Mapping[str, tuple[str, ...]] = MappingProxyType(
 )
 
 
-class Views(NamedTuple):
-    """The saved views shown above a list."""
-
-    saved: list[tuple[str, str, bool]]
-    """Name, URL, and whether the view is the current one."""
-    save: str
-    """URL for saving the current filter. Empty if there is none or it is already saved."""
-    manage: str
-
-
-async def views_of(frame: Frame, caller: Caller, listing: str, query: Mapping[str, str]) -> Views:
-    """Return the caller's saved views of a list, marking the one that matches `query`."""
-    now = kept_query(listing, query.items())
-    found = await frame.services.get(SavedViewService).list(caller, listing=listing, stale=True)
-    items = [(v["name"], view_path(listing, v["query"]), v["query"] == now) for v in found]
-    is_new = bool(now) and not any(is_current for _, _, is_current in items)
-    manage = address("/views", {}, listing=listing)
-    return Views(items, address("/views", {}, listing=listing, query=now) if is_new else "", manage)
+async def saved_view_links(frame: Frame, request: web.Request, listing: Listing) -> Part:
+    """Link to the caller's views of a list, and offer to save the current filter if it is new."""
+    current = _view_query(listing, request.query.items())
+    views = await _views(frame, request, listing)
+    is_new = bool(current) and all(view.query != current for view in views)
+    return "saved_view_links.html", {
+        "saved": [(it.name, view_path(listing, it.query), it.query == current) for it in views],
+        "save": address("/views", {}, listing=listing, query=current) if is_new else "",
+        "manage": address("/views", {}, listing=listing),
+    }
 
 
-def kept_query(listing: str, query: Pairs) -> str:
+async def _views(frame: Frame, request: web.Request, listing: Listing) -> list[ops.SavedViewAnswer]:
+    query = ops.ViewQuery(listing=listing, stale="allow")
+    return (await frame.services.get(SavedViewService).list_own(auth.caller(request), query)).items
+
+
+def _view_query(listing: Listing, query: Pairs) -> str:
     """Reduce a query to its filters and sort order, without pagination."""
     names = _PARAMETERS[listing]
     kept = [(name, value) for name, value in query if name in names and value]
@@ -59,6 +56,7 @@ class SavedViewPages:
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
+        self._service = frame.services.get(SavedViewService)
 
     def routes(self) -> list[web.RouteDef]:
         return [
@@ -75,12 +73,11 @@ class SavedViewPages:
     async def save(self, request: web.Request) -> web.Response:
         fields = await _texts(request)
         listing = _listing(fields)
-        query = kept_query(listing, parse_qsl(fields.get("query", "")))
+        query = _view_query(listing, parse_qsl(fields.get("query", "")))
         name = fields.get("name", "").strip()
+        view = ops.ViewDefinition(listing=listing, view=name, body=ops.ViewBody(query=query))
         try:
-            await self._frame.services.get(SavedViewService).put(
-                auth.caller(request), listing, name, query
-            )
+            await self._service.put(auth.caller(request), view)
         except (Invalid, Conflict) as error:
             return await self._page(request, fields, error)
         return see_other(view_path(listing, query), f"View {name} saved.")
@@ -88,17 +85,15 @@ class SavedViewPages:
     async def forget(self, request: web.Request) -> web.Response:
         fields = await _texts(request)
         listing, name = _listing(fields), fields.get("name", "")
-        await self._frame.services.get(SavedViewService).delete(auth.caller(request), listing, name)
+        await self._service.delete(auth.caller(request), ops.ViewRef(listing=listing, view=name))
         return see_other(address("/views", {}, listing=listing), f"View {name} deleted.")
 
     async def _page(
         self, request: web.Request, fields: Mapping[str, str], error: CronCordError | None = None
     ) -> web.Response:
         listing = _listing(fields)
-        query = kept_query(listing, parse_qsl(fields.get("query", "")))
-        found = await self._frame.services.get(SavedViewService).list(
-            auth.caller(request), listing=listing, stale=True
-        )
+        query = _view_query(listing, parse_qsl(fields.get("query", "")))
+        found = await _views(self._frame, request, listing)
         messages = [each.message for each in getattr(error, "errors", ())]
         context = {
             "listing": listing,
@@ -106,20 +101,19 @@ class SavedViewPages:
             "terms": parse_qsl(query),
             "typed": fields.get("name", ""),
             "problem": "; ".join(messages) or (error.message if error else ""),
-            "views": [
-                (v["name"], view_path(listing, v["query"]), parse_qsl(v["query"])) for v in found
-            ],
+            "views": [(v.name, view_path(listing, v.query), parse_qsl(v.query)) for v in found],
             "back": view_path(listing, query),
         }
         status = error.status if error else 200
         return await self._frame.page(request, "views.html", context, status=status)
 
 
-def _listing(fields: Mapping[str, str]) -> str:
-    listing = fields.get("listing", "jobs")
-    if listing not in _PARAMETERS:
-        raise NotFound(f"saved views exist only for jobs and runs, not for {listing[:64]!r}")
-    return listing
+def _listing(fields: Mapping[str, str]) -> Listing:
+    given = fields.get("listing", "jobs")
+    for listing in _PARAMETERS:
+        if listing == given:
+            return listing
+    raise NotFound(f"saved views exist only for jobs and runs, not for {given[:64]!r}")
 
 
 async def _texts(request: web.Request) -> dict[str, str]:
@@ -127,3 +121,4 @@ async def _texts(request: web.Request) -> dict[str, str]:
 
 
 PAGES = (SavedViewPages,)
+SLOTS = {LIST_FILTERS: saved_view_links}

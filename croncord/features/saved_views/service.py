@@ -1,12 +1,12 @@
 """Saved views: per-user list filters, replicated to all members."""
 
-from croncord.domain.fields import read_fields, write_fields
+from croncord.domain.fields import read_fields
 from croncord.domain.model import SavedView
-from croncord.errors import FieldError, Invalid
-from croncord.operations import Json
+from croncord.errors import FieldError, Invalid, NotFound
+from croncord.features.saved_views import operations as ops
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
-from croncord.service.schemas import Rows
+from croncord.service.implements import implements
 from croncord.state.commands import DeleteView, PutView
 
 
@@ -16,26 +16,35 @@ class SavedViewService:
     def __init__(self, services: Services) -> None:
         self._state_client = services.state_client
 
-    async def list(self, caller: Caller, *, listing: str = "", stale: bool = False) -> Rows:
+    @implements(ops.LIST_VIEWS)
+    async def list_own(self, caller: Caller, query: ops.ViewQuery) -> ops.SavedViewList:
         """Return the caller's views, sorted by list and name."""
         caller.require("viewer")
-        state = await self._state_client.read(stale=stale)
-        mine = state.views.get(caller.name, ())
-        return [write_fields(v) for v in mine if listing in ("", v.listing)]
+        state = await self._state_client.read(stale=bool(query.stale))
+        own = [it for it in state.views.get(caller.name, ()) if query.listing in ("", it.listing)]
+        return ops.SavedViewList(items=[ops.SavedViewAnswer.of(view) for view in own])
 
-    async def put(self, caller: Caller, listing: str, name: str, query: str) -> Json:
-        """Save a view, or replace the one of that name. Raises Invalid, Conflict."""
+    @implements(ops.PUT_VIEW)
+    async def put(self, caller: Caller, request: ops.ViewDefinition) -> ops.SavedViewAnswer:
         caller.require("viewer")
-        view = read_fields(SavedView, {"listing": listing, "name": name, "query": query})
-        if name != name.strip():
+        view = _validated(request, request.body.query)
+        if view.name != view.name.strip():
             raise Invalid([FieldError("name", "must not start or end with a space")])
         await self._state_client.propose(lambda at: PutView(at=at, by=caller.name, view=view))
-        fields: Json = write_fields(view)
-        return fields
+        return ops.SavedViewAnswer.of(view)
 
-    async def delete(self, caller: Caller, listing: str, name: str) -> None:
+    @implements(ops.DELETE_VIEW)
+    async def delete(self, caller: Caller, ref: ops.ViewRef) -> None:
         caller.require("viewer")
-        view = read_fields(SavedView, {"listing": listing, "name": name})
+        view = _validated(ref)
         await self._state_client.propose(
             lambda at: DeleteView(at=at, by=caller.name, listing=view.listing, name=view.name)
         )
+
+
+def _validated(ref: ops.ViewRef, query: str = "") -> SavedView:
+    if ref.listing not in ("jobs", "runs"):
+        raise NotFound(
+            f"unknown list {ref.listing[:64]!r}; saved views are available only for jobs and runs"
+        )
+    return read_fields(SavedView, {"listing": ref.listing, "name": ref.view, "query": query})

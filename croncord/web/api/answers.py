@@ -7,7 +7,6 @@ import msgspec
 from croncord.domain.auth.credentials import Grant, Scope
 from croncord.domain.health import Verdict
 from croncord.domain.model import JobSpec
-from croncord.features.backfills.service import BackfillView
 from croncord.operations import Time, View
 from croncord.operations.runs import RunView
 from croncord.service.cluster.node_views import NodeView
@@ -145,12 +144,6 @@ class NodeList(View, frozen=True, kw_only=True):
     """A list of nodes."""
 
     items: list[NodeView]
-
-
-class BackfillList(View, frozen=True, kw_only=True):
-    """The active backfills of a job."""
-
-    items: list[BackfillView]
 
 
 class Paused(View, frozen=True, kw_only=True):

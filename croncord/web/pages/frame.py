@@ -19,6 +19,7 @@ from markupsafe import Markup
 import croncord
 from croncord.clock.pacing import checkpoint
 from croncord.domain.jobs import field_table
+from croncord.domain.model import Listing
 from croncord.domain.runs.approval_text import quoted
 from croncord.errors import ScheduleError, Unauthenticated
 from croncord.schedule import zone_info
@@ -119,6 +120,9 @@ class Slot(Generic[S]):
     A feature's `SLOTS` maps it to `async def fill(frame, request, subject) -> Part | None`.
     """
 
+
+LIST_FILTERS: Slot[Listing] = Slot()
+"""Beside the filters of the job list and the run list."""
 
 Fill = Callable[["Frame", web.Request, Any], Awaitable[Part | None]]
 

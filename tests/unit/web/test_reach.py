@@ -15,6 +15,7 @@ from test_api_table import WORKS, address
 from waiting import HANG_SECONDS
 
 from croncord.errors import Forbidden
+from croncord.features.saved_views.operations import ViewBody, ViewDefinition
 from croncord.features.saved_views.service import SavedViewService
 from croncord.features.web import ENDPOINTS
 
@@ -62,7 +63,8 @@ async def introduce(door, caller):
     services = door.office.services
     with contextlib.suppress(Forbidden):
         await services.get(SavedViewService).put(
-            await services.access.authenticate_token(token, ""), "jobs", "mine", "state=failed"
+            await services.access.authenticate_token(token, ""),
+            ViewDefinition(listing="jobs", view="mine", body=ViewBody(query="state=failed")),
         )
     return caller
 

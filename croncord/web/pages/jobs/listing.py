@@ -7,12 +7,11 @@ from aiohttp import web
 
 from croncord.domain.runs.summary import RunSummary
 from croncord.errors import Invalid
-from croncord.features.saved_views.pages import views_of
 from croncord.operations import Json
 from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.service import JOB_STATES
 from croncord.web import auth, charts
-from croncord.web.pages.frame import Choices, Frame
+from croncord.web.pages.frame import LIST_FILTERS, Choices, Frame
 from croncord.web.pages.jobs.durations import usual
 from croncord.web.pages.jobs.history import history
 from croncord.web.pages.paging import SIZE, shown
@@ -85,7 +84,7 @@ class JobList:
             "sort": sort,
             "filtered": any(search),
             "problem": problem,
-            "views": await views_of(self._frame, caller, "jobs", request.query),
+            "filter_links": await self._frame.slot(request, LIST_FILTERS, "jobs"),
             "pages": shown("/jobs", request.query, answer),
         }
         return await self._frame.page(request, "jobs.html", context)

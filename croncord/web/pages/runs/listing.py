@@ -7,12 +7,11 @@ from aiohttp import web
 
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.errors import Invalid
-from croncord.features.saved_views.pages import views_of
 from croncord.service.filters import values_of
 from croncord.service.runs.service import Skipped
 from croncord.web import auth
 from croncord.web.format import TRIGGERS, look, reason_words
-from croncord.web.pages.frame import Frame
+from croncord.web.pages.frame import LIST_FILTERS, Frame
 from croncord.web.pages.paging import SIZE, shown
 from croncord.web.pages.url_times import moment
 from croncord.web.query import RUN_FILTERS
@@ -73,7 +72,7 @@ class RunList:
             "reasons": list(Reason),
             "triggers": list(Trigger),
             "nodes": [node["name"] for node in nodes],
-            "views": await views_of(self._frame, caller, "runs", request.query),
+            "filter_links": await self._frame.slot(request, LIST_FILTERS, "runs"),
             "pages": shown("/runs", request.query, answer),
         }
         return await self._frame.page(request, "runs.html", context)

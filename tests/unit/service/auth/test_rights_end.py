@@ -5,6 +5,7 @@ from manual_clock import ManualClock
 from sample_services import ADMIN, ADMIN_TOKEN, PASSWORD
 
 from croncord.errors import Conflict, Forbidden, NotFound, Unauthenticated
+from croncord.features.saved_views.operations import ViewBody, ViewDefinition
 from croncord.service.auth.authentication import AccessService
 from croncord.service.state_client import StateClient, caller_check
 from croncord.state.commands import PauseCluster
@@ -120,7 +121,9 @@ async def test_tokens_of_one_name_are_told_apart_and_leave_nothing_to_the_next(o
     made = [await people.create_token(ADMIN, {"name": name}) for name in ("ci", "ci", "admin")]
     assert [token["name"] for token in made] == ["ci", "ci (2)", "admin (2)"]
     first = await access.authenticate_token(made[0]["token"], HERE)
-    await office.views.put(first, "jobs", "mine", "state=failed")
+    await office.views.put(
+        first, ViewDefinition(listing="jobs", view="mine", body=ViewBody(query="state=failed"))
+    )
     await people.revoke_token(ADMIN, made[0]["id"])
     again = await people.create_token(ADMIN, {"name": "ci"})
     assert again["name"] == "ci"

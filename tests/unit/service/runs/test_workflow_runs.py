@@ -10,6 +10,7 @@ from sample_services import ADMIN, OPERATOR
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.runs.lifecycle import Reason
 from croncord.errors import Conflict, Forbidden, Invalid
+from croncord.features.backfills.operations import BackfillCancel, BackfillQuery
 from croncord.service import Caller
 from croncord.service.runs.input_files import GivenFile
 from croncord.state import joins, starting
@@ -49,7 +50,7 @@ async def backfill_a_week(office, **downstream):
     backfill = await office.backfills.start(ADMIN, "extract", **period, fire_dependents=True)
     await office.schedule()
     days = [(await office.end("extract")).nominal_time for _ in range(7)]
-    return backfill["id"], days
+    return backfill.id, days
 
 
 # Queues
@@ -75,9 +76,9 @@ async def test_canceling_a_backfill_cancels_its_queued_steps(office):
     backfill_id, _ = await backfill_a_week(office)
     await office.job("page", after=after("load", on="failure"))
     other = await office.start("load", environment={"A": "1"})
-    (listed,) = await office.backfills.list(ADMIN, "extract")
-    assert (listed["job"], listed["waiting"], listed["running"]) == ("extract", 6, 1)
-    await office.backfills.cancel(ADMIN, "extract", backfill_id)
+    (listed,) = (await office.backfills.list_active(ADMIN, BackfillQuery(job="extract"))).items
+    assert (listed.job, listed.waiting, listed.running) == ("extract", 6, 1)
+    await office.backfills.cancel(ADMIN, BackfillCancel(job="extract", backfill=backfill_id))
     assert states(office, "load") == ["running", *["killed requested"] * 6, "pending"]
     assert office.runs("load")[-1].id == other
     assert office.runs("page") == []
@@ -90,7 +91,7 @@ async def test_a_join_does_not_start_with_the_nodes_that_ran_before_a_backfill_w
     backfills = office.backfills
     backfill = await backfills.start(ADMIN, "collect", **period, fire_dependents=True)
     await office.schedule()
-    await backfills.cancel(ADMIN, "collect", backfill["id"])
+    await backfills.cancel(ADMIN, BackfillCancel(job="collect", backfill=backfill.id))
     assert [run.job for run in await office.end_all()] == ["collect"]
     assert office.runs("merge") == []
 

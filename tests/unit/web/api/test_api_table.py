@@ -16,6 +16,7 @@ from croncord.features.backfills.service import BackfillService
 from croncord.features.calendars.operations import CalendarDefinition
 from croncord.features.calendars.service import CalendarService
 from croncord.features.notifications.service import NotificationService
+from croncord.features.saved_views.operations import ViewBody, ViewDefinition
 from croncord.features.saved_views.service import SavedViewService
 from croncord.features.secrets.service import SecretService
 from croncord.features.web import ENDPOINTS
@@ -104,7 +105,9 @@ async def address(door, endpoint):
     )
     for role in ("viewer", "operator", "admin"):
         caller = await services.access.authenticate_token(door.tokens[role], "")
-        await services.get(SavedViewService).put(caller, "jobs", "mine", "state=failed")
+        await services.get(SavedViewService).put(
+            caller, ViewDefinition(listing="jobs", view="mine", body=ViewBody(query="state=failed"))
+        )
     mail = {"kind": "email", "to": ["ops@example.com"]}
     await services.get(NotificationService).put_channel(ADMIN, "ops", mail)
     backfill = ""
@@ -112,7 +115,7 @@ async def address(door, endpoint):
         since, until = (datetime.fromisoformat(PAST[name]) for name in ("since", "until"))
         backfill = (
             await services.get(BackfillService).start(OPERATOR, "backup", since=since, until=until)
-        )["id"]
+        ).id
     token = await door.office.services.people.create_token(
         (await door.office.services.access.authenticate_token(door.tokens["admin"], "")),
         {"name": "old"},

@@ -11,6 +11,7 @@ from page_visitor import Visitor, pages_of
 from sample_services import ADMIN, PASSWORD
 
 from croncord.domain.auth.credentials import Grant
+from croncord.features.saved_views.operations import ViewBody, ViewDefinition
 from croncord.service import live_pages
 from croncord.web.pages import live
 from croncord.web.pages.frame import Frame
@@ -110,7 +111,10 @@ async def test_teams_roles_and_preferences_get_their_own_renderings(office, sign
 
 async def test_a_users_note_and_saved_views_are_not_shared(office, sign_in):
     ada, bo = await sign_in("ada"), await sign_in("bo")
-    await office.views.put(ada.caller, "runs", "private view", "state=failed")
+    await office.views.put(
+        ada.caller,
+        ViewDefinition(listing="runs", view="private view", body=ViewBody(query="state=failed")),
+    )
     assert "private note" not in await bo.refresh("/runs", 1, {"croncord_note": "private%20note"})
     assert "private view" in await ada.refresh("/runs", 1)
     assert "private" not in await bo.refresh("/runs", 1)

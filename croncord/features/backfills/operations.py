@@ -1,0 +1,75 @@
+"""API operations for backfills."""
+
+from datetime import datetime
+
+from croncord.domain.model import Value
+from croncord.operations import Input, Operation, ReadInput, Time, View
+
+
+class BackfillBody(Value, frozen=True, kw_only=True):
+    """Request to run a job for its past scheduled times from `since` (inclusive) to `until` (exclusive).
+
+    Set `fire_dependents` to also trigger downstream jobs.
+    """
+
+    since: datetime
+    until: datetime
+    max_parallel: int = 1
+    fire_dependents: bool = False
+    idempotency_key: str = ""
+
+
+class BackfillStart(Input, frozen=True, kw_only=True):
+    job: str
+    body: BackfillBody
+
+
+class BackfillQuery(ReadInput, frozen=True, kw_only=True):
+    job: str
+
+
+class BackfillCancel(Input, frozen=True, kw_only=True):
+    job: str
+    backfill: str
+    kill: bool = False
+    """Also kill the running runs."""
+
+
+class BackfillView(View, frozen=True, kw_only=True):
+    """Progress of a backfill: the runs that are still queued or running."""
+
+    id: str
+    job: str
+    waiting: int
+    running: int
+    since: Time | None
+    """Scheduled time of the first unfinished run."""
+    until: Time | None
+    """Scheduled time of the last unfinished run."""
+
+
+class BackfillList(View, frozen=True, kw_only=True):
+    """The active backfills of a job."""
+
+    items: list[BackfillView]
+
+
+START_BACKFILL = Operation(
+    "POST /api/v1/jobs/{job}/backfill",
+    BackfillStart,
+    BackfillView,
+    "Start a backfill: run a job for past scheduled times, at most `max_parallel` runs at once",
+    role="operator",
+    status=202,
+)
+LIST_BACKFILLS = Operation(
+    "GET /api/v1/jobs/{job}/backfill", BackfillQuery, BackfillList, "List a job's active backfills"
+)
+CANCEL_BACKFILL = Operation(
+    "DELETE /api/v1/jobs/{job}/backfill/{backfill}",
+    BackfillCancel,
+    BackfillView,
+    "Cancel the queued runs of a backfill. Set `kill` to also kill its running runs",
+    role="operator",
+    status=202,
+)
