@@ -64,11 +64,17 @@ def _convert(data: Any, kind: Any) -> Any:
 
 
 def _adapted(data: Any, kind: schema.Type) -> Any:
-    """Adapt a response of another release: drop unknown fields, and fill missing ones with empty values."""
+    """Adapt a response of another release: drop unknown fields, and fill missing ones with empty values.
+
+    `Meta(extra={"if_missing": VALUE})` on a field replaces its empty value.
+    """
     if isinstance(kind, schema.Metadata):
+        if data is msgspec.UNSET:
+            data = (kind.extra or {}).get("if_missing", data)
         return _adapted(data, kind.type)
     if data is msgspec.UNSET:
-        return _adapted(_EMPTY[type(kind)], kind) if type(kind) in _EMPTY else None
+        empty = kind.values[0] if isinstance(kind, schema.LiteralType) else _EMPTY.get(type(kind))
+        return _adapted(empty, kind)
     match kind, data:
         case schema.StructType(), dict():
             return {

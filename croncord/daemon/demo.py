@@ -21,6 +21,10 @@ from croncord.client.http import Client
 from croncord.errors import CronCordError, NotReady
 from croncord.net.addresses import HTTP_PORT
 from croncord.node.process.cleanup import end_runs
+from croncord.operations.nodes import (
+    LIST_NODES,
+    NodesQuery,
+)
 
 NODES_MAX = 7
 START_SECONDS = 60.0
@@ -182,7 +186,7 @@ class _DemoCluster:
         if dead:
             raise NotReady("a demo node exited during startup", hint=self._log_tails())
         try:
-            nodes = (await client.get("/api/v1/nodes"))["items"]
+            nodes = (await client.call(LIST_NODES, NodesQuery())).value.items
         except CronCordError:
             return False
         return len(nodes) == len(self._processes)

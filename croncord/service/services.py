@@ -141,7 +141,7 @@ class Services:
         )
         self.trials = TrialService(state_client, self.runs, patterns)
         self.why = WhyService(state_client, ledger, node_reports)
-        self.figures = MetricsService(state_client, self.cluster, ledger, name)
+        self.metrics = MetricsService(state_client, self.cluster, ledger, name)
         self.timeline = TimelineService(state_client, ledger)
         self._by_class: dict[Any, Any] = {type(it): it for it in vars(self).values()}
 

@@ -191,11 +191,11 @@ async def set_headers(request: web.Request, response: web.StreamResponse) -> Non
     add_path_prefix(visit_of(request), response.headers)
     response.headers["Server"] = "CronCord"
     freshness = request.app[SERVICES].cluster.freshness()
-    response.headers["Croncord-Node"] = _header_text(freshness["node"])
-    response.headers["Croncord-Leader"] = _header_text(freshness["leader"] or "")
+    response.headers["Croncord-Node"] = _header_text(freshness.node)
+    response.headers["Croncord-Leader"] = _header_text(freshness.leader or "")
     note = request.get(_NOTE)
     if note is not None and note.own_copy:
-        response.headers["Croncord-Stale"] = str(freshness["stale_seconds"])
+        response.headers["Croncord-Stale"] = str(freshness.stale_seconds)
 
 
 def _header_text(name: str) -> str:

@@ -42,7 +42,7 @@ async def populate(office, *, jobs, queued, steps, hours):
     workflow = _workflow(state, first, steps, now)
     office.ledger.put(records + workflow)
     await office.ledger.flush()
-    services.cluster.troubles._restored()
+    services.cluster.failing_jobs._restored()
     return workflow[0].id
 
 

@@ -5,7 +5,9 @@ from builders import node, vitals
 from sample_services import ADMIN
 
 from croncord.domain.feature_level import LEVEL
+from croncord.domain.fields import read_fields
 from croncord.node.vault import SecretVault
+from croncord.operations.join_tokens import JoinTokenCreation, NewJoinToken
 from croncord.protocol.vitals import NodeReport
 from croncord.service.cluster.worker_keys import WorkerKeys
 from croncord.state.commands import AdmitNode, PutNode
@@ -38,7 +40,8 @@ async def introduce(office, name, *, disk="", **labels):
 
 async def join(office, name, *, disk="", **token_fields):
     """Admit a worker with a new join token, and return the token's id."""
-    token = await office.services.join_tokens.create(ADMIN, {"role": "worker", **token_fields})
+    body = read_fields(NewJoinToken, {"role": "worker", **token_fields})
+    token = await office.services.join_tokens.create(ADMIN, JoinTokenCreation(body=body))
     await office.do(
         AdmitNode(
             at=office.clock.now(),
@@ -46,13 +49,13 @@ async def join(office, name, *, disk="", **token_fields):
             http="",
             raft="",
             role="worker",
-            token_id=token["id"],
+            token_id=token.id,
             request_sha256=name,
             key=_new_key(office, name, OFFICE_SECRET),
         )
     )
     await introduce(office, name, disk=disk)
-    return token["id"]
+    return token.id
 
 
 async def exchange_secret_for_key(office, name, secret=OFFICE_SECRET):

@@ -1,12 +1,12 @@
 """`croncord cluster`: cluster status and cluster-wide operations."""
 
 import argparse
-from collections.abc import Mapping
+from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Any
 
 from croncord.cli import format as fmt
-from croncord.cli.calling import connected
+from croncord.cli.calling import add_operation, connected, print_reply
 from croncord.cli.cluster.health import health_of, print_checks, print_health_summary
 from croncord.cli.cluster.init_tls import add_init_tls
 from croncord.cli.cluster.join_tokens import add_join_tokens
@@ -21,9 +21,26 @@ from croncord.cli.parser import (
     whole_number,
 )
 from croncord.client.http import Client
-from croncord.client.wire import path_of
-from croncord.domain.health import counted, has_leader, named, voters_in
+from croncord.client.typed import T
+from croncord.domain.health import named
 from croncord.errors import FieldError, Invalid, NoLeader
+from croncord.operations import Input, Operation, ReadInput
+from croncord.operations.cluster import (
+    GET_CLUSTER,
+    GET_LABEL_LIMITS,
+    HOLD_LEVEL,
+    PAUSE_CLUSTER,
+    RELEASE_LEVEL,
+    RESUME_CLUSTER,
+    SET_LABEL_LIMITS,
+    TRANSFER_LEADER,
+    CatchUp,
+    ClusterFacts,
+    LabelLimits,
+    LabelLimitsChange,
+    LevelView,
+)
+from croncord.operations.health_checks import counted, has_leader, voters_in
 
 _NODES_MAX = 30
 
@@ -49,10 +66,9 @@ def add_label_limit(verbs: Verbs[Any]) -> None:
 
 async def label_limit(client: Client, args: argparse.Namespace) -> None:
     """Change the given label's limit, if any, then print all limits."""
-    path = path_of("cluster", "label-limits")
-    answer = await client.get(path)
+    reply = await client.call(GET_LABEL_LIMITS, ReadInput())
     if args.label is not None:
-        limits = dict(answer["limits"])
+        limits = dict(reply.value.limits)
         if args.remove and args.limit is None:
             if limits.pop(args.label, None) is None:
                 raise Invalid([FieldError("label", f"{args.label!r} has no limit")])
@@ -60,39 +76,70 @@ async def label_limit(client: Client, args: argparse.Namespace) -> None:
             limits[args.label] = args.limit
         else:
             raise Invalid([FieldError("limit", "specify either a number or --remove")])
-        answer = await client.put(path, {"limits": limits})
+        reply = await client.call(
+            SET_LABEL_LIMITS, LabelLimitsChange(body=LabelLimits(limits=limits))
+        )
     elif args.remove:
         raise Invalid([FieldError("label", "is required with --remove")])
-    if args.json:
-        print_json(answer)
-        return
-    columns: list[Column[Any]] = [
-        Column("LABEL", lambda item: fmt.cell(item["label"])),
-        Column("MAX CONCURRENT RUNS", lambda item: str(item["limit"]), align="right"),
+    print_reply(args, reply, _print_limits)
+
+
+def _print_limits(reply: LabelLimits) -> None:
+    columns: list[Column[tuple[str, int]]] = [
+        Column("LABEL", lambda item: fmt.cell(item[0])),
+        Column("MAX CONCURRENT RUNS", lambda item: str(item[1]), align="right"),
     ]
-    rows = [{"label": label, "limit": n} for label, n in sorted(answer["limits"].items())]
-    print_table(columns, rows, "No label has a limit.")
+    print_table(columns, sorted(reply.limits.items()), "No label has a limit.")
 
 
-_CHANGES = {
-    "pause": (
+def _print_held(level: LevelView) -> None:
+    if level.agreed == level.newest:
+        echo(
+            "Feature level held for the next upgrade. The last upgrade is already complete and its features are enabled. "
+            "To roll back the last upgrade, restore a backup."
+        )
+    else:
+        echo(
+            "Feature level held. The new release's features stay disabled, and every node can be rolled back."
+        )
+
+
+def _add_changes(verbs: Verbs[Any]) -> None:
+    def add(
+        name: str, operation: Operation[Input, T], about: str, show: Callable[[T], None] | str
+    ) -> None:
+        add_operation(verbs, name, operation, show, about, example=f"croncord cluster {name}")
+
+    add(
+        "pause",
+        PAUSE_CLUSTER,
         "pause the cluster: no runs start until you resume it",
         "Cluster paused. No runs start until you resume it.",
-    ),
-    "resume": ("resume a paused cluster", "Cluster resumed. Runs start again when they are due."),
-    "hold-level": (
+    )
+    add(
+        "resume",
+        RESUME_CLUSTER,
+        "resume a paused cluster",
+        "Cluster resumed. Runs start again when they are due.",
+    )
+    add(
+        "hold-level",
+        HOLD_LEVEL,
         "keep a new release's features disabled (hold the cluster feature level), so that you can roll back the upgrade",
-        "Feature level held. The new release's features stay disabled, and every node can be rolled back.",
-    ),
-    "release-level": (
+        _print_held,
+    )
+    add(
+        "release-level",
+        RELEASE_LEVEL,
         "undo hold-level: enable the new release's features once all nodes are upgraded; after that, you cannot roll back",
         "Hold released. The new features are enabled as soon as all nodes run the new release.",
-    ),
-    "transfer-leader": (
+    )
+    add(
+        "transfer-leader",
+        TRANSFER_LEADER,
         "transfer leadership to another node (manual failover)",
         "Transferring leadership to another node.",
-    ),
-}
+    )
 
 
 def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
@@ -110,8 +157,7 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
         "or with 3 if there is no leader",
         example="croncord cluster status --url http://10.0.0.1:8470,http://10.0.0.2:8470",
     )
-    for name, (about, _) in _CHANGES.items():
-        add_verb(verbs, name, connected(change_cluster), about, example=f"croncord cluster {name}")
+    _add_changes(verbs)
     add_join_tokens(verbs)
     add_require_node_keys(verbs)
     add_label_limit(verbs)
@@ -120,25 +166,25 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
 
 
 async def show_status(client: Client, args: argparse.Namespace) -> int:
-    cluster = await client.get(path_of("cluster"))
-    health = health_of(cluster)
+    reply = await client.call(GET_CLUSTER, ReadInput())
+    cluster, health = reply.value, health_of(reply.value)
     if args.json:
-        print_json(cluster)
+        print_json(reply.json)
     else:
         print_health_summary(health)
-        print_checks(health.troubles, advise=False)
+        print_checks(health.problems, advise=False)
         echo(describe_quorum(cluster))
         print_fields(
             [
-                ("leader", fmt.cell(cluster.get("leader"))),
-                ("term", fmt.cell(cluster.get("term"))),
-                ("commit index", fmt.cell(cluster.get("commit_index"))),
-                ("quorum", fmt.cell(cluster.get("quorum"))),
-                ("version", fmt.printable(counted(cluster["nodes"], "version"))),
-                ("feature level", describe_level(cluster.get("level"))),
+                ("leader", fmt.cell(cluster.leader)),
+                ("term", fmt.cell(cluster.term)),
+                ("commit index", fmt.cell(cluster.commit_index)),
+                ("quorum", fmt.cell(cluster.quorum)),
+                ("version", fmt.printable(counted(cluster.nodes, "version"))),
+                ("feature level", describe_level(cluster.level)),
             ]
         )
-        print_catch_up(cluster.get("catch_up", []))
+        print_catch_up(cluster.catch_up)
         echo()
         _print_some_nodes(cluster)
     if not has_leader(cluster):
@@ -146,77 +192,59 @@ async def show_status(client: Client, args: argparse.Namespace) -> int:
     return 1 if health.is_losing_work else 0
 
 
-def _print_some_nodes(cluster: Mapping[str, Any]) -> None:
+def _print_some_nodes(cluster: ClusterFacts) -> None:
     """Print the nodes. In a large cluster, print only voters and nodes that are not up."""
-    nodes = cluster["nodes"]
+    nodes = cluster.nodes
     if len(nodes) > _NODES_MAX:
-        voters = {node["name"] for node in voters_in(cluster)}
-        nodes = [node for node in nodes if node["name"] in voters or node["state"] != "up"]
+        voters = {node.name for node in voters_in(nodes)}
+        nodes = [node for node in nodes if node.name in voters or node.state != "up"]
     print_nodes(nodes[:_NODES_MAX])
-    if more := len(cluster["nodes"]) - len(nodes[:_NODES_MAX]):
+    if more := len(cluster.nodes) - len(nodes[:_NODES_MAX]):
         note(f"{fmt.plural(more, 'more node')} not shown. See `croncord node list`.")
 
 
-def print_catch_up(jobs: list[dict[str, Any]]) -> None:
+def print_catch_up(jobs: list[CatchUp]) -> None:
     """Print the jobs that are catching up on missed runs, if any."""
     if not jobs:
         return
     now = datetime.now(UTC)
-    columns: list[Column[Any]] = [
-        Column("CATCHING UP", lambda j: fmt.cell(j["job"])),
-        Column("MISSED SINCE", lambda j: fmt.relative(j["oldest"], now)),
-        Column("MISSED RUNS", lambda j: str(j["undecided"]), align="right"),
-        Column("TO START", lambda j: str(j["launches"]), align="right"),
-        Column("QUEUED", lambda j: str(j["waiting"]), align="right"),
+    columns: list[Column[CatchUp]] = [
+        Column("CATCHING UP", lambda j: fmt.cell(j.job)),
+        Column("MISSED SINCE", lambda j: fmt.relative(j.oldest, now)),
+        Column("MISSED RUNS", lambda j: str(j.undecided), align="right"),
+        Column("TO START", lambda j: str(j.launches), align="right"),
+        Column("QUEUED", lambda j: str(j.waiting), align="right"),
     ]
     echo()
     print_table(columns, jobs, "")
 
 
-def describe_level(level: Mapping[str, Any] | None) -> str:
+def describe_level(level: LevelView) -> str:
     """Describe the cluster feature level and what keeps it below the newest."""
-    if level is None:
+    if not level.agreed:  # an older release does not report it
         return fmt.cell(None)
-    if level["agreed"] == level["newest"]:
-        return str(level["agreed"])
-    below = [
-        f"{fmt.cell(node['name'])} ({fmt.cell(node['version'])})" for node in level["nodes_below"]
-    ]
+    if level.agreed == level.newest:
+        return str(level.agreed)
+    below = [f"{fmt.cell(node.name)} ({fmt.cell(node.version)})" for node in level.nodes_below]
     reasons = [f"{named(below)} must be upgraded"] if below else []
-    if level["held_by"]:
+    if level.held_by:
         reasons.append(
-            f"held by {fmt.cell(level['held_by'])} (to release: croncord cluster release-level)"
+            f"held by {fmt.cell(level.held_by)} (to release: croncord cluster release-level)"
         )
-    return f"{level['agreed']} of {level['newest']}: {'; '.join(reasons) or 'will rise shortly'}"
+    return f"{level.agreed} of {level.newest}: {'; '.join(reasons) or 'will rise shortly'}"
 
 
-def describe_quorum(cluster: Mapping[str, Any]) -> str:
+def describe_quorum(cluster: ClusterFacts) -> str:
     """Describe the number of voters, the quorum and the fault tolerance."""
-    voters, majority = cluster["voters"], cluster["majority"]
+    voters, majority = cluster.voters, cluster.majority
     if voters == 1:
         return "The cluster has 1 voter. If it fails, no runs start."
     votes = f"The cluster has {voters} voters and needs {majority} for a quorum"
-    spare = cluster["survives"]
+    spare = cluster.survives
     if not spare:
         return f"{votes}, so both must be up. Add a third voter to tolerate 1 failure."
     may = f"it tolerates {fmt.plural(spare, 'failure')}"
     even = "" if voters % 2 else f", the same as with {voters - 1} voters"
-    observers = sum(node["role"] == "observer" for node in cluster["nodes"])
+    observers = sum(node.role == "observer" for node in cluster.nodes)
     others = f" It also has {fmt.plural(observers, 'non-voting observer')}." if observers else ""
     return f"{votes}, so {may}{even}.{others}"
-
-
-async def change_cluster(client: Client, args: argparse.Namespace) -> None:
-    """Run one of the subcommands in `_CHANGES`."""
-    answer = await client.post(
-        path_of("cluster", args.verb), repeatable=args.verb != "transfer-leader"
-    )
-    if args.json:
-        print_json(answer)
-    elif args.verb == "hold-level" and answer["agreed"] == answer["newest"]:
-        echo(
-            "Feature level held for the next upgrade. The last upgrade is already complete and its features are enabled. "
-            "To roll back the last upgrade, restore a backup."
-        )
-    else:
-        echo(_CHANGES[args.verb][1])

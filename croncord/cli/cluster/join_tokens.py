@@ -5,13 +5,24 @@ from datetime import UTC, datetime
 from typing import Any, Final, get_args
 
 from croncord.cli import format as fmt
-from croncord.cli.calling import connected
+from croncord.cli.calling import add_operation, connected, print_reply
 from croncord.cli.output import Column, echo, note, print_json, print_table
 from croncord.cli.parser import Verbs, add_verb, at_least_one, duration, entries, option_type
 from croncord.client.http import Client
-from croncord.client.wire import path_of
 from croncord.domain.model import NodeRole
 from croncord.errors import Conflict, FieldError, Invalid
+from croncord.operations.join_tokens import (
+    CREATE_JOIN_TOKEN,
+    EXPIRES_SECONDS,
+    LIST_JOIN_TOKENS,
+    REVOKE_JOIN_TOKEN,
+    JoinTokenAnswer,
+    JoinTokenCreation,
+    JoinTokenList,
+    JoinTokenRef,
+    JoinTokenView,
+    NewJoinToken,
+)
 from croncord.text.parsing import parse_list, parse_pairs
 
 _EPHEMERAL_SECONDS: Final = 300
@@ -30,10 +41,11 @@ tags = option_type(lambda text: entries(_not_empty(text)))
 
 def add_join_tokens(verbs: Verbs[Any]) -> None:
     _add_create(verbs)
-    add_verb(
+    add_operation(
         verbs,
         "join-tokens",
-        connected(list_join_tokens),
+        LIST_JOIN_TOKENS,
+        _print_list,
         "list the join tokens that have not expired",
         example="croncord cluster join-tokens",
     )
@@ -129,78 +141,74 @@ async def create_join_token(client: Client, args: argparse.Namespace) -> None:
     """Print the command or settings for the new node, and nothing else, to standard output."""
     if args.ephemeral == 0:
         raise Invalid([FieldError("ephemeral", "must be at least 1 second")])
-    body = {
-        "role": args.role,
-        "uses": args.uses,
-        "expires_seconds": args.expires,
-        "name": args.name,
-        "labels": args.label and {key: it[key] for it in args.label for key in it},
-        "only_for": args.only_for,
-        "reusable": args.reusable or None,
-        "ephemeral_seconds": args.ephemeral,
-    }
-    wanted = {key: value for key, value in body.items() if value is not None}
-    token = await client.post(path_of("cluster", "join-token"), wanted)
-    if args.json:
-        print_json(token)
-        return
-    if (args.settings or args.format == "join") and not token["settings"]:
+    body = NewJoinToken(
+        role=args.role or "auto",
+        uses=args.uses or 1,
+        expires_seconds=EXPIRES_SECONDS if args.expires is None else args.expires,
+        name=args.name,
+        labels={key: it[key] for it in args.label or () for key in it},
+        only_for=tuple(args.only_for or ()),
+        reusable=args.reusable,
+        ephemeral_seconds=args.ephemeral or 0,
+    )
+    reply = await client.call(CREATE_JOIN_TOKEN, JoinTokenCreation(body=body))
+    print_reply(args, reply, lambda token: _print_created(token, args))
+
+
+def _print_created(token: JoinTokenAnswer, args: argparse.Namespace) -> None:
+    if (args.settings or args.format == "join") and not token.settings:
         raise Conflict(
             "no other host can join: this cluster's nodes listen on loopback only",
             hint="Run `croncord cluster init` on the node, or restart the nodes with --http and --raft set to "
             "addresses that other hosts can reach.",
         )
     echo(_instructions(token, args))
-    nodes = "any number of workers" if args.reusable else fmt.plural(token["uses"], "node")
+    nodes = "any number of workers" if args.reusable else fmt.plural(token.uses, "node")
     matching = f" named {fmt.cell(args.name)}" if args.name else ""
     note(
-        f"Valid for {nodes}{matching} until {token['expires_at']}. The token will not be shown again."
+        f"Valid for {nodes}{matching} until {token.expires_at}. The token will not be shown again."
     )
-    if "id" in token:  # since 0.4
-        note(f"To revoke it: croncord cluster revoke-join-token {fmt.cell(token['id'])}")
+    if token.id:  # since 0.4
+        note(f"To revoke it: croncord cluster revoke-join-token {fmt.cell(token.id)}")
 
 
-def _instructions(token: dict[str, Any], args: argparse.Namespace) -> str:
+def _instructions(token: JoinTokenAnswer, args: argparse.Namespace) -> str:
     if args.settings:
-        return str(token["settings"])
-    if args.format == "join" and "join_command" not in token:
+        return token.settings
+    if args.format == "join" and not token.join_command:
         raise Conflict(
             "this node runs a release before 0.4, which does not support `croncord join`",
             hint="Upgrade the cluster, or use --settings.",
         )
-    prints_join = args.format == "join" if args.format else token.get("pins_ca")
-    return str((prints_join and token["join_command"]) or token["command"])
+    prints_join = args.format == "join" if args.format else token.pins_ca
+    return token.join_command if prints_join and token.join_command else token.command
 
 
-async def list_join_tokens(client: Client, args: argparse.Namespace) -> None:
-    tokens = (await client.get(path_of("cluster", "join-tokens")))["items"]
-    if args.json:
-        print_json(tokens)
-        return
+def _print_list(tokens: JoinTokenList) -> None:
     now = datetime.now(UTC)
-    columns: list[Column[Any]] = [
-        Column("ID", lambda it: fmt.cell(it["id"])),
-        Column("ROLE", lambda it: fmt.cell(it["role"])),
-        Column("NAME", lambda it: fmt.cell(it["name"])),
-        Column("LABELS", lambda it: fmt.cell(it["labels"])),
-        Column("ONLY FOR", lambda it: fmt.cell(it["only_for"])),
+    columns: list[Column[JoinTokenView]] = [
+        Column("ID", lambda it: fmt.cell(it.id)),
+        Column("ROLE", lambda it: fmt.cell(it.role)),
+        Column("NAME", lambda it: fmt.cell(it.name)),
+        Column("LABELS", lambda it: fmt.cell(it.labels)),
+        Column("ONLY FOR", lambda it: fmt.cell(list(it.only_for))),
         Column("EPHEMERAL", _ephemeral),
-        Column("USES LEFT", lambda it: "unlimited" if it["reusable"] else str(it["uses_left"])),
-        Column("LAST USED BY", lambda it: fmt.cell(it["used_by"][:-4:-1])),
-        Column("CREATED BY", lambda it: fmt.cell(it["created_by"])),
-        Column("EXPIRES", lambda it: fmt.relative(it["expires_at"], now)),
+        Column("USES LEFT", lambda it: "unlimited" if it.reusable else str(it.uses_left)),
+        Column("LAST USED BY", lambda it: fmt.cell(it.used_by[:-4:-1])),
+        Column("CREATED BY", lambda it: fmt.cell(it.created_by)),
+        Column("EXPIRES", lambda it: fmt.relative(it.expires_at, now)),
     ]
-    print_table(columns, tokens, "There are no join tokens.")
+    print_table(columns, tokens.items, "There are no join tokens.")
 
 
-def _ephemeral(token: dict[str, Any]) -> str:
-    return fmt.span(token["ephemeral_seconds"]) if token["ephemeral_seconds"] else "-"
+def _ephemeral(token: JoinTokenView) -> str:
+    return fmt.span(token.ephemeral_seconds) if token.ephemeral_seconds else "-"
 
 
 async def revoke_join_token(client: Client, args: argparse.Namespace) -> None:
     # If the user passed a whole token, send only its ID, because URLs appear in logs.
     token_id = args.id.removeprefix("join_").partition(".")[0]
-    await client.delete(path_of("cluster", "join-tokens", token_id))
+    await client.call(REVOKE_JOIN_TOKEN, JoinTokenRef(id=token_id))
     if args.json:
         print_json({"id": token_id, "state": "revoked"})
     else:

@@ -12,15 +12,24 @@ from croncord.cli.parser import Verbs, add_verb, option_type
 from croncord.cli.progress import Progress, Steps
 from croncord.cli.runs.wait import OUTAGE_SECONDS
 from croncord.client.http import Client
-from croncord.client.wire import path_of
-from croncord.domain.health import named, voters_in
+from croncord.domain.health import named
 from croncord.errors import FieldError, Invalid, NotFound
+from croncord.operations.health_checks import voters_in
+from croncord.operations.nodes import (
+    DRAIN_NODE,
+    LIST_NODES,
+    UNDRAIN_NODE,
+    NodeRef,
+    NodesQuery,
+    NodeView,
+)
 from croncord.text.parsing import pairs_text, parse_pairs
 
 _MESSAGES: Final = {
     "drain": "Draining {}: no new runs start there, and runs in progress continue.",
     "undrain": "Undrained {}: new runs can start there again.",
 }
+_OPERATIONS: Final = {"drain": DRAIN_NODE, "undrain": UNDRAIN_NODE}
 _PAUSE_SECONDS: Final = 1.0
 
 
@@ -78,34 +87,34 @@ async def change_draining(client: Client, args: argparse.Namespace) -> None:
     if args.label is not None:
         await _change_labelled(client, args)
         return
-    node = await client.post(path_of("nodes", args.node, args.verb), repeatable=True)
+    reply = await client.call(_OPERATIONS[args.verb], NodeRef(name=args.node))
     if not args.json:
         echo(_MESSAGES[args.verb].format(fmt.cell(args.node)))
     if args.verb == "drain" and args.wait:
         await _wait_until_idle(client, {args.node})
     if args.json:
-        print_json(node)
+        print_json(reply.json)
 
 
 async def _change_labelled(client: Client, args: argparse.Namespace) -> None:
     labels = label_selector(args)
-    found = (await client.get(path_of("nodes"), {"label": labels}))["items"]
+    found = (await client.call(LIST_NODES, NodesQuery(label=labels))).value.items
     if not found:
         raise NotFound(
             f"no node has the label {labels}", hint="Run `croncord node list` to see the labels."
         )
     is_drain = args.verb == "drain"
-    others = [node for node in found if node["draining"] != is_drain]
+    others = [node for node in found if node.draining != is_drain]
     with Steps("Draining" if is_drain else "Undraining", len(others)) as steps:
         for node in others:
-            steps.step(node["name"])
-            await client.post(path_of("nodes", node["name"], args.verb), repeatable=True)
-    names = {node["name"] for node in found}
+            steps.step(node.name)
+            await client.call(_OPERATIONS[args.verb], NodeRef(name=node.name))
+    names = {node.name for node in found}
     if not args.json:
         machines = fmt.plural(len(found), "node")
         echo(_MESSAGES[args.verb].format(f"{machines} with {fmt.printable(labels)}"))
     if is_drain:
-        before = [node for node in found if node["draining"]]
+        before = [node for node in found if node.draining]
         if before:
             note(
                 f"Already draining: {_named(before)}. A later `node undrain` with the same --label will undrain these nodes too."
@@ -113,18 +122,18 @@ async def _change_labelled(client: Client, args: argparse.Namespace) -> None:
         await _warn_of_quorum_loss(client, names)
         if args.wait:
             await _wait_until_idle(client, names)
-    elif down := [node for node in found if node["state"] == "down"]:
+    elif down := [node for node in found if node.state == "down"]:
         note(f"Still down: {_named(down)}.")
     if args.json:
-        nodes = (await client.get(path_of("nodes")))["items"]
+        nodes = (await client.call(LIST_NODES, NodesQuery())).json["items"]
         print_json([node for node in nodes if node["name"] in names])
 
 
 async def _warn_of_quorum_loss(client: Client, names: set[str]) -> None:
     """Warn if the cluster would lose its quorum while all of these nodes are down."""
-    voters = voters_in({"nodes": (await client.get(path_of("nodes")))["items"]})
-    here = sum(node["name"] in names for node in voters)
-    left = sum(node["name"] not in names and node["state"] != "down" for node in voters)
+    voters = voters_in((await client.call(LIST_NODES, NodesQuery())).value.items)
+    here = sum(node.name in names for node in voters)
+    left = sum(node.name not in names and node.state != "down" for node in voters)
     if here and left <= len(voters) // 2:
         note(
             f"These nodes include {here} of {fmt.plural(len(voters), 'voter')}. "
@@ -137,10 +146,12 @@ async def _wait_until_idle(client: Client, names: set[str]) -> None:
     idle_polls, is_announced = 0, False
     with Progress("Waiting") as progress:
         while True:
-            nodes = (await client.get(path_of("nodes"), retry_unreachable_seconds=OUTAGE_SECONDS))[
-                "items"
+            reply = await client.call(
+                LIST_NODES, NodesQuery(), retry_unreachable_seconds=OUTAGE_SECONDS
+            )
+            busy = [
+                node for node in reply.value.items if node.name in names and _active_run_count(node)
             ]
-            busy = [node for node in nodes if node["name"] in names and _active_run_count(node)]
             idle_polls = 0 if busy else idle_polls + 1
             if idle_polls == 2:
                 break
@@ -155,10 +166,10 @@ async def _wait_until_idle(client: Client, names: set[str]) -> None:
     note("Drain complete: no active runs remain.")
 
 
-def _active_run_count(node: dict[str, Any]) -> int:
+def _active_run_count(node: NodeView) -> int:
     """Return the node's active run count. Release 0.1.0 reports only running runs."""
-    return int(node.get("open_runs", node["running_runs"]))
+    return node.open_runs or node.running_runs
 
 
-def _named(nodes: Sequence[dict[str, Any]]) -> str:
-    return named([fmt.cell(node["name"]) for node in nodes])
+def _named(nodes: Sequence[NodeView]) -> str:
+    return named([fmt.cell(node.name) for node in nodes])

@@ -18,11 +18,14 @@ from croncord.cli.own_service import own_service
 from croncord.cli.parser import Nouns, add_verb
 from croncord.client.connection import Connection, find_connection, is_this_machine, local_data_dir
 from croncord.client.http import Client
-from croncord.client.wire import path_of
 from croncord.config.last_failure import last_failure
 from croncord.domain.health import HealthCheck
 from croncord.errors import CronCordError
 from croncord.net.proxies import Proxy, bypass_hint
+from croncord.operations import ReadInput
+from croncord.operations.cluster import (
+    GET_CLUSTER,
+)
 from croncord.text.os_errors import os_error_text
 
 _CONNECT_SECONDS: Final = 3
@@ -64,7 +67,7 @@ async def _checks(
         return found
     async with Client(connection) as client:
         try:
-            cluster = await client.get(path_of("cluster"))
+            cluster = (await client.call(GET_CLUSTER, ReadInput())).value
             return [
                 *found,
                 *health_of(cluster).checks,

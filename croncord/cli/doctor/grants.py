@@ -8,6 +8,11 @@ from croncord.client.wire import path_of
 from croncord.domain.auth.credentials import ANY_USER
 from croncord.domain.health import HealthCheck
 from croncord.errors import CronCordError
+from croncord.operations.nodes import (
+    LIST_NODES,
+    NodesQuery,
+    NodeView,
+)
 
 Row = Mapping[str, Any]
 
@@ -20,13 +25,15 @@ async def grant_checks(client: Client) -> list[HealthCheck]:
             for kind in ("user", "token")
             for it in await client.items(path_of(f"{kind}s"))
         }
-        nodes = (await client.get(path_of("nodes")))["items"]
+        nodes = (await client.call(LIST_NODES, NodesQuery())).value.items
     except CronCordError:
         return []
     return list(_checks(holders, nodes))
 
 
-def _checks(holders: Mapping[str, Sequence[Row]], nodes: Sequence[Row]) -> Iterator[HealthCheck]:
+def _checks(
+    holders: Mapping[str, Sequence[Row]], nodes: Sequence[NodeView]
+) -> Iterator[HealthCheck]:
     grants = [
         (holder, grant)
         for holder, own in holders.items()
@@ -59,11 +66,11 @@ def _checks(holders: Mapping[str, Sequence[Row]], nodes: Sequence[Row]) -> Itera
         yield HealthCheck("grants", "ok", "no restricted grant allows root or the daemon's user")
 
 
-def _privileged_users(grant: Row, nodes: Sequence[Row]) -> list[str]:
+def _privileged_users(grant: Row, nodes: Sequence[NodeView]) -> list[str]:
     """Return the grant's users that are root, or the daemon's user on one of the grant's nodes."""
     privileged = {ANY_USER, "root"}
     for node in nodes:
-        labels = {f"{key}={value}" for key, value in node["labels"].items()}
+        labels = {f"{key}={value}" for key, value in node.labels.items()}
         if labels.issuperset(grant.get("run_on", ())):
-            privileged.add(node.get("daemon_user") or "root")
+            privileged.add(node.daemon_user or "root")
     return [user for user in grant.get("run_as", ()) if user in privileged]

@@ -3,41 +3,42 @@
 These setups work, so the results are warnings and do not affect the cluster's health.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Iterator, Sequence
+from typing import Final
 
 from croncord.client.http import Client
-from croncord.client.wire import path_of
 from croncord.domain.health import HealthCheck, named
 from croncord.errors import CronCordError
+from croncord.operations import ReadInput
+from croncord.operations.cluster import GET_NODE_KEYS, ClusterView, NodeKeysView
+from croncord.operations.nodes import NodeView
 
-Row = Mapping[str, Any]
 _KEYS: Final = "worker keys"
 
 
-async def worker_checks(client: Client, cluster: Row) -> list[HealthCheck]:
+async def worker_checks(client: Client, cluster: ClusterView) -> list[HealthCheck]:
     """Check the workers in a `GET /cluster` response; empty for an older release."""
     try:
-        policy = await client.get(path_of("cluster", "node-keys"), {"stale": "allow"})
+        policy = (await client.call(GET_NODE_KEYS, ReadInput(stale="allow"))).value
     except CronCordError:
         return []
-    workers = [node for node in cluster["nodes"] if node["role"] == "worker"]
-    checks = list(_key_checks(workers, policy, cluster["level"]["agreed"]))
+    workers = [node for node in cluster.nodes if node.role == "worker"]
+    checks = list(_key_checks(workers, policy, cluster.level.agreed))
     if workers and not checks:
         message = "every worker has its own key, and none has the cluster secret"
         checks = [HealthCheck(_KEYS, "ok", message)]
-    if waiting := [it["name"] for it in workers if it.get("requested_labels") is not None]:
+    if waiting := [it.name for it in workers if it.requested_labels is not None]:
         message = f"changed labels wait for acceptance: {named(waiting)}"
         advice = f"Review and accept them: croncord node accept {waiting[0]}"
         checks.append(HealthCheck("worker labels", "warning", message, advice))
     return checks
 
 
-def _key_checks(workers: Sequence[Row], policy: Row, level: int) -> Iterator[HealthCheck]:
-    without_key = [it["name"] for it in workers if it.get("credential") != "key"]
-    holders = [
-        it["name"] for it in workers if it.get("credential") == "key" and it["has_cluster_secret"]
-    ]
+def _key_checks(
+    workers: Sequence[NodeView], policy: NodeKeysView, level: int
+) -> Iterator[HealthCheck]:
+    without_key = [it.name for it in workers if it.credential != "key"]
+    holders = [it.name for it in workers if it.credential == "key" and it.has_cluster_secret]
     if without_key:
         yield _warning(
             f"these workers have no key and use the cluster secret: {named(without_key)}",
@@ -50,15 +51,15 @@ def _key_checks(workers: Sequence[Row], policy: Row, level: int) -> Iterator[Hea
             f"these workers have a key but can still read the cluster secret: {named(holders)}",
             "On each of them, remove the secret settings and their files, then restart the worker.",
         )
-    if policy["need_reseal"]:
+    if policy.need_reseal:
         yield _warning(
             "the keys of these workers are encrypted with another cluster secret: "
-            f"{named(policy['need_reseal'])}",
+            f"{named(policy.need_reseal)}",
             "Before the members stop accepting the old cluster secret: croncord secret reseal",
         )
-    if not policy["secret_exposed"]:
+    if not policy.secret_exposed:
         return
-    if not policy["required"] and not without_key:
+    if not policy.required and not without_key:
         yield _warning(
             "workers can still join and connect with the cluster secret",
             "Once new workers join with join tokens: croncord cluster require-node-keys",

@@ -13,10 +13,10 @@ from croncord.cli.output import echo, note, print_fields, print_json
 from croncord.cli.parser import Verbs, add_verb
 from croncord.cli.progress import Progress
 from croncord.client.http import Client
-from croncord.client.wire import path_of
 from croncord.domain.backup_format import BackupReader, Header
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.errors import ConfigError, Conflict
+from croncord.features.backups.operations import BACK_UP, BackupOrder
 
 _QUIET_SECONDS: Final = 300
 """The stream can stall while the node fetches logs from other nodes."""
@@ -48,15 +48,15 @@ async def take_backup(client: Client, args: argparse.Namespace) -> None:
     path: Path = args.file
     reader = BackupReader("the backup received from the node")
     size = 0
-    body = {"ledger": args.ledger or args.output, "output": args.output}
+    order = BackupOrder(ledger=args.ledger or args.output, output=args.output)
     with _atomic_write(path, replace=args.force) as file, Progress("backup") as progress:
         async with client.stream(
-            path_of("cluster", "backup"),
+            BACK_UP.path,
             {},
             headers={},
             quiet_seconds=_QUIET_SECONDS,
-            method="POST",
-            body=body,
+            method=BACK_UP.method,
+            body=order,
         ) as pieces:
             async for piece in pieces:
                 for _frame in reader.feed(piece):

@@ -18,9 +18,9 @@ from croncord import __version__
 from croncord.domain.audit.entry import AuditEntry, AuditFilter
 from croncord.domain.audit.hash_chain import ChainHead
 from croncord.domain.backup_format import BackupWriter, Header, Kind, OutputPiece
-from croncord.domain.model import Value
 from croncord.domain.runs.record import FILES_FROM, Run, milliseconds
 from croncord.errors import CronCordError
+from croncord.features.backups.operations import BackupOrder
 from croncord.protocol.ports import LogKey, Peers, RunFilter
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
@@ -31,26 +31,6 @@ ROWS_AT_ONCE = 200
 _ENTRIES_PER_FRAME = 500
 _FRAME_BYTES = 256 * 1024
 _log = logging.getLogger(__name__)
-
-
-class BackupOrder(Value, frozen=True, kw_only=True):
-    """Backup options.
-
-    A backup always contains the replicated state. `ledger` adds the run history and the audit log.
-    `output` also adds run logs and artifacts, and implies `ledger`.
-    """
-
-    ledger: bool = False
-    """Include the run history and the audit log."""
-    output: bool = False
-    """Include logs and artifacts. Implies `ledger`, which is needed to find them."""
-
-    @property
-    def contents(self) -> str:
-        """What the backup contains, for the audit log."""
-        if self.output:
-            return "state, run history, audit log, logs and artifacts"
-        return "state, run history and audit log" if self.ledger else "state"
 
 
 class BackupService:

@@ -8,9 +8,13 @@ from urllib.parse import urlencode
 
 from aiohttp import web
 
-from croncord.domain.health import voters_in
+from croncord.domain.fields import read_fields
+from croncord.domain.model import Freeze
 from croncord.errors import FieldError, Invalid
+from croncord.features.drills.operations import NodeFreeze
 from croncord.features.drills.service import DrillService
+from croncord.operations import Input, ReadInput
+from croncord.operations.health_checks import voters_in
 from croncord.web import auth
 from croncord.web.format import instant
 from croncord.web.forms import form_of
@@ -57,8 +61,8 @@ class DrillPage:
         caller.require("admin")
         services = self._frame.services
         start = _start(request.query.get("since", ""))
-        cluster = await services.cluster.show(caller, stale=True)
-        voters = [node["name"] for node in voters_in(cluster)]
+        cluster = await services.cluster.show(caller, ReadInput(stale="allow"))
+        voters = [node.name for node in voters_in(cluster.nodes)]
         context: dict[str, Any] = {
             "cluster": cluster,
             "voters": voters,
@@ -82,7 +86,7 @@ class DrillPage:
     async def begin(self, request: web.Request) -> web.Response:
         """Transfer leadership and redirect to the report."""
         report = await self._report(request)
-        await self._frame.services.cluster.transfer_leader(auth.caller(request))
+        await self._frame.services.cluster.transfer_leader(auth.caller(request), Input())
         return see_other(report)
 
     async def freeze(self, request: web.Request) -> web.Response:
@@ -92,16 +96,17 @@ class DrillPage:
         if not seconds.isdecimal() or len(seconds) > 4:
             raise Invalid([FieldError("seconds", f"{seconds[:64]!r} is not a number")])
         report = await self._report(request)
-        done = await self._frame.services.get(DrillService).freeze(
-            auth.caller(request), node, {"seconds": int(seconds)}
-        )
-        return see_other(f"{report}&{urlencode({'frozen': node, 'seconds': done['seconds']})}")
+        caller = auth.caller(request)
+        caller.require("admin")
+        given = NodeFreeze(name=node, body=read_fields(Freeze, {"seconds": int(seconds)}))
+        done = await self._frame.services.get(DrillService).freeze(caller, given)
+        return see_other(f"{report}&{urlencode({'frozen': node, 'seconds': done.seconds})}")
 
     async def _report(self, request: web.Request) -> str:
         """Return the URL of the report for a drill that starts now."""
         services = self._frame.services
-        before = await services.cluster.show(auth.caller(request), stale=True)
-        where = {"from": before["leader"] or "", "term": before["term"]}
+        before = await services.cluster.show(auth.caller(request), ReadInput(stale="allow"))
+        where = {"from": before.leader or "", "term": str(before.term)}
         return address("/cluster/drill", {}, since=utc_now_text(services.clock.now()), **where)
 
 

@@ -3,12 +3,12 @@
 from collections.abc import Awaitable, Callable
 from functools import partial
 
-from croncord.domain.fields import read_fields
-from croncord.domain.model import Freeze, FreezeOrder
+from croncord.domain.model import FreezeOrder
 from croncord.errors import Conflict, NotFound, Unreachable
-from croncord.operations import Json
+from croncord.features.drills.operations import FREEZE_NODE, Frozen, NodeFreeze
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
+from croncord.service.implements import implements
 from croncord.state.commands import FreezeNode
 from croncord.state.worker_orders import is_worker
 
@@ -22,13 +22,14 @@ class DrillService:
         self._peers = services.peers
         self._freeze = services.freeze
 
-    async def freeze(self, caller: Caller, name: str, fields: Json) -> Json:
+    @implements(FREEZE_NODE)
+    async def freeze(self, caller: Caller, given: NodeFreeze) -> Frozen:
         """Freeze a node for a few seconds; it resumes automatically.
 
         Raises NotFound, Unreachable, and Conflict if the node is down or quorum would be lost.
         """
         caller.require("admin")
-        order = FreezeOrder(seconds=read_fields(Freeze, fields).seconds, by=caller.name)
+        name, order = given.name, FreezeOrder(seconds=given.body.seconds, by=caller.name)
         state = await self._state_client.read()
         node = state.nodes.get(name)
         if node is None:
@@ -48,7 +49,7 @@ class DrillService:
             lambda at: FreezeNode(at=at, by=caller.name, name=name, seconds=order.seconds)
         )
         await freeze(order)
-        return {"node": name, "seconds": order.seconds}
+        return Frozen(node=name, seconds=order.seconds)
 
     def _freezer_for(self, name: str, http: str) -> Callable[[FreezeOrder], Awaitable[None]]:
         """Return the function that freezes the node. Raises Unreachable."""

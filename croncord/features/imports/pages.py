@@ -106,7 +106,7 @@ class ImportPage:
                 ("", "Detect automatically"),
                 *((key, cron.name) for key, cron in CRONS.items()),
             ],
-            "nodes": [(node["name"], node["name"]) for node in nodes],
+            "nodes": [(node.name, node.name) for node in nodes],
             "zones": zone_names(),
             "jobs_max": JOBS_MAX,
         }

@@ -79,7 +79,7 @@ class LogSearch:
         nodes = await self._frame.services.cluster.nodes(stale=True)
         context = {
             "q": query.get("q", ""),
-            "nodes": [node["name"] for node in nodes],
+            "nodes": [node.name for node in nodes],
             "streams": _STREAMS,
             "scopes": await self._scopes(caller, query),
             "error": error,

@@ -5,106 +5,42 @@ import shlex
 from collections.abc import Callable, Iterator
 from datetime import datetime, timedelta
 from itertools import count
-from typing import Annotated, Final
+from typing import Final
 from urllib.parse import urlsplit
 
 import msgspec
 
-from croncord.domain.fields import read_fields, write_fields
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.validation import name_errors
 from croncord.domain.model import (
     JoinToken,
-    Label,
-    Name,
     Node,
-    NodeRole,
-    PositiveSeconds,
-    Seconds,
-    Value,
 )
 from croncord.errors import FieldError, Invalid, NotFound
 from croncord.net.addresses import is_loopback, split_address
-from croncord.operations import Json, Time, View
+from croncord.operations import Input
+from croncord.operations.join_tokens import (
+    CREATE_JOIN_TOKEN,
+    LIST_JOIN_TOKENS,
+    REVOKE_JOIN_TOKEN,
+    JoinTokenAnswer,
+    JoinTokenCreation,
+    JoinTokenList,
+    JoinTokenRef,
+    JoinTokenView,
+    NewJoinToken,
+)
 from croncord.protocol.join import Invitations, ca_fingerprint
 from croncord.service.auth.rbac import Caller
 from croncord.service.cluster.admission import host_of, inviting
-from croncord.service.schemas import Rows
+from croncord.service.implements import implements
 from croncord.service.state_client import StateClient
 from croncord.state.commands import PutJoinToken, RevokeJoinToken
 from croncord.state.worker_orders import members_of
 
-EXPIRES_SECONDS: Final = 3600
 EXPIRES_SECONDS_MAX: Final = 7 * 86400
 """For a token that is not reusable."""
-USES_MAX: Final = 100
 URLS_SHOWN: Final = 3
-
-Tags = Annotated[tuple[Label, ...], msgspec.Meta(max_length=100)]
-
-
-class NewJoinToken(Value, frozen=True, kw_only=True):
-    """Request to create a join token, which lets new nodes join the cluster.
-
-    `name` is a node name, or a pattern with one `*`; only a token with the exact name can replace an
-    existing node. The nodes get `labels`, and run only jobs with one of the tags in `only_for`. A
-    `reusable` token admits any number of workers, and can be valid for a year instead of 7 days. With
-    `ephemeral_seconds`, a worker is removed when it shuts down or has been down for that long.
-    `labels`, `reusable` and `ephemeral_seconds` imply the `worker` role.
-    """
-
-    expires_seconds: PositiveSeconds = EXPIRES_SECONDS
-    uses: Annotated[int, msgspec.Meta(ge=1, le=USES_MAX)] = 1
-    role: NodeRole = "auto"
-    name: Name | None = None
-    labels: Annotated[dict[Label, Label], msgspec.Meta(max_length=100)] = {}  # noqa: RUF012  # a struct
-    only_for: Tags = ()
-    reusable: bool = False
-    ephemeral_seconds: Seconds = 0
-
-    @property
-    def is_for_workers(self) -> bool:
-        """Whether it sets something that applies only to workers."""
-        return bool(self.labels or self.reusable or self.ephemeral_seconds)
-
-
-class JoinTokenView(View, frozen=True, kw_only=True):
-    """A join token that has not expired, without its value.
-
-    `uses_left` is null for a reusable token. `used_by` names the last 100 nodes that it admitted.
-    """
-
-    id: str
-    role: NodeRole
-    name: str | None
-    labels: dict[str, str]
-    only_for: tuple[str, ...]
-    reusable: bool
-    ephemeral_seconds: int
-    uses_left: int | None
-    used_by: list[str]
-    created_by: str
-    created_at: Time
-    expires_at: Time
-
-
-class JoinTokenAnswer(JoinTokenView, frozen=True, kw_only=True):
-    """A new join token, which is shown only once.
-
-    `join_command` sets up the new host as a systemd service; it is empty if the members listen on
-    loopback only. `command` runs the new node in the foreground instead, and `settings` is the
-    equivalent configuration file. `pins_ca` is true in a cluster with automatic TLS, where the token
-    contains the fingerprint of the CA. `uses` is the number of nodes that can join, unless the token
-    is reusable.
-    """
-
-    token: str
-    uses: int
-    pins_ca: bool
-    join_command: str
-    command: str
-    settings: str
-    """Empty if the members listen on loopback only."""
 
 
 def token_view(token: JoinToken) -> JoinTokenView:
@@ -143,10 +79,11 @@ class JoinTokenService:
         self._authority = authority
         self._tls_auto = tls_auto
 
-    async def create(self, caller: Caller, fields: Json) -> Json:
+    @implements(CREATE_JOIN_TOKEN)
+    async def create(self, caller: Caller, given: JoinTokenCreation) -> JoinTokenAnswer:
         """Create a join token. Only this response contains its value. Raises Invalid."""
         caller.require("admin")
-        wanted = read_fields(NewJoinToken, fields)
+        wanted = given.body
         if errors := list(_errors(wanted)):
             raise Invalid(errors)
         drawn = inviting(self._invitations).make()
@@ -171,7 +108,7 @@ class JoinTokenService:
         token: JoinToken = await self._state_client.propose(command, draws_secret=True)
         pins_ca = self._tls_auto and bool(self._authority())
         value = f"{drawn.token}.{ca_fingerprint(self._authority())}" if pins_ca else drawn.token
-        created = JoinTokenAnswer(
+        return JoinTokenAnswer(
             **msgspec.structs.asdict(token_view(token)),
             token=value,
             pins_ca=pins_ca,
@@ -180,57 +117,56 @@ class JoinTokenService:
             command=self._command(value, token),
             settings=self._settings(value, token),
         )
-        answer: Json = write_fields(created)
-        return answer
 
-    async def unexpired(self, caller: Caller) -> Rows:
+    @implements(LIST_JOIN_TOKENS)
+    async def unexpired(self, caller: Caller, _given: Input) -> JoinTokenList:
         """Return the tokens that have not expired, newest first."""
         caller.require("admin")
         state, now = await self._state_client.read(), self._state_client.now()
         tokens = [token for token in state.join_tokens.values() if token.expires_at > now]
         tokens.sort(key=lambda token: (token.created_at, token.id), reverse=True)
-        rows: Rows = write_fields([token_view(token) for token in tokens])
-        return rows
+        return JoinTokenList(items=[token_view(token) for token in tokens])
 
-    async def revoke(self, caller: Caller, token_id: str) -> None:
+    @implements(REVOKE_JOIN_TOKEN)
+    async def revoke(self, caller: Caller, given: JoinTokenRef) -> None:
         """Delete a token. The nodes that it admitted stay. Raises NotFound."""
         caller.require("admin")
-        if token_id not in (await self._state_client.read()).join_tokens:
+        if given.id not in (await self._state_client.read()).join_tokens:
             # The id is not repeated: it could be a whole token that was pasted by mistake.
             raise NotFound(
                 "no such join token", hint="List their IDs with `croncord cluster join-tokens`."
             )
         await self._state_client.propose(
-            lambda at: RevokeJoinToken(at=at, by=caller.name, token_id=token_id)
+            lambda at: RevokeJoinToken(at=at, by=caller.name, token_id=given.id)
         )
 
     def _join_command(self, value: str, token: JoinToken) -> str:
         if self._is_on_one_machine():
             return ""
-        words = ["croncord", "join", *self._urls(), "--token", value]
+        arguments = ["croncord", "join", *self._urls(), "--token", value]
         if self._needs_certificate(token):
-            words += ["--tls-cert", "cert.pem", "--tls-key", "key.pem"]
+            arguments += ["--tls-cert", "cert.pem", "--tls-key", "key.pem"]
         if token.role != "auto":
-            words += ["--role", token.role]
+            arguments += ["--role", token.role]
         if name := _exact_name(token):
-            words += ["--name", name]
-        return shlex.join(words)
+            arguments += ["--name", name]
+        return shlex.join(arguments)
 
     def _command(self, value: str, token: JoinToken) -> str:
-        words = ["croncord", "serve"]
+        arguments = ["croncord", "serve"]
         for url in self._urls():
-            words += ["--join", url]
+            arguments += ["--join", url]
         if self._needs_certificate(token):
-            words += ["--tls-cert", "cert.pem", "--tls-key", "key.pem"]
+            arguments += ["--tls-cert", "cert.pem", "--tls-key", "key.pem"]
         if token.role == "worker":
-            words += ["--role", "worker"]
+            arguments += ["--role", "worker"]
         elif self._tls_auto:
-            words.append("--tls-auto")
+            arguments.append("--tls-auto")
         if self._is_on_one_machine():
-            words += self._options_beside_members(token)
+            arguments += self._options_beside_members(token)
         elif name := _exact_name(token):
-            words += ["--name", name]
-        return f"CRONCORD_JOIN_TOKEN={value} {shlex.join(words)}"
+            arguments += ["--name", name]
+        return f"CRONCORD_JOIN_TOKEN={value} {shlex.join(arguments)}"
 
     def _settings(self, value: str, token: JoinToken) -> str:
         if self._is_on_one_machine():

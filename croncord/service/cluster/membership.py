@@ -11,7 +11,12 @@ from croncord.errors import (
     NotFound,
     NotReady,
 )
+from croncord.operations.nodes import (
+    REMOVE_NODE,
+    NodeRemoval,
+)
 from croncord.service.auth.rbac import Caller
+from croncord.service.implements import implements
 from croncord.service.state_client import StateClient
 from croncord.state.commands import PutNode, RemoveNode
 from croncord.state.worker_orders import is_worker
@@ -27,9 +32,8 @@ class MembershipService:
         self._state_client = state_client
         self._name = name
 
-    async def remove(
-        self, caller: Caller, name: str, *, force: bool = False, revoke_token: bool = False
-    ) -> None:
+    @implements(REMOVE_NODE)
+    async def remove(self, caller: Caller, given: NodeRemoval) -> None:
         """Remove a node permanently, and wait until it is no longer a voter.
 
         Raises NotFound; Conflict if it has active runs or quorum would be lost; and NotReady if the
@@ -37,7 +41,7 @@ class MembershipService:
         """
         caller.require("admin")
         state = await self._state_client.read()
-        replica = self._state_client.replica
+        name, replica = given.name, self._state_client.replica
         if name not in state.nodes and name not in replica.status().members:
             hint = "List nodes with `croncord node list`."
             if any(removed.name == name for removed in state.removed.values()):
@@ -50,7 +54,11 @@ class MembershipService:
         if name in state.nodes:
             await self._state_client.propose(
                 lambda at: RemoveNode(
-                    at=at, by=caller.name, name=name, force=force, revokes_token=revoke_token
+                    at=at,
+                    by=caller.name,
+                    name=name,
+                    force=given.force,
+                    revokes_token=given.revoke_token,
                 )
             )
         clock = self._state_client.clock

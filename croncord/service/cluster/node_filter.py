@@ -1,14 +1,11 @@
 """Filter for the node list. Pure."""
 
 from collections.abc import Iterable
-from typing import Final, Literal, NamedTuple
+from typing import Final, NamedTuple
 
 from croncord.errors import FieldError, Invalid
-from croncord.service.cluster.node_views import NodeView
+from croncord.operations.nodes import NodeView
 from croncord.text.parsing import parse_pairs
-
-NodeState = Literal["up", "down", "draining", "joining"]
-CurrentRole = Literal["leader", "follower", "observer", "worker"]
 
 
 class NodeFilter(NamedTuple):

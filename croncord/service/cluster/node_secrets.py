@@ -1,39 +1,24 @@
 """Reports which secrets a node has received, before or after its removal."""
 
 from collections.abc import Callable, Sequence
-from typing import Literal
 
-from croncord.domain.fields import write_fields
 from croncord.domain.model import RemovedNode
 from croncord.errors import NotFound
-from croncord.operations import Json, Time, View
+from croncord.operations.nodes import (
+    LIST_NODE_SECRETS,
+    KnownClusterSecret,
+    NodeRef,
+    NodeSecretsView,
+)
 from croncord.protocol.ports import Vault
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
-from croncord.service.cluster.join_tokens import JoinTokenView, token_view
+from croncord.service.cluster.join_tokens import token_view
+from croncord.service.implements import implements
 from croncord.service.schemas import iso
 from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
 from croncord.state.workers_apply import removal_record, worker_policy
-
-KnownClusterSecret = Literal["current", "previous", "never"]
-
-
-class NodeSecretsView(View, frozen=True, kw_only=True):
-    """The secrets that an attacker who controls a node could know, and what to do about them.
-
-    `cluster_secret` says which cluster secret the node has had. With `current`, it can decrypt every
-    secret, and `secrets` lists them all. Otherwise `secrets` lists those of the runs that were assigned
-    to it. `join_token` is the token that admitted the node, if that token can still admit nodes.
-    `removed_at` is null for a node that is in the cluster.
-    """
-
-    name: str
-    removed_at: Time | None
-    cluster_secret: KnownClusterSecret
-    secrets: list[str]
-    join_token: JoinTokenView | None
-    next_steps: list[str]
 
 
 class NodeSecretsService:
@@ -49,11 +34,12 @@ class NodeSecretsService:
         self._vault = vault
         self._node_reports = node_reports
 
-    async def of(self, caller: Caller, name: str) -> Json:
+    @implements(LIST_NODE_SECRETS)
+    async def of(self, caller: Caller, given: NodeRef) -> NodeSecretsView:
         """Return the secrets of a current or removed node. Raises NotFound."""
         caller.require("admin")
         state, now = await self._state_client.read(), self._state_client.now()
-        node = state.nodes.get(name)
+        name, node = given.name, state.nodes.get(given.name)
         records = [record for record in state.removed.values() if record.name == name]
         if node is not None:
             records.append(removal_record(state, node, now, caller.name))
@@ -73,7 +59,7 @@ class NodeSecretsService:
         token = state.join_tokens.get(latest.join_token)
         if token is not None and (token.expires_at <= now or not token.uses_left):
             token = None
-        view = NodeSecretsView(
+        return NodeSecretsView(
             name=name,
             removed_at=iso(None if node else latest.at),
             cluster_secret=known,
@@ -81,8 +67,6 @@ class NodeSecretsService:
             join_token=token_view(token) if token else None,
             next_steps=_next_steps(known, secrets, token.id if token else ""),
         )
-        answer: Json = write_fields(view)
-        return answer
 
     def _known_cluster_secret(
         self, state: ClusterState, records: Sequence[RemovedNode]

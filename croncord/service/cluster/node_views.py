@@ -6,14 +6,18 @@ counts as up if this node or the leader can reach it. Otherwise the view gives t
 
 from collections.abc import Callable, Mapping, Sequence
 from datetime import timedelta
-from typing import Literal
 
 from croncord.clock import to_milliseconds
-from croncord.domain.health import HealthCheck
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Node
 from croncord.domain.runs.lifecycle import RunState
-from croncord.operations import Time, View
+from croncord.operations.cluster import (
+    Elsewhere,
+)
+from croncord.operations.nodes import (
+    NodeView,
+    Space,
+)
 from croncord.protocol.peer_status import PeerAnswer
 from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.service.schemas import iso
@@ -24,86 +28,6 @@ from croncord.state.workers_apply import identity_of
 
 SILENT_SECONDS = 5.0
 """Nodes report about once a second. The leader marks a node down after the same timeout."""
-
-
-class Space(View, frozen=True, kw_only=True):
-    """Used and total bytes of memory or disk space."""
-
-    used_bytes: int
-    total_bytes: int
-
-
-class NodeView(View, frozen=True, kw_only=True):
-    """A node's configuration, status and latest resource usage.
-
-    Values that the node has never reported are null. So are `credential`, `key_issued_at` and
-    `has_cluster_secret` for a member. `requested_labels` are changed labels of a worker that wait for
-    acceptance. If `only_for` is not empty, the node runs only jobs with one of those tags.
-    """
-
-    name: str
-    state: str
-    """`up`, `down`, `draining`, or `joining` until it has caught up and is a full member."""
-    draining: bool
-    """Whether it is drained; also set while it is down."""
-    problem: str | None
-    """Why the responding node or the leader cannot reach it; null if it is reachable."""
-    role: str
-    """`leader`, `follower`, `observer`, or `worker` for one that only runs jobs."""
-    http: str
-    raft: str
-    labels: dict[str, str]
-    version: str
-    tzdata: str
-    max_runs: int
-    joined_at: Time
-    changed_at: Time
-    last_seen: Time | None
-    clock_offset_ms: int | None
-    cpu_percent: float | None
-    load_1m: float | None
-    memory: Space | None
-    disk: Space | None
-    uptime_seconds: float | None
-    running_runs: int
-    open_runs: int
-    """Number of assigned runs: running or about to start."""
-    applied_index: int | None
-    behind_seconds: float | None
-    """Replication lag: the age of the oldest entry that the node has not applied."""
-    holds_cpu: bool | None
-    """Whether it can enforce `limits.cpu_percent`."""
-    groups_lack: str | None
-    """Why its runs have no cgroup, or one that cannot enforce all limits; empty if there is no
-    problem."""
-    daemon_user: str | None
-    """The Unix user that its daemon runs as; null if it has not reported one."""
-    checks: tuple[HealthCheck, ...]
-    """The results of the node's own health checks."""
-    certificate_expires_at: Time | None
-    """Expiry of its TLS certificate; null without one."""
-    log_level: str | None
-    """The daemon log level override; null if the configured log level applies."""
-    log_level_until: Time | None
-    """When the override expires; null if it does not."""
-    credential: Literal["key", "cluster_secret"] | None
-    key_issued_at: Time | None
-    has_cluster_secret: bool | None
-    requested_labels: dict[str, str] | None
-    only_for: tuple[str, ...]
-    ephemeral_seconds: int
-    runs_jobs: bool
-
-
-class Elsewhere(View, frozen=True, kw_only=True):
-    """Present when the responding node cannot reach a leader but another node can.
-
-    `node` is that other node, and `leader` is the leader it reports.
-    """
-
-    node: str
-    leader: str | None
-    """Null if that node does not report the name."""
 
 
 class NodeWatch:

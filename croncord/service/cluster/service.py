@@ -5,28 +5,60 @@ import hashlib
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime, timedelta
 from itertools import islice, takewhile
-from typing import Literal
+from typing import NamedTuple
+
+import msgspec
 
 from croncord import __version__
-from croncord.domain.fields import write_fields
-from croncord.domain.health import LAG_WARNING_SECONDS, Health, judge
+from croncord.domain.health import Health
 from croncord.domain.jobs.scheduled_times import undecided_ticks
-from croncord.domain.model import Job, LogLevel, PositiveSeconds, Value
+from croncord.domain.model import Job
 from croncord.domain.notifications.delay_alert import WINDOW_MINUTES
 from croncord.errors import Conflict, FieldError, Invalid, NoLeader, NotFound, ScheduleError
-from croncord.operations import Json, Time, View
+from croncord.operations import Input, ReadInput
+from croncord.operations.cluster import (
+    GET_CLUSTER,
+    GET_LABEL_LIMITS,
+    PAUSE_CLUSTER,
+    RESUME_CLUSTER,
+    SET_LABEL_LIMITS,
+    TRANSFER_LEADER,
+    CatchUp,
+    ClusterDelay,
+    ClusterFacts,
+    ClusterView,
+    LabelLimits,
+    LabelLimitsChange,
+    Leader,
+    Paused,
+)
+from croncord.operations.health_checks import LAG_WARNING_SECONDS, judge
+from croncord.operations.nodes import (
+    DRAIN_NODE,
+    GET_NODE,
+    LIST_NODES,
+    SET_LOG_LEVEL,
+    UNDRAIN_NODE,
+    LogLevelChange,
+    NodeList,
+    NodeQuery,
+    NodeRef,
+    NodesQuery,
+    NodeView,
+)
 from croncord.protocol.peer_status import PeerAnswer, PeerStatus
 from croncord.protocol.ports import Peers
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_job_id, visible_job_ids
-from croncord.service.cluster.feature_level import LevelView, level_view
+from croncord.service.cluster.feature_level import level_view
 from croncord.service.cluster.node_filter import ALL_NODES, NodeFilter
-from croncord.service.cluster.node_views import Elsewhere, NodeView, NodeWatch
-from croncord.service.jobs.attention import FailingJobs, TroubledJob
+from croncord.service.cluster.node_views import NodeWatch
+from croncord.service.implements import implements
+from croncord.service.jobs.attention import FailingJobs
 from croncord.service.lookup import open_runs_of
-from croncord.service.runs.overdue import StrandedRun, stranded_runs
-from croncord.service.schemas import Rows, iso
+from croncord.service.runs.overdue import stranded_runs
+from croncord.service.schemas import iso
 from croncord.service.state_client import StateClient
 from croncord.state.commands import DrainNode, PauseCluster, SetLabelLimits, SetLogLevel
 from croncord.state.port import ReplicaStatus
@@ -37,25 +69,6 @@ LATE_SECONDS = 30
 _JOBS_MAX = 100
 _DRAIN_BATCH_SIZE = 32
 _TICKS_MAX = 1000
-
-
-class CatchUp(View, frozen=True, kw_only=True):
-    """A job that is behind schedule.
-
-    It has overdue scheduled runs that the leader has not processed, or catch-up runs that have not
-    started.
-    """
-
-    job: str
-    job_id: str
-    oldest: Time | None
-    """The first undecided tick; None if there is none."""
-    undecided: int
-    """Number of overdue undecided ticks, counted up to 1000."""
-    launches: int
-    """How many of those the misfire policy would currently run."""
-    waiting: int
-    """Number of queued catch-up runs."""
 
 
 def backlog(state: ClusterState, now: datetime) -> list[CatchUp]:
@@ -101,27 +114,6 @@ LAG_MAX = 1000
 LABEL_LIMIT_MAX = 1_000_000
 
 
-class WantedLogLevel(Value, frozen=True, kw_only=True):
-    """Request to change a node's daemon log level.
-
-    `default` restores the configured log level. Without `for_seconds`, the change lasts until you
-    change it again.
-    """
-
-    level: LogLevel | Literal["default"]
-    for_seconds: PositiveSeconds | None = None
-
-
-class ClusterDelay(View, frozen=True, kw_only=True):
-    """How often the cluster itself has recently delayed or skipped scheduled runs."""
-
-    minutes: int
-    """In how many of the last `window_minutes` that happened."""
-    window_minutes: int
-    alerted_at: Time | None
-    """When the alert was raised; null without an open alert."""
-
-
 def cluster_delay(state: ClusterState, now: datetime) -> ClusterDelay:
     delays = state.cluster_delays
     return ClusterDelay(
@@ -131,48 +123,19 @@ def cluster_delay(state: ClusterState, now: datetime) -> ClusterDelay:
     )
 
 
-class ClusterFacts(View, frozen=True, kw_only=True):
-    """Cluster status as seen by this node."""
+class Freshness(NamedTuple):
+    """The leader that this node knows, and the age of its local state."""
 
-    cluster_id: str
     node: str
-    """The responding node."""
     leader: str | None
-    term: int
-    commit_index: int
-    applied_index: int
-    quorum: bool
-    """Whether a quorum is currently reachable."""
-    voters: int
-    majority: int
-    survives: int
-    """How many voters can fail without losing quorum."""
-    paused: bool
-    jobs: int
-    open_runs: int
-    digest: str
-    """Equal on nodes that applied the same index."""
-    catch_up: list[CatchUp]
-    """Jobs that are behind schedule after an outage."""
-    troubled_jobs: list[TroubledJob]
-    """Up to 100 jobs that failed in the last 24 hours and have not succeeded since."""
-    stranded_runs: list[StrandedRun]
-    """Overdue runs that no node can take or that their node does not start, a hundred at most."""
-    delay: ClusterDelay
-    nodes: list[NodeView]
-    version: str
-    level: LevelView
-    elsewhere: Elsewhere | None
-    """Set if the responding node cannot reach a leader but another node can."""
-    refusal: str
-    """Why the responding node cannot write Raft log entries and does not participate; otherwise
-    empty."""
+    has_leader: bool
+    stale_seconds: float
 
 
-class ClusterView(ClusterFacts, frozen=True, kw_only=True):
-    """Cluster status and health, as seen by the node that handled the request."""
-
-    health: Health
+class Peer(NamedTuple):
+    name: str
+    http: str
+    up: bool
 
 
 class ClusterService:
@@ -192,18 +155,19 @@ class ClusterService:
         self._peers = peers
         self._node_reports = node_reports
         self._watch = NodeWatch(state_client, name, node_reports, answers)
-        self.troubles = FailingJobs(state_client)
+        self.failing_jobs = FailingJobs(state_client)
 
-    async def show(self, caller: Caller, *, stale: bool = False) -> Json:
+    @implements(GET_CLUSTER)
+    async def show(self, caller: Caller, given: ReadInput) -> ClusterView:
         """Return the cluster status, with all nodes and the health checks."""
         caller.require("viewer")
-        await self._state_client.read(stale=stale)
-        facts: Json = write_fields(self._facts(caller))
-        return facts | {"health": write_fields(judge(facts))}
+        await self._state_client.read(stale=bool(given.stale))
+        facts = self._facts(caller)
+        return ClusterView(**msgspec.structs.asdict(facts), health=judge(facts))
 
     def health(self, caller: Caller | None = None) -> Health:
         """Return the cluster health visible to the caller (None sees all). Does not block."""
-        return judge(write_fields(self._facts(caller)))
+        return judge(self._facts(caller))
 
     def _facts(self, caller: Caller | None) -> ClusterFacts:
         state = self._state_client.state
@@ -231,7 +195,7 @@ class ClusterService:
                 for job in backlog(state, self._state_client.now())
                 if caller is None or sees_job_id(state, caller, job.job_id)
             ],
-            troubled_jobs=self.troubles.of(caller),
+            troubled_jobs=self.failing_jobs.of(caller),
             stranded_runs=stranded_runs(self._state_client, caller, self._node_reports()),
             delay=cluster_delay(state, self._state_client.now()),
             nodes=self._watch.views(),
@@ -241,26 +205,36 @@ class ClusterService:
             refusal=status.refusal,
         )
 
-    async def nodes(self, wanted: NodeFilter = ALL_NODES, *, stale: bool = False) -> Rows:
+    async def nodes(self, wanted: NodeFilter = ALL_NODES, *, stale: bool = False) -> list[NodeView]:
         """Return the matching nodes, sorted by name. Raises Invalid."""
         await self._state_client.read(stale=stale)
-        nodes: Rows = write_fields(wanted.choose(self._watch.views()))
-        return nodes
+        return wanted.choose(self._watch.views())
 
-    async def node(self, name: str, *, stale: bool = False) -> Json:
-        found = next((n for n in await self.nodes(stale=stale) if n["name"] == name), None)
+    @implements(LIST_NODES)
+    async def list_nodes(self, _caller: Caller, given: NodesQuery) -> NodeList:
+        wanted = NodeFilter(given.state, given.role, given.label, given.version, given.q)
+        return NodeList(items=await self.nodes(wanted, stale=bool(given.stale)))
+
+    @implements(GET_NODE)
+    async def get_node(self, _caller: Caller, given: NodeQuery) -> NodeView:
+        return await self.node(given.name, stale=bool(given.stale))
+
+    async def node(self, name: str, *, stale: bool = False) -> NodeView:
+        found = next((n for n in await self.nodes(stale=stale) if n.name == name), None)
         if found is None:
             raise NotFound(
                 f"node {name[:128]!r} not found", hint="List nodes with `croncord node list`."
             )
         return found
 
-    async def drain(self, caller: Caller, name: str) -> Json:
+    @implements(DRAIN_NODE)
+    async def drain(self, caller: Caller, given: NodeRef) -> NodeView:
         """Stop assigning runs to the node; running ones continue."""
-        return await self._set_draining(caller, name, draining=True)
+        return await self._set_draining(caller, given.name, draining=True)
 
-    async def undrain(self, caller: Caller, name: str) -> Json:
-        return await self._set_draining(caller, name, draining=False)
+    @implements(UNDRAIN_NODE)
+    async def undrain(self, caller: Caller, given: NodeRef) -> NodeView:
+        return await self._set_draining(caller, given.name, draining=False)
 
     async def set_draining(self, caller: Caller, wanted: NodeFilter, *, draining: bool) -> int:
         """Drain or undrain the nodes that match; returns how many do. Raises Invalid."""
@@ -268,15 +242,16 @@ class ClusterService:
         if wanted == ALL_NODES:
             raise Invalid([FieldError("label", "specify a filter that selects the nodes")])
         nodes = await self.nodes(wanted)
-        others = [node["name"] for node in nodes if node["draining"] != draining]
+        others = [node.name for node in nodes if node.draining != draining]
         for start in range(0, len(others), _DRAIN_BATCH_SIZE):
             names = others[start : start + _DRAIN_BATCH_SIZE]
             await asyncio.gather(*(self._drain(caller, name, draining=draining) for name in names))
         return len(nodes)
 
-    async def set_log_level(self, caller: Caller, name: str, wanted: WantedLogLevel) -> Json:
-        """Change a node's daemon log level."""
+    @implements(SET_LOG_LEVEL)
+    async def set_log_level(self, caller: Caller, given: LogLevelChange) -> NodeView:
         caller.require("admin")
+        name, wanted = given.name, given.body
         level = "" if wanted.level == "default" else wanted.level
 
         def command(at: datetime) -> SetLogLevel:
@@ -287,23 +262,30 @@ class ClusterService:
         await self._state_client.propose(command)
         return await self.node(name)
 
-    async def pause(self, caller: Caller) -> Json:
+    @implements(PAUSE_CLUSTER)
+    async def pause(self, caller: Caller, _given: Input) -> Paused:
         """Stop starting runs in the whole cluster."""
         return await self._set_paused(caller, paused=True)
 
-    async def resume(self, caller: Caller) -> Json:
+    @implements(RESUME_CLUSTER)
+    async def resume(self, caller: Caller, _given: Input) -> Paused:
         return await self._set_paused(caller, paused=False)
 
-    async def label_limits(self, caller: Caller, *, stale: bool = False) -> Json:
+    @implements(GET_LABEL_LIMITS)
+    async def label_limits(self, caller: Caller, given: ReadInput) -> LabelLimits:
         """Return the concurrency limits by label, each shared by all nodes with that label."""
         caller.require("viewer")
-        state = await self._state_client.read(stale=stale)
-        return {"limits": state.label_limits.copy_entries()}
+        state = await self._state_client.read(stale=bool(given.stale))
+        return LabelLimits(limits=state.label_limits.copy_entries())
 
-    async def set_label_limits(self, caller: Caller, limits: dict[str, int]) -> Json:
+    @implements(SET_LABEL_LIMITS)
+    async def set_label_limits(self, caller: Caller, given: LabelLimitsChange) -> LabelLimits:
         """Replace the concurrency limits by label. Raises Invalid."""
         caller.require("admin")
-        limits = {"=".join(map(str.strip, k.split("=", 1))): limit for k, limit in limits.items()}
+        limits = {
+            "=".join(map(str.strip, k.split("=", 1))): limit
+            for k, limit in given.body.limits.items()
+        }
         errors = [
             FieldError(
                 f"limits.{label[:64]}",
@@ -320,9 +302,10 @@ class ClusterService:
         value = await self._state_client.propose(
             lambda at: SetLabelLimits(at=at, by=caller.name, limits=limits)
         )
-        return {"limits": value}
+        return LabelLimits(limits=value)
 
-    async def transfer_leader(self, caller: Caller) -> Json:
+    @implements(TRANSFER_LEADER)
+    async def transfer_leader(self, caller: Caller, _given: Input) -> Leader:
         """Transfer leadership to another node. Works on any member. Raises NoLeader."""
         caller.require("admin")
         status = self._state_client.replica.status()
@@ -341,16 +324,16 @@ class ClusterService:
         else:
             await self._state_client.replica.transfer_leadership()
         await self._state_client.replica.barrier()
-        return {"leader": self._state_client.replica.status().leader}
+        return Leader(leader=self._state_client.replica.status().leader)
 
-    def look(self) -> list[NodeView]:
+    def node_views(self) -> list[NodeView]:
         """Return all nodes as this node sees them, sorted by name. Does not block."""
         return self._watch.views()
 
     def not_ready(self) -> str:
         """Return why this node is not a caught-up member with a leader; empty if ready."""
         status = self._state_client.replica.status()
-        if status.refusal or not self.freshness()["has_leader"]:
+        if status.refusal or not self.freshness().has_leader:
             return status.refusal or "no known leader"
         own = next((node for node in self._watch.views() if node.name == self._name), None)
         if status.commit_index - status.applied_index > LAG_MAX:
@@ -370,14 +353,14 @@ class ClusterService:
     def peer_status(self, raft: str) -> PeerStatus:
         """Return the leader for a peer that has none. `raft` is this node's Raft address."""
         freshness, state = self.freshness(), self._state_client.state
-        leader = state.nodes.get(freshness["leader"] or "")
+        leader = state.nodes.get(freshness.leader or "")
         return PeerStatus(
             name=self._name,
             cluster_id=state.cluster_id,
             raft=raft,
-            leader=freshness["leader"],
+            leader=freshness.leader,
             leader_raft=leader.raft if leader else "",
-            has_leader=freshness["has_leader"],
+            has_leader=freshness.has_leader,
         )
 
     def status_summary(self) -> str:
@@ -400,30 +383,19 @@ class ClusterService:
         reached = len(voters & {*status.reachable, self._name})
         return f"{reached} of {len(voters)} voters reachable"
 
-    def freshness(self) -> Json:
-        """Return the staleness of the local state and the leader's URL. Does not block."""
+    def freshness(self) -> Freshness:
         status = self._state_client.replica.status()
-        nodes = self._state_client.state.nodes
-        leader = nodes.get(status.leader or "")
         leads = status.leader == self._name
-        return {
-            "node": self._name,
-            "leader": status.leader,
-            "leader_http": leader.http if leader else None,
-            "has_leader": status.leader is not None and (status.has_quorum or not leads),
-            "stale_seconds": round(status.contact_age_seconds, 1),
-        }
+        has_leader = status.leader is not None and (status.has_quorum or not leads)
+        return Freshness(
+            self._name, status.leader, has_leader, round(status.contact_age_seconds, 1)
+        )
 
-    def pulse(self) -> Json:
-        """Return `freshness` plus the URL and reachability of each member. Does not block."""
-        peers = [
-            {"name": node.name, "http": node.http, "up": node.state != "down"}
-            for node in self._watch.views()
-            if node.http
-        ]
-        return self.freshness() | {"peers": peers}
+    def peers(self) -> list[Peer]:
+        """Return the URL and reachability of each member. Does not block."""
+        return [Peer(it.name, it.http, it.state != "down") for it in self._watch.views() if it.http]
 
-    async def _set_draining(self, caller: Caller, name: str, *, draining: bool) -> Json:
+    async def _set_draining(self, caller: Caller, name: str, *, draining: bool) -> NodeView:
         caller.require("admin")
         await self._drain(caller, name, draining=draining)
         return await self.node(name)
@@ -433,9 +405,9 @@ class ClusterService:
             lambda at: DrainNode(at=at, by=caller.name, name=name, draining=draining)
         )
 
-    async def _set_paused(self, caller: Caller, *, paused: bool) -> Json:
+    async def _set_paused(self, caller: Caller, *, paused: bool) -> Paused:
         caller.require("admin")
         value = await self._state_client.propose(
             lambda at: PauseCluster(at=at, by=caller.name, paused=paused)
         )
-        return {"paused": value}
+        return Paused(paused=value)

@@ -11,7 +11,7 @@ from croncord.clock.pacing import paced
 from croncord.domain.jobs.result import RunEntry
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.runs.lifecycle import RunState
-from croncord.operations import Time, View
+from croncord.operations.cluster import TroubledJob
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees
 from croncord.service.state_client import StateClient
@@ -25,22 +25,6 @@ _SHOWN: Final = 100
 
 _Rank = tuple[tuple[datetime, datetime, bool, int], str]
 """The `order` of a run, and the id of its job."""
-
-
-class TroubledJob(View, frozen=True, kw_only=True):
-    """A job that is failing.
-
-    One of its runs in the last 24 hours failed, timed out, was lost or was missed, or its runs are
-    being dropped, and no run has succeeded since on that node. `summary` is a text such as "failed
-    on 1 of 4 nodes".
-    """
-
-    job: str
-    job_id: str
-    run: str
-    state: str
-    summary: str
-    nominal_time: Time
 
 
 class FailingJobs:

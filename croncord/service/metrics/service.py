@@ -9,11 +9,11 @@ from croncord.domain.health import Health
 from croncord.domain.notifications.delay_alert import LATE_START_SECONDS, WINDOW_MINUTES
 from croncord.domain.runs.lifecycle import OPEN_STATES
 from croncord.metrics import Family, gauge, gauges
+from croncord.operations.nodes import NodeView
 from croncord.protocol.ports import Ledger
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_all, visible_job_ids
 from croncord.service.cluster.feature_level import level_view
-from croncord.service.cluster.node_views import NodeView
 from croncord.service.cluster.service import ClusterService
 from croncord.service.lookup import open_runs_of
 from croncord.service.metrics.jobs import JobMetrics
@@ -42,7 +42,7 @@ class MetricsService:
         if sees_all(caller):
             found += self._tally.families()
         await checkpoint()
-        found += _node_metrics(self._cluster.look())
+        found += _node_metrics(self._cluster.node_views())
         await checkpoint()
         found += _health(self._cluster.health(caller))
         return found + [it async for it in self._jobs.families(self._state_client.state, caller)]
@@ -63,12 +63,12 @@ class MetricsService:
         yield gauge(
             "croncord_has_leader",
             "1 if this node knows which node is the current leader",
-            freshness["has_leader"],
+            freshness.has_leader,
         )
         yield gauge(
             "croncord_stale_seconds",
             "Seconds since this node last heard from a leader",
-            freshness["stale_seconds"],
+            freshness.stale_seconds,
         )
         yield gauge("croncord_term", "Raft term", status.term)
         yield gauge(
@@ -151,7 +151,7 @@ class MetricsService:
 
 def _health(health: Health) -> Iterator[Family]:
     found = Counter({it.check: 0 for it in health.checks})
-    found.update(it.check for it in health.troubles)
+    found.update(it.check for it in health.problems)
     yield gauge("croncord_healthy", "1 if all cluster health checks pass", health.verdict == "ok")
     yield gauges(
         "croncord_checks_failed",

@@ -13,7 +13,7 @@ from croncord.domain.model import Job
 from croncord.domain.runs.explanation import REASONS
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run
-from croncord.operations import Time, View
+from croncord.operations.cluster import StrandedRun
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_job_id
@@ -25,17 +25,6 @@ from croncord.state.state import ClusterState
 AFTER: Final = timedelta(seconds=60)
 """Long enough for a node to restart."""
 _SHOWN: Final = 100
-
-
-class StrandedRun(View, frozen=True, kw_only=True):
-    """An overdue run: no node can run it, or its assigned node has not started it."""
-
-    job: str
-    job_id: str
-    run: str
-    due_at: Time
-    reason: str
-    """Human-readable reason why the run has not started."""
 
 
 def stranded_runs(

@@ -5,11 +5,9 @@ from typing import Any
 import msgspec
 
 from croncord.domain.auth.credentials import Grant, Scope
-from croncord.domain.health import Verdict
 from croncord.domain.model import JobSpec
 from croncord.operations import Time, View
 from croncord.operations.runs import RunView
-from croncord.service.cluster.node_views import NodeView
 from croncord.service.jobs.edits import TickChanges
 from croncord.service.jobs.next_run import NextView
 from croncord.service.schemas import JobFacts
@@ -140,24 +138,6 @@ class WhyAnswer(View, frozen=True, kw_only=True):
     next: NextView
 
 
-class NodeList(View, frozen=True, kw_only=True):
-    """A list of nodes."""
-
-    items: list[NodeView]
-
-
-class Paused(View, frozen=True, kw_only=True):
-    """Whether the cluster is paused. A paused cluster starts no runs."""
-
-    paused: bool
-
-
-class Leader(View, frozen=True, kw_only=True):
-    """The current leader."""
-
-    leader: str | None
-
-
 class TimelineStep(View, frozen=True, kw_only=True):
     """The number of finished runs in one time interval, by state."""
 
@@ -207,24 +187,6 @@ class AheadAnswer(View, frozen=True, kw_only=True):
     minutes: list[int]
     often: int
     collisions: list[Collision]
-
-
-class Ready(View, frozen=True, kw_only=True):
-    """Whether the node is ready to serve reads and writes.
-
-    `cluster` is the overall cluster health.
-    """
-
-    ready: bool
-    reason: str
-    cluster: Verdict
-    """Cluster health as this node sees it. `croncord doctor` gives details."""
-
-
-class Alive(View, frozen=True, kw_only=True):
-    """Confirms that the daemon is running."""
-
-    status: str
 
 
 class TokenAnswer(View, frozen=True, kw_only=True):

@@ -38,8 +38,8 @@ async def _events(services: Services, caller: Caller) -> AsyncIterator[Event]:
         freshness = services.cluster.freshness()
         hello = {
             "index": status.applied_index,
-            "node": freshness["node"],
-            "leader": freshness["leader"],
+            "node": freshness.node,
+            "leader": freshness.leader,
         }
         yield Event(msgspec.json.encode(hello).decode(), "hello", str(status.applied_index))
         while (change := await waiting.get()) is not None:

@@ -8,7 +8,9 @@ from aiohttp import web
 
 from croncord.clock.pacing import paced
 from croncord.metrics import Family, Measure, counter, exposition, gauge
-from croncord.web.api.endpoint import Call, Endpoint, NoQuery
+from croncord.operations import Input
+from croncord.operations.monitoring import METRICS
+from croncord.web.api.endpoint import Call, handles
 from croncord.web.reads import READS
 
 _TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
@@ -51,9 +53,10 @@ MEASURES: web.AppKey[Sequence[Measure]] = web.AppKey("measures", Sequence)
 """Metric collectors for node components outside the service layer. Set by the daemon."""
 
 
-async def metrics(call: Call[NoQuery]) -> web.Response:
+@handles(METRICS)
+async def metrics(call: Call[Input]) -> web.Response:
     families = [
-        *await call.services.figures.families(call.caller),
+        *await call.services.metrics.families(call.caller),
         *call.request.app[REQUESTS].families(),
         gauge(
             "croncord_http_reads_queued",
@@ -65,15 +68,3 @@ async def metrics(call: Call[NoQuery]) -> web.Response:
         families += measure()
     body = ("\n".join([line async for line in paced(exposition(families))]) + "\n").encode()
     return web.Response(body=body, headers={"Content-Type": _TYPE})
-
-
-ENDPOINTS = (
-    Endpoint(
-        method="GET",
-        path="/metrics",
-        handler=metrics,
-        summary="Get metrics in the Prometheus text format",
-        answer=bytes,
-        media=("text/plain",),
-    ),
-)

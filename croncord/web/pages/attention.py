@@ -9,9 +9,9 @@ from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.outcome import StepOutcome, WorkflowOutcome
 from croncord.errors import NotFound
 from croncord.operations import Json
+from croncord.operations.cluster import TroubledJob
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_job_id
-from croncord.service.jobs.attention import TroubledJob
 from croncord.service.schemas import run_json
 from croncord.service.services import Services
 
@@ -45,7 +45,7 @@ async def attention(
     """Return the newest jobs that need attention. `failures` is keyed by job ID."""
     found = []
     outcomes: dict[str, WorkflowOutcome] = {}
-    async for job in paced(services.cluster.troubles.of(caller)[:_SHOWN]):
+    async for job in paced(services.cluster.failing_jobs.of(caller)[:_SHOWN]):
         try:
             run = run_json(services.runs.row(services.replica.state, caller, job.run))
         except NotFound:

@@ -5,9 +5,13 @@ from typing import Any
 
 from aiohttp import web
 
-from croncord.domain.health import voters_in
 from croncord.domain.jobs.schedule_preview import iso_utc
-from croncord.operations import Json
+from croncord.operations import Input, ReadInput
+from croncord.operations.health_checks import CLOCK_WARNING_MS, voters_in
+from croncord.operations.join_tokens import (
+    JoinTokenAnswer,
+    JoinTokenCreation,
+)
 from croncord.service.auth.rbac import Caller
 from croncord.tls.node_certificate import WARN_SECONDS
 from croncord.web import auth
@@ -15,22 +19,20 @@ from croncord.web.charts import Quorum
 from croncord.web.pages.frame import Frame, see_other
 from croncord.web.pages.paging import shown, sliced
 
-CLOCK_WARNING_MS = 500
-
 
 async def cluster_context(frame: Frame, caller: Caller) -> dict[str, Any]:
     """Return the template context shared by the cluster page and the nodes page."""
-    cluster = await frame.services.cluster.show(caller)
-    nodes = cluster["nodes"]
-    voters = voters_in(cluster)
-    answering = sum(1 for node in voters if node["state"] != "down")
+    cluster = await frame.services.cluster.show(caller, ReadInput())
+    nodes = cluster.nodes
+    voters = voters_in(cluster.nodes)
+    answering = sum(1 for node in voters if node.state != "down")
     return {
         "cluster": cluster,
         "nodes": nodes,
         "voters": voters,
         "quorum": Quorum(len(voters) or 1, answering),
-        "versions": sorted({node["version"] for node in nodes if node["version"]}),
-        "applied_most": max((n["applied_index"] or 0 for n in nodes), default=0),
+        "versions": sorted({node.version for node in nodes if node.version}),
+        "applied_most": max((n.applied_index or 0 for n in nodes), default=0),
         "clock_warning_ms": CLOCK_WARNING_MS,
         "certificates_until": iso_utc(frame.services.clock.now() + timedelta(seconds=WARN_SECONDS)),
     }
@@ -58,10 +60,12 @@ class ClusterPage:
 
     async def join_token(self, request: web.Request) -> web.Response:
         """Create a join token and show the join command, once only."""
-        token = await self._frame.services.join_tokens.create(auth.caller(request), {})
+        token = await self._frame.services.join_tokens.create(
+            auth.caller(request), JoinTokenCreation()
+        )
         return await self._show(request, token)
 
-    async def _show(self, request: web.Request, invitation: Json | None) -> web.Response:
+    async def _show(self, request: web.Request, invitation: JoinTokenAnswer | None) -> web.Response:
         context = await cluster_context(self._frame, auth.caller(request))
         page = sliced(context["nodes"], request.query)
         context |= {
@@ -72,11 +76,11 @@ class ClusterPage:
         return await self._frame.page(request, "cluster.html", context)
 
     async def pause(self, request: web.Request) -> web.Response:
-        await self._frame.services.cluster.pause(auth.caller(request))
+        await self._frame.services.cluster.pause(auth.caller(request), Input())
         return see_other("/cluster", "Cluster paused. No new runs start until you resume it.")
 
     async def hold_level(self, request: web.Request) -> web.Response:
-        await self._frame.services.level.hold(auth.caller(request))
+        await self._frame.services.level.hold(auth.caller(request), Input())
         return see_other(
             "/cluster",
             "Feature level held. New features stay off, so you can still roll nodes back to the "
@@ -84,11 +88,11 @@ class ClusterPage:
         )
 
     async def release_level(self, request: web.Request) -> web.Response:
-        await self._frame.services.level.release(auth.caller(request))
+        await self._frame.services.level.release(auth.caller(request), Input())
         return see_other(
             "/cluster", "Hold released. The feature level rises once all nodes are upgraded."
         )
 
     async def resume(self, request: web.Request) -> web.Response:
-        await self._frame.services.cluster.resume(auth.caller(request))
+        await self._frame.services.cluster.resume(auth.caller(request), Input())
         return see_other("/cluster", "Cluster resumed. Jobs run on schedule again.")

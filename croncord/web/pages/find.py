@@ -76,12 +76,12 @@ class FindPage:
         found += places
         if words:
             nodes = await self._frame.services.cluster.nodes(stale=True)
-            fitting = [n for n in nodes if all(word in n["name"].lower() for word in words)]
+            fitting = [n for n in nodes if all(word in n.name.lower() for word in words)]
             for node in fitting[:_NODES]:
                 # With many nodes, this one may not be on the first page of the list.
-                listed = address("/nodes", {}, q=node["name"] if len(nodes) > NODES_SIZE else "")
-                href = f"{listed}#node-{node['name']}"
-                found.append(Place("Node", node["name"], href, node["state"]))
+                listed = address("/nodes", {}, q=node.name if len(nodes) > NODES_SIZE else "")
+                href = f"{listed}#node-{node.name}"
+                found.append(Place("Node", node.name, href, node.state))
             if more := len(fitting[_NODES:]):
                 found.append(Place("Nodes", f"{more} more", address("/nodes", {}, q=typed)))
         if _RUN_ID.fullmatch(typed):

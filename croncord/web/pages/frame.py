@@ -26,6 +26,7 @@ from croncord.schedule import zone_info
 from croncord.schedule.explain import every, explain_all
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
+from croncord.service.cluster.service import ClusterService, Peer
 from croncord.web import auth, charts, format  # noqa: A004  # the module's name says it best
 from croncord.web.app_keys import is_refresh
 from croncord.web.pages.assets import Assets
@@ -200,7 +201,7 @@ class Frame:
             ),
             "csrf": caller.csrf if caller else "",
             "now": now,
-            "pulse": Pulse(self.services.cluster.pulse(), now, is_public=visit.is_public),
+            "pulse": Pulse(self.services.cluster, now, is_public=visit.is_public),
             "choices": choices,
             "zone": choices.zone,
             "asset": self.assets.url,
@@ -255,27 +256,22 @@ def _known_zone(name: str) -> str:
 class Pulse:
     """Cluster status for the header and banners, from this node's local state."""
 
-    def __init__(
-        self, freshness: Mapping[str, Any], now: datetime, *, is_public: bool = False
-    ) -> None:
+    def __init__(self, cluster: ClusterService, now: datetime, *, is_public: bool) -> None:
         self._is_public = is_public
-        self.node: str = freshness["node"]
-        self.leader: str | None = freshness["leader"]
-        self.has_leader: bool = freshness["has_leader"]
-        self.stale_seconds = float(freshness["stale_seconds"])
-        peers = {peer["name"]: peer for peer in freshness["peers"]}
-        peers.setdefault(self.node, {"name": self.node, "http": "", "up": True})
-        self.members = sorted(peers.values(), key=lambda peer: str(peer["name"]))
-        self.up = sum(1 for peer in self.members if peer["up"])
+        self.node, self.leader, self.has_leader, self.stale_seconds = cluster.freshness()
+        peers = {peer.name: peer for peer in cluster.peers()}
+        peers.setdefault(self.node, Peer(self.node, "", up=True))
+        self.members = sorted(peers.values())
+        self.up = sum(peer.up for peer in self.members)
         self.since = now - timedelta(seconds=self.stale_seconds)
 
     @property
-    def others(self) -> list[dict[str, Any]]:
+    def others(self) -> list[Peer]:
         """A few other nodes to link to. Empty if the browser uses the shared public URL."""
         if self._is_public:
             return []
-        found = [peer for peer in self.members if peer["name"] != self.node and peer["http"]]
-        return sorted(found, key=lambda peer: not peer["up"])[:_OTHERS]
+        found = [peer for peer in self.members if peer.name != self.node and peer.http]
+        return sorted(found, key=lambda peer: not peer.up)[:_OTHERS]
 
 
 def signed_in(request: web.Request) -> Caller | None:

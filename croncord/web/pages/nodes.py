@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Mapping
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple, get_args
 from urllib.parse import quote
 
 import msgspec
@@ -10,8 +10,20 @@ from aiohttp import web
 from multidict import MultiDict
 
 from croncord.errors import Invalid, Malformed
+from croncord.operations import Input
+from croncord.operations.join_tokens import (
+    JoinTokenRef,
+)
+from croncord.operations.nodes import (
+    AcceptedLabels,
+    CurrentRole,
+    LabelAcceptance,
+    NodeRef,
+    NodeRemoval,
+    NodeState,
+    NodeView,
+)
 from croncord.service.cluster.node_filter import NodeFilter
-from croncord.service.cluster.node_trust import AcceptedLabels
 from croncord.service.filters import values_of
 from croncord.text.parsing import pairs_text, parse_pairs
 from croncord.web import auth
@@ -25,11 +37,7 @@ from croncord.web.query import Pairs, address, local_path
 _RUNNING_SHOWN = 30
 _FILTER_FROM: Final = 12
 """The filter form is shown only with more nodes than this."""
-_STATES: Final = ("up", "down", "draining", "joining")
-_ROLES: Final = ("leader", "follower", "observer", "worker")
 _LABEL: Final = "label:"
-
-Json = dict[str, Any]
 
 
 class Group(NamedTuple):
@@ -65,7 +73,7 @@ class NodePages:
         """Show the matching nodes or their groups, and the running runs."""
         caller, query = auth.caller(request), request.query
         context = await cluster_context(self._frame, caller)
-        everything: list[Json] = context["nodes"]
+        everything: list[NodeView] = context["nodes"]
         wanted, problem = _filter(query.items()), ""
         found = everything
         if any(wanted):
@@ -75,8 +83,8 @@ class NodePages:
                 )
             except Invalid as error:
                 problem, found = "; ".join(each.message for each in error.errors), []
-        states = Counter(str(node["state"]) for node in found)
-        found = [node for node in found if not wanted.state or node["state"] in wanted.state]
+        states = Counter(node.state for node in found)
+        found = [node for node in found if not wanted.state or node.state in wanted.state]
         groupings = _groupings(everything)
         by = query.get("group", "") if query.get("group") in dict(groupings) else ""
         groups = _groups(found, by, query) if by else []
@@ -84,23 +92,26 @@ class NodePages:
         running = await self._frame.services.runs.list(
             caller, state="running", limit=_RUNNING_SHOWN, stale=True
         )
-        is_admin = caller.may("admin")
-        tokens = await self._frame.services.join_tokens.unexpired(caller) if is_admin else []
+        tokens = []
+        if caller.may("admin"):
+            tokens = (await self._frame.services.join_tokens.unexpired(caller, Input())).items
         context |= {
-            "join_tokens": [token for token in tokens if token["uses_left"] != 0],
+            "join_tokens": [token for token in tokens if token.uses_left != 0],
             "running": running["items"],
             "nodes": [] if groups else page["items"],
             "groups": page["items"] if groups else [],
             "group_by": by,
             "groupings": groupings,
             "total": len(found),
-            "runs": sum(node["running_runs"] for node in found),
+            "runs": sum(node.running_runs for node in found),
             "wanted": wanted,
             "filtered": any(wanted),
             "has_form": len(everything) > _FILTER_FROM or any(wanted) or bool(by),
             "problem": problem,
-            "states": [(s, states[s]) for s in _STATES if states[s] or s in wanted.state],
-            "roles": _ROLES,
+            "states": [
+                (s, states[s]) for s in get_args(NodeState) if states[s] or s in wanted.state
+            ],
+            "roles": get_args(CurrentRole),
             "pages": shown("/nodes", query, page, NODES_SIZE),
         }
         return await self._frame.page(request, "nodes.html", context)
@@ -127,24 +138,22 @@ class NodePages:
 
     async def drain_one(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]
-        await self._frame.services.cluster.drain(auth.caller(request), name)
+        await self._frame.services.cluster.drain(auth.caller(request), NodeRef(name=name))
         note = f"Draining {name}. It gets no new runs, and its current runs continue."
         return see_other(await _list_before(request), note)
 
     async def undrain_one(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]
-        await self._frame.services.cluster.undrain(auth.caller(request), name)
+        await self._frame.services.cluster.undrain(auth.caller(request), NodeRef(name=name))
         return see_other(await _list_before(request), f"Resumed {name}. It accepts new runs again.")
 
     async def remove(self, request: web.Request) -> web.Response:
         """Remove the node, then show the secrets that it has received."""
         caller, name = auth.caller(request), request.match_info["name"]
         form, services = await form_of(request), self._frame.services
+        force, revoke = form.get("force") == "on", form.get("revoke_token") == "on"
         await services.membership.remove(
-            caller,
-            name,
-            force=form.get("force") == "on",
-            revoke_token=form.get("revoke_token") == "on",
+            caller, NodeRemoval(name=name, force=force, revoke_token=revoke)
         )
         is_remembered = any(it.name == name for it in services.replica.state.removed.values())
         return see_other(
@@ -155,7 +164,9 @@ class NodePages:
     async def secrets(self, request: web.Request) -> web.Response:
         """Show the secrets that a current or removed node has received."""
         name = request.match_info["name"]
-        report = await self._frame.services.node_secrets.of(auth.caller(request), name)
+        report = await self._frame.services.node_secrets.of(
+            auth.caller(request), NodeRef(name=name)
+        )
         return await self._frame.page(request, "node_secrets.html", {"report": report})
 
     async def accept_labels(self, request: web.Request) -> web.Response:
@@ -164,15 +175,17 @@ class NodePages:
         caller.require("admin")
         try:
             shown_labels = str((await form_of(request)).get("shown", ""))
-            labels = msgspec.json.decode(shown_labels, type=AcceptedLabels).labels
+            body = msgspec.json.decode(shown_labels, type=AcceptedLabels)
         except (msgspec.DecodeError, UnicodeError):
             raise Malformed("the form has no valid labels", hint="Reload the page.") from None
-        await self._frame.services.node_trust.accept_labels(caller, name, labels)
+        await self._frame.services.node_trust.accept_labels(
+            caller, LabelAcceptance(name=name, body=body)
+        )
         return see_other(await _list_before(request), f"Accepted the labels of {name}.")
 
     async def revoke_join_token(self, request: web.Request) -> web.Response:
         await self._frame.services.join_tokens.revoke(
-            auth.caller(request), request.match_info["id"]
+            auth.caller(request), JoinTokenRef(id=request.match_info["id"])
         )
         return see_other("/nodes", "Join token revoked. The nodes that it admitted stay.")
 
@@ -188,19 +201,19 @@ def _filter(pairs: Pairs) -> NodeFilter:
     return NodeFilter(state, role, *(fields.get(name, "") for name in ("label", "version", "q")))
 
 
-def _groupings(nodes: list[Json]) -> list[tuple[str, str]]:
+def _groupings(nodes: list[NodeView]) -> list[tuple[str, str]]:
     """Return the grouping options as (key, label) pairs."""
-    labels = sorted({key for node in nodes for key in node["labels"]})
+    labels = sorted({key for node in nodes for key in node.labels})
     own = [(name, name) for name in ("state", "role", "version")]
     return [*own, *((_LABEL + key, key) for key in labels)]
 
 
-def _groups(nodes: list[Json], by: str, query: Mapping[str, str]) -> list[Group]:
+def _groups(nodes: list[NodeView], by: str, query: Mapping[str, str]) -> list[Group]:
     """Group nodes by state, role, version or `label:KEY`. Nodes without the label come last."""
     key = by.removeprefix(_LABEL) if by.startswith(_LABEL) else ""
-    members: dict[str, list[Json]] = {}
+    members: dict[str, list[NodeView]] = {}
     for node in nodes:
-        value = node["labels"].get(key, "") if key else node[by]
+        value = node.labels.get(key, "") if key else getattr(node, by)
         members.setdefault(value, []).append(node)
     found = []
     for value in sorted(members, key=lambda value: (not value, value)):
@@ -211,8 +224,8 @@ def _groups(nodes: list[Json], by: str, query: Mapping[str, str]) -> list[Group]
             Group(
                 name=value,
                 href=href if value or key else "",
-                states=Counter(str(node["state"]) for node in members[value]),
-                runs=sum(node["running_runs"] for node in members[value]),
+                states=Counter(node.state for node in members[value]),
+                runs=sum(node.running_runs for node in members[value]),
             )
         )
     return found

@@ -7,11 +7,15 @@ from typing import Any
 from aiohttp import web
 
 from croncord.clock.pacing import checkpoint, paced
-from croncord.domain.health import voters_in
 from croncord.domain.jobs.result import TROUBLES
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
+from croncord.operations import ReadInput
+from croncord.operations.health_checks import voters_in
+from croncord.operations.nodes import (
+    NodeView,
+)
 from croncord.protocol.ports import RunFilter
 from croncord.schedule import zone_info
 from croncord.service.alert_routing import reports_failures
@@ -62,10 +66,10 @@ class Overview:
         shown += [job["id"] for job in latest]
         recent = await services.runs.recent(caller, dict.fromkeys(shown), _STRIP)
         await checkpoint()
-        cluster = await services.cluster.show(caller, stale=True)
-        unhealthy = await services.cluster.troubles.ids(caller)
-        voters = voters_in(cluster)
-        answering = sum(1 for node in voters if node["state"] != "down")
+        cluster = await services.cluster.show(caller, ReadInput(stale="allow"))
+        unhealthy = await services.cluster.failing_jobs.ids(caller)
+        voters = voters_in(cluster.nodes)
+        answering = sum(1 for node in voters if node.state != "down")
         zone = self._frame.choices(request).zone
         past, ahead = await services.timeline.past(caller), await services.timeline.ahead(caller)
         steps = half_hours(past, ahead, now)
@@ -75,7 +79,7 @@ class Overview:
             "step_minutes": past["step_minutes"],
             "now_at": now_at(past, now),
             "cluster": cluster,
-            "fullest": fullest_disk(cluster["nodes"]),
+            "fullest": fullest_disk(cluster.nodes),
             "quorum": Quorum(len(voters) or 1, answering),
             "running": running["items"],
             "running_total": active[RunState.RUNNING],
@@ -103,7 +107,7 @@ class Overview:
                 caller,
                 jobs=jobs_total,
                 has_run=any(job["last_run"] for job in newest["items"]),
-                nodes=len(cluster["nodes"]),
+                nodes=len(cluster.nodes),
             ),
         }
         return await self._frame.page(request, "overview.html", context)
@@ -166,9 +170,7 @@ def by_job(failures: list[Run]) -> dict[str, dict[str, Any]]:
     return groups
 
 
-def fullest_disk(nodes: list[dict[str, Any]]) -> tuple[float, str] | None:
+def fullest_disk(nodes: list[NodeView]) -> tuple[float, str] | None:
     """Return the used fraction of the fullest disk and the name of its node."""
-    disks = [(node["disk"], node["name"]) for node in nodes if node["disk"]]
-    return max(
-        ((disk["used_bytes"] / disk["total_bytes"], name) for disk, name in disks), default=None
-    )
+    disks = [(node.disk, node.name) for node in nodes if node.disk]
+    return max(((disk.used_bytes / disk.total_bytes, name) for disk, name in disks), default=None)

@@ -16,7 +16,13 @@ from croncord.daemon.cluster_entry import join, resolve_membership
 from croncord.daemon.data_dir import ClusterRecord, DataDir
 from croncord.daemon.joining import Joiner, cluster_id_at
 from croncord.domain.feature_level import LEVEL
+from croncord.domain.fields import read_fields
 from croncord.errors import ConfigError, StartBlocked
+from croncord.operations.cluster import (
+    NodeKeyPolicy,
+    NodeKeyPolicyChange,
+)
+from croncord.operations.join_tokens import JoinTokenCreation, NewJoinToken
 from croncord.protocol.join import JoinRequest
 from croncord.protocol.peer_status import PeerStatus
 from croncord.web.peer_routes import BODY_BYTES_MAX, PATH, join_route
@@ -39,8 +45,10 @@ async def door(office):
 
 
 async def token(office, **fields):
-    made = await office.services.join_tokens.create(ADMIN, fields)
-    return made["token"]
+    made = await office.services.join_tokens.create(
+        ADMIN, JoinTokenCreation(body=read_fields(NewJoinToken, fields))
+    )
+    return made.token
 
 
 def settings(tmp_path, door=None, **fields):
@@ -176,11 +184,11 @@ async def test_who_cannot_be_let_in_is_told_why(tmp_path, office, door, fields, 
 
 async def test_the_settings_that_an_invitation_tells_are_those_of_a_package(office, tmp_path):
     office.authority = AUTHORITY.pem.decode()
-    made = await office.services.join_tokens.create(ADMIN, {})
-    (tmp_path / "croncord.toml").write_text(made["settings"])
+    made = await office.services.join_tokens.create(ADMIN, JoinTokenCreation())
+    (tmp_path / "croncord.toml").write_text(made.settings)
     told = load_settings({"data_dir": str(tmp_path), **HERE}, {}, tmp_path / "croncord.toml")
     assert told.join == ("http://n1.example:8470", "http://n2.example:8470")
-    assert told.read_join_token() == made["token"]
+    assert told.read_join_token() == made.token
     files = [str(told.tls_cert), str(told.tls_key)]
     assert files == ["/etc/croncord/cert.pem", "/etc/croncord/key.pem"]
 
@@ -196,10 +204,10 @@ async def test_a_machine_is_told_the_authority_of_a_cluster_that_requires_tls(
 
 async def test_a_machine_without_a_certificate_is_told_how_to_get_one(tmp_path, office, door):
     office.authority = AUTHORITY.pem.decode()
-    made = await office.services.join_tokens.create(ADMIN, {})
-    assert made["command"].endswith("--tls-cert cert.pem --tls-key key.pem")
+    made = await office.services.join_tokens.create(ADMIN, JoinTokenCreation())
+    assert made.command.endswith("--tls-cert cert.pem --tls-key key.pem")
     with pytest.raises(ConfigError, match=r"requires TLS.*init-tls --name n9"):
-        await place_of(tmp_path, door, join_token=made["token"])
+        await place_of(tmp_path, door, join_token=made.token)
     assert "n9" not in office.replica.state.nodes
 
 
@@ -281,7 +289,9 @@ async def test_a_removed_disk_is_refused_before_anything_else(tmp_path):
 async def test_a_worker_with_a_token_is_told_that_its_secret_file_is_in_the_way(
     office, door, tmp_path
 ):
-    await office.services.node_trust.require_keys(ADMIN, is_required=True)
+    await office.services.node_trust.require_keys(
+        ADMIN, NodeKeyPolicyChange(body=NodeKeyPolicy(required=True))
+    )
     (secret_file := tmp_path / "secret").write_bytes(CLUSTER_SECRET)
     secret_file.chmod(0o600)
     given = {"role": "worker", "join_token": await token(office, role="worker")}

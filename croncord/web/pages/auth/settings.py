@@ -14,6 +14,8 @@ from croncord.domain.fields import write_fields
 from croncord.errors import Conflict, CronCordError, FieldError, Invalid, NotFound
 from croncord.features.offboarding.service import CreatedCredentialsService
 from croncord.features.secrets.service import SecretService
+from croncord.operations import ReadInput
+from croncord.operations.cluster import LabelLimits, LabelLimitsChange
 from croncord.service import Caller
 from croncord.service.auth.throttle import Throttled
 from croncord.text.parsing import parse_list
@@ -110,7 +112,7 @@ class SettingsPages:
             "secrets": await services.get(SecretService).list(caller)
             if caller.may_some_job("edit")
             else [],
-            "limits": (await services.cluster.label_limits(caller))["limits"],
+            "limits": (await services.cluster.label_limits(caller, ReadInput())).limits,
         }
         return await self._frame.page(
             request, "settings.html", context, status=error.status if error else 200
@@ -278,7 +280,9 @@ class SettingsPages:
                 message = f"line {number} must be a label and a limit, such as `gpu=a100 2`"
                 raise Invalid([FieldError("limits", message)])
             limits[label.strip()] = int(count)
-        await self._services.cluster.set_label_limits(caller, limits)
+        await self._services.cluster.set_label_limits(
+            caller, LabelLimitsChange(body=LabelLimits(limits=limits))
+        )
         return "Limits saved."
 
 

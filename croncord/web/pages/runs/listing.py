@@ -71,7 +71,7 @@ class RunList:
             "states": list(RunState),
             "reasons": list(Reason),
             "triggers": list(Trigger),
-            "nodes": [node["name"] for node in nodes],
+            "nodes": [node.name for node in nodes],
             "filter_links": await self._frame.slot(request, LIST_FILTERS, "runs"),
             "pages": shown("/runs", request.query, answer),
         }

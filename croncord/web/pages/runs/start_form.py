@@ -180,7 +180,7 @@ class RunWithPage:
             "part": part,
             "like": like,
             "kept": kept,
-            "nodes": [it["name"] for it in nodes],
+            "nodes": [it.name for it in nodes],
             "error": error,
             "errors": errors,
             "titles": titles | {f"{_VARIABLE}{name}": name for name in values},

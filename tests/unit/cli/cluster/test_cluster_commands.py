@@ -4,11 +4,12 @@ import tomllib
 
 import msgspec
 import pytest
+from cluster_status import cluster_status, health_from
 from many_nodes import crowd_of_nodes
 
 from croncord.cli.cluster.commands import describe_level, describe_quorum
+from croncord.cli.cluster.health import health_of
 from croncord.domain.feature_level import LEVEL
-from croncord.domain.health import judge
 from croncord.service import Caller
 from croncord.state.commands import PutNode
 
@@ -67,8 +68,8 @@ def test_leadership_that_nobody_can_take_is_a_conflict(croncord):
 
 def cluster(*states, leader="n1", quorum=True, paused=False, survives=1):
     nodes = [
-        {"name": f"n{i}", "state": state, "role": "follower"}
-        | dict.fromkeys(("clock_offset_ms", "version", "tzdata", "disk", "applied_index"))
+        {"name": f"n{i}", "state": state, "role": "follower", "version": "", "tzdata": ""}
+        | dict.fromkeys(("clock_offset_ms", "disk", "applied_index"))
         for i, state in enumerate(states, start=1)
     ]
     return {
@@ -113,7 +114,7 @@ def cluster(*states, leader="n1", quorum=True, paused=False, survives=1):
     ],
 )
 def test_the_sentence_names_what_matters_most(facts, said):
-    health = judge(facts)
+    health = health_from(facts)
     assert f"{health.title}: {health.detail}".startswith(said)
 
 
@@ -244,7 +245,7 @@ def test_the_arithmetic_of_a_majority_is_said_in_words(voters, observers, words)
     majority = voters // 2 + 1
     nodes = [{"role": "follower"}] * voters + [{"role": "observer"}] * observers
     told = {"voters": voters, "majority": majority, "survives": voters - majority, "nodes": nodes}
-    assert describe_quorum(told).endswith(words)
+    assert describe_quorum(cluster_status(told)).endswith(words)
 
 
 def test_the_way_back_to_the_older_release_is_kept_open_for_as_long_as_somebody_wants(
@@ -262,11 +263,22 @@ def test_the_way_back_to_the_older_release_is_kept_open_for_as_long_as_somebody_
     assert "To roll back the last upgrade, restore a backup" in croncord("cluster", "hold-level")[1]
 
 
+def test_a_response_of_an_older_release_is_evaluated_by_the_cli():
+    status = cluster_status(cluster("up", "up", "down"))
+    assert health_of(status).title == "n3 is down"
+    assert all(node.runs_jobs for node in status.nodes)
+
+
 def test_the_status_names_the_nodes_that_must_be_upgraded():
     below = [{"name": "n2", "version": "0.1.0"}, {"name": "n3", "version": ""}]
     level = {"agreed": 1, "newest": 2, "held_by": "", "nodes_below": below}
-    assert describe_level(level) == "1 of 2: n2 (0.1.0), n3 (-) must be upgraded"
-    assert describe_level(None) == "-", "a node of the release before tells none"
+    assert (
+        describe_level(cluster_status({"level": level}).level)
+        == "1 of 2: n2 (0.1.0), n3 (-) must be upgraded"
+    )
+    assert describe_level(cluster_status({}).level) == "-", (
+        "a node of the release before tells none"
+    )
 
 
 def test_the_status_of_hundreds_of_machines_names_those_that_want_a_look(croncord, node):

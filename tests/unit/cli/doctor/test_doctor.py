@@ -3,10 +3,10 @@ import socket
 from datetime import UTC, datetime
 
 import pytest
+from cluster_status import health_from
 
 from croncord.cli.own_service import own_service
 from croncord.config.last_failure import recording_failure
-from croncord.domain.health import judge
 from croncord.errors import ConfigError
 
 AT = datetime(2026, 11, 24, tzinfo=UTC)
@@ -81,7 +81,7 @@ def cluster(*nodes, **changes):
     ],
 )
 def test_each_fault_is_named_with_what_to_do(told, check, verdict, words):
-    findings = judge(told).checks
+    findings = health_from(told).checks
     [finding] = [f for f in findings if f.verdict != "ok"]
     assert (finding.check, finding.verdict) == (check, verdict)
     assert words in finding.message + finding.advice
@@ -90,14 +90,16 @@ def test_each_fault_is_named_with_what_to_do(told, check, verdict, words):
 
 def test_a_voter_that_is_down_may_be_the_last_one_that_could_be_spared():
     told = cluster({"state": "down"}, {}, {}, {}, {}, voters=5, survives=2)
-    assert "ok" in {finding.verdict for finding in judge(told).checks if finding.check == "spare"}
+    assert "ok" in {
+        finding.verdict for finding in health_from(told).checks if finding.check == "spare"
+    }
     told = cluster({"state": "down"}, {}, {})
-    assert {f.check for f in judge(told).checks if f.verdict != "ok"} == {"nodes", "spare"}
+    assert {f.check for f in health_from(told).checks if f.verdict != "ok"} == {"nodes", "spare"}
 
 
 def test_what_was_never_heard_of_is_no_fault():
     unknown = {"clock_offset_ms": None, "disk": None, "applied_index": None}
-    assert {finding.verdict for finding in judge(cluster(unknown, {}, {})).checks} == {"ok"}
+    assert {finding.verdict for finding in health_from(cluster(unknown, {}, {})).checks} == {"ok"}
 
 
 def test_a_cluster_is_examined_through_any_node(croncord):

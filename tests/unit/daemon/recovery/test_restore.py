@@ -26,7 +26,7 @@ from croncord.domain.audit.entry import AuditFilter
 from croncord.domain.backup_format import BODY_BYTES_MAX, MAGIC
 from croncord.domain.model import Node
 from croncord.errors import ConfigError, Forbidden
-from croncord.features.backups.service import BackupOrder
+from croncord.features.backups.operations import BackupOrder
 from croncord.logs.history.audit_log import AuditLog
 from croncord.logs.history.run_history import RunLedger
 from croncord.logs.log_store import LogStore

@@ -6,8 +6,10 @@ from sample_services import ADMIN, OPERATOR, Office, fast_directory
 from solo_replica import SoloReplica
 
 from croncord.domain.audit.entry import AuditFilter
-from croncord.domain.model import Node
+from croncord.domain.fields import read_fields
+from croncord.domain.model import Freeze, Node
 from croncord.errors import Conflict, Forbidden, Invalid, NotFound, Unreachable
+from croncord.features.drills.operations import Frozen, NodeFreeze
 from croncord.state.commands import MarkNodes, PutNode
 
 
@@ -41,9 +43,15 @@ async def office():
         await office.close()
 
 
+def freezing(name, body):
+    return NodeFreeze(name=name, body=read_fields(Freeze, body))
+
+
 async def test_a_node_is_frozen_while_the_rest_is_a_majority(office):
     drills = office.drills
-    assert await drills.freeze(ADMIN, "n3", {"seconds": 7}) == {"node": "n3", "seconds": 7}
+    assert await drills.freeze(ADMIN, freezing("n3", {"seconds": 7})) == Frozen(
+        node="n3", seconds=7
+    )
     assert office.frozen == [("http://n3:1", 7, "user:ada")]
     (entry,) = (await office.audit_service.page(ADMIN, AuditFilter(action="node.freeze")))["items"]
     assert (entry["subject"], entry["by"], entry["detail"]) == ("node:n3", "user:ada", "7 s")
@@ -52,21 +60,21 @@ async def test_a_node_is_frozen_while_the_rest_is_a_majority(office):
     with pytest.raises(
         Conflict, match="n3 would lose quorum: 1 of 3 voters would be reachable, and 2 are required"
     ):
-        await drills.freeze(ADMIN, "n3", {})
+        await drills.freeze(ADMIN, freezing("n3", {}))
     with pytest.raises(Conflict, match="n2 is already down"):
-        await drills.freeze(ADMIN, "n2", {})
+        await drills.freeze(ADMIN, freezing("n2", {}))
     assert len(office.frozen) == 1
 
 
 async def test_who_may_not_or_asks_nonsense_freezes_nothing(office):
     drills = office.drills
     with pytest.raises(Forbidden):
-        await drills.freeze(OPERATOR, "n3", {})
+        await drills.freeze(OPERATOR, freezing("n3", {}))
     with pytest.raises(NotFound):
-        await drills.freeze(ADMIN, "n9", {})
+        await drills.freeze(ADMIN, freezing("n9", {}))
     for wrong in ({"seconds": 31}, {"seconds": 0}, {"by": "somebody"}):
         with pytest.raises(Invalid):
-            await drills.freeze(ADMIN, "n3", wrong)
+            await drills.freeze(ADMIN, freezing("n3", wrong))
     with pytest.raises(Unreachable):
-        await drills.freeze(ADMIN, "n1", {})
+        await drills.freeze(ADMIN, freezing("n1", {}))
     assert office.frozen == []

@@ -5,9 +5,9 @@ from datetime import timedelta
 import pytest
 from alert_cluster import AlertCluster
 from builders import at
+from cluster_status import health_from
 
 from croncord.domain.fields import write_fields
-from croncord.domain.health import judge
 from croncord.domain.runs.lifecycle import Reason, Trigger
 from croncord.service.cluster.service import cluster_delay
 
@@ -24,7 +24,7 @@ def skip_each_minute(cluster, minutes, runs=1):
 
 def check(cluster):
     delay = write_fields(cluster_delay(cluster.state, cluster.now))
-    health = judge(ONE_NODE | {"nodes": [], "delay": delay})
+    health = health_from(ONE_NODE | {"nodes": [], "delay": delay})
     return next((it.verdict, it.message) for it in health.checks if it.check == "delay")
 
 

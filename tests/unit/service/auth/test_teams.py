@@ -7,6 +7,7 @@ from croncord.domain.audit.entry import AuditFilter
 from croncord.domain.auth.credentials import Grant
 from croncord.errors import Conflict, Forbidden, Invalid
 from croncord.features.audit.service import AuditService
+from croncord.operations import ReadInput
 from croncord.service import Caller
 from croncord.state.commands import ConcludeRuns, Conclusion
 
@@ -126,13 +127,13 @@ async def test_numbers_are_of_jobs_in_reach(office):
         await office.job(name, tags=[tag])
         await office.run(name)
     for caller, count in ((TEAM_A, 1), (ADMIN, 3)):
-        told = await office.services.cluster.show(caller)
-        families = {it.name: it for it in await office.services.figures.families(caller)}
+        told = await office.services.cluster.show(caller, ReadInput())
+        families = {it.name: it for it in await office.services.metrics.families(caller)}
         figures = {
             name: sum(sample.value for sample in families[name].samples)
             for name in ("croncord_jobs", "croncord_open_runs")
         }
-        assert (told["jobs"], told["open_runs"]) == (count, count)
+        assert (told.jobs, told.open_runs) == (count, count)
         assert figures == {"croncord_jobs": count, "croncord_open_runs": count}
         assert ("croncord_runs_ended_total" in families) == (caller is ADMIN)
 

@@ -7,6 +7,7 @@ import pytest
 from sample_services import ADMIN, Office, fast_directory
 from solo_replica import SoloReplica
 
+from croncord.operations import ReadInput
 from croncord.protocol.peer_status import PeerAnswer, PeerStatus
 from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.state.port import Unreached
@@ -52,8 +53,8 @@ def report(office, name, age_seconds, **fields):
 
 
 async def states(office):
-    shown = await office.services.cluster.show(ADMIN, stale=True)
-    return {node["name"]: (node["state"], node["problem"]) for node in shown["nodes"]}
+    shown = await office.services.cluster.show(ADMIN, ReadInput(stale="allow"))
+    return {node.name: (node.state, node.problem) for node in shown.nodes}
 
 
 async def test_a_voter_whose_connection_broke_is_down_at_once_until_it_reports_again(office):
@@ -84,11 +85,7 @@ async def test_without_a_leader_old_reports_count_for_nothing(office):
         "n2": ("down", "does not answer"),
         "n3": ("up", None),
     }
-    assert office.services.cluster.pulse()["peers"][1] == {
-        "name": "n2",
-        "http": "http://n2.example:8470",
-        "up": False,
-    }
+    assert office.services.cluster.peers()[1] == ("n2", "http://n2.example:8470", False)
 
 
 async def test_what_the_others_say_tells_a_cut_off_node_from_a_lost_majority(office):
@@ -98,9 +95,9 @@ async def test_what_the_others_say_tells_a_cut_off_node_from_a_lost_majority(off
         "n2": PeerAnswer(None, "does not answer"),
         "n3": PeerAnswer(PeerStatus(name="n3", leader="n2", has_leader=True)),
     }
-    health = (await office.services.cluster.show(ADMIN, stale=True))["health"]
-    assert health["title"] == "n1 is cut off from the cluster"
-    assert health["detail"].startswith("n3 reports that n2 is the leader, but n2 (n2.example:8471)")
+    health = (await office.services.cluster.show(ADMIN, ReadInput(stale="allow"))).health
+    assert health.title == "n1 is cut off from the cluster"
+    assert health.detail.startswith("n3 reports that n2 is the leader, but n2 (n2.example:8471)")
 
 
 async def test_a_machine_that_refuses_our_secret_is_up_and_says_why_it_does_not_help(office):

@@ -8,8 +8,13 @@ from solo_replica import SoloReplica
 
 from croncord.domain.feature_level import LEVEL
 from croncord.errors import Conflict, Forbidden, NoLeader, NotFound, NotReady
+from croncord.operations import Input, ReadInput
+from croncord.operations.cluster import (
+    LevelView,
+    Paused,
+)
+from croncord.operations.nodes import LogLevelChange, NodeRef, NodeRemoval, Space, WantedLogLevel
 from croncord.protocol.vitals import NodeReport, Vitals
-from croncord.service.cluster.service import WantedLogLevel
 from croncord.service.state_client import ReadNote, read_note
 from croncord.state.commands import SetLogLevel
 from croncord.state.state import Outcome, Refusal
@@ -35,18 +40,18 @@ def report(office, name, **fields):
 
 async def test_the_cluster_says_who_leads_and_what_it_survives(office):
     office.node_reports = (report(office, "n2"),)
-    shown = await office.services.cluster.show(ADMIN)
-    assert (shown["leader"], shown["quorum"], shown["paused"]) == ("n1", True, False)
-    assert (shown["voters"], shown["majority"], shown["survives"]) == (1, 1, 0)
-    n1, n2 = shown["nodes"]
-    assert (n1["name"], n1["role"], n1["state"]) == ("n1", "leader", "up")
-    assert n1["cpu_percent"] is n1["last_seen"] is n1["memory"] is None
-    assert (n2["role"], n2["cpu_percent"], n2["clock_offset_ms"]) == ("observer", 12.5, -7)
-    assert n2["memory"] == {"used_bytes": 1, "total_bytes": 4}
+    shown = await office.services.cluster.show(ADMIN, ReadInput())
+    assert (shown.leader, shown.quorum, shown.paused) == ("n1", True, False)
+    assert (shown.voters, shown.majority, shown.survives) == (1, 1, 0)
+    n1, n2 = shown.nodes
+    assert (n1.name, n1.role, n1.state) == ("n1", "leader", "up")
+    assert n1.cpu_percent is n1.last_seen is n1.memory is None
+    assert (n2.role, n2.cpu_percent, n2.clock_offset_ms) == ("observer", 12.5, -7)
+    assert n2.memory == Space(used_bytes=1, total_bytes=4)
 
 
 async def test_the_digest_gives_no_secret_away(office):
-    shown = await office.services.cluster.show(ADMIN)
+    shown = await office.services.cluster.show(ADMIN, ReadInput())
     assert office.replica.state.session_key.hex() not in str(shown)
 
 
@@ -54,44 +59,58 @@ async def test_running_runs_are_counted_per_node(office):
     await office.job()
     run = await office.run()
     await office.launch(run["id"], node="n2")
-    assert (await office.services.cluster.node("n2"))["running_runs"] == 1
-    assert (await office.services.cluster.node("n1"))["running_runs"] == 0
+    assert (await office.services.cluster.node("n2")).running_runs == 1
+    assert (await office.services.cluster.node("n1")).running_runs == 0
 
 
 async def test_an_admin_drains_and_removes_machines_and_nobody_else_does(office):
     for caller in (VIEWER, OPERATOR):
         for change in (
-            office.services.cluster.drain(caller, "n2"),
-            office.services.cluster.undrain(caller, "n2"),
-            office.services.cluster.set_log_level(caller, "n2", WantedLogLevel(level="debug")),
-            office.services.membership.remove(caller, "n2"),
-            office.services.cluster.pause(caller),
-            office.services.cluster.resume(caller),
-            office.services.cluster.transfer_leader(caller),
+            office.services.cluster.drain(caller, NodeRef(name="n2")),
+            office.services.cluster.undrain(caller, NodeRef(name="n2")),
+            office.services.cluster.set_log_level(
+                caller, LogLevelChange(name="n2", body=WantedLogLevel(level="debug"))
+            ),
+            office.services.membership.remove(caller, NodeRemoval(name="n2")),
+            office.services.cluster.pause(caller, Input()),
+            office.services.cluster.resume(caller, Input()),
+            office.services.cluster.transfer_leader(caller, Input()),
         ):
             with pytest.raises(Forbidden, match="requires the admin role"):
                 await change
-    assert (await office.services.cluster.drain(ADMIN, "n2"))["state"] == "draining"
-    assert (await office.services.cluster.undrain(ADMIN, "n2"))["state"] == "up"
-    await office.services.membership.remove(ADMIN, "n2")
-    for ask in (office.services.cluster.node("n2"), office.services.cluster.drain(ADMIN, "n2")):
+    assert (await office.services.cluster.drain(ADMIN, NodeRef(name="n2"))).state == "draining"
+    assert (await office.services.cluster.undrain(ADMIN, NodeRef(name="n2"))).state == "up"
+    await office.services.membership.remove(ADMIN, NodeRemoval(name="n2"))
+    for ask in (
+        office.services.cluster.node("n2"),
+        office.services.cluster.drain(ADMIN, NodeRef(name="n2")),
+    ):
         with pytest.raises(NotFound):
             await ask
 
 
 async def test_a_log_level_shows_until_its_time_is_over_or_it_is_changed_back(office):
     def shown(node):
-        return node["log_level"], node["log_level_until"] is not None
+        return node.log_level, node.log_level_until is not None
 
     services = office.services.cluster
     assert shown(await services.node("n2")) == (None, False)
     forever = WantedLogLevel(level="debug")
-    assert shown(await services.set_log_level(ADMIN, "n2", forever)) == ("debug", False)
-    assert (await services.node("n1"))["log_level"] is None
+    assert shown(await services.set_log_level(ADMIN, LogLevelChange(name="n2", body=forever))) == (
+        "debug",
+        False,
+    )
+    assert (await services.node("n1")).log_level is None
     wanted = WantedLogLevel(level="warning", for_seconds=60)
-    assert shown(await services.set_log_level(ADMIN, "n2", wanted)) == ("warning", True)
+    assert shown(await services.set_log_level(ADMIN, LogLevelChange(name="n2", body=wanted))) == (
+        "warning",
+        True,
+    )
     back = WantedLogLevel(level="default", for_seconds=60)
-    assert shown(await services.set_log_level(ADMIN, "n2", back)) == (None, False)
+    assert shown(await services.set_log_level(ADMIN, LogLevelChange(name="n2", body=back))) == (
+        None,
+        False,
+    )
     long_ago = office.clock.now() - timedelta(days=1)
     await office.do(SetLogLevel(at=long_ago, name="n2", level="error", until=long_ago))
     assert shown(await services.node("n2")) == (None, False)
@@ -101,18 +120,18 @@ async def test_a_busy_machine_is_not_removed(office):
     await office.job()
     await office.launch((await office.run())["id"], node="n2")
     with pytest.raises(Conflict, match="has active runs"):
-        await office.services.membership.remove(ADMIN, "n2")
+        await office.services.membership.remove(ADMIN, NodeRemoval(name="n2"))
 
 
 async def test_pausing_the_cluster_shows(office):
-    assert await office.services.cluster.pause(ADMIN) == {"paused": True}
-    assert (await office.services.cluster.show(ADMIN))["paused"]
-    assert await office.services.cluster.resume(ADMIN) == {"paused": False}
+    assert await office.services.cluster.pause(ADMIN, Input()) == Paused(paused=True)
+    assert (await office.services.cluster.show(ADMIN, ReadInput())).paused
+    assert await office.services.cluster.resume(ADMIN, Input()) == Paused(paused=False)
 
 
 async def test_a_cluster_of_one_has_nobody_to_hand_leadership_to(office):
     with pytest.raises(Conflict, match="no other voter"):
-        await office.services.cluster.transfer_leader(ADMIN)
+        await office.services.cluster.transfer_leader(ADMIN, Input())
 
 
 class Cut(SoloReplica):
@@ -161,9 +180,9 @@ async def test_without_a_leader_reads_go_on_and_say_how_old_they_are(cut_office)
     assert (await cut_office.services.jobs.get(VIEWER, "backup"))["name"] == "backup"
     assert note.own_copy
     read_note.reset(token)
-    fresh = cut_office.services.cluster.pulse()
-    assert (fresh["has_leader"], fresh["leader"], fresh["stale_seconds"]) == (False, None, 12.3)
-    assert {peer["name"] for peer in fresh["peers"]} == {"n1", "n2"}
+    fresh = cut_office.services.cluster.freshness()
+    assert (fresh.has_leader, fresh.leader, fresh.stale_seconds) == (False, None, 12.3)
+    assert {peer.name for peer in cut_office.services.cluster.peers()} == {"n1", "n2"}
     with pytest.raises(NoLeader):
         await cut_office.job("other")
 
@@ -185,20 +204,15 @@ async def test_a_refusal_for_want_of_a_term_is_told_as_try_again(cut_office):
 async def test_without_a_leader_nobody_can_hand_leadership_over(cut_office):
     cut_office.replica.cut = True
     with pytest.raises(NoLeader, match="the cluster has no leader"):
-        await cut_office.services.cluster.transfer_leader(ADMIN)
+        await cut_office.services.cluster.transfer_leader(ADMIN, Input())
 
 
 async def test_an_admin_alone_holds_the_level_and_lets_it_rise(office):
     for caller in (VIEWER, OPERATOR):
         with pytest.raises(Forbidden):
-            await office.services.level.hold(caller)
+            await office.services.level.hold(caller, Input())
     office.replica.state.level = 1
-    assert (await office.services.level.hold(ADMIN))["held_by"] == ADMIN.name
-    shown = await office.services.cluster.show(VIEWER)
-    assert shown["level"] == {
-        "agreed": 1,
-        "newest": LEVEL,
-        "held_by": ADMIN.name,
-        "nodes_below": [],
-    }
-    assert (await office.services.level.release(ADMIN))["held_by"] == ""
+    assert (await office.services.level.hold(ADMIN, Input())).held_by == ADMIN.name
+    shown = await office.services.cluster.show(VIEWER, ReadInput())
+    assert shown.level == LevelView(agreed=1, newest=LEVEL, held_by=ADMIN.name, nodes_below=[])
+    assert (await office.services.level.release(ADMIN, Input())).held_by == ""

@@ -12,14 +12,14 @@ async def figures(office, caller=ADMIN):
     """Return the value of each figure by name and job."""
     return {
         (family.name.removeprefix("croncord_job_"), sample.labels["job_name"]): sample.value
-        for family in await office.services.figures.families(caller)
+        for family in await office.services.metrics.families(caller)
         for sample in family.samples
         if "job_name" in sample.labels
     }
 
 
 async def value(office, name, caller=ADMIN):
-    families = {family.name: family for family in await office.services.figures.families(caller)}
+    families = {family.name: family for family in await office.services.metrics.families(caller)}
     return families[name].samples[0].value
 
 

@@ -10,12 +10,12 @@ from croncord.state.state import Outcome
 
 
 async def counts(office, name):
-    families = {family.name: family for family in await office.services.figures.families(ADMIN)}
+    families = {family.name: family for family in await office.services.metrics.families(ADMIN)}
     return {tuple(s.labels.values()): s.value for s in families[name].samples if s.value}
 
 
 async def bucket(office, name, bound):
-    families = {family.name: family for family in await office.services.figures.families(ADMIN)}
+    families = {family.name: family for family in await office.services.metrics.families(ADMIN)}
     samples = families[name].samples
     return next(s.value for s in samples if s.labels.get("le") == bound)
 
@@ -42,7 +42,7 @@ async def test_ends_are_counted_by_state_reason_and_trigger(office):
 async def test_a_row_whose_output_is_agreed_later_is_not_counted_twice(office):
     await office.job()
     row = office.ledger.get(await office.ran())
-    tally = office.services.figures._tally
+    tally = office.services.metrics._tally
     tally._applied(9, CloseLogs(at=office.clock.now(), closures=()), Outcome(rows=(row,)))
     assert await counts(office, "croncord_runs_ended_total") == {("succeeded",): 1}
 
@@ -50,7 +50,7 @@ async def test_a_row_whose_output_is_agreed_later_is_not_counted_twice(office):
 async def test_lateness_counts_for_scheduled_runs_and_duration_for_all(office):
     await office.job()
     row = office.ledger.get(await office.ran())
-    tally = office.services.figures._tally
+    tally = office.services.metrics._tally
     assert await bucket(office, "croncord_run_start_lateness_seconds", "+Inf") == 0, "it was manual"
     before = await bucket(office, "croncord_run_duration_seconds", "+Inf")
     scheduled = {"trigger": "schedule", "started_at": row.due_at + timedelta(seconds=0.05)}

@@ -13,6 +13,7 @@ from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.errors import Conflict
 from croncord.features.backfills.service import BackfillService
 from croncord.features.webhooks.service import JobAddressService
+from croncord.operations import Input
 from croncord.state.commands import ConcludeRuns, Conclusion
 
 MANUAL = Path(__file__).parents[4] / "docs" / "concurrency.md"
@@ -218,7 +219,7 @@ async def job_paused(office, kind):
 
 
 async def cluster_paused(office, kind):
-    run = await trigger(office, kind, lambda it: it.services.cluster.pause(ADMIN))
+    run = await trigger(office, kind, lambda it: it.services.cluster.pause(ADMIN, Input()))
     return fate(run, Reason.CLUSTER_PAUSED)
 
 

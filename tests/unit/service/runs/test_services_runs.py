@@ -9,6 +9,8 @@ from sample_services import ADMIN, OPERATOR, VIEWER, Office, fast_directory
 from croncord.domain.model import Node
 from croncord.domain.runs.record import LogInfo
 from croncord.errors import Conflict, Forbidden, Invalid, NotFound, Unreachable
+from croncord.operations import Input
+from croncord.operations.nodes import NodeRef
 from croncord.protocol.ports import LogStatus
 from croncord.service.runs import service as runs
 from croncord.state.commands import PutNode
@@ -219,8 +221,8 @@ async def test_events_tell_what_changed_in_order(office):
     stop = office.services.watch(seen.append)
     await office.job()
     run_id = await office.ran()
-    await office.services.cluster.drain(ADMIN, "n2")
-    await office.services.cluster.pause(ADMIN)
+    await office.services.cluster.drain(ADMIN, NodeRef(name="n2"))
+    await office.services.cluster.pause(ADMIN, Input())
     await office.services.jobs.delete(ADMIN, "backup")
     stop()
     await office.job("unseen")

@@ -5,6 +5,7 @@ import json
 from sample_services import ADMIN
 from web_clients import door_to
 
+from croncord.operations.nodes import NodeRef
 from croncord.web.api import events
 
 
@@ -34,7 +35,7 @@ async def test_a_stream_begins_with_hello_and_tells_what_happens(door):
     run = await door.office.run()
     kind, data = await next_event(answer)
     assert (kind, data["id"], data["state"]) == ("run", run["id"], "pending")
-    await door.office.services.cluster.drain(ADMIN, "n2")
+    await door.office.services.cluster.drain(ADMIN, NodeRef(name="n2"))
     assert (await next_event(answer))[1]["name"] == "n2"
     answer.close()
 

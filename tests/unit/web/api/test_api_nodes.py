@@ -2,6 +2,7 @@ import pytest
 from sample_services import ADMIN
 
 from croncord.domain.model import Node
+from croncord.operations.nodes import NodeRef
 from croncord.state.commands import PutNode
 
 
@@ -18,7 +19,7 @@ async def fleet(office):
         fields = {"name": name, "version": version, "labels": labels}
         node = Node(http="", raft="", joined_at=now, changed_at=now, **fields)
         await office.do(PutNode(at=now, node=node))
-    await office.services.cluster.drain(ADMIN, "db-2")
+    await office.services.cluster.drain(ADMIN, NodeRef(name="db-2"))
 
 
 @pytest.mark.usefixtures("fleet")

@@ -160,7 +160,7 @@ async def test_the_overview_names_a_broken_workflow_and_retries_it_from_the_step
     office = visitor.office
     first = await workflow(office)
     await finish_workflow(office, failing="orders")
-    (trouble,) = office.services.cluster.troubles.of(ADMIN)
+    (trouble,) = office.services.cluster.failing_jobs.of(ADMIN)
     await visitor.sign_in()
     page = await visitor.text("/")
     check_html(page)

@@ -12,6 +12,7 @@ from sample_services import ADMIN, PASSWORD
 
 from croncord.domain.auth.credentials import Grant
 from croncord.features.saved_views.operations import ViewBody, ViewDefinition
+from croncord.operations.nodes import NodeRef
 from croncord.service import live_pages
 from croncord.web.pages import live
 from croncord.web.pages.frame import Frame
@@ -167,7 +168,7 @@ async def test_the_stream_names_only_the_changed_jobs_of_the_users_team(office, 
     await office.run("red")
     index = office.replica.status().applied_index
     assert await next_change(stream) == {"index": index, "jobs": [red["id"]]}
-    await office.services.cluster.drain(ADMIN, "n2")
+    await office.services.cluster.drain(ADMIN, NodeRef(name="n2"))
     assert (await next_change(stream))["jobs"] is None
     stream.close()
 

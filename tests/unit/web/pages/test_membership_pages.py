@@ -5,6 +5,8 @@ from page_visitor import check_html
 from sample_services import ADMIN
 from sample_workers import introduce, join, send_secret
 
+from croncord.operations.nodes import NodeRemoval
+
 
 async def test_an_admin_gets_the_command_for_a_new_machine_once(visitor):
     await visitor.sign_in()
@@ -71,7 +73,7 @@ async def test_removal_revokes_the_token_and_shows_the_received_secrets(visitor,
 async def test_only_admins_see_join_tokens_and_received_secrets(visitor, office):
     token_id = await join(office, "w1", reusable=True)
     await send_secret(office, "w1", "DB_PASSWORD")
-    await office.services.membership.remove(ADMIN, "w1", force=True)
+    await office.services.membership.remove(ADMIN, NodeRemoval(name="w1", force=True))
     await visitor.sign_in("operator")
     for path in ("/nodes", "/cluster", "/audit"):
         page = await visitor.text(path)

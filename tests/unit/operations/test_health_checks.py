@@ -1,8 +1,9 @@
 """The judgement that every door shows: what a careful colleague would say of the same facts."""
 
 import pytest
+from cluster_status import health_from
 
-from croncord.domain.health import HealthCheck, judge
+from croncord.domain.health import HealthCheck
 
 NODE = {
     "state": "up",
@@ -35,12 +36,12 @@ def cluster(*nodes, **changes):
 
 
 def said(told):
-    health = judge(told)
+    health = health_from(told)
     return health.verdict, f"{health.title}: {health.detail}"
 
 
 def advice(told, check):
-    return next(it.advice for it in judge(told).checks if it.check == check)
+    return next(it.advice for it in health_from(told).checks if it.check == check)
 
 
 NOBODY = {"leader": None, "quorum": False}
@@ -114,15 +115,18 @@ def test_while_a_majority_answers_nobody_is_sent_to_recover():
     ],
 )
 def test_nothing_is_called_well_that_is_not(told, title):
-    health = judge(told)
+    health = health_from(told)
     assert health.title == title
     assert (health.verdict == "ok") == (title == "Healthy")
 
 
 def test_what_a_node_says_of_itself_is_told_with_its_name_unless_it_is_long_gone():
     own = {"checks": [{"check": "ledger", "verdict": "bad", "message": "cannot be read"}]}
-    assert HealthCheck("ledger", "bad", "n2: cannot be read") in judge(cluster({}, own, {})).checks
-    assert "n2: cannot be read" not in str(judge(cluster({}, SILENT | own, {})).checks)
+    assert (
+        HealthCheck("ledger", "bad", "n2: cannot be read")
+        in health_from(cluster({}, own, {})).checks
+    )
+    assert "n2: cannot be read" not in str(health_from(cluster({}, SILENT | own, {})).checks)
 
 
 def test_the_worst_comes_first():
@@ -134,7 +138,7 @@ def test_the_worst_comes_first():
 
 
 def test_a_run_without_a_node_is_named_with_its_reason():
-    told = judge(cluster({}, {}, {}, stranded_runs=[STRANDED, STRANDED]))
+    told = health_from(cluster({}, {}, {}, stranded_runs=[STRANDED, STRANDED]))
     message = "gpu has been waiting for a node since 2026-11-24 12:00:00 UTC: no node matches (and 1 more)"
     assert HealthCheck("runs", "bad", message, "croncord job why gpu") in told.checks
 
@@ -156,6 +160,6 @@ def test_a_run_without_a_node_is_named_with_its_reason():
 def test_overdue_runs_and_missing_logs_count_as_lost_work_and_a_node_that_is_down_does_not(
     facts, is_losing
 ):
-    health = judge(facts)
+    health = health_from(facts)
     assert health.is_losing_work == is_losing
     assert health.verdict == "bad" or not is_losing

@@ -1,0 +1,390 @@
+"""Cluster health checks, with advice, based on one node's view of the cluster.
+
+The web UI, `cluster status`, `doctor`, `/readyz`, `/metrics` and the systemd status all use this
+result. For a node of an older release, the CLI evaluates the response itself.
+"""
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+from functools import partial
+from typing import Literal
+
+import msgspec
+
+from croncord.domain.health import NAMES_SHOWN, Health, HealthCheck, Verdict, named
+from croncord.operations.cluster import ClusterFacts, Elsewhere
+from croncord.operations.nodes import NodeView
+
+CLOCK_WARNING_MS = 500
+CLOCK_LIMIT_MS = 5000
+"""Nodes with a larger clock offset get no runs."""
+DISK_WARNING_PERCENT = 85
+DISK_LIMIT_PERCENT = 95
+LAG_ENTRIES = 1000
+LAG_WARNING_SECONDS = 10
+LAG_LIMIT_SECONDS = 60
+
+
+def judge(cluster: ClusterFacts) -> Health:
+    """Evaluate the response of `GET /api/v1/cluster`."""
+    checks = tuple(_checks(cluster))
+    worst = {check.verdict for check in checks if check.check != "spare"}
+    verdict: Verdict = "bad" if "bad" in worst else "warning" if "warning" in worst else "ok"
+    title, detail = _summary(cluster, checks)
+    return Health(verdict, title, f"{detail}.", checks)
+
+
+def has_leader(cluster: ClusterFacts) -> bool:
+    """Return whether the cluster has a leader and a quorum."""
+    return bool(cluster.leader and cluster.quorum)
+
+
+def voters_in(nodes: Sequence[NodeView]) -> list[NodeView]:
+    return [node for node in nodes if node.role not in {"observer", "worker"}]
+
+
+def is_expected(node: NodeView) -> bool:
+    """Return whether a node counts for health; an ephemeral worker counts only while it is up."""
+    return node.state == "up" or not node.ephemeral_seconds
+
+
+def spare_now(cluster: ClusterFacts) -> int:
+    """Return how many more voters may fail, besides those that are down or joining."""
+    absent = sum(1 for node in voters_in(cluster.nodes) if node.state in {"down", "joining"})
+    return max(0, cluster.survives - absent)
+
+
+# Summary
+
+
+def _summary(cluster: ClusterFacts, checks: Sequence[HealthCheck]) -> tuple[str, str]:
+    nodes = [node for node in cluster.nodes if is_expected(node)]
+    down = [node.name for node in nodes if node.state == "down"]
+    up = f"{len(nodes) - len(down)} of {_count(len(nodes), 'node')} up"
+    if not has_leader(cluster):
+        summary = next(check.message for check in checks if check.check == "quorum")
+        return _without_a_leader(cluster, summary, up)
+    leads = f"{cluster.leader} is the leader, {up}"
+    if cluster.paused:
+        return "Paused", f"{leads}; no scheduled runs start while the cluster is paused"
+    spare = spare_now(cluster)
+    tolerates = (
+        f"can tolerate {_count(spare, 'node failure')}"
+        if spare
+        else "cannot tolerate a node failure"
+    )
+    if down:
+        who = ", ".join(down) if len(down) <= NAMES_SHOWN else f"{len(down)} nodes"
+        title = f"{who} {'is' if len(down) == 1 else 'are'} down"
+        return title, f"{leads}, {tolerates}"
+    problems = [it for it in checks if it.verdict != "ok" and it.check != "spare"]
+    if not problems:
+        return "Healthy", f"{leads}, {tolerates}"
+    worst, *others = sorted(problems, key=lambda check: check.verdict != "bad")
+    more = f" (and {len(others)} more)" if others else ""
+    jobs = len(cluster.troubled_jobs)
+    if worst.check == "jobs":
+        title = f"{_count(jobs, 'job')} {'needs' if jobs == 1 else 'need'} attention"
+    else:
+        title = "Needs attention"
+    return title, f"{worst.message}{more}; {leads}, {tolerates}"
+
+
+def _without_a_leader(cluster: ClusterFacts, summary: str, up: str) -> tuple[str, str]:
+    if cluster.refusal:
+        return f"{cluster.node} cannot write to its disk", summary
+    if cluster.elsewhere:
+        return f"{cluster.node} is cut off from the cluster", summary
+    return "No leader", f"{summary}; {up}"
+
+
+def _clock_time(instant: str) -> str:
+    return f"{datetime.fromisoformat(instant):%Y-%m-%d %H:%M:%S} UTC"
+
+
+def _count(number: int, noun: str) -> str:
+    return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
+
+
+# Checks
+
+
+def _checks(cluster: ClusterFacts) -> Iterator[HealthCheck]:
+    nodes = [node for node in cluster.nodes if is_expected(node)]
+    present = [node for node in nodes if node.state != "down"]
+    yield _quorum(cluster)
+    yield _spare(cluster)
+    if cluster.paused:
+        summary = "the cluster is paused: scheduled runs are skipped"
+        yield HealthCheck("pause", "warning", summary, "croncord cluster resume")
+    for check, run_check, ok_message in (
+        (
+            "nodes",
+            partial(_up, can_remove=has_leader(cluster)),
+            "every node is reachable and accepts runs",
+        ),
+        ("clocks", _clocks, f"no clock is more than {CLOCK_WARNING_MS} ms off"),
+        ("versions", _versions, "every node runs the same version"),
+        ("time zones", _zones, "every node has the same time zone data"),
+        ("disks", _disks, f"no disk is more than {DISK_WARNING_PERCENT} % full"),
+        ("copies of the state", _lag, "every node is up to date with the replicated state"),
+    ):
+        found = run_check(nodes if check == "nodes" else present)
+        yield from found or [HealthCheck(check, "ok", ok_message)]
+    yield from _ticks(cluster)
+    yield from _stranded(cluster)
+    yield from _delay(cluster)
+    yield from _jobs(cluster)
+    for node in present:
+        for found_there in node.checks:
+            message = f"{node.name}: {found_there.message}"
+            yield msgspec.structs.replace(found_there, message=message)
+
+
+def _quorum(cluster: ClusterFacts) -> HealthCheck:
+    if has_leader(cluster):
+        return HealthCheck("quorum", "ok", f"{cluster.leader} is the leader and has a quorum")
+    if refusal := cluster.refusal:
+        advice = "Free up space on the node's disk, or check `dmesg` for disk errors. The node recovers automatically once it can write again."
+        return HealthCheck("quorum", "bad", refusal, advice)
+    if elsewhere := cluster.elsewhere:
+        return _cut_off(cluster, elsewhere)
+    voters = voters_in(cluster.nodes)
+    unreachable = [node for node in voters if _is_unreachable(node)]
+    summary = "without a leader, no runs start and no changes are accepted"
+    majority = cluster.majority
+    if len(voters) - len(unreachable) >= majority:
+        advice = (
+            "A leader election takes a second or two. If this persists, check the daemon log on each "
+            "node: journalctl -u croncord -n 50"
+        )
+        return HealthCheck("quorum", "bad", summary, advice)
+    advice = (
+        f"Start nodes until {majority} of the {cluster.voters} voters are running and can reach each other's "
+        "Raft port. If all nodes have new addresses, start one node with --join and the URL of another node. "
+        "Use `cluster recover` only if most voters have permanently lost their disks. See: croncord cluster recover --help"
+    )
+    return HealthCheck("quorum", "bad", f"{summary}; {_reasons(unreachable)}", advice)
+
+
+def _cut_off(cluster: ClusterFacts, elsewhere: Elsewhere) -> HealthCheck:
+    """Return the check for a node that is cut off from a cluster that others report as working."""
+    leader = elsewhere.leader
+    says = f"{elsewhere.node} reports that {leader or 'another node'} is the leader"
+    own = cluster.node
+    unreachable = [node for node in cluster.nodes if _is_unreachable(node)]
+    among = [node for node in unreachable if leader == node.name] or unreachable
+    summary = says
+    if among:
+        summary += f", but {_reasons(among)}"
+    advice = (
+        f"The other nodes are still working. Check that {own} can reach their Raft ports (network, "
+        "firewall) and uses the same cluster secret and TLS settings. Do not run `cluster recover`: "
+        "it would split the cluster."
+    )
+    return HealthCheck("quorum", "bad", summary, advice)
+
+
+def _is_unreachable(node: NodeView) -> bool:
+    """Return whether the reporting node cannot form a quorum with that node."""
+    return node.state == "down" or bool(node.problem)
+
+
+def _reasons(nodes: Sequence[NodeView]) -> str:
+    return ", ".join(map(_problem, nodes))
+
+
+def _problem(node: NodeView) -> str:
+    """Describe why a node is unreachable."""
+    place = f" ({node.raft})" if node.raft else ""
+    return f"{node.name}{place} {node.problem or 'is unreachable'}"
+
+
+def _spare(cluster: ClusterFacts) -> HealthCheck:
+    voters, spare = cluster.voters, cluster.survives
+    if voters == 1:
+        advice = "Join two more nodes: croncord cluster join-token"
+        return HealthCheck(
+            "spare",
+            "warning",
+            "the cluster has only one voter (voting node): if it fails, the cluster stops",
+            advice,
+        )
+    tolerate = f"{voters} voters tolerate {_count(spare, 'node failure')}"
+    if voters % 2 == 0:
+        summary = f"{tolerate}; an even number of voters adds no fault tolerance"
+        return HealthCheck(
+            "spare",
+            "warning",
+            summary,
+            "Add or remove a node to get an odd number of voters (voting nodes).",
+        )
+    if not spare_now(cluster):
+        summary = (
+            f"{tolerate}; that limit has been reached, so one more failure would stop the cluster"
+        )
+        advice = "Restart or replace the unavailable nodes before another one fails."
+        return HealthCheck("spare", "warning", summary, advice)
+    return HealthCheck("spare", "ok", tolerate)
+
+
+def _up(nodes: Sequence[NodeView], *, can_remove: bool) -> list[HealthCheck]:
+    found = []
+    for node in nodes:
+        name = node.name
+        if node.state == "down":
+            advice = "Check the service on that node: systemctl status croncord."
+            if can_remove:
+                advice += f" If the node is permanently gone: croncord node remove {name}"
+            found.append(HealthCheck("nodes", "bad", _problem(node), advice))
+        elif node.state == "draining":
+            summary = f"{name} is draining: it accepts no new runs"
+            found.append(HealthCheck("nodes", "warning", summary, f"croncord node undrain {name}"))
+        elif node.state == "joining":
+            summary = (
+                f"{name} is joining: it does not count toward the quorum until it has caught up"
+            )
+            advice = "The node catches up automatically. If this persists, check its daemon log."
+            found.append(HealthCheck("nodes", "warning", summary, advice))
+    return found
+
+
+def _clocks(nodes: Sequence[NodeView]) -> list[HealthCheck]:
+    found = []
+    for node in nodes:
+        offset = node.clock_offset_ms
+        if offset is None or abs(offset) <= CLOCK_WARNING_MS:
+            continue
+        summary = f"the clock of {node.name} is {_describe_offset(offset)} the cluster's time"
+        if abs(offset) > CLOCK_LIMIT_MS:
+            summary += ", so no runs are assigned to it"
+        verdict: Verdict = "bad" if abs(offset) > CLOCK_LIMIT_MS else "warning"
+        advice = "Enable time synchronization on that node: timedatectl set-ntp true"
+        found.append(HealthCheck("clocks", verdict, summary, advice))
+    return found
+
+
+def _describe_offset(milliseconds: int) -> str:
+    side = "ahead of" if milliseconds > 0 else "behind"
+    seconds = abs(milliseconds) / 1000
+    for unit, size in (("d", 86400), ("h", 3600), ("min", 60)):
+        if seconds >= 2 * size:
+            return f"{seconds / size:.0f} {unit} {side}"
+    return f"{seconds:.1f} s {side}"
+
+
+def _versions(nodes: Sequence[NodeView]) -> list[HealthCheck]:
+    return _differing(nodes, "version", "versions", "Finish the upgrade, one node at a time.")
+
+
+def _zones(nodes: Sequence[NodeView]) -> list[HealthCheck]:
+    advice = (
+        "Install the same tzdata version on all nodes, or they may compute different run times."
+    )
+    return _differing(nodes, "tzdata", "time zones", advice)
+
+
+def _differing(
+    nodes: Sequence[NodeView], field: Literal["version", "tzdata"], check: str, advice: str
+) -> list[HealthCheck]:
+    if len({getattr(node, field) for node in nodes if getattr(node, field)}) < 2:
+        return []
+    return [HealthCheck(check, "warning", f"nodes differ: {counted(nodes, field)}", advice)]
+
+
+def counted(nodes: Sequence[NodeView], field: Literal["version", "tzdata"]) -> str:
+    """Return the value that all nodes share, or each value with its number of nodes."""
+    counts = Counter(str(getattr(node, field) or "-") for node in nodes)
+    if len(counts) == 1:
+        return next(iter(counts))
+    return ", ".join(f"{value} on {_count(n, 'node')}" for value, n in counts.most_common())
+
+
+def _disks(nodes: Sequence[NodeView]) -> list[HealthCheck]:
+    found = []
+    for node in nodes:
+        disk = node.disk
+        if not disk or not disk.total_bytes:
+            continue
+        percent = 100 * disk.used_bytes / disk.total_bytes
+        if percent > DISK_WARNING_PERCENT:
+            verdict: Verdict = "bad" if percent > DISK_LIMIT_PERCENT else "warning"
+            summary = f"the disk of {node.name} is {percent:.0f} % full"
+            advice = "Free up disk space, or lower the retention of the jobs with the largest logs."
+            found.append(HealthCheck("disks", verdict, summary, advice))
+    return found
+
+
+def _lag(nodes: Sequence[NodeView]) -> list[HealthCheck]:
+    applied = {node.name: node.applied_index for node in nodes if node.applied_index}
+    newest = max(applied.values(), default=0)
+    found = []
+    for node in nodes:
+        entries = newest - applied.get(node.name, newest)
+        seconds = node.behind_seconds or 0.0
+        if entries <= LAG_ENTRIES and seconds <= LAG_WARNING_SECONDS:
+            continue
+        summary = f"{node.name} is {entries} Raft log entries behind"
+        summary += f", and has been for {seconds:.0f} s" if seconds > LAG_WARNING_SECONDS else ""
+        verdict: Verdict = "bad" if seconds > LAG_LIMIT_SECONDS else "warning"
+        advice = "The node catches up automatically. If this persists, check its daemon log, disk and network."
+        found.append(HealthCheck("copies of the state", verdict, summary, advice))
+    return found
+
+
+def _ticks(cluster: ClusterFacts) -> Iterator[HealthCheck]:
+    late = [job.oldest for job in cluster.catch_up if job.undecided and job.oldest]
+    if not late or not has_leader(cluster):
+        return
+    message = (
+        f"scheduled runs of {_count(len(late), 'job')} are overdue, the oldest since "
+        f"{_clock_time(min(late))}"
+    )
+    advice = (
+        "After an outage, the leader catches up within seconds. If this persists, check the leader's "
+        "daemon log, CPU load and disk."
+    )
+    yield HealthCheck("ticks", "bad", message, advice)
+
+
+def _stranded(cluster: ClusterFacts) -> Iterator[HealthCheck]:
+    runs = cluster.stranded_runs
+    if not runs:
+        return
+    first = runs[0]
+    summary = (
+        f"{first.job} has been waiting for a node since {_clock_time(first.due_at)}: {first.reason}"
+    )
+    summary += f" (and {len(runs) - 1} more)" if len(runs) > 1 else ""
+    yield HealthCheck("runs", "bad", summary, f"croncord job why {first.job}")
+
+
+def _delay(cluster: ClusterFacts) -> Iterator[HealthCheck]:
+    delay = cluster.delay
+    if not delay.window_minutes:  # an older release does not report it
+        return
+    window = f"the last {delay.window_minutes} minutes"
+    if not delay.minutes:
+        yield HealthCheck("delay", "ok", f"the cluster has delayed no scheduled run in {window}")
+        return
+    message = f"the cluster delayed or skipped scheduled runs in {delay.minutes} of {window}"
+    if not delay.alerted_at:
+        yield HealthCheck("delay", "ok", f"{message}, which is too brief for an alert")
+        return
+    advice = (
+        "Check the nodes' CPU load, disks and network latency, the leader's first. Each skipped run "
+        "says what was late: croncord run list --reason cluster_delay"
+    )
+    yield HealthCheck("delay", "bad", message, advice)
+
+
+def _jobs(cluster: ClusterFacts) -> Iterator[HealthCheck]:
+    """Report jobs that failed or missed a run and have not succeeded since."""
+    jobs = cluster.troubled_jobs
+    if not jobs:
+        return
+    summaries = (job.summary or job.state.replace("_", " ") for job in jobs)
+    summary = named([f"{job.job} ({text})" for job, text in zip(jobs, summaries, strict=True)])
+    summary += f" {'has' if len(jobs) == 1 else 'have'} not recovered yet"
+    yield HealthCheck("jobs", "warning", summary, f"croncord job why {jobs[0].job}")

@@ -1,0 +1,13 @@
+"""Cluster status from a few fields, read as the CLI reads the response of an older release."""
+
+from croncord.client.typed import Reply
+from croncord.operations.cluster import ClusterView
+from croncord.operations.health_checks import judge
+
+
+def cluster_status(fields):
+    return Reply(fields, ClusterView).value
+
+
+def health_from(fields):
+    return judge(cluster_status(fields))
