@@ -14,7 +14,7 @@ from pathlib import Path
 
 from croncord.domain.auth.credentials import User
 from croncord.raft.replica import RaftReplica
-from croncord.state.access_commands import PutUser
+from croncord.state.auth.users import PutUser
 from croncord.tls.certificate import Identity, TlsFiles
 from croncord.tls.node_certificate import NodeTls
 

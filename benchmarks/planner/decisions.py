@@ -28,15 +28,11 @@ from croncord.logs.history.run_history import RunLedger
 from croncord.scheduler.planner import plan
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
 from croncord.state.apply import apply
-from croncord.state.commands import (
-    AnyCommand,
-    Claim,
-    ClaimRuns,
-    FinishRuns,
-    PutJob,
-    PutNode,
-    RunResult,
-)
+from croncord.state.cluster.nodes import PutNode
+from croncord.state.command import Command
+from croncord.state.jobs import PutJob
+from croncord.state.runs.claims import Claim, ClaimRuns
+from croncord.state.runs.results import FinishRuns, RunResult
 from croncord.state.state import ClusterState
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "ledger"))
@@ -121,7 +117,7 @@ class Leader:
         assert not self.state.open_runs
         return Spent(1000 * (planned - begun) / decisions, 1000 * (applied - planned) / decisions)
 
-    def _apply(self, commands: Sequence[AnyCommand]) -> None:
+    def _apply(self, commands: Sequence[Command]) -> None:
         for command in commands:
             outcome = apply(self.state, command)
             assert outcome.refusal is None

@@ -34,11 +34,11 @@ from croncord.raft.installing import install
 from croncord.raft.snapshotfile import SnapshotMeta, read_snapshot, write_snapshot
 from croncord.service.auth.sessions import seal, session_of
 from croncord.state.apply import apply
-from croncord.state.commands import PutJob
 from croncord.state.image import decode_image, encode_image
-from croncord.state.recent_runs import RECENT_KEPT
+from croncord.state.jobs import PutJob
 from croncord.state.snapshot import copy_state
 from croncord.state.state import ClusterState
+from croncord.state.tables.recent_runs import RECENT_KEPT
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "cluster"))
 

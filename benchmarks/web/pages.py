@@ -42,7 +42,8 @@ from croncord.protocol.log_frames import STDOUT, encode_frame
 from croncord.protocol.ports import LogKey
 from croncord.raft.invitation import Invitations
 from croncord.service import Caller, Services
-from croncord.state.commands import InitCluster, PutNode
+from croncord.state.cluster.nodes import PutNode
+from croncord.state.cluster.settings import InitCluster
 from croncord.web.app import create_app
 from croncord.web.pages import render_error, setup_pages
 from croncord.web.query import job_path

@@ -7,7 +7,7 @@ import sys
 from croncord.daemon.daemon_log import is_journal
 from croncord.domain.audit.json_format import entry_json
 from croncord.logs.history.audit_log import AuditLog
-from croncord.state.commands import AnyCommand
+from croncord.state.command import Command
 from croncord.state.state import Outcome
 
 _INFO_PRIORITY = "<6>"
@@ -22,7 +22,7 @@ class AuditWriter:
         self._prints = prints
         self._prefix = _INFO_PRIORITY if is_journal(2, os.environ) else ""
 
-    def __call__(self, _index: int, _command: AnyCommand, outcome: Outcome) -> None:
+    def __call__(self, _index: int, _command: Command, outcome: Outcome) -> None:
         """Store the entry. Entries of commands replayed after a restart are not printed again."""
         entry = outcome.audit_entry
         if entry is None:

@@ -26,9 +26,11 @@ from croncord.domain.workers import as_admitted
 from croncord.errors import ConfigError, NoLeader, OutcomeUnknown, StartBlocked
 from croncord.net.addresses import split_address
 from croncord.schedule import tzdata_version
-from croncord.state.access_commands import PutToken
-from croncord.state.commands import AnyCommand, InitCluster, PutNode, RemoveNode
-from croncord.state.notify_commands import SetPublicUrl
+from croncord.state.auth.tokens import PutToken
+from croncord.state.cluster.nodes import PutNode, RemoveNode
+from croncord.state.cluster.settings import InitCluster
+from croncord.state.command import Command
+from croncord.state.notifications.channels import SetPublicUrl
 from croncord.state.port import Replica
 from croncord.storage.file_modes import is_shared_by_group
 from croncord.text.os_errors import cannot_listen, os_error_text
@@ -205,11 +207,11 @@ class NodeRegistration:
             await self._clock.sleep(RETRY_SECONDS)
         await self.run()
 
-    def _commands(self, *, is_first_time: bool) -> list[AnyCommand]:
+    def _commands(self, *, is_first_time: bool) -> list[Command]:
         now = self._clock.now()
         by = f"node:{self._settings.name}"
         state = self._replica.state
-        found: list[AnyCommand] = []
+        found: list[Command] = []
         if not state.cluster_id:
             found.append(
                 InitCluster(

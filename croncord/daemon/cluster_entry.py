@@ -23,7 +23,7 @@ from croncord.node.peers.client import HttpPeers, RefusedCall
 from croncord.node.vault import SecretVault
 from croncord.protocol.join import JoinAnswer, JoinRequest
 from croncord.raft.replica import RaftReplica
-from croncord.state.worker_orders import members_of
+from croncord.state.cluster.worker_orders import members_of
 from croncord.tls.node_certificate import NodeTls
 
 log = logging.getLogger(__name__)

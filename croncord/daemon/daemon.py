@@ -87,7 +87,7 @@ from croncord.scheduler.dispatcher import Dispatcher
 from croncord.scheduler.level_keeper import LevelKeeper
 from croncord.service import Services
 from croncord.service.cluster.worker_sessions import WorkerSessions
-from croncord.state.worker_orders import members_of
+from croncord.state.cluster.worker_orders import members_of
 from croncord.tls.node_certificate import NodeTls
 from croncord.web.api.metrics import MEASURES
 from croncord.web.app import create_app

@@ -8,7 +8,7 @@ from croncord.clock.pacing import paced
 from croncord.domain.runs.record import Run
 from croncord.errors import StoreError
 from croncord.logs.history.run_history import RunLedger
-from croncord.state.commands import AnyCommand
+from croncord.state.command import Command
 from croncord.state.port import Replica
 from croncord.state.state import Outcome
 
@@ -45,7 +45,7 @@ class HistoryWriter:
         await self._store_snapshots()
         await self._ledger.flush()
 
-    def _on_applied(self, _index: int, _command: AnyCommand, outcome: Outcome) -> None:
+    def _on_applied(self, _index: int, _command: Command, outcome: Outcome) -> None:
         self._ledger.put(outcome.rows)
         for _, newer in self._snapshots:
             newer.update(run.id for run in outcome.rows)

@@ -44,7 +44,7 @@ from croncord.node.worker.remote_logs import OutputsAtMembers
 from croncord.protocol.ports import Vault
 from croncord.protocol.vitals import Vitals
 from croncord.protocol.worker import Attach, Dismissed
-from croncord.state.commands import PutNode, RemoveNode
+from croncord.state.cluster.nodes import PutNode, RemoveNode
 from croncord.storage.file_modes import chown_hint
 from croncord.text.os_errors import os_error_text
 from croncord.tls.caller import calling_context, verifying_context

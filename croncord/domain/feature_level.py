@@ -3,7 +3,7 @@
 
 During an upgrade, nodes of several releases read the same Raft log. The replicated state therefore
 has a feature level, and stores only what that level supports. It rises when all members run a
-release that supports the next one (`croncord.state.level_apply`). Level 1 is the release a8960ff.
+release that supports the next one (`croncord.state.cluster.feature_level`). Level 1 is the release a8960ff.
 
 - New field, with a default: `limit: Annotated[int, since(2)] = 0`
 - New value of a field: `kind: Annotated[Kind, since(3, "slack")]`

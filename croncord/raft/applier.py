@@ -14,17 +14,17 @@ import msgspec
 from croncord.domain.feature_level import LEVEL
 from croncord.errors import CronCordError, OutcomeUnknown
 from croncord.state.apply import apply
-from croncord.state.audit import audit_entry
-from croncord.state.audit_chain import chained
-from croncord.state.commands import AnyCommand, decode_command
+from croncord.state.audit import audit_entry, chained
+from croncord.state.command import Command
+from croncord.state.commands import decode_command
 from croncord.state.envelope import unseal
 from croncord.state.image import Restored, encode_image
 from croncord.state.outcomes import decode_outcome, encode_outcome
-from croncord.state.packed_table import Store, in_memory
 from croncord.state.port import AppliedListener
 from croncord.state.requests import AppliedRequests
 from croncord.state.snapshot import copy_state
 from croncord.state.state import ClusterState, Outcome
+from croncord.state.tables.packed_table import Store, in_memory
 
 _log = logging.getLogger(__name__)
 
@@ -120,7 +120,7 @@ class Applier:
         if future is not None and not future.done():
             future.set_result(outcome)
 
-    def _with_audit_entry(self, index: int, command: AnyCommand, outcome: Outcome) -> Outcome:
+    def _with_audit_entry(self, index: int, command: Command, outcome: Outcome) -> Outcome:
         try:
             entry = audit_entry(self.state, index, command, outcome)
         except Exception:  # noqa: BLE001 - every node fails alike, so the chains stay equal
@@ -154,7 +154,7 @@ class Applier:
         else:
             future.set_result(decode_outcome(kept))
 
-    def _notify_listeners(self, index: int, command: AnyCommand, outcome: Outcome) -> None:
+    def _notify_listeners(self, index: int, command: Command, outcome: Outcome) -> None:
         for listener in tuple(self._listeners):
             try:
                 listener(index, command, outcome)

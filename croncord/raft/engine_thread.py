@@ -27,11 +27,12 @@ from croncord.raft.metrics import stall_transfers, storage_metrics
 from croncord.raft.snapshotfile import SnapshotFiles
 from croncord.raft.wakeup import Bell
 from croncord.raft.wire.transport import WireTransport
-from croncord.state.commands import TriggerRun, decode_command
+from croncord.state.cluster.roster import Roster, disk_name
+from croncord.state.commands import decode_command
 from croncord.state.envelope import unseal
 from croncord.state.image import Restored
 from croncord.state.port import ReplicaStatus, Unreached
-from croncord.state.roster import Roster, disk_name
+from croncord.state.runs.manual import TriggerRun
 from croncord.tls.node_certificate import NodeTls
 
 _log = logging.getLogger(__name__)

@@ -10,18 +10,15 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from croncord.errors import ConfigError
-from croncord.raft.engine.membership import (
-    change_entry,
-    founding_members_of,
-    request_of,
-)
+from croncord.raft.engine.membership import change_entry, founding_members_of, request_of
 from croncord.raft.engine.pysyncobj_base import REGULAR
 from croncord.raft.journal import LmdbJournal
 from croncord.raft.snapshotfile import check_snapshot, read_snapshot
-from croncord.state.commands import PutNode, decode_command
+from croncord.state.cluster.nodes import PutNode
+from croncord.state.cluster.roster import disk_name
+from croncord.state.commands import decode_command
 from croncord.state.envelope import unseal
 from croncord.state.image import decode_nodes
-from croncord.state.roster import disk_name
 
 
 def voters_of(data_dir: Path, name: str | None = None) -> dict[str, str]:

@@ -30,10 +30,12 @@ from croncord.raft.engine_settings import EngineSettings
 from croncord.raft.engine_thread import EngineThread
 from croncord.raft.scratch_file import ScratchFile
 from croncord.raft.wire.resolve import is_loopback
-from croncord.state.commands import AnyCommand, ClaimRuns, TriggerRun, encode_command
+from croncord.state.cluster.feature_level import check_level
+from croncord.state.cluster.roster import roster_of
+from croncord.state.command import Command
+from croncord.state.commands import encode_command
 from croncord.state.envelope import REQUEST_ID_BYTES, seal
 from croncord.state.image import decode_image
-from croncord.state.level_apply import check_level
 from croncord.state.port import (
     AppliedListener,
     FollowUpPlanner,
@@ -41,7 +43,8 @@ from croncord.state.port import (
     no_follow_ups,
     nothing_to_wait_for,
 )
-from croncord.state.roster import roster_of
+from croncord.state.runs.claims import ClaimRuns
+from croncord.state.runs.manual import TriggerRun
 from croncord.state.state import ClusterState, Outcome
 from croncord.tls.node_certificate import NodeTls
 
@@ -178,7 +181,7 @@ class RaftReplica:
 
     async def propose(
         self,
-        command: AnyCommand,
+        command: Command,
         *,
         timeout_seconds: float = 5.0,
         request_id: bytes | None = None,
@@ -334,7 +337,7 @@ class RaftReplica:
                 hint="Check that the other nodes are running and have caught up, then try again.",
             ) from None
 
-    def _sequel_of(self, command: AnyCommand) -> Sequel | None:
+    def _sequel_of(self, command: Command) -> Sequel | None:
         own = self._applier.applied_index + 1
         if not isinstance(command, TriggerRun) or not self._engine.is_free(own):
             return None

@@ -16,7 +16,7 @@ from collections import defaultdict
 from pathlib import Path
 from typing import Final
 
-from croncord.state.packed_table import Stored
+from croncord.state.tables.packed_table import Stored
 from croncord.storage.disk_reserve import NODE_BYTES, free_bytes
 
 FREE_BYTES_MIN: Final = 8 * NODE_BYTES

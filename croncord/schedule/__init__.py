@@ -1,3 +1,4 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
 """Schedule expressions, time zones and daylight saving time (DST) handling.
 
 `next_times` answers a one-off query. `compile_schedule` and `compile_all` return a reusable

@@ -1,3 +1,4 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
 """Finds the clock changes (DST) that affect a schedule, and describes their effect on runs."""
 
 from collections.abc import Iterator

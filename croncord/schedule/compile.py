@@ -1,3 +1,4 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
 """Schedule compiler for cron expressions, aliases, @every, @at and @manual."""
 
 import contextlib

@@ -1,3 +1,4 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
 """English descriptions of schedule expressions.
 
 Descriptions come from the compiled masks, so they match the actual behavior. A weekday list that

@@ -1,3 +1,4 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
 """Schedule classes, each of which maps an instant to the next scheduled time.
 
 - CronSchedule: five or six fields, or an alias such as @daily

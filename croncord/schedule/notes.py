@@ -1,3 +1,4 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
 """Notes about a schedule that the user should read before saving it."""
 
 import re

@@ -14,13 +14,13 @@ from croncord.domain.runs.deferral import (
     skip_for,
 )
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.domain.runs.policy import overlap_scope
+from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.start_window import LATE_AFTER_SECONDS
 from croncord.scheduler.placement import Placer
 from croncord.scheduler.planner_input import PlannerInput
-from croncord.state.commands import ConcludeRuns, Conclusion
-from croncord.state.overlapping import overlapping_runs
+from croncord.state.runs.concurrency import overlapping_runs
+from croncord.state.runs.results import ConcludeRuns, Conclusion
 from croncord.state.state import ClusterState
 
 DEFERRED_MAX: Final = 10

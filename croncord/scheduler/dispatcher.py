@@ -21,20 +21,16 @@ from croncord.scheduler.early_claims import early_claims
 from croncord.scheduler.node_waits import NodeWaits
 from croncord.scheduler.planner import assign_along, plan
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
-from croncord.state.clock_commands import RescheduleJobs
-from croncord.state.command import LeaderCommand
-from croncord.state.commands import (
-    AnyCommand,
-    AssignRuns,
-    ConcludeRuns,
-    DecideTicks,
-    PutNode,
-    TriggerRun,
-)
-from croncord.state.level_apply import NeedsUpgrade
+from croncord.state.cluster.clock import RescheduleJobs
+from croncord.state.cluster.feature_level import NeedsUpgrade
+from croncord.state.cluster.nodes import PutNode
+from croncord.state.cluster.worker_orders import members_of
+from croncord.state.command import Command, LeaderCommand
 from croncord.state.port import Replica, ReplicaStatus, no_follow_ups
+from croncord.state.runs.manual import TriggerRun
+from croncord.state.runs.results import ConcludeRuns
+from croncord.state.runs.scheduling import AssignRuns, DecideTicks
 from croncord.state.state import Outcome
-from croncord.state.worker_orders import members_of
 
 log = logging.getLogger(__name__)
 
@@ -146,10 +142,10 @@ class Dispatcher:
         wait_seconds = (decided.wake_at - self._clock.now()).total_seconds()
         return RETRY_SECONDS if decided.commands else wait_seconds
 
-    async def _propose_and_claim(self, command: AnyCommand, status: ReplicaStatus) -> bool:
+    async def _propose_and_claim(self, command: Command, status: ReplicaStatus) -> bool:
         """Propose a command; if commits are slow, add its claims to the same Raft round."""
         began = self._clock.monotonic()
-        claims: Sequence[AnyCommand] = ()
+        claims: Sequence[Command] = ()
         if min(self._commit_seconds) >= SLOW_COMMIT_SECONDS:
             claims = early_claims(self._replica.state, command, self._facts_for_claims(status))
         if claims:
@@ -159,7 +155,7 @@ class Dispatcher:
         self._commit_seconds.append(self._clock.monotonic() - began)
         return is_accepted
 
-    async def _propose(self, command: AnyCommand) -> bool:
+    async def _propose(self, command: Command) -> bool:
         """Propose a command or its supported parts. Return whether any was accepted.
 
         A rejection affects only this command. Raises if nothing can be committed.
@@ -173,7 +169,7 @@ class Dispatcher:
             raise NoLeader(outcome.refusal.message)
         return outcome.refusal is None
 
-    def _without_unsupported(self, command: AnyCommand, cause: str) -> AnyCommand | None:
+    def _without_unsupported(self, command: Command, cause: str) -> Command | None:
         """Drop the decisions that need a higher feature level; None if none remain."""
         field, level = _BATCH_FIELDS.get(type(command), ""), self._replica.state.level
         parts = getattr(command, field, ())
@@ -228,7 +224,7 @@ class Dispatcher:
             node_waits=self._node_waits,
         )
 
-    def _assign_along(self, request: TriggerRun) -> tuple[AnyCommand, ...]:
+    def _assign_along(self, request: TriggerRun) -> tuple[Command, ...]:
         """Return the commands that assign a manual run in the same commit that creates it."""
         status = self._replica.status()
         if status.role != "leader" or status.term != self._term:
@@ -255,7 +251,7 @@ class Dispatcher:
         after = self._limits.quiet_after_seconds
         return self._node_reports.quiet(names, since=self._elected_at, after=after)
 
-    def _on_applied(self, _index: int, command: AnyCommand, outcome: Outcome) -> None:
+    def _on_applied(self, _index: int, command: Command, outcome: Outcome) -> None:
         if isinstance(command, PutNode) and outcome.refusal is None:
             self._node_reports.record_registration(command.node.name)
         if not isinstance(command, LeaderCommand):

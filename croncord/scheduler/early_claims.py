@@ -10,11 +10,13 @@ from collections.abc import Iterator
 from croncord.domain.model import Job
 from croncord.domain.runs.deferral import is_scheduled
 from croncord.scheduler.planner_input import PlannerInput
-from croncord.state.commands import AnyCommand, AssignRuns, Claim, ClaimRuns, DecideTicks
+from croncord.state.command import Command
+from croncord.state.runs.claims import Claim, ClaimRuns
+from croncord.state.runs.scheduling import AssignRuns, DecideTicks
 from croncord.state.state import ClusterState
 
 
-def early_claims(state: ClusterState, command: AnyCommand, facts: PlannerInput) -> list[ClaimRuns]:
+def early_claims(state: ClusterState, command: Command, facts: PlannerInput) -> list[ClaimRuns]:
     """Return claims for the due runs that a command assigns to nodes that just responded."""
     claims: dict[str, list[Claim]] = defaultdict(list)
     for job, run_id, node in _due_assignments(state, command) if state.level >= 4 else ():
@@ -26,7 +28,7 @@ def early_claims(state: ClusterState, command: AnyCommand, facts: PlannerInput) 
     ]
 
 
-def _due_assignments(state: ClusterState, command: AnyCommand) -> Iterator[tuple[Job, str, str]]:
+def _due_assignments(state: ClusterState, command: Command) -> Iterator[tuple[Job, str, str]]:
     """Yield the job, run id and node of each first attempt of a scheduled run that is due."""
     if isinstance(command, DecideTicks):
         for batch in command.jobs:

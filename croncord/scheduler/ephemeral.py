@@ -12,7 +12,7 @@ from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run
 from croncord.scheduler.placement import Placer
 from croncord.scheduler.planner_input import PlannerInput
-from croncord.state.commands import RemoveNode
+from croncord.state.cluster.nodes import RemoveNode
 from croncord.state.state import ClusterState
 
 RECONNECT_TIME: Final = timedelta(seconds=20)

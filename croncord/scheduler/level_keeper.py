@@ -11,9 +11,11 @@ import msgspec
 from croncord.clock import Clock, to_milliseconds
 from croncord.domain.feature_level import LEVEL
 from croncord.errors import CronCordError
-from croncord.state.commands import AnyCommand, PutNode, PutView, RaiseLevel, RemoveNode
-from croncord.state.level_apply import next_level
+from croncord.state.cluster.feature_level import RaiseLevel, next_level
+from croncord.state.cluster.nodes import PutNode, RemoveNode
+from croncord.state.command import Command
 from croncord.state.port import Replica
+from croncord.state.saved_views import PutView
 from croncord.state.state import Outcome
 
 log = logging.getLogger(__name__)
@@ -55,7 +57,7 @@ class LevelKeeper:
             unsubscribe()
             unwatch()
 
-    def _on_applied(self, _index: int, command: AnyCommand, _outcome: Outcome) -> None:
+    def _on_applied(self, _index: int, command: Command, _outcome: Outcome) -> None:
         if isinstance(command, _RELEVANT_COMMANDS):
             self._wakeup.set()
 

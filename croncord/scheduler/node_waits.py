@@ -11,8 +11,8 @@ from typing import Final, NamedTuple
 import msgspec
 
 from croncord.domain.runs.record import Run
-from croncord.state.run_queues import Line, LineKey, Needs, Position, queue_order
 from croncord.state.state import ClusterState
+from croncord.state.tables.run_queues import Line, LineKey, Needs, Position, queue_order
 
 _EARLIEST: Final = datetime.min.replace(tzinfo=UTC)
 _FRONT: Final[Position] = (_EARLIEST, _EARLIEST, "")

@@ -7,7 +7,7 @@ from croncord.domain.runs import start_window
 from croncord.domain.runs.gates import gates_of, queues
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.outcome import event_order
-from croncord.domain.runs.policy import overlap_scope
+from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
 from croncord.errors import ScheduleError
 from croncord.scheduler.ephemeral import Departures
@@ -18,19 +18,19 @@ from croncord.scheduler.node_waits import NodeWaitClock, NodeWaits
 from croncord.scheduler.placement import Placed, Placer
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
 from croncord.scheduler.queue_scan import QueueScan
-from croncord.state.clock_commands import BeginLaterRuns
-from croncord.state.commands import (
-    AnyCommand,
-    Assignment,
-    AssignRuns,
-    ConcludeRuns,
-    Conclusion,
-    RequestKill,
+from croncord.state.cluster.worker_orders import was_given_to_worker
+from croncord.state.command import Command
+from croncord.state.runs.concurrency import (
+    overlapping_active_runs,
+    overlapping_runs,
+    running_beside,
 )
-from croncord.state.overlapping import overlapping_active_runs, overlapping_runs, running_beside
-from croncord.state.run_queues import WITHOUT_NODE, Grouping, is_in_scope
+from croncord.state.runs.delayed import BeginLaterRuns
+from croncord.state.runs.kills import RequestKill
+from croncord.state.runs.results import ConcludeRuns, Conclusion
+from croncord.state.runs.scheduling import Assignment, AssignRuns
 from croncord.state.state import ClusterState
-from croncord.state.worker_orders import was_given_to_worker
+from croncord.state.tables.run_queues import WITHOUT_NODE, Grouping, is_in_scope
 
 
 class BackfillTurns:
@@ -106,7 +106,7 @@ class Waiting:
     def node_waits(self) -> NodeWaits:
         return self._waits.result()
 
-    def commands(self) -> list[AnyCommand]:
+    def commands(self) -> list[Command]:
         """Return the commands to propose, and set `wake_at`."""
         for name in self._state.nodes_with_runs():
             if name in self._silent or name not in self._state.nodes:
@@ -117,7 +117,7 @@ class Waiting:
                     self._relieve(name)
         self._start_queued()
         self._expire_approvals()
-        found: list[AnyCommand] = [*self._kills]
+        found: list[Command] = [*self._kills]
         at, term = self._facts.now, self._facts.term
         by = self._facts.by
         if self._begun:

@@ -13,10 +13,11 @@ import msgspec
 from croncord.domain.jobs.eligibility import accepts, exclusions
 from croncord.domain.model import Job, Node
 from croncord.domain.runs.lifecycle import Reason
-from croncord.domain.runs.policy import choose_node, choose_replicas, matches, spread_loads
-from croncord.state.reservations import tags_of
+from croncord.domain.runs.log_replicas import choose_replicas
+from croncord.domain.runs.placement import choose_node, matches, spread_loads
+from croncord.state.cluster.reservations import tags_of
+from croncord.state.cluster.worker_orders import is_worker, members_of
 from croncord.state.state import ClusterState
-from croncord.state.worker_orders import is_worker, members_of
 
 CLOCK_TOLERANCE_MS = 5000
 

@@ -21,16 +21,11 @@ from croncord.scheduler.placement import Placed, Placer
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
 from croncord.scheduler.rescheduling import reschedule
 from croncord.scheduler.ticks import decide_due
-from croncord.state.commands import (
-    AnyCommand,
-    Assignment,
-    AssignRuns,
-    Claim,
-    ClaimRuns,
-    DecideTicks,
-    MarkNodes,
-    TriggerRun,
-)
+from croncord.state.cluster.nodes import MarkNodes
+from croncord.state.command import Command
+from croncord.state.runs.claims import Claim, ClaimRuns
+from croncord.state.runs.manual import TriggerRun
+from croncord.state.runs.scheduling import Assignment, AssignRuns, DecideTicks
 from croncord.state.state import ClusterState
 
 __all__ = ["Plan", "PlannerInput", "PlannerTimeouts", "assign_along", "plan"]
@@ -46,7 +41,7 @@ BURST_LOOKAHEAD_SECONDS: Final = 3.0
 class Plan(msgspec.Struct, frozen=True, kw_only=True):
     """The commands to propose, in order, and the latest time for the next plan."""
 
-    commands: tuple[AnyCommand, ...]
+    commands: tuple[Command, ...]
     wake_at: datetime
     failures: dict[str, str] = {}
     """Why a job's ticks cannot be computed, by job id."""
@@ -59,7 +54,7 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
     if facts.knows_time and (command := reschedule(state, facts, limits.batch)):
         return Plan(commands=(command,), wake_at=facts.now)
     silent = _silent(state, facts, limits)
-    commands: list[AnyCommand] = list(_mark_nodes(state, facts, silent))
+    commands: list[Command] = list(_mark_nodes(state, facts, silent))
     placer = _placer(state, facts, silent)
     locks = LockQueue(state)
     deferrals = Deferrals(state, facts, placer)
@@ -111,7 +106,7 @@ def _horizon(
 
 def assign_along(
     state: ClusterState, request: TriggerRun, facts: PlannerInput, limits: PlannerTimeouts
-) -> tuple[AnyCommand, ...]:
+) -> tuple[Command, ...]:
     """Assign a run that is about to be committed, if it has nothing else to wait for.
 
     The run is also claimed if its node has just responded. If that node dies before starting the

@@ -13,8 +13,8 @@ from itertools import count, takewhile
 from croncord.domain.jobs.locks import parse_lock
 from croncord.domain.runs.record import Run
 from croncord.scheduler.node_waits import NodeWaitClock
-from croncord.state.run_queues import Line, Needs, Position, may_be_skipped, queue_order
 from croncord.state.state import ClusterState
+from croncord.state.tables.run_queues import Line, Needs, Position, may_be_skipped, queue_order
 
 
 class QueueScan:

@@ -10,10 +10,9 @@ from croncord.domain.jobs.scheduled_times import ticks_after
 from croncord.domain.model import Job
 from croncord.errors import ScheduleError
 from croncord.scheduler.planner_input import PlannerInput
-from croncord.state.clock_apply import has_future_timers, is_ahead
-from croncord.state.clock_commands import NextTick, RescheduleJobs
-from croncord.state.recent_runs import RECENT_KEPT
+from croncord.state.cluster.clock import NextTick, RescheduleJobs, has_future_timers, is_ahead
 from croncord.state.state import ClusterState
+from croncord.state.tables.recent_runs import RECENT_KEPT
 
 REPEATED_HOURS: Final = 3
 """As in cron: a tick that ran at most this many hours early does not run again."""

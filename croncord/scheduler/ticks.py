@@ -22,7 +22,7 @@ from croncord.domain.model import Job, Node
 from croncord.domain.runs.deferral import Skip, is_scheduled
 from croncord.domain.runs.gates import GATES, Source, gates_of
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
-from croncord.domain.runs.policy import overlap_scope
+from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
 from croncord.errors import ScheduleError
 from croncord.scheduler.deferral import DEFERRED_MAX, Deferrals
@@ -37,7 +37,7 @@ from croncord.scheduler.misfire import (
     was_caught_up,
 )
 from croncord.scheduler.placement import Placed, Placer
-from croncord.state.commands import Decision, JobDecisions
+from croncord.state.runs.scheduling import Decision, JobDecisions
 from croncord.state.state import ClusterState
 
 TICKS_PER_JOB = 100

@@ -8,14 +8,26 @@ from croncord.domain.runs.record import Run
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_all, sees_job_id, sees_tags
 from croncord.service.schemas import job_state
-from croncord.state import commands
-from croncord.state.backfill_commands import Backfill
-from croncord.state.clock_commands import BeginLaterRuns
-from croncord.state.flow_commands import ContinueFlow
-from croncord.state.notify_commands import RaiseAlarms
+from croncord.state.calendars import DeleteCalendar
+from croncord.state.cluster.join_tokens import AdmitNode
+from croncord.state.cluster.nodes import MarkNodes, PutNode
+from croncord.state.cluster.settings import PauseCluster
+from croncord.state.cluster.workers import ConfirmWorkerKey
+from croncord.state.command import Command
+from croncord.state.jobs import DeleteJob
+from croncord.state.notifications.alarms import RaiseAlarms
 from croncord.state.port import Replica, ReplicaStatus
+from croncord.state.runs.approvals import DecideApproval
+from croncord.state.runs.backfills import Backfill
+from croncord.state.runs.claims import ClaimRuns
+from croncord.state.runs.delayed import BeginLaterRuns
+from croncord.state.runs.kills import ReportKill, RequestKill
+from croncord.state.runs.logs import CloseLogs
+from croncord.state.runs.manual import TriggerRun
+from croncord.state.runs.results import ConcludeRuns, FinishRuns
+from croncord.state.runs.scheduling import AssignRuns, DecideTicks
 from croncord.state.state import ClusterState, Outcome
-from croncord.state.worker_commands import ConfirmWorkerKey
+from croncord.state.workflows.reruns import ContinueFlow
 
 Event = dict[str, Any]
 EventListener = Callable[[Event], None]
@@ -57,7 +69,7 @@ class EventFeed:
 
         return self.listen(forward)
 
-    def _applied(self, index: int, command: commands.AnyCommand, outcome: Outcome) -> None:
+    def _applied(self, index: int, command: Command, outcome: Outcome) -> None:
         if outcome.refusal is None and self._listeners:
             for event in _events(self._replica.state, command, outcome):
                 self._publish({"index": index} | event)
@@ -97,22 +109,22 @@ def sees_event(state: ClusterState, caller: Caller, event: Event) -> bool:
     return event["kind"] in _PUBLIC_KINDS or sees_all(caller)
 
 
-def _events(state: ClusterState, command: commands.AnyCommand, outcome: Outcome) -> Iterable[Event]:
+def _events(state: ClusterState, command: Command, outcome: Outcome) -> Iterable[Event]:
     value = outcome.value
     if isinstance(value, Job):
-        change = "deleted" if isinstance(command, commands.DeleteJob) else "saved"
+        change = "deleted" if isinstance(command, DeleteJob) else "saved"
         tags = list(value.spec.tags)
         yield {"kind": "job", "id": value.id, "name": value.name, "change": change, "tags": tags}
     elif isinstance(value, Calendar):
-        change = "deleted" if isinstance(command, commands.DeleteCalendar) else "saved"
+        change = "deleted" if isinstance(command, DeleteCalendar) else "saved"
         yield {"kind": "calendar", "name": value.spec.name, "change": change}
     elif isinstance(value, Node):
         yield {"kind": "node", "name": value.name}
-    elif isinstance(command, commands.AdmitNode | ConfirmWorkerKey):
+    elif isinstance(command, AdmitNode | ConfirmWorkerKey):
         yield {"kind": "node", "name": command.name}
-    elif isinstance(command, commands.MarkNodes):
+    elif isinstance(command, MarkNodes):
         yield from ({"kind": "node", "name": name} for name in command.up + command.down)
-    elif isinstance(command, commands.PauseCluster):
+    elif isinstance(command, PauseCluster):
         yield {"kind": "cluster", "change": "paused" if command.paused else "resumed"}
     runs = {run.id: run for run in outcome.rows}
     for run_id in _touched(command):
@@ -128,46 +140,39 @@ def _events(state: ClusterState, command: commands.AnyCommand, outcome: Outcome)
     yield from (_run_event(run, job_states.get(run.job_id)) for run in runs.values())
 
 
-def _opened(
-    state: ClusterState, command: commands.AnyCommand, known: Iterable[Run]
-) -> Iterable[Run]:
+def _opened(state: ClusterState, command: Command, known: Iterable[Run]) -> Iterable[Run]:
     """Yield the active runs that the command created in addition to those it names."""
     for row in known:
         if not row.is_open:
             for job in state.jobs_after(row.job):
                 yield from (run for run in state.runs_of_job(job.id) if run.upstream == row.id)
     match command:
-        case Backfill() | commands.TriggerRun() | ContinueFlow():
+        case Backfill() | TriggerRun() | ContinueFlow():
             candidates: Iterable[Run] = state.runs_of_job(command.job_id)
-        case commands.PutNode():
+        case PutNode():
             candidates = state.open_runs.values()
         case _:
             candidates = ()
     yield from (run for run in candidates if run.decided_at == command.at)
 
 
-def _touched(command: commands.AnyCommand) -> Iterable[str]:
+def _touched(command: Command) -> Iterable[str]:
     match command:
         case BeginLaterRuns():
             yield from command.run_ids
-        case (
-            commands.TriggerRun()
-            | commands.DecideApproval()
-            | commands.RequestKill()
-            | commands.ReportKill()
-        ):
+        case TriggerRun() | DecideApproval() | RequestKill() | ReportKill():
             yield command.run_id
-        case commands.DecideTicks():
+        case DecideTicks():
             yield from (made.run_id for batch in command.jobs for made in batch.decisions)
-        case commands.AssignRuns():
+        case AssignRuns():
             yield from (assignment.run_id for assignment in command.assignments)
-        case commands.ClaimRuns():
+        case ClaimRuns():
             yield from (claim.run_id for claim in command.claims)
-        case commands.FinishRuns():
+        case FinishRuns():
             yield from (result.run_id for result in command.results)
-        case commands.ConcludeRuns():
+        case ConcludeRuns():
             yield from (conclusion.run_id for conclusion in command.conclusions)
-        case commands.CloseLogs():
+        case CloseLogs():
             yield from (closure.run_id for closure in command.closures)
         case RaiseAlarms():
             yield from (found.run_id for found in command.unusual)

@@ -10,8 +10,8 @@ from croncord.domain.runs.record import Run
 from croncord.service.auth.rbac import Caller
 from croncord.service.events import Event, EventFeed, sees_event
 from croncord.service.lookup import is_own_test_run
-from croncord.state.approval_rules import is_own_request
 from croncord.state.port import Replica
+from croncord.state.runs.approval_rules import is_own_request
 
 GATHER_SECONDS: Final = 0.1
 """After a quiet period, the first change waits this long for related changes."""

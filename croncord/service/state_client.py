@@ -34,7 +34,8 @@ from croncord.errors import (
 from croncord.protocol.ports import Vault
 from croncord.protocol.vitals import NodeReport
 from croncord.service.idempotency import RepeatableRequest, key_reused, repeatable
-from croncord.state.commands import COMMAND_BYTES_MAX, AnyCommand, encode_command
+from croncord.state.command import Command
+from croncord.state.commands import COMMAND_BYTES_MAX, encode_command
 from croncord.state.port import Replica
 from croncord.state.requests import with_content
 from croncord.state.state import ClusterState, Refusal
@@ -144,7 +145,7 @@ class StateClient:
         return self.state
 
     async def propose(
-        self, build: Callable[[datetime], AnyCommand], *, draws_secret: bool = False
+        self, build: Callable[[datetime], Command], *, draws_secret: bool = False
     ) -> Any:
         """Propose the command that `build` returns for the current time and return its result.
 
@@ -234,7 +235,7 @@ def _check_caller() -> None:
         check()
 
 
-def require_replicable(command: AnyCommand) -> None:
+def require_replicable(command: Command) -> None:
     """Raise Invalid if a command is too large for the Raft log."""
     if len(encode_command(command)) > COMMAND_BYTES_MAX:
         raise Invalid([FieldError("", "the change is too large to replicate")])

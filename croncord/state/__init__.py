@@ -1,1 +1,1 @@
-"""The replicated state machine: state, commands, `*_apply` handlers and snapshots."""
+"""The replicated state machine: the state, its commands and snapshots. See DESIGN.md."""

@@ -13,22 +13,72 @@ from typing import Any, Final
 import msgspec
 
 from croncord.domain.audit.entry import ADMIN_TOKEN_ACTOR, AuditEntry
+from croncord.domain.audit.hash_chain import append
 from croncord.domain.auth.credentials import JobAddress, Token, User
 from croncord.domain.feature_level import reworded
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Job, JobSpec, script_sha256
-from croncord.state import access_commands as a
-from croncord.state import commands as c
-from croncord.state import notify_commands as n
-from croncord.state import worker_commands as w
 from croncord.state.audit_values import run_inputs, trial_access
-from croncord.state.backfill_commands import Backfill, CancelBackfill
-from croncord.state.command import LeaderCommand
-from croncord.state.flow_commands import ContinueFlow
-from croncord.state.level_apply import level_hold_action
-from croncord.state.ping_commands import AttachPingLog, RecordPing
+from croncord.state.auth.sessions import EndAllSessions, EndSession, EndSessions, PutLink, UseLink
+from croncord.state.auth.tokens import PutToken, RevokeToken, RotateToken
+from croncord.state.auth.users import AdmitUser, ChangePassword, PutUser, RemoveUser
+from croncord.state.calendars import DeleteCalendar, PutCalendar
+from croncord.state.cluster.feature_level import RaiseLevel, level_hold_action
+from croncord.state.cluster.join_tokens import AdmitNode, PutJoinToken, RevokeJoinToken
+from croncord.state.cluster.nodes import DrainNode, FreezeNode, PutNode, RemoveNode, SetLogLevel
+from croncord.state.cluster.settings import InitCluster, PauseCluster, SetLabelLimits
+from croncord.state.cluster.workers import (
+    AcceptLabels,
+    ConfirmWorkerKey,
+    ReportRetiredKey,
+    RequireWorkerKeys,
+    ReserveNode,
+)
+from croncord.state.command import Command, LeaderCommand
+from croncord.state.heartbeats import AttachPingLog, RecordPing, ReportRun
+from croncord.state.jobs import DeleteJob, PauseJob, PutJob
+from croncord.state.notifications.channels import (
+    DeleteChannel,
+    PutChannel,
+    SetNotifySettings,
+    SetPublicUrl,
+)
+from croncord.state.notifications.deliveries import SendTest
+from croncord.state.runs.approvals import DecideApproval
+from croncord.state.runs.backfills import Backfill, CancelBackfill
+from croncord.state.runs.claims import ClaimRuns
+from croncord.state.runs.kills import ReportKill, RequestKill
+from croncord.state.runs.manual import TriggerRun
+from croncord.state.runs.reconnecting import ReconnectRuns
+from croncord.state.runs.results import FinishRuns
+from croncord.state.runs.trials import TryJob
+from croncord.state.saved_views import DeleteView, PutView
+from croncord.state.secrets import DeleteSecret, PutSecret, Reseal
 from croncord.state.state import ClusterState, Outcome
-from croncord.state.trial_commands import TryJob
+from croncord.state.webhooks import PutJobAddress, WithdrawJobAddress
+from croncord.state.workflows.reruns import ContinueFlow
+
+
+class RecordEvent(Command, frozen=True, kw_only=True, tag="RecordEvent"):
+    """Add an audit entry for an event that changes nothing, such as a sign-in or a download."""
+
+    needs_level = 4
+
+    action: str
+    subject: str
+    job_id: str = ""
+    detail: str = ""
+
+    def apply(self, state: ClusterState) -> Outcome:
+        return Outcome()
+
+
+def chained(state: ClusterState, entry: AuditEntry) -> AuditEntry:
+    """Return the entry as it is stored: from feature level 4 on, as the new head of the chain."""
+    if state.level >= 4:
+        state.audit_head, entry = append(state.audit_head, entry)
+    return entry
+
 
 DIGEST_CHARACTERS: Final = 12
 _TEXT_MAX: Final = 200
@@ -39,12 +89,12 @@ _ESCAPED_CHARACTER: Final = re.compile(
 )
 _INTERNAL_COMMANDS = (
     LeaderCommand,
-    c.ReportRun,
+    ReportRun,
     RecordPing,
     AttachPingLog,
-    c.ClaimRuns,
-    c.ReconnectRuns,
-    c.ReportKill,
+    ClaimRuns,
+    ReconnectRuns,
+    ReportKill,
 )
 _FIELDS_WITH_VALUES = frozenset(
     {
@@ -69,16 +119,16 @@ class _AuditText(msgspec.Struct, frozen=True):
 
 
 def audit_entry(
-    state: ClusterState, index: int, command: c.AnyCommand, outcome: Outcome
+    state: ClusterState, index: int, command: Command, outcome: Outcome
 ) -> AuditEntry | None:
     """Return the audit entry for a just-applied command, or None for an internal command."""
     if isinstance(command, _INTERNAL_COMMANDS) and type(command) not in _FORMATTERS:
         return None
     is_internal = not command.by or command.by.startswith("node:")
-    if is_internal and (isinstance(command, c.FinishRuns) or type(command) not in _FORMATTERS):
+    if is_internal and (isinstance(command, FinishRuns) or type(command) not in _FORMATTERS):
         return None
     formatter = _FORMATTERS.get(type(command), _unknown)
-    if outcome.value is False and isinstance(command, w.ConfirmWorkerKey | w.ReportRetiredKey):
+    if outcome.value is False and isinstance(command, ConfirmWorkerKey | ReportRetiredKey):
         return None
     description = formatter(state, command, outcome)
     names_node = command.admin_token_of and command.by == ADMIN_TOKEN_ACTOR
@@ -116,7 +166,7 @@ def _job(state: ClusterState, job_id: str, action: str, detail: str = "") -> _Au
     return _AuditText(action, f"job:{job.name if job else job_id}", detail, job_id)
 
 
-def _put_job(state: ClusterState, command: c.PutJob, outcome: Outcome) -> _AuditText:
+def _put_job(state: ClusterState, command: PutJob, outcome: Outcome) -> _AuditText:
     if not isinstance(outcome.value, Job):
         action = "job.create" if command.expect_version == 0 else "job.edit"
         return _AuditText(action, f"job:{command.spec.name}", "", command.job_id)
@@ -155,7 +205,7 @@ def _value(value: object) -> str:
     return "(none)" if value is None or value == "" else _short(str(value))
 
 
-def _trigger(state: ClusterState, command: c.TriggerRun, _outcome: Outcome) -> _AuditText:
+def _trigger(state: ClusterState, command: TriggerRun, _outcome: Outcome) -> _AuditText:
     given = (*command.environment, *(secret.name for secret in command.secrets))
     names = ", ".join(sorted(given))
     description = [f"run {command.run_id}", f"on {command.node}" if command.node else ""]
@@ -195,14 +245,14 @@ def _of_run(action: str, run_id: str, state: ClusterState) -> _AuditText:
     return _AuditText(action, f"run:{run_id}", detail, run.job_id if run else "")
 
 
-def _approval(state: ClusterState, command: c.DecideApproval, _outcome: Outcome) -> _AuditText:
+def _approval(state: ClusterState, command: DecideApproval, _outcome: Outcome) -> _AuditText:
     action = "run.approve" if command.is_approved else "run.refuse"
     description = _of_run(action, command.run_id, state)
     note = f": {command.note}" if command.note else ""
     return msgspec.structs.replace(description, detail=f"{description.detail}{note}")
 
 
-def _resolve(state: ClusterState, command: c.FinishRuns, _outcome: Outcome) -> _AuditText:
+def _resolve(state: ClusterState, command: FinishRuns, _outcome: Outcome) -> _AuditText:
     result = command.results[0] if command.results else None
     if result is None:
         return _AuditText("run.resolve")
@@ -212,7 +262,7 @@ def _resolve(state: ClusterState, command: c.FinishRuns, _outcome: Outcome) -> _
     )
 
 
-def _put_token(_state: ClusterState, command: a.PutToken, _outcome: Outcome) -> _AuditText:
+def _put_token(_state: ClusterState, command: PutToken, _outcome: Outcome) -> _AuditText:
     return _token("token.create", command.token)
 
 
@@ -239,19 +289,19 @@ def _of_token(action: str) -> "Teller":
 
 
 def _withdraw_address(
-    state: ClusterState, command: a.WithdrawJobAddress, outcome: Outcome
+    state: ClusterState, command: WithdrawJobAddress, outcome: Outcome
 ) -> _AuditText:
     address = outcome.value
     name = address.name if isinstance(address, JobAddress) else command.address_id
     return _job(state, command.job_id, "job.withdraw-address", name)
 
 
-def _put_user(_state: ClusterState, command: a.PutUser, _outcome: Outcome) -> _AuditText:
+def _put_user(_state: ClusterState, command: PutUser, _outcome: Outcome) -> _AuditText:
     action = "user.create" if command.expect_new else "user.edit"
     return _AuditText(action, f"user:{command.user.name}", _permissions(command.user))
 
 
-def _admit_user(state: ClusterState, command: a.AdmitUser, outcome: Outcome) -> _AuditText:
+def _admit_user(state: ClusterState, command: AdmitUser, outcome: Outcome) -> _AuditText:
     user = outcome.value
     name, permissions = (
         (user.name, _permissions(user)) if isinstance(user, User) else (command.name, "")
@@ -261,12 +311,12 @@ def _admit_user(state: ClusterState, command: a.AdmitUser, outcome: Outcome) -> 
     return _AuditText("user.admit", f"user:{name}", "; ".join(words))
 
 
-def _limits(_state: ClusterState, command: c.SetLabelLimits, _outcome: Outcome) -> _AuditText:
+def _limits(_state: ClusterState, command: SetLabelLimits, _outcome: Outcome) -> _AuditText:
     description = ", ".join(f"{label} {limit}" for label, limit in sorted(command.limits.items()))
     return _AuditText("cluster.label-limits", "cluster", description or "no limits")
 
 
-def _settings(state: ClusterState, command: n.SetNotifySettings, _outcome: Outcome) -> _AuditText:
+def _settings(state: ClusterState, command: SetNotifySettings, _outcome: Outcome) -> _AuditText:
     settings = command.settings
     channels, host = ", ".join(settings.channels), settings.smtp.host
     description = [
@@ -284,7 +334,7 @@ def _settings(state: ClusterState, command: n.SetNotifySettings, _outcome: Outco
     return _AuditText("notify.settings", "cluster", "; ".join(description))
 
 
-def _public_url(_state: ClusterState, command: n.SetPublicUrl, _outcome: Outcome) -> _AuditText:
+def _public_url(_state: ClusterState, command: SetPublicUrl, _outcome: Outcome) -> _AuditText:
     return _AuditText("cluster.public-url", "cluster", command.url or "none")
 
 
@@ -292,14 +342,14 @@ def _labels(labels: dict[str, str]) -> str:
     return ", ".join(f"{name}={value}" for name, value in sorted(labels.items()))
 
 
-def _put_node(_state: ClusterState, command: c.PutNode, _outcome: Outcome) -> _AuditText:
+def _put_node(_state: ClusterState, command: PutNode, _outcome: Outcome) -> _AuditText:
     node = command.node
     labels = _labels(node.labels)
     detail = f"version {node.version}; {node.http or node.role}" + (f"; {labels}" if labels else "")
     return _AuditText("node.introduce", f"node:{node.name}", detail)
 
 
-def _remove_node(state: ClusterState, command: c.RemoveNode, outcome: Outcome) -> _AuditText:
+def _remove_node(state: ClusterState, command: RemoveNode, outcome: Outcome) -> _AuditText:
     details = []
     if command.force and not command.deregisters:
         details.append(reworded(state.level, "forced", before="with runs in hand"))
@@ -309,7 +359,7 @@ def _remove_node(state: ClusterState, command: c.RemoveNode, outcome: Outcome) -
     return _AuditText(action, f"node:{command.name}", "; ".join(details))
 
 
-def _removal_details(state: ClusterState, command: c.RemoveNode) -> Iterator[str]:
+def _removal_details(state: ClusterState, command: RemoveNode) -> Iterator[str]:
     """Yield what an admin needs after the state has forgotten the removed node."""
     for record in state.removed.values():
         if (record.name, record.at) != (command.name, command.at):
@@ -322,7 +372,7 @@ def _removal_details(state: ClusterState, command: c.RemoveNode) -> Iterator[str
             yield f"received secrets ({len(record.secrets)}): {', '.join(record.secrets)}"
 
 
-def _put_join_token(state: ClusterState, command: c.PutJoinToken, _outcome: Outcome) -> _AuditText:
+def _put_join_token(state: ClusterState, command: PutJoinToken, _outcome: Outcome) -> _AuditText:
     token, until = command.token, iso_utc(command.token.expires_at)
     detail = reworded(
         state.level,
@@ -340,21 +390,21 @@ def _put_join_token(state: ClusterState, command: c.PutJoinToken, _outcome: Outc
     return _AuditText("node.invite", f"join-token:{token.id}", detail)
 
 
-def _unknown(_state: ClusterState, command: c.AnyCommand, _outcome: Outcome) -> _AuditText:
+def _unknown(_state: ClusterState, command: Command, _outcome: Outcome) -> _AuditText:
     """Format a command without a formatter: `CreateJoinToken` becomes create-join-token."""
     words = re.sub(r"(?<!^)(?=[A-Z])", "-", type(command).__name__).lower()
     name = getattr(command, "name", "")
     return _AuditText(words, str(name) if isinstance(name, str) else "")
 
 
-def _log_level(state: ClusterState, command: c.SetLogLevel, _outcome: Outcome) -> _AuditText:
+def _log_level(state: ClusterState, command: SetLogLevel, _outcome: Outcome) -> _AuditText:
     until = f" until {iso_utc(command.until)}" if command.until else ""
     reset = reworded(state.level, "reset to the configured log level", before="as in its settings")
     level = f"{command.level}{until}" if command.level else reset
     return _AuditText("node.log_level", f"node:{command.name}", level)
 
 
-def _put_view(_state: ClusterState, command: c.PutView, _outcome: Outcome) -> _AuditText:
+def _put_view(_state: ClusterState, command: PutView, _outcome: Outcome) -> _AuditText:
     view = command.view
     if asked := level_hold_action(command):
         return _AuditText(f"cluster.{asked[0]}", "cluster", by=asked[1])
@@ -362,100 +412,95 @@ def _put_view(_state: ClusterState, command: c.PutView, _outcome: Outcome) -> _A
 
 
 Teller = Callable[[ClusterState, Any, Outcome], _AuditText]
-
 _FORMATTERS: MappingProxyType[type, Teller] = MappingProxyType(
     {
-        c.PutJob: _put_job,
-        c.PauseJob: lambda s, m, _: _job(s, m.job_id, "job.pause" if m.paused else "job.resume"),
-        c.DeleteJob: lambda s, m, o: (
+        PutJob: _put_job,
+        PauseJob: lambda s, m, _: _job(s, m.job_id, "job.pause" if m.paused else "job.resume"),
+        DeleteJob: lambda s, m, o: (
             _AuditText(
                 "job.delete", f"job:{o.value.name}", "also kills" if m.kill else "", m.job_id
             )
             if isinstance(o.value, Job)
             else _job(s, m.job_id, "job.delete")
         ),
-        c.TriggerRun: _trigger,
+        TriggerRun: _trigger,
         Backfill: _backfill,
         ContinueFlow: _repeat,
         TryJob: _try_job,
         CancelBackfill: lambda s, m, _: _job(s, m.job_id, "job.cancel-backfill", m.backfill_id),
-        c.RequestKill: lambda s, m, _: _of_run("run.kill", m.run_id, s),
-        c.DecideApproval: _approval,
-        c.FinishRuns: _resolve,
-        c.PutNode: _put_node,
-        c.SetLogLevel: _log_level,
-        c.FreezeNode: lambda _s, m, _: _AuditText(
-            "node.freeze", f"node:{m.name}", f"{m.seconds} s"
-        ),
-        c.DrainNode: lambda _s, m, _: _AuditText(
+        RequestKill: lambda s, m, _: _of_run("run.kill", m.run_id, s),
+        DecideApproval: _approval,
+        FinishRuns: _resolve,
+        PutNode: _put_node,
+        SetLogLevel: _log_level,
+        FreezeNode: lambda _s, m, _: _AuditText("node.freeze", f"node:{m.name}", f"{m.seconds} s"),
+        DrainNode: lambda _s, m, _: _AuditText(
             "node.drain" if m.draining else "node.undrain", f"node:{m.name}"
         ),
-        c.RemoveNode: _remove_node,
-        c.PutJoinToken: _put_join_token,
-        c.RevokeJoinToken: lambda _s, m, _: _AuditText(
+        RemoveNode: _remove_node,
+        PutJoinToken: _put_join_token,
+        RevokeJoinToken: lambda _s, m, _: _AuditText(
             "join-token.revoke", f"join-token:{m.token_id}"
         ),
-        w.ConfirmWorkerKey: lambda _s, m, _: _AuditText("node.rotate-key", f"node:{m.name}"),
-        w.ReportRetiredKey: lambda _s, m, _: _AuditText(
+        ConfirmWorkerKey: lambda _s, m, _: _AuditText("node.rotate-key", f"node:{m.name}"),
+        ReportRetiredKey: lambda _s, m, _: _AuditText(
             "node.retired-key", f"node:{m.name}", "a copy of its disk tried to connect"
         ),
-        w.RequireWorkerKeys: lambda _s, m, _: _AuditText(
+        RequireWorkerKeys: lambda _s, m, _: _AuditText(
             "cluster.require-node-keys", "cluster", "on" if m.is_required else "off"
         ),
-        w.AcceptLabels: lambda _s, m, _: _AuditText(
+        AcceptLabels: lambda _s, m, _: _AuditText(
             "node.accept", f"node:{m.name}", _labels(m.labels) or "no labels"
         ),
-        w.ReserveNode: lambda _s, m, _: _AuditText(
+        ReserveNode: lambda _s, m, _: _AuditText(
             "node.reserve", f"node:{m.name}", f"for {', '.join(m.only_for) or 'all jobs'}"
         ),
-        c.AdmitNode: lambda _s, m, _: _AuditText(
+        AdmitNode: lambda _s, m, _: _AuditText(
             "node.admit",
             f"node:{m.name}",
             f"{m.http or m.role}; by {f'token {m.token_id}' if m.token_id else 'the cluster secret'}",
         ),
-        c.PauseCluster: lambda _s, m, _: _AuditText(
+        PauseCluster: lambda _s, m, _: _AuditText(
             "cluster.pause" if m.paused else "cluster.resume", "cluster"
         ),
-        c.SetLabelLimits: _limits,
-        c.PutCalendar: lambda _s, m, _: _AuditText("calendar.put", f"calendar:{m.calendar.name}"),
-        c.DeleteCalendar: lambda _s, m, _: _AuditText("calendar.delete", f"calendar:{m.name}"),
-        c.RaiseLevel: lambda _s, m, _: _AuditText(
+        SetLabelLimits: _limits,
+        PutCalendar: lambda _s, m, _: _AuditText("calendar.put", f"calendar:{m.calendar.name}"),
+        DeleteCalendar: lambda _s, m, _: _AuditText("calendar.delete", f"calendar:{m.name}"),
+        RaiseLevel: lambda _s, m, _: _AuditText(
             "cluster.raise-level", "cluster", f"level {m.level}"
         ),
-        c.PutView: _put_view,
-        c.DeleteView: lambda _s, m, _: _AuditText("view.delete", f"view:{m.listing}/{m.name}"),
-        a.PutSecret: lambda _s, m, _: _AuditText(
+        PutView: _put_view,
+        DeleteView: lambda _s, m, _: _AuditText("view.delete", f"view:{m.listing}/{m.name}"),
+        PutSecret: lambda _s, m, _: _AuditText(
             "secret.put", f"secret:{m.secret.name}", f"for {', '.join(m.secret.tags) or 'all jobs'}"
         ),
-        a.DeleteSecret: lambda _s, m, _: _AuditText(
+        DeleteSecret: lambda _s, m, _: _AuditText(
             "secret.delete", f"secret:{m.name}", "forced" if m.force else ""
         ),
-        c.InitCluster: lambda _s, m, _: _AuditText("cluster.found", "cluster", m.cluster_id),
-        a.PutToken: _put_token,
-        a.RotateToken: _of_token("token.rotate"),
-        a.RevokeToken: _of_token("token.revoke"),
-        a.PutJobAddress: lambda s, m, _: _job(s, m.job_id, "job.address", m.made.name),
-        a.WithdrawJobAddress: _withdraw_address,
-        a.PutUser: _put_user,
-        a.Reseal: lambda _s, m, _: _AuditText(
-            "secret.reseal", "cluster", f"{len(m.values)} values"
-        ),
-        a.AdmitUser: _admit_user,
-        a.ChangePassword: lambda _s, m, _: _AuditText("user.password", f"user:{m.name}"),
-        a.RemoveUser: lambda _s, m, _: _AuditText("user.remove", f"user:{m.name}"),
-        a.EndSession: lambda _s, _m, _: _AuditText("session.end", "session"),
-        a.EndSessions: lambda _s, m, _: _AuditText("session.end-all", f"user:{m.name}"),
-        a.EndAllSessions: lambda _s, _m, _: _AuditText("session.end-all", "cluster"),
-        a.PutLink: lambda _s, m, _: _AuditText("link.create", f"link:{m.link.purpose}"),
-        a.RecordEvent: lambda _s, m, _: _AuditText(m.action, m.subject, m.detail, m.job_id),
-        a.UseLink: lambda _s, _m, _: _AuditText("link.use", "link"),
-        n.PutChannel: lambda _s, m, _: _AuditText(
+        InitCluster: lambda _s, m, _: _AuditText("cluster.found", "cluster", m.cluster_id),
+        PutToken: _put_token,
+        RotateToken: _of_token("token.rotate"),
+        RevokeToken: _of_token("token.revoke"),
+        PutJobAddress: lambda s, m, _: _job(s, m.job_id, "job.address", m.made.name),
+        WithdrawJobAddress: _withdraw_address,
+        PutUser: _put_user,
+        Reseal: lambda _s, m, _: _AuditText("secret.reseal", "cluster", f"{len(m.values)} values"),
+        AdmitUser: _admit_user,
+        ChangePassword: lambda _s, m, _: _AuditText("user.password", f"user:{m.name}"),
+        RemoveUser: lambda _s, m, _: _AuditText("user.remove", f"user:{m.name}"),
+        EndSession: lambda _s, _m, _: _AuditText("session.end", "session"),
+        EndSessions: lambda _s, m, _: _AuditText("session.end-all", f"user:{m.name}"),
+        EndAllSessions: lambda _s, _m, _: _AuditText("session.end-all", "cluster"),
+        PutLink: lambda _s, m, _: _AuditText("link.create", f"link:{m.link.purpose}"),
+        RecordEvent: lambda _s, m, _: _AuditText(m.action, m.subject, m.detail, m.job_id),
+        UseLink: lambda _s, _m, _: _AuditText("link.use", "link"),
+        PutChannel: lambda _s, m, _: _AuditText(
             "channel.put", f"channel:{m.channel.name}", f"{m.channel.kind} {m.channel.shown}"
         ),
-        n.DeleteChannel: lambda _s, m, _: _AuditText("channel.delete", f"channel:{m.name}"),
-        n.SetNotifySettings: _settings,
-        n.SetPublicUrl: _public_url,
-        n.SendTest: lambda _s, m, _: _AuditText("channel.test", f"channel:{m.channel}"),
+        DeleteChannel: lambda _s, m, _: _AuditText("channel.delete", f"channel:{m.name}"),
+        SetNotifySettings: _settings,
+        SetPublicUrl: _public_url,
+        SendTest: lambda _s, m, _: _AuditText("channel.test", f"channel:{m.channel}"),
     }
 )
 

@@ -5,8 +5,8 @@ import json
 from typing import Final
 
 from croncord.domain.model import Job, JobSpec
-from croncord.state.commands import TriggerRun
-from croncord.state.flow_commands import ContinueFlow
+from croncord.state.runs.manual import TriggerRun
+from croncord.state.workflows.reruns import ContinueFlow
 
 VALUE_CHARACTERS_MAX: Final = 200
 

@@ -7,6 +7,7 @@ import msgspec
 
 from croncord.domain.feature_level import since
 from croncord.domain.model import Instant
+from croncord.state.state import ClusterState, Outcome
 
 
 class Command(
@@ -27,14 +28,18 @@ class Command(
     admin_token_of: Annotated[str, since(4)] = ""
     """The node whose local admin token made the request, for the audit log."""
 
-
-class Part(
-    msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True
-):
-    """Base class of structs that are nested in commands but not stored in the state."""
+    def apply(self, state: ClusterState) -> Outcome:
+        """Change the state, or reject the command and change nothing. Must never raise."""
+        raise NotImplementedError
 
 
 class LeaderCommand(Command, frozen=True, kw_only=True):
     """Base class of commands that only the leader of the newest term may propose."""
 
     term: int
+
+
+class Part(
+    msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True
+):
+    """Base class of structs that are nested in commands but not stored in the state."""

@@ -17,10 +17,10 @@ import msgspec
 
 from croncord.domain.model import Node
 from croncord.state.interning import SharedParts
-from croncord.state.packed_table import PackedEntries, Store, in_memory
 from croncord.state.requests import AppliedRequests
 from croncord.state.snapshot import StateCopy
 from croncord.state.state import ClusterState
+from croncord.state.tables.packed_table import PackedEntries, Store, in_memory
 
 IMAGE_VERSION: Final = 1
 ENTRIES_PER_SLICE: Final = 256

@@ -9,7 +9,8 @@ from typing import Literal, Protocol
 
 import msgspec
 
-from croncord.state.commands import AnyCommand, TriggerRun
+from croncord.state.command import Command
+from croncord.state.runs.manual import TriggerRun
 from croncord.state.state import ClusterState, Outcome
 
 
@@ -75,15 +76,15 @@ class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True):
         return self.is_settled and not self.refusal
 
 
-AppliedListener = Callable[[int, AnyCommand, Outcome], None]
+AppliedListener = Callable[[int, Command, Outcome], None]
 """Called after each applied command, in order, with its index, the command and its outcome."""
 
 
-FollowUpPlanner = Callable[[TriggerRun], Sequence[AnyCommand]]
+FollowUpPlanner = Callable[[TriggerRun], Sequence[Command]]
 """Returns the commands that would be proposed as soon as a manual run is committed."""
 
 
-def no_follow_ups(_asked: TriggerRun) -> Sequence[AnyCommand]:
+def no_follow_ups(_asked: TriggerRun) -> Sequence[Command]:
     """Return no follow-up commands."""
     return ()
 
@@ -104,7 +105,7 @@ class ReplicatedState(Protocol):
 
     async def propose(
         self,
-        command: AnyCommand,
+        command: Command,
         *,
         timeout_seconds: float = 5.0,
         request_id: bytes | None = None,
@@ -143,7 +144,7 @@ class Replica(ReplicatedState, Protocol):
 
     async def propose(
         self,
-        command: AnyCommand,
+        command: Command,
         *,
         timeout_seconds: float = 5.0,
         request_id: bytes | None = None,

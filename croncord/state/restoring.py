@@ -18,12 +18,12 @@ from croncord.domain.jobs.scheduled_times import due_at, tick_run_id, undecided_
 from croncord.domain.model import Instant, Job, Node, script_sha256
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import FILES_FROM, Run
-from croncord.state.alerts import reset_alerts_after_restore
+from croncord.state.cluster.workers import removal_record
 from croncord.state.command import Command
-from croncord.state.endings import not_launched
-from croncord.state.recent_runs import RECENT_KEPT
+from croncord.state.notifications.alerts import reset_alerts_after_restore
+from croncord.state.runs.endings import not_launched
 from croncord.state.state import ClusterState
-from croncord.state.workers_apply import removal_record
+from croncord.state.tables.recent_runs import RECENT_KEPT
 
 BY = "restore"
 FENCE_STEP = 2**32

@@ -1,8 +1,8 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """The replicated state: tables and their indexes.
 
-Only `croncord.state.apply` may change it. This module knows no commands; their handlers are in the
-`*_apply` modules.
+Only `croncord.state.apply` may change it. This module knows no commands; each is in the module
+of its subject.
 """
 
 import hashlib
@@ -19,11 +19,11 @@ from croncord.domain.auth.credentials import Account, JobAddress, Link, Secret, 
 from croncord.domain.model import Calendar, Job, JoinToken, Node, RemovedNode, SavedView
 from croncord.domain.runs.record import Flow, Run
 from croncord.domain.workers import WorkerIdentity, WorkerPolicy
-from croncord.state.job_versions import JobVersions, needed_versions
-from croncord.state.open_runs import OpenRuns
-from croncord.state.packed_table import Store, in_memory
-from croncord.state.table import BaseTable, Table
-from croncord.state.tag_index import TagIndex
+from croncord.state.tables.job_versions import JobVersions, needed_versions
+from croncord.state.tables.open_runs import OpenRuns
+from croncord.state.tables.packed_table import Store, in_memory
+from croncord.state.tables.table import BaseTable, Table
+from croncord.state.tables.tag_index import TagIndex
 
 LOST_KEPT = 1000
 KEYS_KEPT = 10_000
@@ -87,7 +87,7 @@ class ClusterState(OpenRuns):
         self.join_tokens: Table[JoinToken] = Table()
         self.workers: Table[WorkerIdentity] = Table()
         self.worker_policies: Table[WorkerPolicy] = Table()
-        """At most one entry; see `croncord.state.workers_apply.worker_policy`."""
+        """At most one entry; see `croncord.state.cluster.workers.worker_policy`."""
         self.tokens: Table[Token] = Table()
         self.addresses: Table[tuple[JobAddress, ...]] = Table()
         """Webhooks and ping URLs by job ID."""

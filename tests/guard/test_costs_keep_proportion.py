@@ -26,7 +26,8 @@ from croncord.protocol.ports import RunFilter
 from croncord.service.jobs.sorting import follow
 from croncord.service.paging import page_in_order
 from croncord.state.apply import apply
-from croncord.state.commands import PutJob, PutNode
+from croncord.state.cluster.nodes import PutNode
+from croncord.state.jobs import PutJob
 from croncord.state.requests import REQUESTS_KEPT, AppliedRequests
 from croncord.state.snapshot import decode_state, encode_state
 

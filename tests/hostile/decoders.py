@@ -43,10 +43,13 @@ with _instrumented:
     from croncord.schedule import as_typed, instant_in, next_times
     from croncord.schedule.check import check_schedule
     from croncord.schedule.explain import explain
-    from croncord.state import commands
     from croncord.state.apply import apply
+    from croncord.state.cluster.settings import InitCluster
+    from croncord.state.commands import decode_command, encode_command
     from croncord.state.envelope import request_id_of, seal, unseal
     from croncord.state.image import decode_image
+    from croncord.state.jobs import PauseJob, PutJob
+    from croncord.state.runs.manual import TriggerRun
     from croncord.state.snapshot import decode_state, encode_state
     from croncord.state.state import ClusterState
     from croncord.text.ansi import line_html
@@ -67,7 +70,7 @@ class Target(NamedTuple):
 
 def command(data: bytes) -> None:
     """Read a command and apply it to a state that holds a little of everything."""
-    read = commands.decode_command(data)
+    read = decode_command(data)
     state = decode_state(POPULATED)
     outcome = apply(state, read)
     if outcome.refusal is not None:
@@ -180,18 +183,18 @@ def job_search(data: bytes) -> None:
 def _populated() -> bytes:
     state = ClusterState()
     for raw in SEED_COMMANDS:
-        outcome = apply(state, commands.decode_command(raw))
+        outcome = apply(state, decode_command(raw))
         assert outcome.refusal is None, outcome.refusal
     return encode_state(state)
 
 
 def _seed_commands() -> tuple[bytes, ...]:
     spec = read_job({"name": "backup", "script": "true\n", "schedule": "*/5 * * * *"})
-    init = commands.InitCluster(at=NOW, by="", cluster_id="c1", session_key=b"k" * 32)
-    put = commands.PutJob(at=NOW, by="user:ada", job_id="j1", spec=spec, next_due=NOW)
-    pause = commands.PauseJob(at=NOW, by="user:ada", job_id="j1", paused=True)
-    trigger = commands.TriggerRun(at=NOW, by="user:ada", job_id="j1", run_id="0" * 24)
-    return tuple(commands.encode_command(each) for each in (init, put, pause, trigger))
+    init = InitCluster(at=NOW, by="", cluster_id="c1", session_key=b"k" * 32)
+    put = PutJob(at=NOW, by="user:ada", job_id="j1", spec=spec, next_due=NOW)
+    pause = PauseJob(at=NOW, by="user:ada", job_id="j1", paused=True)
+    trigger = TriggerRun(at=NOW, by="user:ada", job_id="j1", run_id="0" * 24)
+    return tuple(encode_command(each) for each in (init, put, pause, trigger))
 
 
 SEED_COMMANDS = _seed_commands()

@@ -2,26 +2,22 @@
 
 from test_structure import MODULES, ROOT, imports
 
+from croncord.state.commands import COMMAND_TYPES
+
 LINE = "# Replicated state: CONTRIBUTING.md says how to change it.\n"
-HARMLESS = {"croncord", "croncord.raft", "croncord.errors"}
+HARMLESS = {"croncord", "croncord.raft", "croncord.state", "croncord.errors"}
 """Used there, and nothing in them is agreed on or computed."""
-AUDIT = {
-    "croncord.domain.audit.entry",
-    "croncord.state.audit",
-    "croncord.state.audit_chain",
-    "croncord.state.audit_values",
-}
-"""They run after each command, and move the head of the audit log's hash chain."""
 
 
 def replicated() -> set[str]:
     """Return every module that has a part in applying a command."""
-    found, open_ = set(), {"croncord.state.apply"}
+    found, open_ = set(), {"croncord.state.apply", "croncord.state.commands"}
+    open_ |= {kind.__module__ for kind in COMMAND_TYPES}
     while open_:
         module = open_.pop()
         found.add(module)
         open_ |= {target for target, _ in imports(module) if target in MODULES} - found
-    return (found | AUDIT) - HARMLESS
+    return found - HARMLESS
 
 
 def test_each_file_of_the_replicated_state_says_how_to_change_it():

@@ -13,26 +13,21 @@ from croncord.domain.model import Job, JobSpec, Node
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run, run_id
 from croncord.state.apply import apply
+from croncord.state.cluster.nodes import PutNode
 from croncord.state.command import LeaderCommand
-from croncord.state.commands import (
+from croncord.state.commands import decode_command, encode_command
+from croncord.state.image import encode_image
+from croncord.state.jobs import PutJob
+from croncord.state.runs.claims import Claim, ClaimRuns
+from croncord.state.runs.manual import TriggerRun
+from croncord.state.runs.results import ConcludeRuns, Conclusion, FinishRuns, RunResult
+from croncord.state.runs.scheduling import (
     Assignment,
     AssignRuns,
-    Claim,
-    ClaimRuns,
-    ConcludeRuns,
-    Conclusion,
     DecideTicks,
     Decision,
-    FinishRuns,
     JobDecisions,
-    PutJob,
-    PutNode,
-    RunResult,
-    TriggerRun,
-    decode_command,
-    encode_command,
 )
-from croncord.state.image import encode_image
 from croncord.state.snapshot import copy_state
 from croncord.state.state import ClusterState, Outcome
 

@@ -8,39 +8,22 @@ from scenes_of_jobs import secret, webhook
 from croncord.domain.auth.credentials import Account, Grant, Link, Token, User
 from croncord.domain.model import JoinToken, RemovedNode, SavedView, Target
 from croncord.domain.notifications.model import Heartbeat, NotifySettings, Smtp
-from croncord.state.access_commands import (
-    AdmitUser,
-    ChangePassword,
-    DeleteSecret,
-    EndSession,
-    EndSessions,
-    PutLink,
-    PutSecret,
-    PutToken,
-    PutUser,
-    RemoveUser,
-    Reseal,
-    Resealed,
-    RevokeToken,
-    RotateToken,
-    UseLink,
-)
-from croncord.state.commands import (
-    AdmitNode,
-    DeleteView,
+from croncord.state.auth.sessions import EndSession, EndSessions, PutLink, UseLink
+from croncord.state.auth.tokens import PutToken, RevokeToken, RotateToken
+from croncord.state.auth.users import AdmitUser, ChangePassword, PutUser, RemoveUser
+from croncord.state.cluster.join_tokens import AdmitNode, PutJoinToken
+from croncord.state.cluster.nodes import (
     DrainNode,
     FreezeNode,
-    InitCluster,
     MarkNodes,
-    PauseCluster,
-    PutChannel,
-    PutJoinToken,
     PutNode,
-    PutView,
     RemoveNode,
     SetLogLevel,
-    SetNotifySettings,
 )
+from croncord.state.cluster.settings import InitCluster, PauseCluster
+from croncord.state.commands import PutChannel, SetNotifySettings
+from croncord.state.saved_views import DeleteView, PutView
+from croncord.state.secrets import DeleteSecret, PutSecret, Reseal, Resealed
 
 
 @scene

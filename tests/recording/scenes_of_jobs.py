@@ -18,20 +18,13 @@ from croncord.domain.model import (
 )
 from croncord.domain.notifications.model import Channel, Notify
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
-from croncord.state.access_commands import PutSecret
-from croncord.state.commands import (
-    DecideTicks,
-    Decision,
-    DeleteCalendar,
-    DeleteJob,
-    PauseCluster,
-    PauseJob,
-    PutCalendar,
-    PutChannel,
-    PutJob,
-    RequestKill,
-    SetLabelLimits,
-)
+from croncord.state.calendars import DeleteCalendar, PutCalendar
+from croncord.state.cluster.settings import PauseCluster, SetLabelLimits
+from croncord.state.commands import PutChannel
+from croncord.state.jobs import DeleteJob, PauseJob, PutJob
+from croncord.state.runs.kills import RequestKill
+from croncord.state.runs.scheduling import DecideTicks, Decision
+from croncord.state.secrets import PutSecret
 
 FIELDS = {
     "description": "Copies the books",

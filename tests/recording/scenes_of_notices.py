@@ -9,15 +9,14 @@ from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.state.commands import (
     Backfill,
     DeleteChannel,
-    DeleteJob,
-    PauseJob,
     PutChannel,
     RaiseAlarms,
     RecordDeliveries,
     SendTest,
     SetNotifySettings,
 )
-from croncord.state.notify_commands import DeliveryResult
+from croncord.state.jobs import DeleteJob, PauseJob
+from croncord.state.notifications.deliveries import DeliveryResult
 
 
 def listened(*channels: str, **fields) -> Scene:

@@ -7,19 +7,13 @@ from scene import MINUTE, Scene, node, scene
 from croncord.domain.model import Retries, Target
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import LogInfo, Messages, Run
-from croncord.state.commands import (
-    AssignRuns,
-    Backfill,
-    CancelBackfill,
-    CloseLogs,
-    DeleteJob,
-    LogClosure,
-    PauseCluster,
-    PauseJob,
-    ReportKill,
-    RequestKill,
-    TriggerRun,
-)
+from croncord.state.cluster.settings import PauseCluster
+from croncord.state.commands import Backfill, CancelBackfill
+from croncord.state.jobs import DeleteJob, PauseJob
+from croncord.state.runs.kills import ReportKill, RequestKill
+from croncord.state.runs.logs import CloseLogs, LogClosure
+from croncord.state.runs.manual import TriggerRun
+from croncord.state.runs.scheduling import AssignRuns
 
 LOG = LogInfo(bytes=20, lines=2, sha256="ab" * 32, complete=True)
 

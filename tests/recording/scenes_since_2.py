@@ -24,41 +24,27 @@ from croncord.domain.model import (
 from croncord.domain.notifications.model import Notify, NotifySettings, ReportPlan, Route
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import GivenSecret, LogInfo, Run, RunFiles
-from croncord.state.access_commands import PutJobAddress, WithdrawJobAddress
-from croncord.state.clock_commands import BeginLaterRuns
-from croncord.state.commands import (
-    Backfill,
-    Claim,
-    DecideApproval,
-    DeleteChannel,
-    DeleteJob,
-    MarkNodes,
-    PauseCluster,
-    PauseJob,
-    PutCalendar,
-    PutChannel,
-    PutNode,
-    PutView,
-    RaiseLevel,
-    ReconnectRuns,
-    RecordCalendar,
-    RecordDeliveries,
-    ReportRun,
-    RequestKill,
-    SendTest,
-    TriggerRun,
-)
-from croncord.state.flow_commands import ContinueFlow
-from croncord.state.notify_commands import (
-    Deadline,
-    DeliveryResult,
-    RaiseAlarms,
-    SendReport,
-    SetNotifySettings,
-    SetPublicUrl,
-    UnusualRun,
-)
-from croncord.state.trial_commands import TryJob
+from croncord.state.calendars import PutCalendar, RecordCalendar
+from croncord.state.cluster.feature_level import RaiseLevel
+from croncord.state.cluster.nodes import MarkNodes, PutNode
+from croncord.state.cluster.settings import PauseCluster
+from croncord.state.commands import Backfill, DeleteChannel, PutChannel, RecordDeliveries, SendTest
+from croncord.state.heartbeats import ReportRun
+from croncord.state.jobs import DeleteJob, PauseJob
+from croncord.state.notifications.alarms import RaiseAlarms
+from croncord.state.notifications.alerts import Deadline, UnusualRun
+from croncord.state.notifications.channels import SetNotifySettings, SetPublicUrl
+from croncord.state.notifications.deliveries import DeliveryResult, SendReport
+from croncord.state.runs.approvals import DecideApproval
+from croncord.state.runs.claims import Claim
+from croncord.state.runs.delayed import BeginLaterRuns
+from croncord.state.runs.kills import RequestKill
+from croncord.state.runs.manual import TriggerRun
+from croncord.state.runs.reconnecting import ReconnectRuns
+from croncord.state.runs.trials import TryJob
+from croncord.state.saved_views import PutView
+from croncord.state.webhooks import PutJobAddress, WithdrawJobAddress
+from croncord.state.workflows.reruns import ContinueFlow
 
 
 @scene

@@ -11,26 +11,19 @@ from croncord.domain.model import CalendarSource, CalendarSpec, Dependency, Job,
 from croncord.domain.notifications.model import Notify
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import GivenSecret
-from croncord.state.access_commands import (
-    EndAllSessions,
-    EndSession,
-    PutJobAddress,
-    PutLink,
-    Reseal,
-    Resealed,
-)
-from croncord.state.clock_commands import BeginLaterRuns, NextTick, RescheduleJobs
-from croncord.state.commands import (
-    DecideApproval,
-    DeleteJob,
-    PauseCluster,
-    PutCalendar,
-    RecordDeliveries,
-    SendTest,
-    TriggerRun,
-)
-from croncord.state.flow_commands import ContinueFlow
-from croncord.state.notify_commands import DeliveryResult, SendReport
+from croncord.state.auth.sessions import EndAllSessions, EndSession, PutLink
+from croncord.state.calendars import PutCalendar
+from croncord.state.cluster.clock import NextTick, RescheduleJobs
+from croncord.state.cluster.settings import PauseCluster
+from croncord.state.commands import RecordDeliveries, SendTest
+from croncord.state.jobs import DeleteJob
+from croncord.state.notifications.deliveries import DeliveryResult, SendReport
+from croncord.state.runs.approvals import DecideApproval
+from croncord.state.runs.delayed import BeginLaterRuns
+from croncord.state.runs.manual import TriggerRun
+from croncord.state.secrets import Reseal, Resealed
+from croncord.state.webhooks import PutJobAddress
+from croncord.state.workflows.reruns import ContinueFlow
 
 HOUR = timedelta(hours=1)
 

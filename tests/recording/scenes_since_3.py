@@ -3,8 +3,8 @@
 import msgspec
 from scene import NOON, Scene, at, scene
 
-from croncord.state.clock_commands import NextTick, RescheduleJobs
-from croncord.state.commands import PutJob
+from croncord.state.cluster.clock import NextTick, RescheduleJobs
+from croncord.state.jobs import PutJob
 
 
 @scene

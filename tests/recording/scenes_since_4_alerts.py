@@ -5,8 +5,9 @@ from scenes_of_notices import listened
 
 from croncord.domain.model import Dependency
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.state.backfill_commands import Backfill
-from croncord.state.notify_commands import MissedDeadline, RaiseAlarms
+from croncord.state.notifications.alarms import RaiseAlarms
+from croncord.state.notifications.alerts import MissedDeadline
+from croncord.state.runs.backfills import Backfill
 
 
 @scene

@@ -6,16 +6,13 @@ from croncord.domain.auth.credentials import Grant, JobAddress, Token, User
 from croncord.domain.model import Dependency, Parameter, Target
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
-from croncord.state.access_commands import (
-    PutJobAddress,
-    PutToken,
-    PutUser,
-    RevokeToken,
-    RotateToken,
-)
-from croncord.state.clock_commands import BeginLaterRuns
-from croncord.state.commands import DecideApproval, RequestKill
-from croncord.state.ping_commands import RecordPing
+from croncord.state.auth.tokens import PutToken, RevokeToken, RotateToken
+from croncord.state.auth.users import PutUser
+from croncord.state.heartbeats import RecordPing
+from croncord.state.runs.approvals import DecideApproval
+from croncord.state.runs.delayed import BeginLaterRuns
+from croncord.state.runs.kills import RequestKill
+from croncord.state.webhooks import PutJobAddress
 
 
 def _active(cluster: Scene, name: str) -> Run:

@@ -3,8 +3,8 @@
 from scene import Scene, scene
 
 from croncord.domain.model import JobSpec, Parameter
-from croncord.state.access_commands import RecordEvent
-from croncord.state.trial_commands import TryJob
+from croncord.state.audit import RecordEvent
+from croncord.state.runs.trials import TryJob
 
 
 @scene

@@ -4,7 +4,7 @@ from scene import MINUTE, Scene, scene
 
 from croncord.domain.model import Parameter
 from croncord.domain.runs.record import Messages
-from croncord.state.clock_commands import BeginLaterRuns
+from croncord.state.runs.delayed import BeginLaterRuns
 
 
 @scene

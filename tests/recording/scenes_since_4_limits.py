@@ -4,8 +4,9 @@ from scene import Scene, scene
 from scenes_of_notices import listened
 
 from croncord.domain.auth.credentials import JobAddress, Token
-from croncord.state.access_commands import PutJobAddress, PutToken, RecordThrottling, RecordTokenUse
-from croncord.state.commands import TriggerRun
+from croncord.state.auth.tokens import PutToken, RecordTokenUse
+from croncord.state.runs.manual import TriggerRun
+from croncord.state.webhooks import PutJobAddress, RecordThrottling
 
 
 @scene

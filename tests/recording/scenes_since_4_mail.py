@@ -4,7 +4,7 @@ from scene import Scene, scene
 from scenes_of_notices import listened
 
 from croncord.domain.notifications.model import Smtp, SmtpOAuth
-from croncord.state.notify_commands import DeliveryResult, RecordDeliveries, SendTest
+from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries, SendTest
 
 
 @scene

@@ -7,8 +7,8 @@ from scenes_of_notices import listened
 from croncord.domain.auth.credentials import JobAddress
 from croncord.domain.model import Dependency, Job, Notify
 from croncord.domain.runs.record import LogInfo
-from croncord.state.access_commands import PutJobAddress, WithdrawJobAddress
-from croncord.state.ping_commands import AttachPingLog, CheckExternalRuns, PingUrlCheck, RecordPing
+from croncord.state.heartbeats import AttachPingLog, CheckExternalRuns, PingUrlCheck, RecordPing
+from croncord.state.webhooks import PutJobAddress, WithdrawJobAddress
 
 
 def _ping_url(cluster: Scene, job: Job) -> dict[str, str]:

@@ -4,8 +4,8 @@ from scene import Scene, node, scene
 
 from croncord.domain.model import Dependency, Target
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.state.commands import MarkNodes, PutNode, RemoveNode
-from croncord.state.worker_commands import ReserveNode
+from croncord.state.cluster.nodes import MarkNodes, PutNode, RemoveNode
+from croncord.state.cluster.workers import ReserveNode
 
 EVERY_NODE = Target(every_node=True)
 

@@ -4,7 +4,7 @@ from scene import Scene, scene
 
 from croncord.domain.model import Dependency, Job, Parameter
 from croncord.domain.runs.record import GivenSecret
-from croncord.state.commands import DeleteJob, PutJob
+from croncord.state.jobs import DeleteJob, PutJob
 
 
 def save(cluster: Scene, job: Job, **fields) -> None:

@@ -6,16 +6,10 @@ from croncord.domain.auth.credentials import Secret, User
 from croncord.domain.model import JoinToken
 from croncord.domain.runs.record import GivenSecret
 from croncord.domain.workers import WorkerKey, seal_name
-from croncord.state.access_commands import PutSecret, PutUser, Reseal, Resealed
-from croncord.state.commands import (
-    AdmitNode,
-    MarkNodes,
-    PutJoinToken,
-    PutNode,
-    RemoveNode,
-    RevokeJoinToken,
-)
-from croncord.state.worker_commands import (
+from croncord.state.auth.users import PutUser
+from croncord.state.cluster.join_tokens import AdmitNode, PutJoinToken, RevokeJoinToken
+from croncord.state.cluster.nodes import MarkNodes, PutNode, RemoveNode
+from croncord.state.cluster.workers import (
     AcceptLabels,
     ConfirmWorkerKey,
     IssueWorkerKey,
@@ -25,6 +19,7 @@ from croncord.state.worker_commands import (
     ReserveNode,
     TakeIdentity,
 )
+from croncord.state.secrets import PutSecret, Reseal, Resealed
 
 
 def key(key_id: str) -> WorkerKey:

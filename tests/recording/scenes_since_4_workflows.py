@@ -7,10 +7,11 @@ from croncord.domain.auth.credentials import JobAddress
 from croncord.domain.model import Dependency, Parameter, Target
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import GivenSecret, Run
-from croncord.state.access_commands import PutJobAddress
-from croncord.state.backfill_commands import Backfill, CancelBackfill
-from croncord.state.commands import PauseCluster, PauseJob, PutJob
-from croncord.state.flow_commands import ContinueFlow
+from croncord.state.cluster.settings import PauseCluster
+from croncord.state.jobs import PauseJob, PutJob
+from croncord.state.runs.backfills import Backfill, CancelBackfill
+from croncord.state.webhooks import PutJobAddress
+from croncord.state.workflows.reruns import ContinueFlow
 
 EVERY_NODE = Target(every_node=True)
 

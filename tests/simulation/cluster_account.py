@@ -15,22 +15,16 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.protocol.ports import LogKey
 from croncord.raft import applier
-from croncord.state.clock_commands import RescheduleJobs
-from croncord.state.command import LeaderCommand
-from croncord.state.commands import (
-    AnyCommand,
-    ClaimRuns,
-    DecideTicks,
-    DeleteJob,
-    PauseCluster,
-    PauseJob,
-    PutJob,
-    RequestKill,
-    decode_command,
-)
+from croncord.state.cluster.clock import RescheduleJobs
+from croncord.state.cluster.settings import PauseCluster
+from croncord.state.command import Command, LeaderCommand
+from croncord.state.commands import decode_command
 from croncord.state.envelope import unseal
-from croncord.state.jobs_apply import timing
+from croncord.state.jobs import DeleteJob, PauseJob, PutJob, timing
 from croncord.state.requests import AppliedRequests
+from croncord.state.runs.claims import ClaimRuns
+from croncord.state.runs.kills import RequestKill
+from croncord.state.runs.scheduling import DecideTicks
 from croncord.state.state import ClusterState, Outcome
 
 PLANNED_SECONDS = 12.0
@@ -67,7 +61,7 @@ class Verdict:
     others: tuple[Run, ...]
     """Runs of the same job that were open before the command, or when it may have been planned."""
     up: frozenset[str]
-    command: AnyCommand
+    command: Command
     time: float
 
 
@@ -75,7 +69,7 @@ class Verdict:
 class Applied:
     index: int
     time: float
-    command: AnyCommand
+    command: Command
     outcome: Outcome
     request_id: bytes
 
@@ -151,7 +145,7 @@ class Account:
         if index % 8 == 0 and state.digest() != self._digests[index]:
             self.problems.append(("diverged", f"{name} differs at entry {index}"))
 
-    def _apply(self, index: int, request_id: bytes, command: AnyCommand) -> None:
+    def _apply(self, index: int, request_id: bytes, command: Command) -> None:
         state, before = self.state, self._facts(command)
         jobs = dict(state.jobs) if isinstance(command, PutJob | DeleteJob | RescheduleJobs) else {}
         for watch in self._watches:
@@ -176,7 +170,7 @@ class Account:
             self.problems += watch.after(command, outcome)
 
     def _note(  # noqa: C901, PLR0912 - one branch per kind of command
-        self, command: AnyCommand, outcome: Outcome, jobs: dict[str, Job], now: float
+        self, command: Command, outcome: Outcome, jobs: dict[str, Job], now: float
     ) -> None:
         state = self.state
         if isinstance(command, PutJob):
@@ -245,7 +239,7 @@ class Account:
             self.unpaused[job_id] = self._world.time
         self.stopped.setdefault(job_id, []).append((self.index, what))
 
-    def _facts(self, command: AnyCommand) -> dict:
+    def _facts(self, command: Command) -> dict:
         """What was true of each job just before."""
         state = self.state
         if not isinstance(command, LeaderCommand):
@@ -259,7 +253,7 @@ class Account:
             job_id: (state.jobs.get(job_id), tuple(state.runs_of_job(job_id))) for job_id in ids
         }
 
-    def _file(self, row: Run, command: AnyCommand, before: dict, now: float) -> None:
+    def _file(self, row: Run, command: Command, before: dict, now: float) -> None:
         known = self.rows.setdefault(row.id, [])
         if known and known[-1].state is not RunState.LOST:
             text = f"two final rows: {_short(known[-1])} and {_short(row)}"
@@ -288,22 +282,22 @@ class Account:
                 )
             )
 
-    def _is_paused(self, row: Run, before: Job | None, command: AnyCommand, now: float) -> bool:
+    def _is_paused(self, row: Run, before: Job | None, command: Command, now: float) -> bool:
         after = self.state.jobs.get(row.job_id)
         paused = any(job is not None and job.spec.paused for job in (before, after))
         return paused or self._just_paused(row.job_id, command, now)
 
-    def _just_paused(self, job_id: str, command: AnyCommand, now: float) -> bool:
+    def _just_paused(self, job_id: str, command: Command, now: float) -> bool:
         """Whether a pause may not have ended yet when this was decided."""
         return self.unpaused.get(job_id, float("-inf")) > _seen_from(command, now)
 
-    def _just_closed(self, row: Run, command: AnyCommand, now: float) -> list[Run]:
+    def _just_closed(self, row: Run, command: Command, now: float) -> list[Run]:
         """Runs that may still have been open when this was decided."""
         closed = self.closed.get(row.job_id, ())
         return [run for at, run in closed if at > _seen_from(command, now) and run.id != row.id]
 
 
-def _seen_from(command: AnyCommand, now: float) -> float:
+def _seen_from(command: Command, now: float) -> float:
     """What happened after this may have been unknown to who decided what is applied now."""
     return max(min(seconds(command.at), now), now - WAITED_SECONDS) - PLANNED_SECONDS
 

@@ -20,8 +20,11 @@ from croncord.node.agent import agent, result_queue, starter
 from croncord.node.agent.journal import Note
 from croncord.raft import applier
 from croncord.scheduler import deferral, pending_runs, ticks
-from croncord.state import apply, jobs_apply, runs_apply
-from croncord.state.commands import AssignRuns, ClaimRuns, DecideTicks, FinishRuns
+from croncord.state import apply, jobs
+from croncord.state.runs import retries, scheduling
+from croncord.state.runs.claims import ClaimRuns
+from croncord.state.runs.results import FinishRuns
+from croncord.state.runs.scheduling import AssignRuns, DecideTicks
 
 Patch = Callable[[object, str, object], None]
 
@@ -118,7 +121,7 @@ def claim_accepted_after_reassign(patch: Patch) -> None:
                 state.put_run(
                     msgspec.structs.replace(run, node=command.node, state=RunState.PENDING)
                 )
-        return runs_apply.claim_runs(state, command)
+        return command.apply(state)
 
     handle(patch, ClaimRuns, generous)
 
@@ -173,7 +176,7 @@ def wall_clock_in_apply(patch: Patch) -> None:
             msgspec.structs.replace(each, finished_at=each.finished_at + late)
             for each in command.results
         )
-        return runs_apply.finish_runs(state, msgspec.structs.replace(command, results=results))
+        return msgspec.structs.replace(command, results=results).apply(state)
 
     handle(patch, FinishRuns, stamped)
 
@@ -209,7 +212,7 @@ def reassign_of_a_claimed_run(patch: Patch) -> None:
             run = state.open_runs.get(assignment.run_id)
             if run is not None and run.state is RunState.RUNNING:
                 state.put_run(msgspec.structs.replace(run, state=RunState.PENDING))
-        return runs_apply.assign_runs(state, command)
+        return apply.apply(state, command)
 
     patch(pending_runs.Waiting, "_rescue", eager)
     handle(patch, AssignRuns, lenient)
@@ -237,7 +240,7 @@ def result_lost_during_election(patch: Patch) -> None:
 @bug("stale-term")
 def decisions_of_an_old_term_count(patch: Patch) -> None:
     """Who led once may decide for ever."""
-    patch(runs_apply, "refuse_stale_term", lambda _state, _command: None)
+    patch(apply, "_refuse_stale_term", lambda _state, _command: None)
 
 
 @bug("unkilled")
@@ -271,7 +274,7 @@ def late_result_overwrites_a_retry(patch: Patch) -> None:
                 state.put_run(msgspec.structs.replace(run, node=command.node))
             results.append(each)
         changed = msgspec.structs.replace(command, results=tuple(results))
-        return runs_apply.finish_runs(state, changed)
+        return changed.apply(state)
 
     handle(patch, FinishRuns, sloppy)
 
@@ -318,7 +321,7 @@ def lost_stays_lost(patch: Patch) -> None:
 
     def deaf(state, command):
         kept = tuple(r for r in command.results if r.run_id not in state.lost)
-        return runs_apply.finish_runs(state, msgspec.structs.replace(command, results=kept))
+        return msgspec.structs.replace(command, results=kept).apply(state)
 
     handle(patch, FinishRuns, deaf)
 
@@ -333,7 +336,7 @@ def any_active_run_is_an_overlap(patch: Patch) -> None:
 def overlap_is_not_looked_at(patch: Patch) -> None:
     """A tick starts whatever still runs."""
     patch(ticks._Ticking, "_overlap", lambda *_arguments, **_named: True)
-    patch(runs_apply, "blocking_run", lambda *_arguments: "")
+    patch(scheduling, "blocking_run", lambda *_arguments: "")
     for place in (agent, pending_runs):  # what looks again when a silent node is back
         patch(place, "running_beside", lambda *_arguments: "")
 
@@ -341,7 +344,7 @@ def overlap_is_not_looked_at(patch: Patch) -> None:
 @bug("ghost")
 def pause_leaves_what_was_decided(patch: Patch) -> None:
     """A pause concerns future ticks only."""
-    patch(jobs_apply, "skip_when_paused", lambda *_arguments: [])
+    patch(jobs, "skip_when_paused", lambda *_arguments: [])
 
 
 @bug("early")
@@ -358,13 +361,13 @@ def start_before_the_instant(patch: Patch) -> None:
 @bug("double")
 def retry_without_end(patch: Patch) -> None:
     """What failed is tried again, however often it was."""
-    patch(runs_apply, "retry_delay_seconds", lambda *_arguments: 5.0)
+    patch(retries, "retry_delay_seconds", lambda *_arguments: 5.0)
 
 
 @bug("double")
 def lost_is_launched_again(patch: Patch) -> None:
     """At most once is treated like at least once."""
-    next_attempt = runs_apply._next_attempt_in
+    next_attempt = retries._next_attempt_in
 
     def again(state, run):
         is_open = run.id in state.open_runs and run.job_id in state.jobs
@@ -372,7 +375,7 @@ def lost_is_launched_again(patch: Patch) -> None:
             return 0.0
         return next_attempt(state, run)
 
-    patch(runs_apply, "_next_attempt_in", again)
+    patch(retries, "_next_attempt_in", again)
 
 
 @bug("unexplained")
@@ -407,4 +410,4 @@ def skipped_ticks_leave_no_row(patch: Patch) -> None:
 @bug("ghost")
 def pause_is_not_seen_by_decisions_under_way(patch: Patch) -> None:
     """A decision made before a pause still launches after it. Ours once: seeds 2, 6, 22."""
-    patch(runs_apply, "stopping_pause", lambda *_arguments, **_named: None)
+    patch(scheduling, "stopping_pause", lambda *_arguments, **_named: None)

@@ -11,9 +11,11 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.logs.history.run_sync import LedgerFiller
 from croncord.node.agent import agent
 from croncord.scheduler import lock_queue, pending_runs, ticks
-from croncord.state import dependents, endings, nodes_apply, requests_apply, runs_apply
-from croncord.state.commands import TriggerRun
+from croncord.state.cluster import nodes
+from croncord.state.runs import endings, results, retries, scheduling
+from croncord.state.runs.manual import TriggerRun
 from croncord.state.state import ClusterState
+from croncord.state.workflows import dependents
 
 
 @bug("lock")
@@ -76,7 +78,7 @@ def a_late_truth_starts_dependents_again(patch: Patch) -> None:
         return end_run(state, structs.replace(row, reconnected=None), command)
 
     end_run = endings.end_run
-    patch(runs_apply, "end_run", eager)
+    patch(results, "end_run", eager)
 
 
 @bug("calendar")
@@ -99,7 +101,7 @@ def calendars_are_not_asked_after_an_outage(patch: Patch) -> None:
 def backfills_know_no_limit(patch: Patch) -> None:
     """All of a backfill runs at once."""
     patch(pending_runs.BackfillTurns, "has_turn", lambda *_arguments: True)
-    patch(runs_apply, "_has_turn", lambda *_arguments: True)
+    patch(scheduling, "_has_turn", lambda *_arguments: True)
 
 
 @bug("double")
@@ -108,7 +110,7 @@ def an_idempotency_key_is_forgotten(patch: Patch) -> None:
 
     def forgetful(state, command):
         state.keys.pop(f"{command.job_id}/{command.idempotency_key}", None)
-        return requests_apply.trigger_run(state, command)
+        return command.apply(state)
 
     handle(patch, TriggerRun, forgetful)
 
@@ -128,7 +130,7 @@ def what_a_leader_declares_is_no_failure(patch: Patch) -> None:
 @bug("ghost")
 def retries_go_on_in_a_pause(patch: Patch) -> None:
     """Who failed during a pause is tried again. Ours once: seeds 0, 17, 108."""
-    patch(runs_apply, "may_try_again", lambda *_arguments: True)
+    patch(retries, "_may_try_again", lambda *_arguments: True)
 
 
 @bug("pace")
@@ -175,18 +177,18 @@ def what_is_out_of_sight_goes_on(patch: Patch) -> None:
 @bug("unexplained")
 def a_node_that_joins_gets_no_row(patch: Patch) -> None:
     """`on_join` is not looked at."""
-    patch(nodes_apply, "_run_on_join", lambda *_arguments: [])
+    patch(nodes, "_run_on_join", lambda *_arguments: [])
 
 
 @bug("unexplained")
 def a_machine_that_starts_anew_gets_no_row(patch: Patch) -> None:
     """`on_boot` is not looked at."""
-    run_once = nodes_apply._run_once
+    run_once = nodes._run_once
 
     def forgetful(state, node, command, why, jobs):
         return [] if why == "boot" else run_once(state, node, command, why, jobs)
 
-    patch(nodes_apply, "_run_once", forgetful)
+    patch(nodes, "_run_once", forgetful)
 
 
 @bug("overlap", "unfollowed")

@@ -6,7 +6,7 @@ from datetime import timedelta
 from cluster_telling import seconds, told
 from cluster_world import SimulatedNode
 
-from croncord.state.commands import DecideTicks
+from croncord.state.runs.scheduling import DecideTicks
 
 Found = Iterator[tuple[str, str]]
 AGREE_MS = 5000

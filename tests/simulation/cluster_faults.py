@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from cluster_workload import People
 from cluster_world import SimulatedNode, World
 
-from croncord.state.commands import DrainNode, RemoveNode
+from croncord.state.cluster.nodes import DrainNode, RemoveNode
 
 JUMPS_MS = (-3_600_000, -40_000, 40_000, 600_000)
 OUTAGES_SECONDS = (0.3, 2.0, 8.0, 8.0, 25.0, 90.0)

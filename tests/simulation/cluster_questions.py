@@ -12,11 +12,12 @@ from cluster_watch import is_named, is_tick
 
 from croncord.domain.model import Target
 from croncord.domain.runs.lifecycle import Trigger
-from croncord.domain.runs.policy import matches
+from croncord.domain.runs.placement import matches
 from croncord.domain.runs.record import Run
 from croncord.schedule import compile_all
-from croncord.state.commands import DecideTicks, SetLabelLimits
-from croncord.state.jobs_apply import timing
+from croncord.state.cluster.settings import SetLabelLimits
+from croncord.state.jobs import timing
+from croncord.state.runs.scheduling import DecideTicks
 
 _MOMENT = timedelta(milliseconds=1)
 

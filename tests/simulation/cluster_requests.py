@@ -4,9 +4,10 @@ import asyncio
 import hashlib
 from collections.abc import Iterator
 
-from croncord.state.commands import TriggerRun, decode_command, encode_command
+from croncord.state.commands import decode_command, encode_command
 from croncord.state.envelope import REQUEST_ID_BYTES, seal, unseal
 from croncord.state.port import FollowUpPlanner
+from croncord.state.runs.manual import TriggerRun
 
 
 class Proposal:

@@ -19,7 +19,10 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run, run_id
 from croncord.protocol.ports import LogKey
 from croncord.scheduler.planner_input import PlannerTimeouts
-from croncord.state.commands import DeleteJob, PauseCluster, PauseJob, RequestKill, TriggerRun
+from croncord.state.cluster.settings import PauseCluster
+from croncord.state.jobs import DeleteJob, PauseJob
+from croncord.state.runs.kills import RequestKill
+from croncord.state.runs.manual import TriggerRun
 
 _UNITS = {"s": 1, "m": 60, "h": 3600}
 _FAR = 10**9

@@ -26,7 +26,8 @@ from cluster_workload import DEEDS, People
 from cluster_world import Habits, Violation, World
 
 from croncord.scheduler.planner_input import PlannerTimeouts
-from croncord.state.commands import DrainNode, PauseCluster
+from croncord.state.cluster.nodes import DrainNode
+from croncord.state.cluster.settings import PauseCluster
 
 ALL_FAULTS = frozenset(
     {

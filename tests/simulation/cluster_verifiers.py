@@ -38,7 +38,9 @@ from cluster_world import later_than as _later_than
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run
-from croncord.state.commands import DeleteJob, PauseCluster, PauseJob, encode_command
+from croncord.state.cluster.settings import PauseCluster
+from croncord.state.commands import encode_command
+from croncord.state.jobs import DeleteJob, PauseJob
 
 LATE_AFTER_SECONDS = 30.0
 QUIET_SECONDS = 15.0

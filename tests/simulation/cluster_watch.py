@@ -13,21 +13,16 @@ from cluster_telling import told
 
 from croncord.domain.model import CalendarSpec, Job, SetBack
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
-from croncord.domain.runs.policy import matches
+from croncord.domain.runs.placement import matches
 from croncord.domain.runs.record import Run, milliseconds, run_id
-from croncord.state.clock_commands import RescheduleJobs
-from croncord.state.commands import (
-    AnyCommand,
-    AssignRuns,
-    DecideTicks,
-    DeleteJob,
-    PauseJob,
-    PutCalendar,
-    PutJob,
-    PutNode,
-    SetLabelLimits,
-    TriggerRun,
-)
+from croncord.state.calendars import PutCalendar
+from croncord.state.cluster.clock import RescheduleJobs
+from croncord.state.cluster.nodes import PutNode
+from croncord.state.cluster.settings import SetLabelLimits
+from croncord.state.command import Command
+from croncord.state.jobs import DeleteJob, PauseJob, PutJob
+from croncord.state.runs.manual import TriggerRun
+from croncord.state.runs.scheduling import AssignRuns, DecideTicks
 
 LATE_AFTER_SECONDS = 30.0
 PLANNED_SECONDS = 12.0
@@ -49,10 +44,10 @@ class Watch:
     def state(self):
         return self.account.state
 
-    def before(self, command: AnyCommand) -> None:
+    def before(self, command: Command) -> None:
         """Look at the state before a command."""
 
-    def after(self, _command: AnyCommand, _outcome) -> Found:
+    def after(self, _command: Command, _outcome) -> Found:
         """Judge what a command did that was not refused."""
         yield from ()
 

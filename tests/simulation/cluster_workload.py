@@ -15,19 +15,13 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import run_id
 from croncord.errors import CronCordError, OutcomeUnknown
 from croncord.service.state_client import StateClient
-from croncord.state.commands import (
-    AnyCommand,
-    Backfill,
-    CancelBackfill,
-    DeleteJob,
-    PauseCluster,
-    PauseJob,
-    PutCalendar,
-    PutJob,
-    RequestKill,
-    SetLabelLimits,
-    TriggerRun,
-)
+from croncord.state.calendars import PutCalendar
+from croncord.state.cluster.settings import PauseCluster, SetLabelLimits
+from croncord.state.command import Command
+from croncord.state.commands import Backfill, CancelBackfill
+from croncord.state.jobs import DeleteJob, PauseJob, PutJob
+from croncord.state.runs.kills import RequestKill
+from croncord.state.runs.manual import TriggerRun
 
 CALL_SECONDS = 12.0
 DEEDS = {
@@ -53,7 +47,7 @@ class Call:
     """What somebody asked for, as Jepsen writes it down."""
 
     invoked: float
-    command: AnyCommand | None = None
+    command: Command | None = None
     """As it was last proposed."""
     answered: float | None = None
     result: str = "info"
@@ -98,7 +92,7 @@ class People:
     async def _propose(self, node: SimulatedNode, call: Call, build) -> None:
         state_client = StateClient(node.member, node.clock)
 
-        def noted(at) -> AnyCommand:
+        def noted(at) -> Command:
             call.command = build(at)
             return call.command
 

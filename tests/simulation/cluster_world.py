@@ -41,7 +41,8 @@ from croncord.protocol.vitals import Vitals
 from croncord.scheduler.dispatcher import Dispatcher
 from croncord.scheduler.level_keeper import LevelKeeper
 from croncord.scheduler.planner_input import PlannerTimeouts
-from croncord.state.commands import InitCluster, PutNode
+from croncord.state.cluster.nodes import PutNode
+from croncord.state.cluster.settings import InitCluster
 
 ANSWER_SECONDS = 5.0
 

@@ -22,9 +22,9 @@ from croncord.raft.engine.membership import Member, founding_entry, voter
 from croncord.raft.engine.proposals import Proposal
 from croncord.raft.engine.pysyncobj_base import LEADER, NO_OP
 from croncord.raft.wire import messages
+from croncord.state.cluster.roster import disk_name
 from croncord.state.envelope import seal, unseal
 from croncord.state.requests import AppliedRequests
-from croncord.state.roster import disk_name
 
 CALM = frozenset()
 ALL_FAULTS = frozenset(

@@ -15,8 +15,10 @@ from cluster_world import World
 from croncord.domain.model import Dependency, JobSpec
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run, run_id
-from croncord.state.commands import AnyCommand, PutJob, TriggerRun
-from croncord.state.flow_commands import ContinueFlow
+from croncord.state.command import Command
+from croncord.state.jobs import PutJob
+from croncord.state.runs.manual import TriggerRun
+from croncord.state.workflows.reruns import ContinueFlow
 
 pytestmark = pytest.mark.simulation
 
@@ -55,7 +57,7 @@ async def _begin(seed: int, *, fail_percent: int = 0) -> tuple[World, People]:
     return world, people
 
 
-def _put(spec: JobSpec, at: datetime) -> AnyCommand:
+def _put(spec: JobSpec, at: datetime) -> Command:
     return PutJob(at=at, job_id=spec.name, spec=spec, next_due=None)
 
 
@@ -136,7 +138,7 @@ async def _people_go_on(seed: int, flows: int) -> World:
     return world
 
 
-def _go_on(run: Run, at: datetime) -> AnyCommand:
+def _go_on(run: Run, at: datetime) -> Command:
     return ContinueFlow(
         at=at,
         job_id=run.job_id,

@@ -5,7 +5,7 @@ from raft_stage import elect, world_of
 
 from croncord.raft.engine import Engine
 from croncord.raft.engine.pysyncobj_base import LEADER
-from croncord.state.roster import Roster
+from croncord.state.cluster.roster import Roster
 
 
 def tell(world, names, removed=()):

@@ -9,8 +9,8 @@ from croncord.domain.runs.lifecycle import Reason
 from croncord.scheduler import lock_queue, pending_runs, ticks
 from croncord.service.runs.request import RunRequest
 from croncord.service.runs.workflows import FlowService, run_record
-from croncord.state import requests_apply
 from croncord.state.state import ClusterState
+from croncord.state.workflows import reruns
 
 
 def job_state_is_that_of_one_node(patch) -> None:
@@ -50,13 +50,13 @@ def held_lock_skips_scheduled_run(patch) -> None:
 
 def rerun_loses_upstream_outputs(patch) -> None:
     """A rerun does not know the runs that the original run followed."""
-    repetition = requests_apply._repetition
+    repetition = reruns._repetition
 
     def forgetful(state, job, command, new_id):
         run = repetition(state, job, command, new_id)
         return structs.replace(run, upstream="", joined=()) if command.rerun_id else run
 
-    patch(requests_apply, "_repetition", forgetful)
+    patch(reruns, "_repetition", forgetful)
 
 
 def reused_key_returns_other_request(patch) -> None:

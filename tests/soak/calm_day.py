@@ -28,7 +28,7 @@ from cluster_world import SimulatedNode, World
 
 from croncord.domain.jobs.scheduled_times import first_undecided
 from croncord.domain.model import JobSpec
-from croncord.state.commands import PutJob
+from croncord.state.jobs import PutJob
 from croncord.state.requests import AppliedRequests
 
 PERIODS_MINUTES = (1, 2, 5, 10, 20)

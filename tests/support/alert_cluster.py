@@ -12,11 +12,11 @@ from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.features.notifications.alerts.missed_runs import Expectations
 from croncord.features.notifications.alerts.sla import Deadlines
 from croncord.features.notifications.notifier import alarms
-from croncord.state.commands import PauseJob
-from croncord.state.endings import end_run
-from croncord.state.notify_commands import PutChannel, SetNotifySettings
+from croncord.state.jobs import PauseJob
+from croncord.state.notifications.channels import PutChannel, SetNotifySettings
+from croncord.state.runs.endings import end_run
+from croncord.state.runs.starting import new_run
 from croncord.state.snapshot import decode_state, encode_state
-from croncord.state.starting import new_run
 
 
 def after(*names, on="success"):

@@ -12,16 +12,12 @@ from croncord.scheduler.node_waits import NodeWaits
 from croncord.scheduler.planner import Plan, plan
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
 from croncord.state.apply import apply
-from croncord.state.commands import (
-    AnyCommand,
-    Claim,
-    ClaimRuns,
-    FinishRuns,
-    PutJob,
-    PutNode,
-    RunResult,
-    TriggerRun,
-)
+from croncord.state.cluster.nodes import PutNode
+from croncord.state.command import Command
+from croncord.state.jobs import PutJob
+from croncord.state.runs.claims import Claim, ClaimRuns
+from croncord.state.runs.manual import TriggerRun
+from croncord.state.runs.results import FinishRuns, RunResult
 from croncord.state.state import ClusterState, Outcome
 
 NOON = datetime(2026, 11, 24, 12, 0, tzinfo=UTC)
@@ -98,7 +94,7 @@ class Cluster:
         for name in nodes or ("n1", "n2", "n3"):
             self.do(PutNode(at=now, node=node(name)))
 
-    def do(self, command: AnyCommand) -> Outcome:
+    def do(self, command: Command) -> Outcome:
         """Apply a command, keep the rows it made final, and check the invariants."""
         outcome = apply(self.state, command)
         self.rows += outcome.rows

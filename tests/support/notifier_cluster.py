@@ -15,18 +15,13 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import run_id
 from croncord.features.notifications.channels.webhook import DeliveryError, Receipt
 from croncord.features.notifications.notifier import Notifier
-from croncord.state.commands import (
-    Assignment,
-    AssignRuns,
-    Claim,
-    ClaimRuns,
-    FinishRuns,
-    PutJob,
-    PutNode,
-    RunResult,
-    TriggerRun,
-)
-from croncord.state.notify_commands import PutChannel, SetNotifySettings
+from croncord.state.cluster.nodes import PutNode
+from croncord.state.jobs import PutJob
+from croncord.state.notifications.channels import PutChannel, SetNotifySettings
+from croncord.state.runs.claims import Claim, ClaimRuns
+from croncord.state.runs.manual import TriggerRun
+from croncord.state.runs.results import FinishRuns, RunResult
+from croncord.state.runs.scheduling import Assignment, AssignRuns
 
 
 class Seat:

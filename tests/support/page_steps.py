@@ -10,7 +10,7 @@ from sample_services import ADMIN, PASSWORD, Office, fast_directory
 from sample_workers import introduce, join
 from waiting import eventually
 
-from croncord.state.notify_commands import SetPublicUrl
+from croncord.state.notifications.channels import SetPublicUrl
 
 _HAS_DRAFT = "Object.keys(sessionStorage).some((key) => key.startsWith('croncord-draft:'))"
 

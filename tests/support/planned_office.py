@@ -12,7 +12,7 @@ from croncord.features.notifications.alerts.sla import Deadlines
 from croncord.features.notifications.notifier import alarms
 from croncord.protocol.ports import LogKey, RunFilter
 from croncord.scheduler.planner import PlannerInput, PlannerTimeouts, plan
-from croncord.state.commands import Claim, ClaimRuns
+from croncord.state.runs.claims import Claim, ClaimRuns
 
 
 class PlannedOffice(Office):

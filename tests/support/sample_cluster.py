@@ -13,7 +13,7 @@ from croncord.features.notifications.service import NotificationService
 from croncord.features.secrets.service import SecretService
 from croncord.protocol.ports import LogKey
 from croncord.service.runs.input_files import GivenFile
-from croncord.state.commands import PutCalendar
+from croncord.state.calendars import PutCalendar
 
 ASKED = [
     {"name": "CUSTOMER", "title": "Customer number", "pattern": "[0-9]{4}", "default": "4711"},

@@ -42,20 +42,14 @@ from croncord.protocol.ports import LogKey
 from croncord.raft.invitation import Invitations
 from croncord.service import Caller, Services
 from croncord.service.auth.passwords import Cost, hash_password
-from croncord.state.access_commands import PutToken, PutUser
-from croncord.state.commands import (
-    Assignment,
-    AssignRuns,
-    Claim,
-    ClaimRuns,
-    ConcludeRuns,
-    Conclusion,
-    FinishRuns,
-    InitCluster,
-    PutNode,
-    RaiseLevel,
-    RunResult,
-)
+from croncord.state.auth.tokens import PutToken
+from croncord.state.auth.users import PutUser
+from croncord.state.cluster.feature_level import RaiseLevel
+from croncord.state.cluster.nodes import PutNode
+from croncord.state.cluster.settings import InitCluster
+from croncord.state.runs.claims import Claim, ClaimRuns
+from croncord.state.runs.results import ConcludeRuns, Conclusion, FinishRuns, RunResult
+from croncord.state.runs.scheduling import Assignment, AssignRuns
 
 ADMIN_TOKEN = "admin-token-of-this-node"
 CLUSTER_SECRET = b"the secret of the office's cluster"

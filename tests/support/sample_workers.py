@@ -10,8 +10,9 @@ from croncord.node.vault import SecretVault
 from croncord.operations.join_tokens import JoinTokenCreation, NewJoinToken
 from croncord.protocol.vitals import NodeReport
 from croncord.service.cluster.worker_keys import WorkerKeys
-from croncord.state.commands import AdmitNode, PutNode
-from croncord.state.worker_commands import ConfirmWorkerKey, IssueWorkerKey
+from croncord.state.cluster.join_tokens import AdmitNode
+from croncord.state.cluster.nodes import PutNode
+from croncord.state.cluster.workers import ConfirmWorkerKey, IssueWorkerKey
 
 OFFICE_SECRET = b"the cluster secret"
 

@@ -18,10 +18,11 @@ from croncord.raft.engine.pysyncobj_base import NO_OP, REGULAR
 from croncord.raft.entrylog import Entry, EntryLog
 from croncord.raft.journal import LmdbJournal
 from croncord.raft.snapshotfile import SnapshotFiles, SnapshotMeta
-from croncord.state.commands import AnyCommand, encode_command
+from croncord.state.cluster.feature_level import check_level
+from croncord.state.command import Command
+from croncord.state.commands import encode_command
 from croncord.state.envelope import REQUEST_ID_BYTES, seal
 from croncord.state.image import decode_image
-from croncord.state.level_apply import check_level
 from croncord.state.port import AppliedListener, FollowUpPlanner, ReplicaStatus
 from croncord.state.state import ClusterState, Outcome
 
@@ -144,7 +145,7 @@ class SoloReplica:
 
     async def propose(
         self,
-        command: AnyCommand,
+        command: Command,
         *,
         timeout_seconds: float = 5.0,
         request_id: bytes | None = None,

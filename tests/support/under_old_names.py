@@ -42,7 +42,10 @@ def find(module, name):
     if module not in known or not hasattr(importlib.import_module(module), name):
         if name not in known:
             raise ImportError(f"this release does not define {name}")
-        (module,) = difflib.get_close_matches(module, known[name], n=1, cutoff=0)
+        homes = known[name]
+        if module.startswith("croncord.state."):  # commands were in modules of their own
+            homes = {it for it in homes if it.endswith("commands")} or homes
+        (module,) = difflib.get_close_matches(module, homes, n=1, cutoff=0)
     return getattr(importlib.import_module(module), name)
 
 

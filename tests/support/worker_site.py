@@ -26,15 +26,12 @@ from croncord.protocol.ports import LogKey
 from croncord.protocol.vitals import Vitals
 from croncord.protocol.worker import Attach, Decided, Propose
 from croncord.service.cluster.worker_sessions import WorkerSessions
-from croncord.state.commands import (
-    Assignment,
-    AssignRuns,
-    PutJob,
-    PutNode,
-    RaiseLevel,
-    TriggerRun,
-    encode_command,
-)
+from croncord.state.cluster.feature_level import RaiseLevel
+from croncord.state.cluster.nodes import PutNode
+from croncord.state.commands import encode_command
+from croncord.state.jobs import PutJob
+from croncord.state.runs.manual import TriggerRun
+from croncord.state.runs.scheduling import Assignment, AssignRuns
 from croncord.web.worker_routes import WorkerEndpoint
 
 ME, DISK = "w1", "d1"

@@ -38,7 +38,7 @@ from croncord.logs.history.job_limits import Keep
 from croncord.node.vault import SecretVault
 from croncord.raft.installing import install
 from croncord.state.restoring import BY, Beginning, Restoring
-from croncord.state.sealed_values import SealedValue, put_sealed, sealed_values
+from croncord.state.secrets import SealedValue, put_sealed, sealed_values
 from croncord.state.state import ClusterState
 
 _EXAMPLE = """examples:

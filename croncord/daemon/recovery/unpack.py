@@ -18,7 +18,7 @@ from croncord.logs.history.audit_log import AuditLog
 from croncord.logs.history.run_history import RunLedger
 from croncord.logs.log_store import LogStore
 from croncord.protocol.ports import LogKey
-from croncord.state.audit_chain import chained
+from croncord.state.audit import chained
 from croncord.state.image import decode_image
 from croncord.state.restoring import Restoring, on_disk_of
 from croncord.state.state import ClusterState

@@ -7,7 +7,7 @@ Below feature level 4 no node is reserved, ephemeral or without jobs, so only th
 from collections.abc import Collection, Iterable
 
 from croncord.domain.model import Job, Node, Target, join_names
-from croncord.domain.runs.policy import matches
+from croncord.domain.runs.placement import matches
 
 
 def accepts(node: Node, tags: Collection[str]) -> bool:

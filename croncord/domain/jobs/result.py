@@ -16,7 +16,7 @@ from croncord.domain.jobs.eligibility import may_run
 from croncord.domain.model import Job, Node, Value
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.outcome import counted_runs, describe_runs, slots_overlap, worst_state
-from croncord.domain.runs.policy import overlap_scope
+from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
 
 TROUBLES: Final = (RunState.FAILED, RunState.TIMED_OUT, RunState.LOST, RunState.MISSED)

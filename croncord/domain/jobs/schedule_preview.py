@@ -1,3 +1,4 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
 """The schedule preview for the API, the web UI and the CLI."""
 
 from datetime import UTC, datetime

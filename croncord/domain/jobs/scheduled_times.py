@@ -8,7 +8,7 @@ from itertools import islice
 import msgspec
 
 from croncord.domain.model import Job, JobSpec
-from croncord.domain.runs.policy import jitter_seconds
+from croncord.domain.runs.jitter import jitter_seconds
 from croncord.domain.runs.record import milliseconds, run_id
 from croncord.schedule import Schedule, compile_all
 

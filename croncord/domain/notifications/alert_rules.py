@@ -15,7 +15,7 @@ from croncord.domain.notifications.model import JobKind, Watch
 from croncord.domain.notifications.routing import KIND_OF, Judgement
 from croncord.domain.runs.gates import Gates, Source, gates_of, source_of
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.domain.runs.policy import overlap_scope
+from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
 
 STUCK_AFTER: Final = timedelta(hours=1)

@@ -8,7 +8,7 @@ import msgspec
 from croncord.domain.model import Job
 from croncord.domain.notifications.model import JobKind, NotifySettings, Route, Watch
 from croncord.domain.runs.lifecycle import RunState, Trigger
-from croncord.domain.runs.policy import overlap_scope
+from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
 
 KEPT_FOR = timedelta(hours=24)

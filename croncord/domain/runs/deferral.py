@@ -12,8 +12,8 @@ from typing import Final, NamedTuple
 
 from croncord.domain.model import Job
 from croncord.domain.runs.gates import gates_of
+from croncord.domain.runs.jitter import jitter_seconds
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.domain.runs.policy import jitter_seconds
 from croncord.domain.runs.record import Run, milliseconds
 
 ON_TIME: Final = timedelta(seconds=1)

@@ -50,7 +50,7 @@ class Gates(NamedTuple):
     """`queue` waits where the policy would skip; `always_queue` also never replaces or is replaced."""
     locks: Literal["one_waits", "wait"] = "wait"
     approval: Literal["required", "optional", "refused", "ignored"] = "required"
-    """`optional` depends on the workflow run; see `croncord.state.approval_rules`."""
+    """`optional` depends on the workflow run; see `croncord.state.runs.approval_rules`."""
     deadline: bool = True
     skip_alert: Literal["each", "step", "persistent"] = "each"
     """Which skipped runs are reported; see `croncord.domain.notifications.alert_rules`."""

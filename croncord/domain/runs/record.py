@@ -155,7 +155,7 @@ class GivenSecret(Value, frozen=True, kw_only=True):
 
 
 class Inherited(Value, frozen=True, kw_only=True):
-    """The data that the steps of a workflow run pass on; see `croncord.state.inheritance`."""
+    """The data that the steps of a workflow run pass on; see `croncord.state.workflows.inheritance`."""
 
     values: dict[str, str] = msgspec.field(default_factory=dict)
     """The parameters that the workflow run was given, also those that only a later step declares."""

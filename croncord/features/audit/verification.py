@@ -10,7 +10,7 @@ from croncord.domain.audit.verification import Anchor, ChainCheck, ChainReport
 from croncord.errors import Conflict, CronCordError, NotFound
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
-from croncord.state.worker_orders import is_worker
+from croncord.state.cluster.worker_orders import is_worker
 
 
 class MemberVerification(msgspec.Struct, frozen=True, kw_only=True):

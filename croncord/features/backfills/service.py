@@ -18,8 +18,7 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.idempotency import canonical, handling_repetition, key_reused
 from croncord.service.implements import implements
 from croncord.service.lookup import find_job
-from croncord.state.backfill_apply import TICKS_MAX, runs_of_backfill
-from croncord.state.backfill_commands import Backfill, CancelBackfill
+from croncord.state.runs.backfills import TICKS_MAX, Backfill, CancelBackfill, runs_of_backfill
 from croncord.state.state import ClusterState
 
 PARALLEL_MAX = 100

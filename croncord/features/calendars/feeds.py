@@ -19,8 +19,7 @@ from croncord.features.calendars.ical_reader import CalendarReader
 from croncord.net.addresses import is_secure_url
 from croncord.net.http_client import CallError, call, read_body, redacted_url, url_error
 from croncord.service import Services
-from croncord.state.calendars_apply import READ_AGAIN
-from croncord.state.commands import RecordCalendar
+from croncord.state.calendars import READ_AGAIN, RecordCalendar
 
 log = logging.getLogger(__name__)
 

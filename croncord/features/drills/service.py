@@ -9,8 +9,8 @@ from croncord.features.drills.operations import FREEZE_NODE, Frozen, NodeFreeze
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.implements import implements
-from croncord.state.commands import FreezeNode
-from croncord.state.worker_orders import is_worker
+from croncord.state.cluster.nodes import FreezeNode
+from croncord.state.cluster.worker_orders import is_worker
 
 
 class DrillService:

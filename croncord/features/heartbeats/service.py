@@ -11,7 +11,7 @@ import msgspec
 
 from croncord.domain.auth.credentials import JobAddress
 from croncord.domain.runs.external import MESSAGE_CHARACTERS_MAX
-from croncord.domain.runs.policy import choose_replicas
+from croncord.domain.runs.log_replicas import choose_replicas
 from croncord.domain.runs.record import Run
 from croncord.errors import CronCordError, FieldError, Invalid
 from croncord.features.webhooks.service import JobAddressService
@@ -22,9 +22,8 @@ from croncord.service import Services
 from croncord.service.auth.audit_events import PING_REPEAT_SECONDS
 from croncord.service.auth.users import sha256
 from croncord.service.state_client import caller_check
-from croncord.state.commands import ReportRun
-from croncord.state.ping_commands import AttachPingLog, PingEvent, RecordPing
-from croncord.state.worker_orders import is_worker
+from croncord.state.cluster.worker_orders import is_worker
+from croncord.state.heartbeats import AttachPingLog, PingEvent, RecordPing, ReportRun
 
 BODY_BYTES_MAX: Final = 2**20
 """A longer request body is truncated to its end."""

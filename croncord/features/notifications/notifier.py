@@ -25,9 +25,10 @@ from croncord.features.notifications.alerts.external_runs import ping_url_checks
 from croncord.features.notifications.alerts.missed_runs import Expectations
 from croncord.features.notifications.alerts.sla import Deadlines
 from croncord.features.notifications.channels.webhook import DeliveryError, Receipt
-from croncord.state.commands import AnyCommand
-from croncord.state.notify_commands import DeliveryResult, RaiseAlarms, RecordDeliveries
-from croncord.state.ping_commands import CheckExternalRuns
+from croncord.state.command import Command
+from croncord.state.heartbeats import CheckExternalRuns
+from croncord.state.notifications.alarms import RaiseAlarms
+from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries
 from croncord.state.port import Replica, ReplicaStatus
 from croncord.state.state import ClusterState, Outcome
 
@@ -195,7 +196,7 @@ class Notifier:
             for delivery_id in batch:
                 del self._results[delivery_id]
 
-    async def _propose(self, command: AnyCommand) -> None:
+    async def _propose(self, command: Command) -> None:
         outcome = await self._replica.propose(command)
         if outcome.refusal is not None:
             raise NoLeader(outcome.refusal.message)
@@ -348,6 +349,6 @@ class Notifier:
         self._rate_limited.clear()
         self._term = 0
 
-    def _on_applied(self, _index: int, _command: AnyCommand, _outcome: Outcome) -> None:
+    def _on_applied(self, _index: int, _command: Command, _outcome: Outcome) -> None:
         if len(self._replica.state.deliveries) > self._known:
             self._wakeup.set()

@@ -49,7 +49,8 @@ from croncord.service.jobs.references import job_names_by
 from croncord.service.lookup import find_job
 from croncord.service.paging import page
 from croncord.service.schemas import Rows
-from croncord.state.notify_commands import DeleteChannel, PutChannel, SendTest, SetNotifySettings
+from croncord.state.notifications.channels import DeleteChannel, PutChannel, SetNotifySettings
+from croncord.state.notifications.deliveries import SendTest
 
 State = Literal["", "pending", "delivered", "dropped"]
 

@@ -21,7 +21,7 @@ from croncord.errors import CronCordError
 from croncord.protocol.ports import Ledger, RunFilter
 from croncord.schedule.zones import zone_info
 from croncord.state.failing_jobs import failure_of
-from croncord.state.notify_commands import SendReport
+from croncord.state.notifications.deliveries import SendReport
 from croncord.state.port import Replica
 from croncord.state.state import ClusterState
 

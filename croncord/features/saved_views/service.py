@@ -7,7 +7,7 @@ from croncord.features.saved_views import operations as ops
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.implements import implements
-from croncord.state.commands import DeleteView, PutView
+from croncord.state.saved_views import DeleteView, PutView
 
 
 class SavedViewService:

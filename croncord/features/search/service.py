@@ -11,24 +11,18 @@ from typing import Final, Literal
 import msgspec
 
 from croncord.clock.pacing import checkpoint
-from croncord.domain.runs.policy import keepers
+from croncord.domain.runs.log_replicas import keepers
 from croncord.domain.runs.record import Run
 from croncord.errors import CronCordError, FieldError, Invalid
 from croncord.operations import Json
-from croncord.protocol.ports import (
-    LogKey,
-    LogSearchRequest,
-    RunFilter,
-    SearchAnswer,
-    SearchHit,
-)
+from croncord.protocol.ports import LogKey, LogSearchRequest, RunFilter, SearchAnswer, SearchHit
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.concurrency_limit import Slots
 from croncord.service.paging import check_limit
 from croncord.service.runs.history import RunScan
+from croncord.state.cluster.worker_orders import members_of
 from croncord.state.state import ClusterState
-from croncord.state.worker_orders import members_of
 
 ROWS_AT_ONCE: Final = 100
 PATTERN_CHARACTERS_MAX: Final = 500

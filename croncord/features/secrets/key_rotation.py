@@ -10,8 +10,7 @@ from croncord.operations import View
 from croncord.protocol.ports import Vault
 from croncord.service.auth.rbac import Caller
 from croncord.service.state_client import StateClient
-from croncord.state.access_commands import Reseal, Resealed
-from croncord.state.sealed_values import SealedValue, sealed_values
+from croncord.state.secrets import Reseal, Resealed, SealedValue, sealed_values
 
 log = logging.getLogger(__name__)
 

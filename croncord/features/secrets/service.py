@@ -21,7 +21,7 @@ from croncord.service.auth.visibility import sees_tags
 from croncord.service.jobs.references import job_names_by
 from croncord.service.lookup import may_use_secret
 from croncord.service.schemas import Rows
-from croncord.state.access_commands import DeleteSecret, PutSecret
+from croncord.state.secrets import DeleteSecret, PutSecret
 
 CHARACTERS_MIN = 4
 """Shorter values would match too often to be masked in logs."""

@@ -9,8 +9,7 @@ from croncord.domain.auth.credentials import AddressPurpose, JobAddress
 from croncord.errors import CronCordError
 from croncord.service.auth.throttle import Throttled, TokenBuckets
 from croncord.service.state_client import StateClient
-from croncord.state.access_commands import RecordThrottling
-from croncord.state.throttling_apply import was_reported
+from croncord.state.webhooks import RecordThrottling, was_reported
 
 _MINUTE_SECONDS: Final = 60
 _log = logging.getLogger(__name__)

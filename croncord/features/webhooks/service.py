@@ -20,10 +20,7 @@ from croncord.domain.model import Job, Name, Parameter, Value
 from croncord.domain.repository_hook import EVENT_VARIABLES, Forge, Globs, RepositoryHook
 from croncord.errors import FieldError, Forbidden, Invalid, NotFound
 from croncord.features.webhooks.rate_limits import AddressLimits
-from croncord.features.webhooks.repository_events import (
-    PAYLOAD_PARAMETER,
-    RepositoryEvent,
-)
+from croncord.features.webhooks.repository_events import PAYLOAD_PARAMETER, RepositoryEvent
 from croncord.features.webhooks.results import Links, RunOutcome, webhook_result
 from croncord.operations import Json, Time, View
 from croncord.service import Services
@@ -38,7 +35,7 @@ from croncord.service.lookup import find_job
 from croncord.service.runs.input_files import Files, GivenFile
 from croncord.service.schemas import Rows
 from croncord.service.state_client import caller_check
-from croncord.state.access_commands import PutJobAddress, WithdrawJobAddress
+from croncord.state.webhooks import PutJobAddress, WithdrawJobAddress
 
 _PURPOSE: Final = "the end of a run"
 _PATHS: Final[Mapping[AddressPurpose, str]] = MappingProxyType(

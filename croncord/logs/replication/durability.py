@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from croncord.clock import Clock
-from croncord.domain.runs.policy import confirmed
+from croncord.domain.runs.log_replicas import confirmed
 from croncord.errors import CronCordError
 from croncord.logs.output.local import LocalLogs
 from croncord.protocol.ports import LogKey, Peers

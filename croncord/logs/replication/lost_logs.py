@@ -19,13 +19,13 @@ from typing import Final
 import msgspec
 
 from croncord.clock import Clock
-from croncord.domain.runs.policy import recovery_quorum
+from croncord.domain.runs.log_replicas import recovery_quorum
 from croncord.domain.runs.record import LogInfo
 from croncord.errors import Conflict, CronCordError, NotFound
 from croncord.logs.output.local import LocalLogs
 from croncord.protocol.ports import LogKey, LogStatus, Peers
-from croncord.state.commands import CloseLogs, LogClosure
 from croncord.state.port import Replica
+from croncord.state.runs.logs import CloseLogs, LogClosure
 
 LOOK_SECONDS: Final = 1.0
 PATIENCE_SECONDS: Final = 60.0

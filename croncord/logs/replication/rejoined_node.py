@@ -20,8 +20,8 @@ from croncord.logs.output.local import LocalLogs
 from croncord.logs.output.reading import output_prefix_sha256
 from croncord.logs.replication.required_copies import Follower
 from croncord.protocol.ports import LogKey
-from croncord.state.commands import CloseLogs, LogClosure
 from croncord.state.port import Replica
+from croncord.state.runs.logs import CloseLogs, LogClosure
 
 LOOK_SECONDS: Final = 2.0
 TAKE_UP_SECONDS: Final = 20.0

@@ -3,7 +3,7 @@
 The leader names a run's replica set when it assigns the run. A member that is not the executing node
 follows the log while the run is running. When the run has ended, each member of the replica set fetches
 what it lacks until its copy has the committed digest. A member that was removed is replaced by the next
-node in the order of the run's hash; see `croncord.domain.runs.policy`.
+node in the order of the run's hash; see `croncord.domain.runs.placement`.
 
 This module reacts to commands and to damage as they occur. `croncord.logs.replication.survey` finds what that misses.
 """
@@ -13,23 +13,20 @@ from datetime import datetime
 from typing import Final, NamedTuple, Protocol
 
 from croncord.domain.runs.lifecycle import RunState
-from croncord.domain.runs.policy import keepers
+from croncord.domain.runs.log_replicas import keepers
 from croncord.domain.runs.record import LogInfo, Run
 from croncord.protocol.ports import Ledger, LogKey, LogStatus
-from croncord.state.commands import (
-    AnyCommand,
-    ClaimRuns,
-    CloseLogs,
-    ConcludeRuns,
-    FinishRuns,
-    ReconnectRuns,
-    TriggerRun,
-)
-from croncord.state.flow_commands import ContinueFlow
-from croncord.state.ping_commands import AttachPingLog
+from croncord.state.cluster.worker_orders import members_of
+from croncord.state.command import Command
+from croncord.state.heartbeats import AttachPingLog
 from croncord.state.port import Replica
+from croncord.state.runs.claims import ClaimRuns
+from croncord.state.runs.logs import CloseLogs
+from croncord.state.runs.manual import TriggerRun
+from croncord.state.runs.reconnecting import ReconnectRuns
+from croncord.state.runs.results import ConcludeRuns, FinishRuns
 from croncord.state.state import Outcome
-from croncord.state.worker_orders import members_of
+from croncord.state.workflows.reruns import ContinueFlow
 
 FOLLOW_AFTER_SECONDS: Final = 0.25
 """Most runs finish within this time after they are due, so one request fetches the whole log."""
@@ -103,7 +100,7 @@ class CopyKeeper:
         self._held.on_damage(self._on_damage)
         return self._replica.subscribe(self._on_applied)
 
-    def _on_applied(self, _index: int, command: AnyCommand, outcome: Outcome) -> None:
+    def _on_applied(self, _index: int, command: Command, outcome: Outcome) -> None:
         if outcome.refusal is not None:
             return
         if isinstance(command, TriggerRun | ContinueFlow) and command.given is not None:

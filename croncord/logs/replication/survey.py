@@ -26,8 +26,8 @@ from croncord.logs.replication.gaps import Gap, Progress, RunGaps
 from croncord.logs.replication.replicator import Replicator
 from croncord.logs.replication.required_copies import CopyKeeper, Need
 from croncord.protocol.ports import Absence, LogKey, RunFilter
+from croncord.state.cluster.worker_orders import members_of
 from croncord.state.port import Replica
-from croncord.state.worker_orders import members_of
 
 PASS_SECONDS: Final = 5.0
 FAILURE_PAUSE_SECONDS: Final = 60.0

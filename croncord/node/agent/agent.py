@@ -30,11 +30,13 @@ from croncord.node.agent.journal import AgentJournal, Note
 from croncord.node.agent.result_queue import ResultQueue, result_of, unstarted
 from croncord.node.agent.starter import AssignmentRevoked, Starter, was_claimed_on_assignment
 from croncord.protocol.ports import LaunchRequest, LogKey, Runner, Vault
-from croncord.state.commands import Claim, ClaimRuns, ReconnectRuns, ReportKill, RunResult
-from croncord.state.overlapping import running_beside
+from croncord.state.cluster.worker_orders import was_given_to_worker
 from croncord.state.port import ReplicatedState
-from croncord.state.reconnecting import lost_attempt
-from croncord.state.worker_orders import was_given_to_worker
+from croncord.state.runs.claims import Claim, ClaimRuns
+from croncord.state.runs.concurrency import running_beside
+from croncord.state.runs.kills import ReportKill
+from croncord.state.runs.reconnecting import ReconnectRuns, lost_attempt
+from croncord.state.runs.results import RunResult
 
 log = logging.getLogger(__name__)
 

@@ -13,8 +13,8 @@ from croncord.domain.runs.record import Messages, Run
 from croncord.errors import StoreError
 from croncord.node.shim.output_record import MASKED
 from croncord.protocol.ports import ProcessEnd, Vault
-from croncord.state.inheritance import may_receive_secrets
 from croncord.state.state import ClusterState
+from croncord.state.workflows.inheritance import may_receive_secrets
 
 
 class _Unmasked(msgspec.Struct, frozen=True):

@@ -20,7 +20,7 @@ from croncord.node.agent.upstream_inputs import UpstreamInputs, cause_variables
 from croncord.protocol.ports import LogKey, Runner, UpstreamFiles, Vault
 from croncord.state.port import ReplicatedState
 from croncord.state.state import ClusterState
-from croncord.state.upstream_runs import FindRun, cause_chain, upstream_ids
+from croncord.state.workflows.upstream_runs import FindRun, cause_chain, upstream_ids
 
 FETCH_SECONDS: Final = 30.0
 """How long a run waits for an input that other nodes hold."""

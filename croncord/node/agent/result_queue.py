@@ -13,8 +13,9 @@ from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.errors import CronCordError
 from croncord.node.agent.encrypted_outputs import sealed_messages
 from croncord.protocol.ports import LogKey, ProcessEnd, Vault
-from croncord.state.commands import COMMAND_BYTES_MAX, FinishRuns, RunResult
+from croncord.state.commands import COMMAND_BYTES_MAX
 from croncord.state.port import ReplicatedState
+from croncord.state.runs.results import FinishRuns, RunResult
 
 DETAIL_CHARACTERS: Final = 1000
 

@@ -21,8 +21,8 @@ from croncord.node.agent.journal import AgentJournal, Note
 from croncord.node.agent.result_queue import unstarted
 from croncord.node.pace import Pace
 from croncord.protocol.ports import LaunchRequest, LogKey, Runner, Vault
-from croncord.state.commands import RunResult
 from croncord.state.port import ReplicatedState
+from croncord.state.runs.results import RunResult
 
 LATE_SECONDS: Final = 5.0
 """A start that is later than this, e.g. after a suspend or restart, is first confirmed with the

@@ -9,9 +9,9 @@ from croncord.clock import Clock, to_milliseconds
 from croncord.domain.health import HealthCheck
 from croncord.domain.model import Node
 from croncord.errors import DuplicateMember, NoLeader, OutcomeUnknown
+from croncord.state.cluster.workers import TakeIdentity
 from croncord.state.envelope import REQUEST_ID_BYTES
 from croncord.state.port import Replica
-from croncord.state.worker_commands import TakeIdentity
 
 log = logging.getLogger(__name__)
 

@@ -38,10 +38,11 @@ from croncord.protocol.worker import (
     Report,
     Revoked,
 )
-from croncord.state.commands import AnyCommand, encode_command
+from croncord.state.cluster.worker_orders import state_of
+from croncord.state.command import Command
+from croncord.state.commands import encode_command
 from croncord.state.port import ReplicaStatus
 from croncord.state.state import ClusterState, Outcome, Refusal
-from croncord.state.worker_orders import state_of
 
 PERIOD_SECONDS: Final = 1.0
 REPORT_SECONDS: Final = 2.5
@@ -143,7 +144,7 @@ class Attachment:
 
     async def propose(
         self,
-        command: AnyCommand,
+        command: Command,
         *,
         timeout_seconds: float = 5.0,  # noqa: ARG002  # the member has its own
         request_id: bytes | None = None,  # noqa: ARG002  # what a worker says may be repeated

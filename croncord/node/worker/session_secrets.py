@@ -22,9 +22,9 @@ from croncord.node.agent.encrypted_outputs import output_label, withheld_unless_
 from croncord.node.vault import SecretVault
 from croncord.protocol.ports import Vault
 from croncord.protocol.worker import Orders
-from croncord.state.commands import FinishRuns, RunResult
+from croncord.state.runs.results import FinishRuns, RunResult
 from croncord.state.state import ClusterState
-from croncord.state.upstream_runs import upstream_ids
+from croncord.state.workflows.upstream_runs import upstream_ids
 
 
 class OrderSecrets:

@@ -13,7 +13,7 @@ from pysyncobj.node import Node
 from croncord.raft.engine.bootstrap import ASK_SECONDS, Bootstrap
 from croncord.raft.engine.membership import voter
 from croncord.raft.engine.pysyncobj_base import LEADER, Message
-from croncord.state.roster import Roster, disk_name
+from croncord.state.cluster.roster import Roster, disk_name
 
 VOTERS_WANTED = 5
 """Nodes that join as "auto" become voters up to this count."""

@@ -11,7 +11,7 @@ from pysyncobj.node import Node
 from croncord.raft.engine.joining import Joining
 from croncord.raft.engine.pysyncobj_base import LEADER, Message
 from croncord.raft.engine.transfer import Transfer
-from croncord.state.roster import Roster
+from croncord.state.cluster.roster import Roster
 
 FOLLOW_SECONDS = 0.2
 """Interval at which the leader checks for voters to remove."""

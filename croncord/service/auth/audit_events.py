@@ -14,7 +14,7 @@ from croncord.errors import CronCordError
 from croncord.operations import Json
 from croncord.service.auth.rbac import Caller
 from croncord.service.state_client import StateClient
-from croncord.state.access_commands import RecordEvent
+from croncord.state.audit import RecordEvent
 from croncord.state.envelope import REQUEST_ID_BYTES
 
 DOWNLOAD_REPEAT_SECONDS: Final = 600.0

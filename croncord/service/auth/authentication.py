@@ -42,14 +42,8 @@ from croncord.service.auth.throttle import Throttle, known_browser_cookie, sign_
 from croncord.service.auth.token_usage import TokenUsage
 from croncord.service.auth.users import NODES_TOKEN, UserService, sha256
 from croncord.service.state_client import StateClient
-from croncord.state.access_commands import (
-    AdmitUser,
-    ChangePassword,
-    EndSession,
-    PutLink,
-    PutUser,
-    UseLink,
-)
+from croncord.state.auth.sessions import EndSession, PutLink, UseLink
+from croncord.state.auth.users import AdmitUser, ChangePassword, PutUser
 
 LINK_SECONDS = 15 * 60
 Purpose = Literal["setup", "signin"]

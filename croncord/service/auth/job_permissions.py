@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from croncord.domain.auth.credentials import JobAddress
 from croncord.domain.model import Job, JobRights, JobSpec
-from croncord.domain.runs.policy import matches
+from croncord.domain.runs.placement import matches
 from croncord.errors import FieldError, Invalid
 from croncord.service.auth.approval_permissions import may_report
 from croncord.service.auth.rbac import Caller, UserForbidden

@@ -14,9 +14,9 @@ from croncord.protocol.ports import Ledger
 from croncord.service.auth.dependency_permissions import suspended_by_deletion
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees, sees_all, sees_job_id
-from croncord.state.dependents import circle
 from croncord.state.state import ClusterState
-from croncord.state.upstream_runs import upstream_ids
+from croncord.state.workflows.dependents import circle
+from croncord.state.workflows.upstream_runs import upstream_ids
 
 _HIDDEN = "a job that you cannot access"
 _HIDDEN_INPUTS = (

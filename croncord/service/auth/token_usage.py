@@ -7,7 +7,7 @@ from typing import Final
 
 from croncord.errors import CronCordError
 from croncord.service.state_client import StateClient
-from croncord.state.access_commands import RecordTokenUse
+from croncord.state.auth.tokens import RecordTokenUse
 
 _RETRY_SECONDS: Final = 10.0
 _log = logging.getLogger(__name__)

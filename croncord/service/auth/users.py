@@ -20,15 +20,9 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.paging import page
 from croncord.service.schemas import iso
 from croncord.service.state_client import StateClient
-from croncord.state.access_commands import (
-    EndAllSessions,
-    EndSessions,
-    PutToken,
-    PutUser,
-    RemoveUser,
-    RevokeToken,
-    RotateToken,
-)
+from croncord.state.auth.sessions import EndAllSessions, EndSessions
+from croncord.state.auth.tokens import PutToken, RevokeToken, RotateToken
+from croncord.state.auth.users import PutUser, RemoveUser
 
 NODES_TOKEN = "admin"  # noqa: S105  # a name
 """Name of the admin token that is stored in the nodes' own files."""

@@ -11,22 +11,16 @@ from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.validation import name_errors
 from croncord.domain.model import Node, NodeRole
 from croncord.domain.runs.record import milliseconds
-from croncord.errors import (
-    ConfigError,
-    Conflict,
-    FieldError,
-    Forbidden,
-    Invalid,
-    Unauthenticated,
-)
+from croncord.errors import ConfigError, Conflict, FieldError, Forbidden, Invalid, Unauthenticated
 from croncord.net.addresses import is_loopback, is_wildcard, split_address
 from croncord.protocol.join import Invitations, JoinAnswer, JoinRequest, OpenedRequest
 from croncord.protocol.worker import OwnKey
 from croncord.service.cluster.worker_keys import WorkerKeys
 from croncord.service.state_client import StateClient
-from croncord.state.commands import AdmitNode, DrainNode
-from croncord.state.worker_orders import members_of
-from croncord.state.workers_apply import identity_of
+from croncord.state.cluster.join_tokens import AdmitNode
+from croncord.state.cluster.nodes import DrainNode
+from croncord.state.cluster.worker_orders import members_of
+from croncord.state.cluster.workers import identity_of
 
 REQUEST_WINDOW_SECONDS: Final = 300
 """Maximum clock skew of a node that joins with the cluster secret."""

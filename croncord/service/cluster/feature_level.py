@@ -6,7 +6,12 @@ from croncord.operations.cluster import HOLD_LEVEL, RELEASE_LEVEL, LevelView, No
 from croncord.service.auth.rbac import Caller
 from croncord.service.implements import implements
 from croncord.service.state_client import StateClient
-from croncord.state.level_apply import held_by, hold_level, nodes_to_upgrade, release_level
+from croncord.state.cluster.feature_level import (
+    held_by,
+    hold_level,
+    nodes_to_upgrade,
+    release_level,
+)
 from croncord.state.state import ClusterState
 
 

@@ -12,10 +12,7 @@ import msgspec
 
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.validation import name_errors
-from croncord.domain.model import (
-    JoinToken,
-    Node,
-)
+from croncord.domain.model import JoinToken, Node
 from croncord.errors import FieldError, Invalid, NotFound
 from croncord.net.addresses import is_loopback, split_address
 from croncord.operations import Input
@@ -35,8 +32,8 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.cluster.admission import host_of, inviting
 from croncord.service.implements import implements
 from croncord.service.state_client import StateClient
-from croncord.state.commands import PutJoinToken, RevokeJoinToken
-from croncord.state.worker_orders import members_of
+from croncord.state.cluster.join_tokens import PutJoinToken, RevokeJoinToken
+from croncord.state.cluster.worker_orders import members_of
 
 EXPIRES_SECONDS_MAX: Final = 7 * 86400
 """For a token that is not reusable."""

@@ -6,20 +6,13 @@ from typing import Final
 
 import msgspec
 
-from croncord.errors import (
-    Conflict,
-    NotFound,
-    NotReady,
-)
-from croncord.operations.nodes import (
-    REMOVE_NODE,
-    NodeRemoval,
-)
+from croncord.errors import Conflict, NotFound, NotReady
+from croncord.operations.nodes import REMOVE_NODE, NodeRemoval
 from croncord.service.auth.rbac import Caller
 from croncord.service.implements import implements
 from croncord.service.state_client import StateClient
-from croncord.state.commands import PutNode, RemoveNode
-from croncord.state.worker_orders import is_worker
+from croncord.state.cluster.nodes import PutNode, RemoveNode
+from croncord.state.cluster.worker_orders import is_worker
 
 _REMOVE_SECONDS: Final = 10.0
 _POLL_SECONDS: Final = 0.05

@@ -17,8 +17,8 @@ from croncord.service.cluster.join_tokens import token_view
 from croncord.service.implements import implements
 from croncord.service.schemas import iso
 from croncord.service.state_client import StateClient
+from croncord.state.cluster.workers import removal_record, worker_policy
 from croncord.state.state import ClusterState
-from croncord.state.workers_apply import removal_record, worker_policy
 
 
 class NodeSecretsService:

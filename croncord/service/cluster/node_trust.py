@@ -23,8 +23,12 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.cluster.service import ClusterService
 from croncord.service.implements import implements
 from croncord.service.state_client import StateClient
-from croncord.state.worker_commands import AcceptLabels, RequireWorkerKeys, ReserveNode
-from croncord.state.workers_apply import worker_policy
+from croncord.state.cluster.workers import (
+    AcceptLabels,
+    RequireWorkerKeys,
+    ReserveNode,
+    worker_policy,
+)
 
 
 class NodeTrustService:

@@ -11,20 +11,15 @@ from croncord.clock import to_milliseconds
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Node
 from croncord.domain.runs.lifecycle import RunState
-from croncord.operations.cluster import (
-    Elsewhere,
-)
-from croncord.operations.nodes import (
-    NodeView,
-    Space,
-)
+from croncord.operations.cluster import Elsewhere
+from croncord.operations.nodes import NodeView, Space
 from croncord.protocol.peer_status import PeerAnswer
 from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.service.schemas import iso
 from croncord.service.state_client import StateClient
+from croncord.state.cluster.worker_orders import is_worker
+from croncord.state.cluster.workers import identity_of
 from croncord.state.port import ReplicaStatus
-from croncord.state.worker_orders import is_worker
-from croncord.state.workers_apply import identity_of
 
 SILENT_SECONDS = 5.0
 """Nodes report about once a second. The leader marks a node down after the same timeout."""

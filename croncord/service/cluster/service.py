@@ -60,7 +60,8 @@ from croncord.service.lookup import open_runs_of
 from croncord.service.runs.overdue import stranded_runs
 from croncord.service.schemas import iso
 from croncord.service.state_client import StateClient
-from croncord.state.commands import DrainNode, PauseCluster, SetLabelLimits, SetLogLevel
+from croncord.state.cluster.nodes import DrainNode, SetLogLevel
+from croncord.state.cluster.settings import PauseCluster, SetLabelLimits
 from croncord.state.port import ReplicaStatus
 from croncord.state.state import ClusterState
 

@@ -12,15 +12,16 @@ from croncord.errors import CronCordError, NotReady, StoreError, Unauthenticated
 from croncord.protocol.ports import Vault
 from croncord.protocol.worker import KEY_BYTES, KeyClaim, OwnKey, Revoked, revocation_of
 from croncord.service.state_client import error_of
-from croncord.state.commands import AnyCommand
-from croncord.state.port import Replica
-from croncord.state.worker_commands import (
+from croncord.state.cluster.workers import (
     ConfirmWorkerKey,
     IssueWorkerKey,
     NoteClusterSecret,
     ReportRetiredKey,
+    identity_of,
+    worker_policy,
 )
-from croncord.state.workers_apply import identity_of, worker_policy
+from croncord.state.command import Command
+from croncord.state.port import Replica
 
 ROTATION_AGE: Final = timedelta(days=1)
 _BARRIER_SECONDS: Final = 1.0
@@ -146,7 +147,7 @@ class WorkerKeys:
         assert isinstance(key, WorkerKey)
         return self.decrypt(name, key)
 
-    async def _commit(self, command: AnyCommand) -> object:
+    async def _commit(self, command: Command) -> object:
         outcome = await self._replica.propose(command)
         if outcome.refusal is not None:
             raise error_of(outcome.refusal)

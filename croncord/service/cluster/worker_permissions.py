@@ -16,24 +16,21 @@ from croncord.service.cluster.worker_values import (
     bounded_vitals,
     past_instant,
 )
-from croncord.state.commands import (
-    AnyCommand,
-    ClaimRuns,
-    FinishRuns,
-    PutNode,
-    ReconnectRuns,
-    RemoveNode,
-    ReportKill,
-)
+from croncord.state.cluster.nodes import PutNode, RemoveNode
+from croncord.state.cluster.worker_orders import is_worker
+from croncord.state.command import Command
+from croncord.state.runs.claims import ClaimRuns
+from croncord.state.runs.kills import ReportKill
+from croncord.state.runs.reconnecting import ReconnectRuns
+from croncord.state.runs.results import FinishRuns
 from croncord.state.state import ClusterState
-from croncord.state.upstream_runs import FindRun, upstream_ids
-from croncord.state.worker_orders import is_worker
+from croncord.state.workflows.upstream_runs import FindRun, upstream_ids
 
 RUNS_MAX: Final = 1000
 """Maximum runs per command. An agent sends at most half as many."""
 
 
-def own_command(command: AnyCommand, name: str, disk: str, now: datetime) -> AnyCommand:
+def own_command(command: Command, name: str, disk: str, now: datetime) -> Command:
     """Return a worker's command with the author and time set by the member.
 
     Raises Forbidden unless the command is about that worker, or Malformed if it is too large.
@@ -57,7 +54,7 @@ def own_command(command: AnyCommand, name: str, disk: str, now: datetime) -> Any
     )
 
 
-def _bounded(command: AnyCommand, now: datetime) -> AnyCommand:
+def _bounded(command: Command, now: datetime) -> Command:
     match command:
         case ClaimRuns(claims=runs) | ReconnectRuns(claims=runs) if len(runs) > RUNS_MAX:
             raise Malformed(f"a worker may claim at most {RUNS_MAX} runs at once")

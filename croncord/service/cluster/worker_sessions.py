@@ -49,20 +49,23 @@ from croncord.protocol.worker import (
 from croncord.service.cluster.worker_keys import InvalidKey, WorkerKeys
 from croncord.service.cluster.worker_permissions import may_read, may_write, own_command, own_vitals
 from croncord.service.cluster.worker_values import TEXT_CHARACTERS_MAX
-from croncord.state.commands import (
-    AnyCommand,
-    ClaimRuns,
-    FinishRuns,
-    PutNode,
-    ReportKill,
-    decode_command,
+from croncord.state.cluster.nodes import PutNode
+from croncord.state.cluster.worker_orders import OrderTracker, addresses_of, is_worker
+from croncord.state.cluster.workers import (
+    AcceptLabels,
+    TakeIdentity,
+    identity_of,
+    is_held_by_other,
+    worker_policy,
 )
+from croncord.state.command import Command
+from croncord.state.commands import decode_command
 from croncord.state.port import Replica
+from croncord.state.runs.claims import ClaimRuns
+from croncord.state.runs.kills import ReportKill
+from croncord.state.runs.results import FinishRuns
 from croncord.state.state import ClusterState, Outcome
-from croncord.state.upstream_runs import FindRun
-from croncord.state.worker_commands import AcceptLabels, TakeIdentity
-from croncord.state.worker_orders import OrderTracker, addresses_of, is_worker
-from croncord.state.workers_apply import identity_of, is_held_by_other, worker_policy
+from croncord.state.workflows.upstream_runs import FindRun
 
 RETRY_SECONDS: Final = 0.5
 BATCH_SECONDS: Final = 0.01
@@ -297,7 +300,7 @@ class ConnectedWorker:
         news = asyncio.Event()
         replica = self._sessions.replica
 
-        def note(_: int, command: AnyCommand, __: Outcome) -> None:
+        def note(_: int, command: Command, __: Outcome) -> None:
             if self._concerns(command):
                 news.set()
 
@@ -323,7 +326,7 @@ class ConnectedWorker:
             for stop in stops:
                 stop()
 
-    def _concerns(self, command: AnyCommand) -> bool:
+    def _concerns(self, command: Command) -> bool:
         """Check whether the command may change the worker's orders.
 
         Another node's reports about its own runs do not, unless a run here waits for them. Ignoring

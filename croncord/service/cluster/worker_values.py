@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from croncord.domain.model import Node
 from croncord.errors import Malformed
 from croncord.protocol.vitals import Vitals
-from croncord.state.commands import RunResult
+from croncord.state.runs.results import RunResult
 
 TEXT_CHARACTERS_MAX: Final = 300
 """Longest text in a worker's status report. Members forward all reports in one bounded message."""

@@ -15,7 +15,7 @@ from croncord.operations.cluster import TroubledJob
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees
 from croncord.service.state_client import StateClient
-from croncord.state.commands import AnyCommand
+from croncord.state.command import Command
 from croncord.state.failing_jobs import Failure, failure_of
 from croncord.state.state import Outcome
 
@@ -83,7 +83,7 @@ class FailingJobs:
         self._candidates, self._ranked = {}, SortedList()
         self._update(self._state_client.state.recent)
 
-    def _applied(self, _index: int, _command: AnyCommand, outcome: Outcome) -> None:
+    def _applied(self, _index: int, _command: Command, outcome: Outcome) -> None:
         self._update(dict.fromkeys(row.job_id for row in outcome.rows))
 
     def _update(self, job_ids: Iterable[str]) -> None:

@@ -26,8 +26,8 @@ from croncord.service.jobs.warnings import JobWarnings
 from croncord.service.lookup import find_job, naming_errors, normalize_names
 from croncord.service.patterns import PatternChecker
 from croncord.service.state_client import StateClient
-from croncord.state.jobs_apply import TIMING_FIELDS
-from croncord.state.level_apply import NeedsUpgrade
+from croncord.state.cluster.feature_level import NeedsUpgrade
+from croncord.state.jobs import TIMING_FIELDS
 from croncord.state.state import ClusterState
 
 SHOWN_TIMES = 10

@@ -20,8 +20,8 @@ from croncord.service.lookup import find_job
 from croncord.service.patterns import PatternChecker
 from croncord.service.state_client import StateClient, error_of, require_replicable
 from croncord.state.apply import apply
-from croncord.state.commands import AnyCommand
-from croncord.state.level_apply import check_level
+from croncord.state.cluster.feature_level import check_level
+from croncord.state.command import Command
 from croncord.state.state import ClusterState
 
 V = TypeVar("V")
@@ -81,7 +81,7 @@ class JobDraft:
             job = find_job(self.state, self._editor, ref, "edit")
             await delete_job(self, self._editor, job.id)
 
-    async def propose(self, build: Callable[[datetime], AnyCommand]) -> Any:
+    async def propose(self, build: Callable[[datetime], Command]) -> Any:
         """Apply a command to the draft; see `JobStore`."""
         command = build(self._state_client.now())
         require_replicable(command)

@@ -11,7 +11,7 @@ from croncord.domain.jobs.scheduled_times import ticks_after
 from croncord.domain.model import Job, JobSpec
 from croncord.operations import Json, Time, View
 from croncord.service.schemas import Rows, spec_json
-from croncord.state.jobs_apply import timing
+from croncord.state.jobs import timing
 
 _DAY = timedelta(days=1)
 _TICKS_MAX = 2000

@@ -4,7 +4,7 @@ from collections.abc import Collection
 
 from croncord.domain.jobs.eligibility import accepts, exclusions, is_leaving
 from croncord.domain.model import Job, JobSpec, Node
-from croncord.domain.runs.policy import matches
+from croncord.domain.runs.placement import matches
 from croncord.service.schemas import PlacementView
 from croncord.state.state import ClusterState
 

@@ -16,7 +16,8 @@ from croncord.service.auth.redaction import redacted_errors, with_hidden_upstrea
 from croncord.service.lookup import naming_errors, normalize_names
 from croncord.service.patterns import PatternChecker
 from croncord.service.state_client import StateClient
-from croncord.state.commands import AnyCommand, DeleteJob, PutJob
+from croncord.state.command import Command
+from croncord.state.jobs import DeleteJob, PutJob
 from croncord.state.state import ClusterState
 
 
@@ -27,7 +28,7 @@ class JobStore(Protocol):
     def state(self) -> ClusterState:
         """The current state. Read only."""
 
-    async def propose(self, build: Callable[[datetime], AnyCommand]) -> Any:
+    async def propose(self, build: Callable[[datetime], Command]) -> Any:
         """Apply a command and return its value. Raises the matching error if it is rejected."""
 
 

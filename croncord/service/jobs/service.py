@@ -53,10 +53,11 @@ from croncord.service.schemas import (
     spec_json,
 )
 from croncord.service.state_client import StateClient, retry_on_leader_change
-from croncord.state.accounts import find_account
-from croncord.state.commands import PauseJob, TriggerRun
-from croncord.state.job_versions import VERSIONS_KEPT
+from croncord.state.auth.accounts import find_account
+from croncord.state.jobs import PauseJob
+from croncord.state.runs.manual import TriggerRun
 from croncord.state.state import ClusterState
+from croncord.state.tables.job_versions import VERSIONS_KEPT
 
 
 def merge_patch(target: Any, patch: Any) -> Any:

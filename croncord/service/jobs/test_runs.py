@@ -17,7 +17,7 @@ from croncord.service.lookup import find_job
 from croncord.service.patterns import PatternChecker
 from croncord.service.runs.service import RunService
 from croncord.service.state_client import StateClient
-from croncord.state.trial_commands import TryJob
+from croncord.state.runs.trials import TryJob
 
 TRIAL_SECONDS: Final = 900
 TRIAL_BYTES: Final = 4 * MEGABYTE

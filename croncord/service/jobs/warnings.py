@@ -20,7 +20,7 @@ from croncord.service.auth.visibility import sees
 from croncord.service.jobs.matching_nodes import eligible_nodes, excluded_nodes
 from croncord.service.lookup import may_use_secret
 from croncord.service.runs.pending_reason import without_cpu_limits
-from croncord.state.jobs_apply import TIMING_FIELDS, timing
+from croncord.state.jobs import TIMING_FIELDS, timing
 from croncord.state.state import ClusterState
 
 _TICKS_SCANNED_MAX = 10_000

@@ -8,9 +8,10 @@ from typing import Final
 from croncord.domain.runs.lifecycle import OPEN_STATES, RunState, Trigger
 from croncord.domain.runs.record import Run
 from croncord.metrics import DURATIONS, SECONDS, Family, Histogram, counter
-from croncord.state.commands import AnyCommand, CloseLogs
-from croncord.state.notify_commands import RaiseAlarms
+from croncord.state.command import Command
+from croncord.state.notifications.alarms import RaiseAlarms
 from croncord.state.port import Replica
+from croncord.state.runs.logs import CloseLogs
 from croncord.state.state import Outcome
 
 _FINAL: Final = [state for state in RunState if state not in OPEN_STATES]
@@ -29,7 +30,7 @@ class RunTally:
         self._durations = Histogram(DURATIONS)
         replica.subscribe(self._applied)
 
-    def _applied(self, _index: int, command: AnyCommand, outcome: Outcome) -> None:
+    def _applied(self, _index: int, command: Command, outcome: Outcome) -> None:
         if isinstance(command, CloseLogs | RaiseAlarms):
             return  # these commands only update runs that had already finished
         for row in outcome.rows:

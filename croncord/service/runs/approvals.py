@@ -9,8 +9,8 @@ from croncord.service.auth.visibility import sees_job_id
 from croncord.service.runs.service import RunService
 from croncord.service.schemas import Rows, run_json
 from croncord.service.state_client import StateClient
-from croncord.state.approval_rules import is_own_request
-from croncord.state.commands import DecideApproval
+from croncord.state.runs.approval_rules import is_own_request
+from croncord.state.runs.approvals import DecideApproval
 
 
 class ApprovalService:

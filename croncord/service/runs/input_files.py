@@ -13,14 +13,14 @@ from typing import Final, NamedTuple
 import msgspec
 
 from croncord.domain.model import JobSpec
-from croncord.domain.runs.policy import choose_replicas
+from croncord.domain.runs.log_replicas import choose_replicas
 from croncord.domain.runs.record import GivenFiles, Run, RunFiles
 from croncord.errors import Conflict, CronCordError, OutcomeUnknown, StoreError, TooLarge
 from croncord.protocol.artifacts import PART_BYTES_MAX, FullFrames, KeptFile, Listing, StoredFiles
 from croncord.protocol.ports import LogKey, RunLogs
 from croncord.service.idempotency import note_content
 from croncord.service.state_client import StateClient
-from croncord.state.worker_orders import is_worker
+from croncord.state.cluster.worker_orders import is_worker
 
 BYTES_MAX: Final = 256 * 2**20
 """Limit for all input files of a run together."""

@@ -19,7 +19,7 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_job_id
 from croncord.service.runs.pending_reason import drained_nodes, held_up, no_node, refusing_nodes
 from croncord.service.state_client import StateClient
-from croncord.state.reservations import tags_of
+from croncord.state.cluster.reservations import tags_of
 from croncord.state.state import ClusterState
 
 AFTER: Final = timedelta(seconds=60)

@@ -10,11 +10,11 @@ from croncord.domain.runs.explanation import REASONS, RULES, Step, approver, whe
 from croncord.domain.runs.gates import pause_when_due
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.outcome import event_order
-from croncord.domain.runs.policy import matches
+from croncord.domain.runs.placement import matches
 from croncord.domain.runs.record import Run
 from croncord.protocol.vitals import NodeReport
-from croncord.state.overlapping import active_in_backfill, overlapping_active_runs
-from croncord.state.reservations import tags_of
+from croncord.state.cluster.reservations import tags_of
+from croncord.state.runs.concurrency import active_in_backfill, overlapping_active_runs
 from croncord.state.state import ClusterState
 
 

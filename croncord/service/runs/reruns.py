@@ -32,11 +32,11 @@ from croncord.service.runs.parameters import RunValues, run_values
 from croncord.service.runs.service import RunService
 from croncord.service.runs.workflows import run_record, workflow_runs
 from croncord.service.state_client import StateClient
-from croncord.state.commands import TriggerRun
-from croncord.state.flow_commands import ContinueFlow
-from croncord.state.inheritance import private_names
-from croncord.state.joins import joins_after, with_end
+from croncord.state.runs.manual import TriggerRun
 from croncord.state.state import ClusterState
+from croncord.state.workflows.inheritance import private_names
+from croncord.state.workflows.joins import joins_after, with_end
+from croncord.state.workflows.reruns import ContinueFlow
 
 
 class RerunService:

@@ -14,7 +14,7 @@ import msgspec
 from croncord.clock.pacing import paced
 from croncord.domain.auth.credentials import Scope
 from croncord.domain.runs.lifecycle import OPEN_STATES, Reason, RunState, Trigger
-from croncord.domain.runs.policy import confirmed, keepers
+from croncord.domain.runs.log_replicas import confirmed, keepers
 from croncord.domain.runs.record import Attempt, LogInfo, Run
 from croncord.domain.runs.summary import RunSummary, summary_of
 from croncord.errors import Conflict, CronCordError, FieldError, Invalid, NotFound
@@ -34,9 +34,10 @@ from croncord.service.runs.pending_reason import waits_for
 from croncord.service.runs.skipped_series import Series, Which, series_json, shorten
 from croncord.service.schemas import run_json
 from croncord.service.state_client import StateClient
-from croncord.state.commands import FinishRuns, RequestKill, RunResult
+from croncord.state.cluster.worker_orders import members_of
+from croncord.state.runs.kills import RequestKill
+from croncord.state.runs.results import FinishRuns, RunResult
 from croncord.state.state import ClusterState
-from croncord.state.worker_orders import members_of
 
 COPIES_SECONDS = 1.0
 KILL_GRACE_SECONDS_MAX = 3600

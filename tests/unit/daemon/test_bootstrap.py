@@ -20,8 +20,8 @@ from croncord.daemon.bootstrap import (
 )
 from croncord.domain.model import Job, JobSpec, Target
 from croncord.errors import ConfigError
-from croncord.state.access_commands import RevokeToken
-from croncord.state.commands import RaiseLevel
+from croncord.state.auth.tokens import RevokeToken
+from croncord.state.cluster.feature_level import RaiseLevel
 
 
 def introduction(tmp_path, replica, boot="", **changes):

@@ -10,7 +10,7 @@ from sample_services import Office, fast_directory
 from waiting import eventually
 
 from croncord.daemon.log_level import LogLevelControl
-from croncord.state.commands import SetLogLevel
+from croncord.state.cluster.nodes import SetLogLevel
 
 
 @pytest.fixture

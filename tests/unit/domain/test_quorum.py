@@ -2,7 +2,7 @@ from itertools import combinations
 
 import pytest
 
-from croncord.domain.runs.policy import ack_quorum, confirmed, recovery_quorum
+from croncord.domain.runs.log_replicas import ack_quorum, confirmed, recovery_quorum
 
 
 @pytest.mark.parametrize(("members", "acks", "answers"), [(1, 1, 1), (2, 2, 1), (3, 2, 2)])

@@ -32,18 +32,12 @@ from croncord.node.process.runner import ProcessRunner
 from croncord.node.shim.kill import carries, process_table
 from croncord.protocol.log_frames import GAP, SYSTEM, decode_frames
 from croncord.protocol.ports import LaunchRequest, LogChunk, LogKey, LogStatus, ProcessEnd
-from croncord.state.commands import (
-    Assignment,
-    AssignRuns,
-    ClaimRuns,
-    ConcludeRuns,
-    Conclusion,
-    FinishRuns,
-    PutJob,
-    ReportKill,
-    RequestKill,
-    TriggerRun,
-)
+from croncord.state.jobs import PutJob
+from croncord.state.runs.claims import ClaimRuns
+from croncord.state.runs.kills import ReportKill, RequestKill
+from croncord.state.runs.manual import TriggerRun
+from croncord.state.runs.results import ConcludeRuns, Conclusion, FinishRuns
+from croncord.state.runs.scheduling import Assignment, AssignRuns
 
 NAMES = {1: "stdout", 2: "stderr", 3: "system"}
 

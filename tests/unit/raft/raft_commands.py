@@ -3,7 +3,7 @@
 from datetime import UTC, datetime
 
 from croncord.domain.model import JobSpec
-from croncord.state.commands import PutJob
+from croncord.state.jobs import PutJob
 
 
 def put(job_id):

@@ -9,7 +9,9 @@ from replica_group import in_engine
 from waiting import HANG_SECONDS, eventually
 
 from croncord.errors import LeaderChanged
-from croncord.state.commands import Assignment, AssignRuns, Claim, ClaimRuns, TriggerRun
+from croncord.state.runs.claims import Claim, ClaimRuns
+from croncord.state.runs.manual import TriggerRun
+from croncord.state.runs.scheduling import Assignment, AssignRuns
 
 
 async def test_a_leader_decides_from_its_own_copy_as_long_as_it_leads(group):

@@ -11,9 +11,11 @@ from croncord.errors import OutcomeUnknown
 from croncord.raft import applier as applier_module
 from croncord.raft.applier import Applier, Unappliable
 from croncord.state import requests as requests_module
-from croncord.state.commands import DeleteJob, PutJob, RaiseLevel, encode_command
+from croncord.state.cluster.feature_level import RaiseLevel
+from croncord.state.commands import encode_command
 from croncord.state.envelope import request_id_of, seal, unseal
 from croncord.state.image import decode_image
+from croncord.state.jobs import DeleteJob, PutJob
 from croncord.state.outcomes import decode_outcome, encode_outcome
 from croncord.state.requests import REQUESTS_KEPT, AppliedRequests
 from croncord.state.snapshot import decode_state, encode_state

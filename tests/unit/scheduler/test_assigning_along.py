@@ -10,7 +10,8 @@ from croncord.domain.model import Target
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import run_id
 from croncord.scheduler.planner import assign_along
-from croncord.state.commands import AssignRuns, TriggerRun
+from croncord.state.runs.manual import TriggerRun
+from croncord.state.runs.scheduling import AssignRuns
 
 
 def ask(cluster, job, **fields):

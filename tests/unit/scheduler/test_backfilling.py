@@ -8,7 +8,10 @@ from builders import NOON, Cluster, at, node
 from croncord.domain.model import Dependency, Misfire, Target
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import run_id
-from croncord.state.commands import Backfill, CancelBackfill, PauseCluster, PauseJob, PutNode
+from croncord.state.cluster.nodes import PutNode
+from croncord.state.cluster.settings import PauseCluster
+from croncord.state.commands import Backfill, CancelBackfill
+from croncord.state.jobs import PauseJob
 
 TICKS = tuple(NOON - timedelta(minutes=minutes) for minutes in (5, 4, 3, 2, 1))
 

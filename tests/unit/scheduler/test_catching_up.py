@@ -8,7 +8,8 @@ from builders import Cluster, at
 
 from croncord.domain.model import CalendarSpec, Misfire, Period, Retention, Target
 from croncord.domain.runs.lifecycle import RunState, Trigger
-from croncord.state.commands import PauseJob, PutCalendar
+from croncord.state.calendars import PutCalendar
+from croncord.state.jobs import PauseJob
 
 
 def minutes(runs):

@@ -14,7 +14,11 @@ from croncord.clock.cluster import ClusterClock
 from croncord.domain.model import JobSpec
 from croncord.node.peers.node_reports import NodeReports
 from croncord.scheduler.dispatcher import Dispatcher
-from croncord.state.commands import AssignRuns, ClaimRuns, PutJob, PutNode, TriggerRun
+from croncord.state.cluster.nodes import PutNode
+from croncord.state.jobs import PutJob
+from croncord.state.runs.claims import ClaimRuns
+from croncord.state.runs.manual import TriggerRun
+from croncord.state.runs.scheduling import AssignRuns
 
 
 async def test_a_dispatcher_that_is_stopped_at_the_moment_of_news_stops():

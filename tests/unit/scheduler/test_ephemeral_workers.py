@@ -8,9 +8,9 @@ from builders import NOON, Cluster, at, node
 from croncord.domain.model import Dependency, Target
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.outcome import workflow_outcome
-from croncord.state import nodes_apply
 from croncord.state import state as state_module
-from croncord.state.commands import DrainNode, PutNode, RemoveNode
+from croncord.state.cluster import nodes
+from croncord.state.cluster.nodes import DrainNode, PutNode, RemoveNode
 from croncord.state.failing_jobs import failure_of
 from croncord.state.snapshot import encode_state
 
@@ -217,7 +217,7 @@ def test_a_late_deregistration_does_not_remove_a_worker_that_is_back():
 
 
 def test_the_state_stops_growing_while_workers_fail_and_vanish(monkeypatch):
-    monkeypatch.setattr(nodes_apply, "REMOVED_KEPT", 5)
+    monkeypatch.setattr(nodes, "REMOVED_KEPT", 5)
     monkeypatch.setattr(state_module, "LOST_KEPT", 5)
     pool = Pool()
     pool.add_job(target=POOL)

@@ -4,7 +4,8 @@ from builders import NOON, Cluster, at
 
 from croncord.domain.calendars import read_calendar
 from croncord.domain.model import JobSpec, Misfire
-from croncord.state.commands import DeleteCalendar, PutCalendar, PutJob
+from croncord.state.calendars import DeleteCalendar, PutCalendar
+from croncord.state.jobs import PutJob
 from croncord.state.snapshot import decode_state, encode_state
 
 

@@ -8,16 +8,13 @@ from builders import Cluster, at, node
 from croncord.domain.auth.credentials import User
 from croncord.domain.model import Parameter, Target
 from croncord.domain.runs.lifecycle import RunState
-from croncord.state.access_commands import PutUser
-from croncord.state.commands import (
-    DecideApproval,
-    DeleteJob,
-    PauseCluster,
-    PauseJob,
-    PutNode,
-    RequestKill,
-)
-from croncord.state.starting import LATER_MAX
+from croncord.state.auth.users import PutUser
+from croncord.state.cluster.nodes import PutNode
+from croncord.state.cluster.settings import PauseCluster
+from croncord.state.jobs import DeleteJob, PauseJob
+from croncord.state.runs.approvals import DecideApproval
+from croncord.state.runs.kills import RequestKill
+from croncord.state.runs.starting import LATER_MAX
 
 HOUR = 3600
 

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from croncord.domain.jobs.locks import has_room, parse_lock
 from croncord.domain.model import Target
-from croncord.state.commands import Assignment, AssignRuns
+from croncord.state.runs.scheduling import Assignment, AssignRuns
 
 
 @pytest.mark.parametrize(

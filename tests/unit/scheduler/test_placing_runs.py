@@ -8,7 +8,9 @@ from builders import NOON, Cluster, at, node
 
 from croncord.domain.model import Limits, Misfire, Target
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
-from croncord.state.commands import PauseJob, PutNode, RemoveNode, SetLabelLimits
+from croncord.state.cluster.nodes import PutNode, RemoveNode
+from croncord.state.cluster.settings import SetLabelLimits
+from croncord.state.jobs import PauseJob
 
 
 def one_by_one(cluster, job, runs):

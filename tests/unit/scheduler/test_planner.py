@@ -5,7 +5,9 @@ from builders import NOON, Cluster, at, node
 
 from croncord.domain.model import JobSpec, Misfire, Parameter, Retries, Target
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
-from croncord.state.commands import DrainNode, PauseCluster, PauseJob, PutJob, PutNode, RemoveNode
+from croncord.state.cluster.nodes import DrainNode, PutNode, RemoveNode
+from croncord.state.cluster.settings import PauseCluster
+from croncord.state.jobs import PauseJob, PutJob
 
 
 def test_a_tick_is_decided_before_its_instant_and_only_once():

@@ -9,7 +9,9 @@ from builders import NOON, Cluster, at, node
 from croncord.domain.model import Retries, Target
 from croncord.domain.runs.lifecycle import RunState
 from croncord.state.apply import apply
-from croncord.state.commands import Backfill, PutNode, SetLabelLimits
+from croncord.state.cluster.nodes import PutNode
+from croncord.state.cluster.settings import SetLabelLimits
+from croncord.state.commands import Backfill
 
 SHORT, LONG = 20, 300
 BUSY = Target(labels={"pool": "busy"})

@@ -6,15 +6,7 @@ from datetime import timedelta
 import pytest
 from builders import NOON, Cluster, node
 
-from croncord.domain.model import (
-    CalendarSpec,
-    Dependency,
-    Limits,
-    Misfire,
-    Period,
-    Retries,
-    Target,
-)
+from croncord.domain.model import CalendarSpec, Dependency, Limits, Misfire, Period, Retries, Target
 from croncord.domain.runs.gates import queues
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.scheduler import planner
@@ -22,19 +14,15 @@ from croncord.scheduler.node_waits import NodeWaits
 from croncord.scheduler.pending_runs import Waiting
 from croncord.scheduler.planner_input import PlannerTimeouts
 from croncord.state.apply import apply
-from croncord.state.commands import (
-    Backfill,
-    DecideApproval,
-    DrainNode,
-    PauseJob,
-    PutCalendar,
-    PutNode,
-    RemoveNode,
-    RequestKill,
-    SetLabelLimits,
-)
+from croncord.state.calendars import PutCalendar
+from croncord.state.cluster.nodes import DrainNode, PutNode, RemoveNode
+from croncord.state.cluster.settings import SetLabelLimits
+from croncord.state.cluster.workers import ReserveNode
+from croncord.state.commands import Backfill
+from croncord.state.jobs import PauseJob
+from croncord.state.runs.approvals import DecideApproval
+from croncord.state.runs.kills import RequestKill
 from croncord.state.snapshot import decode_state, encode_state
-from croncord.state.worker_commands import ReserveNode
 
 NODES = ("n1", "n2", "n3", "n4")
 JOBS = "abcdef"

@@ -17,8 +17,11 @@ from croncord.scheduler.dispatcher import POSTPONE_SECONDS, Dispatcher
 from croncord.scheduler.planner_input import PlannerTimeouts
 from croncord.service.cluster.service import backlog
 from croncord.state.apply import apply
-from croncord.state.commands import AssignRuns, PutJob, PutNode, TriggerRun
-from croncord.state.level_apply import NeedsUpgrade
+from croncord.state.cluster.feature_level import NeedsUpgrade
+from croncord.state.cluster.nodes import PutNode
+from croncord.state.jobs import PutJob
+from croncord.state.runs.manual import TriggerRun
+from croncord.state.runs.scheduling import AssignRuns
 
 HOURLY = "0 * * * *"
 NEEDS_LEVEL_2 = {"parameters": (Parameter(name="MODE", by_schedule={HOURLY: "full"}),)}

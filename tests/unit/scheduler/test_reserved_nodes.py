@@ -7,10 +7,13 @@ from builders import Cluster, at, node
 from croncord.domain.model import Dependency, Misfire, Retries, Target
 from croncord.domain.runs.lifecycle import RunState
 from croncord.scheduler.planner import assign_along
-from croncord.state.backfill_commands import Backfill
-from croncord.state.commands import Assignment, AssignRuns, PutJob, PutNode, TriggerRun
-from croncord.state.trial_commands import TryJob
-from croncord.state.worker_commands import ReserveNode
+from croncord.state.cluster.nodes import PutNode
+from croncord.state.cluster.workers import ReserveNode
+from croncord.state.jobs import PutJob
+from croncord.state.runs.backfills import Backfill
+from croncord.state.runs.manual import TriggerRun
+from croncord.state.runs.scheduling import Assignment, AssignRuns
+from croncord.state.runs.trials import TryJob
 
 EVERY_NODE = Target(every_node=True)
 

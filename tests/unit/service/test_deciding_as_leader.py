@@ -5,7 +5,7 @@ from sample_services import ADMIN, OPERATOR
 
 from croncord.errors import LeaderChanged, NotFound
 from croncord.service.idempotency import RepeatableRequest, repeatable
-from croncord.state.commands import TriggerRun
+from croncord.state.runs.manual import TriggerRun
 
 
 @pytest.fixture

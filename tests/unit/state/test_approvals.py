@@ -8,18 +8,14 @@ from croncord.domain.model import Dependency, Target
 from croncord.domain.notifications.model import Channel, Notify
 from croncord.domain.notifications.text import text
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.state.access_commands import PutJobAddress
-from croncord.state.commands import (
-    Assignment,
-    AssignRuns,
-    Backfill,
-    DecideApproval,
-    PutChannel,
-    PutNode,
-    RequestKill,
-    TriggerRun,
-)
+from croncord.state.cluster.nodes import PutNode
+from croncord.state.commands import Backfill, PutChannel
+from croncord.state.runs.approvals import DecideApproval
+from croncord.state.runs.kills import RequestKill
+from croncord.state.runs.manual import TriggerRun
+from croncord.state.runs.scheduling import Assignment, AssignRuns
 from croncord.state.snapshot import decode_state, encode_state
+from croncord.state.webhooks import PutJobAddress
 
 
 def waiting(**fields):

@@ -7,11 +7,26 @@ from builders import NOON, Cluster, at
 from croncord.domain.auth.credentials import Account, Grant, Link, Secret, Token, User
 from croncord.domain.model import CalendarSpec, JobSpec, JoinToken, SavedView
 from croncord.domain.runs.lifecycle import RunState
-from croncord.state import access_commands as a
-from croncord.state import commands as c
-from croncord.state.access_commands import Resealed
 from croncord.state.audit import audit_entry
-from croncord.state.level_apply import hold_level, release_level
+from croncord.state.auth.sessions import EndAllSessions, EndSession, EndSessions, PutLink, UseLink
+from croncord.state.auth.tokens import PutToken, RevokeToken, RotateToken
+from croncord.state.auth.users import AdmitUser, ChangePassword, PutUser, RemoveUser
+from croncord.state.calendars import DeleteCalendar, PutCalendar
+from croncord.state.cluster.feature_level import hold_level, release_level
+from croncord.state.cluster.join_tokens import AdmitNode, PutJoinToken
+from croncord.state.cluster.nodes import DrainNode, FreezeNode, MarkNodes, RemoveNode, SetLogLevel
+from croncord.state.cluster.settings import InitCluster, PauseCluster, SetLabelLimits
+from croncord.state.command import Command
+from croncord.state.jobs import DeleteJob, PutJob
+from croncord.state.notifications.channels import SetPublicUrl
+from croncord.state.runs.claims import ClaimRuns
+from croncord.state.runs.kills import RequestKill
+from croncord.state.runs.logs import CloseLogs
+from croncord.state.runs.manual import TriggerRun
+from croncord.state.runs.results import FinishRuns, RunResult
+from croncord.state.runs.scheduling import DecideTicks
+from croncord.state.saved_views import DeleteView, PutView
+from croncord.state.secrets import DeleteSecret, PutSecret, Reseal, Resealed
 
 SECRET = "s3cr3t-value"
 
@@ -26,7 +41,7 @@ def put_job(cluster, *, name="backup", expect=None, **fields):
     spec = JobSpec(name=name, **{"script": "true\n", **fields})
     job = cluster.state.job_named(name)
     job_id = job.id if job else f"id-{name}"
-    return c.PutJob(
+    return PutJob(
         at=NOON,
         by="user:ada",
         address="10.0.0.9",
@@ -93,7 +108,7 @@ def test_a_refused_change_is_told_with_the_reason():
     entry = tell(cluster, put_job(cluster, expect=9))
     assert (entry.action, entry.subject) == ("job.edit", "job:backup")
     assert "version 1" in entry.outcome
-    entry = tell(cluster, a.RemoveUser(at=NOON, name="nobody"))
+    entry = tell(cluster, RemoveUser(at=NOON, name="nobody"))
     assert (entry.action, entry.subject, entry.outcome) == (
         "user.remove",
         "user:nobody",
@@ -104,102 +119,100 @@ def test_a_refused_change_is_told_with_the_reason():
 def test_a_deleted_job_is_told_by_its_name():
     cluster = Cluster()
     tell(cluster, put_job(cluster))
-    entry = tell(cluster, c.DeleteJob(at=NOON, job_id="id-backup", kill=True))
+    entry = tell(cluster, DeleteJob(at=NOON, job_id="id-backup", kill=True))
     assert (entry.action, entry.subject, entry.detail) == ("job.delete", "job:backup", "also kills")
 
 
 def test_a_run_by_hand_names_variables_and_not_their_values():
     cluster = Cluster()
     job = cluster.add_job()
-    command = c.TriggerRun(
+    command = TriggerRun(
         at=NOON, by="user:ada", job_id=job.id, run_id="r1", environment={"PASSWORD": SECRET}
     )
     entry = tell(cluster, command)
     assert (entry.action, entry.subject) == ("job.run", "job:job")
     assert "PASSWORD" in entry.detail
     assert SECRET not in str(entry)
-    entry = tell(cluster, c.RequestKill(at=NOON, by="user:ada", run_id="r1"))
+    entry = tell(cluster, RequestKill(at=NOON, by="user:ada", run_id="r1"))
     assert (entry.action, entry.subject, entry.job_id) == ("run.kill", "run:r1", job.id)
 
 
 ACCOUNT = Account(issuer="https://sso.example", subject="007")
 ACCESS = [
-    (a.PutToken(at=NOON, token=token(scopes=("run",))), "token.create", "token:ci", "scopes run"),
-    (a.RotateToken(at=NOON, token_id="t1", sha256=SECRET), "token.rotate", "token:ci", "operator"),
-    (a.RevokeToken(at=NOON, token_id="t1"), "token.revoke", "token:ci", ""),
+    (PutToken(at=NOON, token=token(scopes=("run",))), "token.create", "token:ci", "scopes run"),
+    (RotateToken(at=NOON, token_id="t1", sha256=SECRET), "token.rotate", "token:ci", "operator"),
+    (RevokeToken(at=NOON, token_id="t1"), "token.revoke", "token:ci", ""),
     (
-        a.PutUser(
-            at=NOON, user=user(grants=(Grant(role="operator", tags=("a",)),)), expect_new=True
-        ),
+        PutUser(at=NOON, user=user(grants=(Grant(role="operator", tags=("a",)),)), expect_new=True),
         "user.create",
         "user:eve",
         "operator of a",
     ),
-    (a.PutUser(at=NOON, user=user(role="admin")), "user.edit", "user:eve", "role admin"),
+    (PutUser(at=NOON, user=user(role="admin")), "user.edit", "user:eve", "role admin"),
     (
-        a.AdmitUser(at=NOON, name="zoe", account=ACCOUNT, role="viewer"),
+        AdmitUser(at=NOON, name="zoe", account=ACCOUNT, role="viewer"),
         "user.admit",
         "user:zoe",
         "identity provider https://sso.example; role viewer",
     ),
     (
-        a.ChangePassword(at=NOON, name="eve", known=user().password, password=SECRET),
+        ChangePassword(at=NOON, name="eve", known=user().password, password=SECRET),
         "user.password",
         "user:eve",
         "",
     ),
     (
-        a.Reseal(at=NOON, key_id="k2", values=(Resealed(name="S", old=b"old", new=b"new"),)),
+        Reseal(at=NOON, key_id="k2", values=(Resealed(name="S", old=b"old", new=b"new"),)),
         "secret.reseal",
         "cluster",
         "1 values",
     ),
-    (a.EndSessions(at=NOON, name="eve"), "session.end-all", "user:eve", ""),
-    (a.EndAllSessions(at=NOON, session_key=b"k" * 32), "session.end-all", "cluster", ""),
-    (a.RemoveUser(at=NOON, name="eve"), "user.remove", "user:eve", ""),
+    (EndSessions(at=NOON, name="eve"), "session.end-all", "user:eve", ""),
+    (EndAllSessions(at=NOON, session_key=b"k" * 32), "session.end-all", "cluster", ""),
+    (RemoveUser(at=NOON, name="eve"), "user.remove", "user:eve", ""),
     (
-        a.PutLink(at=NOON, link=Link(sha256=SECRET, purpose="signin", expires_at=at(60))),
+        PutLink(at=NOON, link=Link(sha256=SECRET, purpose="signin", expires_at=at(60))),
         "link.create",
         "link:signin",
         "",
     ),
-    (a.UseLink(at=NOON, sha256=SECRET), "link.use", "link", ""),
-    (a.EndSession(at=NOON, session=SECRET, until=at(9)), "session.end", "session", ""),
-    (c.PauseCluster(at=NOON, paused=True), "cluster.pause", "cluster", ""),
-    (c.PauseCluster(at=NOON, paused=False), "cluster.resume", "cluster", ""),
-    (c.FreezeNode(at=NOON, name="n1", seconds=7), "node.freeze", "node:n1", "7 s"),
-    (c.DrainNode(at=NOON, name="n1", draining=True), "node.drain", "node:n1", ""),
+    (UseLink(at=NOON, sha256=SECRET), "link.use", "link", ""),
+    (EndSession(at=NOON, session=SECRET, until=at(9)), "session.end", "session", ""),
+    (PauseCluster(at=NOON, paused=True), "cluster.pause", "cluster", ""),
+    (PauseCluster(at=NOON, paused=False), "cluster.resume", "cluster", ""),
+    (FreezeNode(at=NOON, name="n1", seconds=7), "node.freeze", "node:n1", "7 s"),
+    (DrainNode(at=NOON, name="n1", draining=True), "node.drain", "node:n1", ""),
     (
-        c.SetLogLevel(at=NOON, name="n1", level="debug", until=at(9)),
+        SetLogLevel(at=NOON, name="n1", level="debug", until=at(9)),
         "node.log_level",
         "node:n1",
         "debug until 2026",
     ),
     (
-        c.SetLogLevel(at=NOON, name="n1", level=""),
+        SetLogLevel(at=NOON, name="n1", level=""),
         "node.log_level",
         "node:n1",
         "reset to the configured log level",
     ),
-    (c.SetLabelLimits(at=NOON, limits={"gpu=a": 2}), "cluster.label-limits", "cluster", "gpu=a 2"),
-    (c.PutCalendar(at=NOON, calendar=CalendarSpec(name="h")), "calendar.put", "calendar:h", ""),
+    (SetLabelLimits(at=NOON, limits={"gpu=a": 2}), "cluster.label-limits", "cluster", "gpu=a 2"),
+    (PutCalendar(at=NOON, calendar=CalendarSpec(name="h")), "calendar.put", "calendar:h", ""),
     (
-        c.PutView(at=NOON, view=SavedView(listing="jobs", name="v", query="state=failed")),
+        PutView(at=NOON, view=SavedView(listing="jobs", name="v", query="state=failed")),
         "view.put",
         "view:jobs/v",
         "state=failed",
     ),
-    (c.DeleteView(at=NOON, listing="jobs", name="v"), "view.delete", "view:jobs/v", ""),
-    (c.DeleteCalendar(at=NOON, name="h"), "calendar.delete", "calendar:h", ""),
+    (DeleteView(at=NOON, listing="jobs", name="v"), "view.delete", "view:jobs/v", ""),
+    (DeleteCalendar(at=NOON, name="h"), "calendar.delete", "calendar:h", ""),
     (
-        c.SetPublicUrl(at=NOON, url="https://x.example"),
+        SetPublicUrl(at=NOON, url="https://x.example"),
         "cluster.public-url",
         "cluster",
         "https://x.example",
     ),
-    (c.InitCluster(at=NOON, cluster_id="x", session_key=b"key"), "cluster.found", "cluster", "x"),
+    (InitCluster(at=NOON, cluster_id="x", session_key=b"key"), "cluster.found", "cluster", "x"),
     (
-        c.PutJoinToken(
+        PutJoinToken(
             at=NOON,
             token=JoinToken(id="j1", key=SECRET, expires_at=at(60), created_at=NOON),
         ),
@@ -208,7 +221,7 @@ ACCESS = [
         "allowed uses 1; role auto",
     ),
     (
-        c.AdmitNode(
+        AdmitNode(
             at=NOON, name="n9", http="http://n9:1", raft="n9:2", token_id="j1", request_sha256="x"
         ),
         "node.admit",
@@ -216,7 +229,7 @@ ACCESS = [
         "http://n9:1; by token j1",
     ),
     (
-        a.PutSecret(
+        PutSecret(
             at=NOON,
             secret=Secret(
                 name="KEY", sealed=SECRET.encode(), key_id="k", updated_at=NOON, updated_by=""
@@ -226,8 +239,8 @@ ACCESS = [
         "secret:KEY",
         "for all jobs",
     ),
-    (a.DeleteSecret(at=NOON, name="KEY", force=True), "secret.delete", "secret:KEY", "forced"),
-    (c.RemoveNode(at=NOON, name="n3"), "node.remove", "node:n3", ""),
+    (DeleteSecret(at=NOON, name="KEY", force=True), "secret.delete", "secret:KEY", "forced"),
+    (RemoveNode(at=NOON, name="n3"), "node.remove", "node:n3", ""),
 ]
 
 
@@ -242,8 +255,8 @@ def test_access_and_cluster_commands_are_told_without_their_secrets():
 
 def test_who_was_refused_the_name_of_somebody_else_is_in_the_trail():
     cluster = Cluster()
-    tell(cluster, a.PutUser(at=NOON, user=user()))
-    entry = tell(cluster, a.AdmitUser(at=NOON, name="eve", account=ACCOUNT, role="admin"))
+    tell(cluster, PutUser(at=NOON, user=user()))
+    entry = tell(cluster, AdmitUser(at=NOON, name="eve", account=ACCOUNT, role="admin"))
     assert (entry.subject, entry.detail) == ("user:eve", "identity provider https://sso.example")
     assert entry.outcome == "the user name 'eve' belongs to another account"
 
@@ -252,29 +265,29 @@ def test_what_the_machinery_decides_has_no_entry():
     cluster = Cluster()
     cluster.add_job()
     for command in (
-        c.DecideTicks(at=NOON, term=1, jobs=()),
-        c.MarkNodes(at=NOON, term=1, down=("n2",)),
-        c.ClaimRuns(at=NOON, by="node:n1", node="n1", claims=()),
-        c.FinishRuns(at=NOON, by="node:n1", node="n1", results=()),
-        c.CloseLogs(at=NOON, by="node:n1", closures=()),
+        DecideTicks(at=NOON, term=1, jobs=()),
+        MarkNodes(at=NOON, term=1, down=("n2",)),
+        ClaimRuns(at=NOON, by="node:n1", node="n1", claims=()),
+        FinishRuns(at=NOON, by="node:n1", node="n1", results=()),
+        CloseLogs(at=NOON, by="node:n1", closures=()),
     ):
         assert tell(cluster, command) is None
 
 
 def test_a_lost_run_resolved_by_hand_has_an_entry():
-    result = c.RunResult(run_id="r1", attempt=1, state=RunState.FAILED, finished_at=NOON)
-    command = c.FinishRuns(at=NOON, by="user:ada", node="n1", results=(result,))
+    result = RunResult(run_id="r1", attempt=1, state=RunState.FAILED, finished_at=NOON)
+    command = FinishRuns(at=NOON, by="user:ada", node="n1", results=(result,))
     entry = tell(Cluster(), command)
     assert (entry.action, entry.subject, entry.detail) == ("run.resolve", "run:r1", "failed")
 
 
 def test_a_command_without_words_of_its_own_is_told_all_the_same():
-    class CreateJoinToken(c.Command, frozen=True, kw_only=True):
+    class CreateJoinToken(Command, frozen=True, kw_only=True):
         name: str
 
     cluster = Cluster()
     command = CreateJoinToken(at=NOON, by="user:ada", name="n9")
-    entry = audit_entry(cluster.state, 1, command, cluster.do(c.PauseCluster(at=NOON, paused=True)))
+    entry = audit_entry(cluster.state, 1, command, cluster.do(PauseCluster(at=NOON, paused=True)))
     assert (entry.action, entry.subject) == ("create-join-token", "n9")
 
 

@@ -7,7 +7,10 @@ from builders import NOON, Cluster, at, node
 from croncord.domain.model import Dependency, Misfire, Retries, Target
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import run_id
-from croncord.state.commands import DeleteJob, PauseCluster, PauseJob, PutJob, PutNode, RequestKill
+from croncord.state.cluster.nodes import PutNode
+from croncord.state.cluster.settings import PauseCluster
+from croncord.state.jobs import DeleteJob, PauseJob, PutJob
+from croncord.state.runs.kills import RequestKill
 
 GOOD, FAILED = RunState.SUCCEEDED, RunState.FAILED
 

@@ -10,7 +10,7 @@ from croncord.domain.notifications.model import JOB_KINDS
 from croncord.domain.notifications.text import text
 from croncord.domain.runs.lifecycle import Reason, Trigger
 from croncord.domain.runs.record import Inherited
-from croncord.state.notify_commands import DeliveryResult, RecordDeliveries
+from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries
 
 MANUAL, STEP, SCHEDULE = Trigger.MANUAL, Trigger.AFTER, Trigger.SCHEDULE
 LAST_WEEK = NOON - timedelta(days=7)

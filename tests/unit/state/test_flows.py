@@ -8,9 +8,11 @@ from builders import NOON, Cluster, at, node
 from croncord.domain.model import Dependency, Retries, Target
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
-from croncord.state import joins
-from croncord.state.commands import PauseJob, PutNode, RequestKill
-from croncord.state.flow_commands import ContinueFlow
+from croncord.state.cluster.nodes import PutNode
+from croncord.state.jobs import PauseJob
+from croncord.state.runs.kills import RequestKill
+from croncord.state.workflows import joins
+from croncord.state.workflows.reruns import ContinueFlow
 
 GOOD, FAILED = RunState.SUCCEEDED, RunState.FAILED
 

@@ -3,7 +3,8 @@
 from builders import Cluster
 
 from croncord.domain.model import JobSpec, Limits, Retries
-from croncord.state.commands import PutJob, decode_command, encode_command
+from croncord.state.commands import decode_command, encode_command
+from croncord.state.jobs import PutJob
 from croncord.state.snapshot import decode_state, encode_state
 
 

@@ -14,8 +14,9 @@ from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.outcome import group_outcome
 from croncord.domain.runs.record import Run, run_id
 from croncord.features.notifications.weekly_report import not_recovered
-from croncord.state.commands import PutNode, RequestKill
+from croncord.state.cluster.nodes import PutNode
 from croncord.state.failing_jobs import failure_of
+from croncord.state.runs.kills import RequestKill
 from croncord.state.snapshot import decode_state, encode_state
 
 EVERY_NODE = Target(every_node=True)

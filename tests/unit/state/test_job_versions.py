@@ -14,10 +14,10 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import LogInfo, Run, run_id
 from croncord.state.apply import apply
 from croncord.state.image import decode_image, encode_image
-from croncord.state.job_versions import VERSIONS_KEPT
-from croncord.state.packed_table import Stored
 from croncord.state.snapshot import copy_state
 from croncord.state.state import ClusterState
+from croncord.state.tables.job_versions import VERSIONS_KEPT
+from croncord.state.tables.packed_table import Stored
 
 
 class CountingStore:

@@ -5,7 +5,7 @@ from builders import Cluster
 
 from croncord.domain.model import Retries
 from croncord.domain.runs.lifecycle import RunState
-from croncord.state.commands import PauseCluster
+from croncord.state.cluster.settings import PauseCluster
 
 GOOD, FAILED = RunState.SUCCEEDED, RunState.FAILED
 

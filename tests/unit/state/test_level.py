@@ -17,17 +17,9 @@ from croncord.raft import journal as journals
 from croncord.raft.engine.pysyncobj_base import Halted
 from croncord.raft.journal import LmdbJournal
 from croncord.raft.wire import transport as transports
-from croncord.state.command import Command
-from croncord.state.commands import (
-    AnyCommand,
-    PutJob,
-    PutNode,
-    PutView,
-    RaiseLevel,
-    RemoveNode,
-)
-from croncord.state.level_apply import (
+from croncord.state.cluster.feature_level import (
     NeedsUpgrade,
+    RaiseLevel,
     check_level,
     held_by,
     hold_level,
@@ -35,6 +27,11 @@ from croncord.state.level_apply import (
     nodes_to_upgrade,
     release_level,
 )
+from croncord.state.cluster.nodes import PutNode, RemoveNode
+from croncord.state.command import Command
+from croncord.state.commands import AnyCommand
+from croncord.state.jobs import PutJob
+from croncord.state.saved_views import PutView
 from croncord.state.snapshot import StateCopy, decode_state, encode_state
 
 OLD, NEW = "0.1.0", "0.2.0"

@@ -7,15 +7,10 @@ from builders import NOON, Cluster, at
 from croncord.domain.model import Retries
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import LogInfo, RunFiles
-from croncord.state.commands import (
-    CloseLogs,
-    ConcludeRuns,
-    Conclusion,
-    LogClosure,
-    RaiseLevel,
-    decode_command,
-    encode_command,
-)
+from croncord.state.cluster.feature_level import RaiseLevel
+from croncord.state.commands import decode_command, encode_command
+from croncord.state.runs.logs import CloseLogs, LogClosure
+from croncord.state.runs.results import ConcludeRuns, Conclusion
 from croncord.state.snapshot import decode_state, encode_state
 
 FOUND = LogInfo(bytes=10, lines=1, sha256="a" * 64, recovered="quorum")

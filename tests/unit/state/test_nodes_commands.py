@@ -4,16 +4,9 @@ import pytest
 from builders import NOON, Cluster, at, node
 
 from croncord.domain.model import JoinToken
-from croncord.state.commands import (
-    AdmitNode,
-    MarkNodes,
-    PutJoinToken,
-    PutNode,
-    RemoveNode,
-    SetLogLevel,
-)
-from croncord.state.nodes_apply import REMOVED_KEPT
-from croncord.state.roster import roster_of
+from croncord.state.cluster.join_tokens import AdmitNode, PutJoinToken
+from croncord.state.cluster.nodes import REMOVED_KEPT, MarkNodes, PutNode, RemoveNode, SetLogLevel
+from croncord.state.cluster.roster import roster_of
 
 
 @pytest.fixture

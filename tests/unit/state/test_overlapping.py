@@ -7,7 +7,13 @@ from croncord.domain.model import Target
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import run_id
 from croncord.state.apply import apply
-from croncord.state.commands import Assignment, AssignRuns, DecideTicks, Decision, JobDecisions
+from croncord.state.runs.scheduling import (
+    Assignment,
+    AssignRuns,
+    DecideTicks,
+    Decision,
+    JobDecisions,
+)
 from croncord.state.snapshot import decode_state, encode_state
 
 

@@ -11,9 +11,9 @@ from builders import NOON, Cluster, at
 from croncord.domain.model import Job, JobSpec, Retries
 from croncord.state import image
 from croncord.state.image import decode_image, decode_nodes, encode_image
-from croncord.state.packed_table import PackedTable
 from croncord.state.snapshot import copy_state
-from croncord.state.table import Table
+from croncord.state.tables.packed_table import PackedTable
+from croncord.state.tables.table import Table
 
 
 def random_job(dice: random.Random) -> Job:

@@ -3,7 +3,8 @@ from builders import Cluster, at
 
 from croncord.domain.model import Misfire, Retries
 from croncord.domain.runs.lifecycle import RunState
-from croncord.state.commands import DeleteJob, PauseCluster, PauseJob
+from croncord.state.cluster.settings import PauseCluster
+from croncord.state.jobs import DeleteJob, PauseJob
 
 FAILED, GOOD, LOST, KILLED = (
     RunState.FAILED,

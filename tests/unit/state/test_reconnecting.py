@@ -6,7 +6,10 @@ from builders import Cluster
 from croncord.domain.model import Dependency
 from croncord.domain.runs.explanation import explain_run
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.state.commands import Claim, DeleteJob, ReconnectRuns, RequestKill
+from croncord.state.jobs import DeleteJob
+from croncord.state.runs.claims import Claim
+from croncord.state.runs.kills import RequestKill
+from croncord.state.runs.reconnecting import ReconnectRuns
 
 
 def back(cluster, run):

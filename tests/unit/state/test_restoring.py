@@ -8,7 +8,7 @@ from builders import NOON, Cluster, at, node
 
 from croncord.domain.model import Dependency, Misfire, Retention, Retries, Target
 from croncord.domain.runs.lifecycle import RunState
-from croncord.state.commands import PutNode
+from croncord.state.cluster.nodes import PutNode
 from croncord.state.restoring import FENCE_STEP, Beginning, Restoring
 from croncord.state.snapshot import decode_state, encode_state
 

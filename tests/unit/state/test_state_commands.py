@@ -7,36 +7,16 @@ from croncord.domain.model import JobSpec
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import run_id
 from croncord.errors import Invalid
-from croncord.state.access_commands import (
-    AdmitUser,
-    ChangePassword,
-    PutLink,
-    PutToken,
-    PutUser,
-    RemoveUser,
-    RevokeToken,
-    UseLink,
-)
-from croncord.state.commands import (
-    Claim,
-    ClaimRuns,
-    DecideTicks,
-    Decision,
-    DeleteJob,
-    DrainNode,
-    InitCluster,
-    JobDecisions,
-    MarkNodes,
-    PauseCluster,
-    PauseJob,
-    PutJob,
-    PutNode,
-    RemoveNode,
-    RequestKill,
-    SetLogLevel,
-    decode_command,
-    encode_command,
-)
+from croncord.state.auth.sessions import PutLink, UseLink
+from croncord.state.auth.tokens import PutToken, RevokeToken
+from croncord.state.auth.users import AdmitUser, ChangePassword, PutUser, RemoveUser
+from croncord.state.cluster.nodes import DrainNode, MarkNodes, PutNode, RemoveNode, SetLogLevel
+from croncord.state.cluster.settings import InitCluster, PauseCluster
+from croncord.state.commands import decode_command, encode_command
+from croncord.state.jobs import DeleteJob, PauseJob, PutJob
+from croncord.state.runs.claims import Claim, ClaimRuns
+from croncord.state.runs.kills import RequestKill
+from croncord.state.runs.scheduling import DecideTicks, Decision, JobDecisions
 from croncord.state.state import ClusterState
 
 

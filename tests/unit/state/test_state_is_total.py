@@ -16,16 +16,12 @@ from croncord.domain.model import Dependency, Misfire, Retries, Target
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import run_id
 from croncord.errors import Invalid
-from croncord.state.apply import HANDLERS, apply
+from croncord.state.apply import apply
+from croncord.state.calendars import PutCalendar
+from croncord.state.cluster.nodes import PutNode
+from croncord.state.cluster.settings import SetLabelLimits
 from croncord.state.command import Command, LeaderCommand
-from croncord.state.commands import (
-    Backfill,
-    PutCalendar,
-    PutNode,
-    SetLabelLimits,
-    decode_command,
-    encode_command,
-)
+from croncord.state.commands import COMMAND_TYPES, Backfill, decode_command, encode_command
 from croncord.state.snapshot import decode_state, encode_state
 
 FIRST, LAST = datetime(1, 1, 2, tzinfo=UTC), datetime(9999, 12, 30, tzinfo=UTC)
@@ -105,7 +101,7 @@ CLUSTER = lived_in()
 START = encode_state(CLUSTER.state)
 RUNS = [run.id for run in (*CLUSTER.open_runs(), *CLUSTER.rows)]
 FUTURE = [run_id(f"id-{name}", at(120)) for name in "abc"]
-COMMANDS = st.one_of(*(struct_of(kind, [*NAMES, *RUNS, *FUTURE]) for kind in HANDLERS))
+COMMANDS = st.one_of(*(struct_of(kind, [*NAMES, *RUNS, *FUTURE]) for kind in COMMAND_TYPES))
 
 
 @settings(

@@ -13,19 +13,12 @@ from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Dependency, Retries, Target
 from croncord.domain.runs.lifecycle import OPEN_STATES, RunState
 from croncord.state.apply import apply
-from croncord.state.commands import (
-    Backfill,
-    CancelBackfill,
-    DeleteJob,
-    DrainNode,
-    PauseCluster,
-    PauseJob,
-    PutCalendar,
-    RequestKill,
-    SetLogLevel,
-    decode_command,
-    encode_command,
-)
+from croncord.state.calendars import PutCalendar
+from croncord.state.cluster.nodes import DrainNode, SetLogLevel
+from croncord.state.cluster.settings import PauseCluster
+from croncord.state.commands import Backfill, CancelBackfill, decode_command, encode_command
+from croncord.state.jobs import DeleteJob, PauseJob
+from croncord.state.runs.kills import RequestKill
 from croncord.state.snapshot import decode_state, encode_state
 from croncord.state.state import ClusterState
 

@@ -5,7 +5,7 @@ import random
 import pytest
 from builders import Cluster
 
-from croncord.state.commands import DeleteJob
+from croncord.state.jobs import DeleteJob
 
 TAGS = ("a", "b", "c", "d")
 

@@ -4,10 +4,9 @@ from builders import NOON, Cluster
 
 from croncord.domain.auth.credentials import User
 from croncord.domain.model import SavedView
-from croncord.state.access_commands import PutUser, RemoveUser
-from croncord.state.commands import DeleteView, PutView
+from croncord.state.auth.users import PutUser, RemoveUser
+from croncord.state.saved_views import VIEWS_OF_ONE_MAX, DeleteView, PutView
 from croncord.state.snapshot import decode_state, encode_state
-from croncord.state.views_apply import VIEWS_OF_ONE_MAX
 
 ADA, BOB = "user:ada", "user:bob"
 

@@ -8,28 +8,12 @@ from croncord.domain.feature_level import needed_level
 from croncord.domain.model import JoinToken, RemovedNode
 from croncord.domain.runs.record import GivenSecret
 from croncord.domain.workers import WorkerKey, name_matches
-from croncord.state import nodes_apply
-from croncord.state.access_commands import (
-    PutSecret,
-    PutToken,
-    PutUser,
-    RemoveUser,
-    Reseal,
-    Resealed,
-    RevokeToken,
-)
-from croncord.state.commands import (
-    AdmitNode,
-    MarkNodes,
-    PutJoinToken,
-    PutNode,
-    RemoveNode,
-    RevokeJoinToken,
-)
-from croncord.state.nodes_apply import USES_KEPT
-from croncord.state.outcomes import decode_outcome, encode_outcome
-from croncord.state.sealed_values import sealed_values
-from croncord.state.worker_commands import (
+from croncord.state.auth.tokens import PutToken, RevokeToken
+from croncord.state.auth.users import PutUser, RemoveUser
+from croncord.state.cluster import nodes
+from croncord.state.cluster.join_tokens import USES_KEPT, AdmitNode, PutJoinToken, RevokeJoinToken
+from croncord.state.cluster.nodes import MarkNodes, PutNode, RemoveNode
+from croncord.state.cluster.workers import (
     AcceptLabels,
     ConfirmWorkerKey,
     IssueWorkerKey,
@@ -38,8 +22,10 @@ from croncord.state.worker_commands import (
     RequireWorkerKeys,
     ReserveNode,
     TakeIdentity,
+    worker_policy,
 )
-from croncord.state.workers_apply import worker_policy
+from croncord.state.outcomes import decode_outcome, encode_outcome
+from croncord.state.secrets import PutSecret, Reseal, Resealed, sealed_values
 
 TEAM_A, TEAM_B = {"team": "a"}, {"team": "b"}
 
@@ -403,7 +389,7 @@ def test_only_an_ephemeral_worker_deregisters(pool, ephemeral_seconds):
 
 
 def test_many_removed_workers_do_not_lift_the_ban_of_a_member(pool, monkeypatch):
-    monkeypatch.setattr(nodes_apply, "REMOVED_KEPT", 3)
+    monkeypatch.setattr(nodes, "REMOVED_KEPT", 3)
     pool.introduce("n2", role="voter")
     pool.apply(RemoveNode, name="n2")
     pool.token(is_reusable=True)

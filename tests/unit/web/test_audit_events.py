@@ -21,7 +21,8 @@ from croncord.domain.auth.identity_provider import Person
 from croncord.domain.model import SavedView
 from croncord.errors import NoLeader, OutcomeUnknown, Unauthenticated
 from croncord.service.auth import audit_events
-from croncord.state.commands import PutJob, PutView
+from croncord.state.jobs import PutJob
+from croncord.state.saved_views import PutView
 from croncord.state.state import Outcome
 
 SECRET = "s3cr3t-value"

@@ -16,8 +16,8 @@ from sample_services import ADMIN, ADMIN_TOKEN, OPERATOR, VIEWER, Office, fast_d
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.notifications.text import headline
 from croncord.errors import Conflict, Invalid
-from croncord.state import starting
-from croncord.state.notify_commands import DeliveryResult, RecordDeliveries
+from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries
+from croncord.state.runs import starting
 
 MIB = 2**20
 MULTIPART = "multipart/form-data; boundary=x"

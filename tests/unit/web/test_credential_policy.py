@@ -24,7 +24,7 @@ from croncord.service.auth.password_attempts import (
     QUEUE_SECONDS_MAX,
 )
 from croncord.service.auth.throttle import Throttled
-from croncord.state.access_commands import RecordTokenUse
+from croncord.state.auth.tokens import RecordTokenUse
 
 DAY = 86400
 SHARED, OTHER = "192.0.2.1", "192.0.2.2"

@@ -11,7 +11,7 @@ from page_visitor import visiting
 from sample_services import PASSWORD
 from web_clients import door_to
 
-from croncord.state.notify_commands import SetPublicUrl
+from croncord.state.notifications.channels import SetPublicUrl
 from croncord.web.request_origin import forwarded_info
 
 PROXIES = [ipaddress.ip_network(text) for text in ("127.0.0.1", "10.0.0.0/8", "2001:db8::/32")]

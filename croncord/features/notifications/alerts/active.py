@@ -10,7 +10,7 @@ from typing import Final
 from croncord.domain.model import Job
 from croncord.domain.notifications.model import Kind, Notice, Watch
 from croncord.domain.notifications.routing import kinds_of
-from croncord.state.calendars_apply import ALERT_AFTER_FAILURES
+from croncord.state.calendars import ALERT_AFTER_FAILURES
 from croncord.state.state import ClusterState
 
 _FAILED: Final = ("CronCordJobFailed", "critical")

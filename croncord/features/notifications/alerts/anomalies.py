@@ -23,8 +23,9 @@ from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import Run
 from croncord.errors import CronCordError
 from croncord.protocol.ports import Ledger, RunFilter
-from croncord.state.commands import AnyCommand
-from croncord.state.notify_commands import RaiseAlarms, UnusualRun
+from croncord.state.command import Command
+from croncord.state.notifications.alarms import RaiseAlarms
+from croncord.state.notifications.alerts import UnusualRun
 from croncord.state.port import Replica
 from croncord.state.state import Outcome
 
@@ -83,7 +84,7 @@ class UnusualRuns:
             self._ended += ended
             raise
 
-    def _on_applied(self, _index: int, command: AnyCommand, outcome: Outcome) -> None:
+    def _on_applied(self, _index: int, command: Command, outcome: Outcome) -> None:
         if not isinstance(command, RaiseAlarms):
             self._ended += [row for row in outcome.rows if row.state is RunState.SUCCEEDED]
 

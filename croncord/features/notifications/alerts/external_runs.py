@@ -6,8 +6,7 @@ from datetime import datetime
 from croncord.domain.model import JobSpec
 from croncord.domain.notifications.sla_deadline import deadline
 from croncord.domain.runs.external import ExternalRuns
-from croncord.state.ping_commands import PingUrlCheck
-from croncord.state.pings_apply import find_ping_url
+from croncord.state.heartbeats import PingUrlCheck, find_ping_url
 from croncord.state.state import ClusterState
 
 

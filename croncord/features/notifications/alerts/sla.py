@@ -19,8 +19,8 @@ from croncord.domain.runs.explanation import span
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Run
 from croncord.errors import ScheduleError
-from croncord.state.deadlines import has_deadline, has_success, required_after
-from croncord.state.notify_commands import Deadline, MissedDeadline
+from croncord.state.notifications.alerts import Deadline, MissedDeadline
+from croncord.state.notifications.deadlines import has_deadline, has_success, required_after
 from croncord.state.state import ClusterState
 
 log = logging.getLogger(__name__)

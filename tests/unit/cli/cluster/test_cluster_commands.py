@@ -11,7 +11,7 @@ from croncord.cli.cluster.commands import describe_level, describe_quorum
 from croncord.cli.cluster.health import health_of
 from croncord.domain.feature_level import LEVEL
 from croncord.service import Caller
-from croncord.state.commands import PutNode
+from croncord.state.cluster.nodes import PutNode
 
 
 def test_machines_are_listed_shown_drained_and_removed(croncord, node):

@@ -4,7 +4,7 @@ import pytest
 
 from croncord.cli.output import note
 from croncord.domain.model import Node
-from croncord.state.commands import PutNode
+from croncord.state.cluster.nodes import PutNode
 
 
 @pytest.fixture

@@ -21,7 +21,7 @@ from croncord.cli.cluster import node_trust
 from croncord.features.secrets.key_rotation import reseal
 from croncord.node.vault import SecretVault
 from croncord.service.state_client import StateClient
-from croncord.state.commands import PutNode, RemoveNode
+from croncord.state.cluster.nodes import PutNode, RemoveNode
 
 OLD_SECRET = b"the previous cluster secret"
 

@@ -8,7 +8,7 @@ from waiting import HANG_SECONDS, eventually
 from croncord.cli.runs.wait_for_workflow import _outcome_of_older_server
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.service.runs import workflows
-from croncord.state.commands import ConcludeRuns, Conclusion
+from croncord.state.runs.results import ConcludeRuns, Conclusion
 
 
 @pytest.fixture(autouse=True)

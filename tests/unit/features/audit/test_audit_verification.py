@@ -18,7 +18,7 @@ from croncord.errors import Conflict, Forbidden, Unreachable
 from croncord.features.audit.verification import AuditVerifier
 from croncord.logs.history.audit_log import AuditLog
 from croncord.logs.history.audit_sync import AuditFiller
-from croncord.state.access_commands import RemoveUser
+from croncord.state.auth.users import RemoveUser
 from croncord.state.image import decode_image, encode_image
 from croncord.state.snapshot import copy_state
 

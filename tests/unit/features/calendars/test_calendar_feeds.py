@@ -13,7 +13,7 @@ from croncord.domain.notifications.text import headline
 from croncord.errors import Forbidden, Invalid
 from croncord.features.calendars import feeds as calendar_feeds
 from croncord.node.vault import SecretVault
-from croncord.state.notify_commands import SetNotifySettings
+from croncord.state.notifications.channels import SetNotifySettings
 
 FREEZE = "BEGIN:VCALENDAR\nBEGIN:VEVENT\nDTSTART;VALUE=DATE:20{}0101\nEND:VEVENT\nEND:VCALENDAR\n"
 

@@ -10,7 +10,7 @@ from croncord.domain.fields import read_fields
 from croncord.domain.model import Freeze, Node
 from croncord.errors import Conflict, Forbidden, Invalid, NotFound, Unreachable
 from croncord.features.drills.operations import Frozen, NodeFreeze
-from croncord.state.commands import MarkNodes, PutNode
+from croncord.state.cluster.nodes import MarkNodes, PutNode
 
 
 class ThreeVoters(SoloReplica):

@@ -3,7 +3,7 @@
 import pytest
 
 from croncord.domain.notifications.model import Notify
-from croncord.state.notify_commands import DeliveryResult, RecordDeliveries
+from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries
 
 API = "/api/v1/notifications"
 OPS = f"{API}/channels/ops"

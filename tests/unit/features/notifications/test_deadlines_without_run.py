@@ -9,9 +9,10 @@ from builders import NOON, at
 from croncord.domain.model import CalendarSpec, Target
 from croncord.domain.notifications.text import text
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
-from croncord.state.backfill_commands import Backfill
-from croncord.state.commands import PauseJob, PutCalendar
-from croncord.state.deadlines import UNMET_MAX
+from croncord.state.calendars import PutCalendar
+from croncord.state.jobs import PauseJob
+from croncord.state.notifications.deadlines import UNMET_MAX
+from croncord.state.runs.backfills import Backfill
 
 
 def workflow(**fields):

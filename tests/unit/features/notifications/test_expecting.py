@@ -8,7 +8,7 @@ from builders import Cluster
 from croncord.domain.model import CalendarSpec
 from croncord.features.notifications.alerts import missed_runs
 from croncord.features.notifications.alerts.missed_runs import Expectations
-from croncord.state.commands import PutCalendar
+from croncord.state.calendars import PutCalendar
 
 HOUR = 3600
 OFFICE = "*/5 9-17 * * MON-FRI"

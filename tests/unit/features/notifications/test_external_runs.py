@@ -12,10 +12,10 @@ from croncord.domain.notifications.text import link_to
 from croncord.domain.runs.explanation import explain_run
 from croncord.domain.runs.external import DEFAULT_TIMEOUT_SECONDS, RUNS_MAX
 from croncord.features.notifications.alerts.external_runs import ping_url_checks
-from croncord.state.access_commands import PutJobAddress, WithdrawJobAddress
-from croncord.state.commands import DeleteJob, ReportRun
-from croncord.state.ping_commands import CheckExternalRuns, RecordPing
+from croncord.state.heartbeats import CheckExternalRuns, RecordPing, ReportRun
+from croncord.state.jobs import DeleteJob
 from croncord.state.snapshot import decode_state, encode_state
+from croncord.state.webhooks import PutJobAddress, WithdrawJobAddress
 
 JOB, URL = "id-dump", "url-1"
 

@@ -25,8 +25,8 @@ from croncord.features.notifications.channels import mail
 from croncord.features.notifications.channels.dispatch import Senders
 from croncord.features.notifications.channels.webhook import DeliveryError
 from croncord.node.vault import SecretVault
-from croncord.state.notify_tables import NOTIFY_KEY
 from croncord.state.state import ClusterState
+from croncord.state.tables.notify_tables import NOTIFY_KEY
 
 VAULT = SecretVault(CLUSTER_SECRET)
 MAILBOX = "cron@example.com"

@@ -15,7 +15,8 @@ from croncord.features.notifications.alerts.quorum import QuorumAlarm
 from croncord.features.notifications.channels import smtp
 from croncord.features.notifications.channels.dispatch import Senders
 from croncord.node.vault import SecretVault
-from croncord.state.notify_commands import PutChannel, SendTest, SetNotifySettings
+from croncord.state.notifications.channels import PutChannel, SetNotifySettings
+from croncord.state.notifications.deliveries import SendTest
 
 A, B, C = EVERYONE = ("a@example.com", "b@example.com", "c@example.com")
 BUSY = "421 4.7.0 Try again later"

@@ -8,7 +8,7 @@ from sample_services import ADMIN
 
 from croncord.domain.notifications.model import JOB_KINDS
 from croncord.features.notifications import service as notifications
-from croncord.state.notify_commands import DeliveryResult, RecordDeliveries, SendTest
+from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries, SendTest
 
 HERE = "/settings/notifications"
 URL = "https://hooks.example.com/very-secret"

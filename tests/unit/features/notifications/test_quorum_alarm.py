@@ -11,7 +11,7 @@ from croncord.domain.notifications.model import Heartbeat as HeartbeatRule
 from croncord.domain.notifications.model import NotifySettings
 from croncord.features.notifications.alerts.quorum import QuorumAlarm
 from croncord.features.notifications.cluster_heartbeat import Heartbeat
-from croncord.state.notify_commands import SetNotifySettings
+from croncord.state.notifications.channels import SetNotifySettings
 
 
 @asynccontextmanager

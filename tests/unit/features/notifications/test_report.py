@@ -11,7 +11,7 @@ from croncord.domain.notifications.model import Channel, NotifySettings, ReportP
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run, run_id
 from croncord.features.notifications.weekly_report import Tally, WeeklyReport, last_due, words
-from croncord.state.notify_commands import PutChannel, SetNotifySettings
+from croncord.state.notifications.channels import PutChannel, SetNotifySettings
 
 
 class Rows:

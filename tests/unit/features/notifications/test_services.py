@@ -21,8 +21,8 @@ from croncord.domain.runs.approval_text import input_lines
 from croncord.features.notifications.channels.dispatch import SERVICES, Senders
 from croncord.features.notifications.channels.webhook import DeliveryError
 from croncord.node.vault import SecretVault
-from croncord.state.notify_tables import NOTIFY_KEY
 from croncord.state.state import ClusterState
+from croncord.state.tables.notify_tables import NOTIFY_KEY
 
 VAULT = SecretVault(CLUSTER_SECRET)
 TROUBLE = ("failure", "missed", "lost", "late", "too_long", "no_quorum", "clock", "delayed")

@@ -28,8 +28,8 @@ from croncord.features.notifications.channels import command, mail, webhook
 from croncord.features.notifications.channels.dispatch import Senders
 from croncord.features.notifications.channels.webhook import DeliveryError
 from croncord.node.vault import SecretVault
-from croncord.state.notify_tables import NOTIFY_KEY
 from croncord.state.state import ClusterState
+from croncord.state.tables.notify_tables import NOTIFY_KEY
 
 VAULT = SecretVault(CLUSTER_SECRET)
 KINDS = (*JOB_KINDS, "no_quorum", "quorum", "test")

@@ -7,8 +7,8 @@ from sample_services import ADMIN
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.notifications.model import MICROSOFT_SMTP_SCOPE, SMTP_SEAL
 from croncord.features.notifications import service as notifications
-from croncord.state.notify_commands import RecordDeliveries
-from croncord.state.sealed_values import sealed_values
+from croncord.state.notifications.deliveries import RecordDeliveries
+from croncord.state.secrets import sealed_values
 
 SETTINGS = "/api/v1/notifications/settings"
 PAGE = "/settings/notifications"

@@ -8,7 +8,7 @@ from page_visitor import check_html, visiting
 from sample_services import STDERR
 
 from croncord.protocol.log_frames import STDOUT
-from croncord.state.commands import MarkNodes
+from croncord.state.cluster.nodes import MarkNodes
 
 
 @pytest.fixture

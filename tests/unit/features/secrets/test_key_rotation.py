@@ -21,9 +21,8 @@ from croncord.errors import Forbidden
 from croncord.features.secrets.key_rotation import keep_worker_keys_current, reseal
 from croncord.features.secrets.service import SecretService
 from croncord.node.vault import SecretVault
-from croncord.state.access_commands import Reseal, Resealed
-from croncord.state.commands import PutCalendar
-from croncord.state.sealed_values import sealed_values
+from croncord.state.calendars import PutCalendar
+from croncord.state.secrets import Reseal, Resealed, sealed_values
 
 OLD, NEW = b"the secret of before", b"the secret of now"
 URL = "https://hooks.example.com/x"

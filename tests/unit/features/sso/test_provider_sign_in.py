@@ -18,7 +18,7 @@ from yarl import URL
 from croncord.domain.audit.entry import AuditFilter
 from croncord.domain.auth.credentials import Grant
 from croncord.errors import Conflict
-from croncord.state.notify_commands import SetPublicUrl
+from croncord.state.notifications.channels import SetPublicUrl
 
 CALLBACK = "/login/oidc/callback"
 HOUR = 3600

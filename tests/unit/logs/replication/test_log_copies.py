@@ -8,11 +8,12 @@ from builders import node as agreed_node
 from test_log_retention import row
 
 from croncord.domain.runs.lifecycle import RunState
-from croncord.domain.runs.policy import keepers
+from croncord.domain.runs.log_replicas import keepers
 from croncord.domain.runs.record import Attempt, GivenFiles, LogInfo, Reconnected, RunFiles
 from croncord.logs.replication.required_copies import FOLLOW_AFTER_SECONDS, CopyKeeper
 from croncord.protocol.ports import LogKey, LogStatus
-from croncord.state.commands import ClaimRuns, TriggerRun
+from croncord.state.runs.claims import ClaimRuns
+from croncord.state.runs.manual import TriggerRun
 from croncord.state.state import Outcome
 
 WHOLE = LogInfo(bytes=3, sha256="d" * 64, complete=True)

@@ -20,7 +20,7 @@ from croncord.logs.replication.rejoined_node import Returning
 from croncord.logs.replication.required_copies import CopyKeeper
 from croncord.protocol.log_frames import decode_frames
 from croncord.protocol.ports import LogKey
-from croncord.state.commands import ConcludeRuns, Conclusion
+from croncord.state.runs.results import ConcludeRuns, Conclusion
 
 LINES = numbered(3000)
 INLINE = numbered(5)

@@ -17,15 +17,11 @@ from croncord.node.agent.starter import (
     head_start_seconds,
 )
 from croncord.protocol.ports import LogKey, UpstreamFiles
-from croncord.state.commands import (
-    Claim,
-    ClaimRuns,
-    FinishRuns,
-    PutJob,
-    RaiseLevel,
-    RunResult,
-    TriggerRun,
-)
+from croncord.state.cluster.feature_level import RaiseLevel
+from croncord.state.jobs import PutJob
+from croncord.state.runs.claims import Claim, ClaimRuns
+from croncord.state.runs.manual import TriggerRun
+from croncord.state.runs.results import FinishRuns, RunResult
 
 
 async def test_an_assigned_run_is_claimed_started_and_reported(world):

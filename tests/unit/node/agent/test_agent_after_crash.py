@@ -13,7 +13,8 @@ from croncord.domain.model import Misfire
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.node.agent.journal import Note
 from croncord.protocol.ports import LogKey
-from croncord.state.commands import Claim, ClaimRuns, MarkNodes, PutNode
+from croncord.state.cluster.nodes import MarkNodes, PutNode
+from croncord.state.runs.claims import Claim, ClaimRuns
 
 ME = "n1"
 

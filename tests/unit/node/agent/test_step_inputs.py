@@ -28,17 +28,14 @@ from croncord.protocol.ports import LogKey
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_run
 from croncord.service.schemas import run_json
-from croncord.state.access_commands import PutSecret
-from croncord.state.clock_commands import BeginLaterRuns
-from croncord.state.commands import (
-    Assignment,
-    AssignRuns,
-    PutJob,
-    RaiseLevel,
-    RunResult,
-    TriggerRun,
-)
-from croncord.state.worker_orders import OrderTracker
+from croncord.state.cluster.feature_level import RaiseLevel
+from croncord.state.cluster.worker_orders import OrderTracker
+from croncord.state.jobs import PutJob
+from croncord.state.runs.delayed import BeginLaterRuns
+from croncord.state.runs.manual import TriggerRun
+from croncord.state.runs.results import RunResult
+from croncord.state.runs.scheduling import Assignment, AssignRuns
+from croncord.state.secrets import PutSecret
 
 VAULT = SecretVault(b"the cluster secret")
 EXPORT = 'echo "::output file=/srv/$DB/dump.sql"'

@@ -12,8 +12,8 @@ from waiting import eventually
 
 from croncord.errors import OutcomeUnknown
 from croncord.node.peers.member_identity import PERIOD_SECONDS, REPORTED_SECONDS, MemberIdentity
+from croncord.state.cluster.workers import TakeIdentity
 from croncord.state.port import RefusedCopy
-from croncord.state.worker_commands import TakeIdentity
 
 NOON = datetime(2026, 12, 1, 12, tzinfo=UTC)
 

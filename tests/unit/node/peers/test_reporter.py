@@ -10,7 +10,7 @@ from waiting import HANG_SECONDS
 from croncord.clock import SystemClock
 from croncord.node.peers.node_reports import NodeReports
 from croncord.node.peers.reporter import Reporter
-from croncord.state.commands import PutNode
+from croncord.state.cluster.nodes import PutNode
 
 
 class Follower:

@@ -17,22 +17,16 @@ from croncord.node.worker.remote_logs import OutputsAtMembers
 from croncord.protocol.ports import LogKey
 from croncord.protocol.worker import Asked, Attach, CatchUp
 from croncord.service.cluster.worker_sessions import AccessEnded, ConnectedWorker, Peer
-from croncord.state.commands import (
-    Claim,
-    ClaimRuns,
-    ConcludeRuns,
-    Conclusion,
-    FinishRuns,
-    InitCluster,
-    PutJob,
-    ReconnectRuns,
-    RemoveNode,
-    RequestKill,
-    RunResult,
-    TriggerRun,
-)
+from croncord.state.cluster.nodes import RemoveNode
+from croncord.state.cluster.settings import InitCluster
+from croncord.state.cluster.worker_orders import OrderTracker, state_of
+from croncord.state.jobs import PutJob
+from croncord.state.runs.claims import Claim, ClaimRuns
+from croncord.state.runs.kills import RequestKill
+from croncord.state.runs.manual import TriggerRun
+from croncord.state.runs.reconnecting import ReconnectRuns
+from croncord.state.runs.results import ConcludeRuns, Conclusion, FinishRuns, RunResult
 from croncord.state.state import ClusterState
-from croncord.state.worker_orders import OrderTracker, state_of
 
 
 @pytest.fixture

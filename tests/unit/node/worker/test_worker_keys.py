@@ -15,14 +15,14 @@ from croncord.errors import NoLeader, Unauthenticated
 from croncord.node.worker import connection
 from croncord.protocol.worker import DuplicateNode, NextKey, RenewKey, Revoked
 from croncord.service.cluster import worker_sessions
-from croncord.state.commands import MarkNodes, PutNode, RemoveNode
-from croncord.state.worker_commands import (
+from croncord.state.cluster.nodes import MarkNodes, PutNode, RemoveNode
+from croncord.state.cluster.workers import (
     ConfirmWorkerKey,
     IssueWorkerKey,
     ReportRetiredKey,
     RequireWorkerKeys,
+    identity_of,
 )
-from croncord.state.workers_apply import identity_of
 
 DAY = timedelta(days=1, seconds=1)
 

@@ -10,7 +10,7 @@ from sample_services import fast_directory
 from worker_site import Site
 
 from croncord.node.worker.connection import Attachment
-from croncord.state.commands import InitCluster
+from croncord.state.cluster.settings import InitCluster
 from croncord.tls.authority import new_authority
 from croncord.tls.caller import verifying_context
 

@@ -33,21 +33,15 @@ from croncord.protocol.worker import (
     Report,
 )
 from croncord.service.cluster.worker_permissions import own_command
-from croncord.state.access_commands import PutSecret
-from croncord.state.apply import HANDLERS
-from croncord.state.commands import (
-    Assignment,
-    AssignRuns,
-    Claim,
-    ClaimRuns,
-    FinishRuns,
-    PutJob,
-    PutNode,
-    ReconnectRuns,
-    RemoveNode,
-    ReportKill,
-    RunResult,
-)
+from croncord.state.cluster.nodes import PutNode, RemoveNode
+from croncord.state.commands import COMMAND_TYPES
+from croncord.state.jobs import PutJob
+from croncord.state.runs.claims import Claim, ClaimRuns
+from croncord.state.runs.kills import ReportKill
+from croncord.state.runs.reconnecting import ReconnectRuns
+from croncord.state.runs.results import FinishRuns, RunResult
+from croncord.state.runs.scheduling import Assignment, AssignRuns
+from croncord.state.secrets import PutSecret
 
 VAULT = SecretVault(SECRET)
 WRITES = {
@@ -108,7 +102,7 @@ def test_every_kind_of_request_has_a_test_here():
     assert set(get_args(get_type_hints(Asked)["question"])) == about_itself | tested
 
 
-@pytest.mark.parametrize("kind", sorted(set(HANDLERS) - OWN_COMMANDS, key=str))
+@pytest.mark.parametrize("kind", sorted(set(COMMAND_TYPES) - OWN_COMMANDS, key=str))
 def test_a_worker_cannot_submit_any_other_command(kind):
     names = [field.name for field in msgspec.structs.fields(kind)]
     with pytest.raises(Forbidden):

@@ -16,18 +16,13 @@ from croncord.errors import CronCordError, Forbidden, Malformed
 from croncord.node.peers.node_reports import NodeReports
 from croncord.protocol.worker import Report
 from croncord.service.cluster.worker_permissions import RUNS_MAX, own_command
-from croncord.state.commands import (
-    COMMAND_BYTES_MAX,
-    Claim,
-    ClaimRuns,
-    FinishRuns,
-    PutJob,
-    PutNode,
-    ReconnectRuns,
-    RemoveNode,
-    ReportKill,
-    RunResult,
-)
+from croncord.state.cluster.nodes import PutNode, RemoveNode
+from croncord.state.commands import COMMAND_BYTES_MAX
+from croncord.state.jobs import PutJob
+from croncord.state.runs.claims import Claim, ClaimRuns
+from croncord.state.runs.kills import ReportKill
+from croncord.state.runs.reconnecting import ReconnectRuns
+from croncord.state.runs.results import FinishRuns, RunResult
 
 NOW = datetime(2026, 5, 1, tzinfo=UTC)
 NAIVE = NOW.replace(tzinfo=None)

@@ -9,14 +9,7 @@ from solo_replica import SoloReplica
 
 from croncord.clock import SystemClock
 from croncord.config.security_policy import SecurityPolicy
-from croncord.errors import (
-    Conflict,
-    Forbidden,
-    Invalid,
-    NotFound,
-    NotReady,
-    Unauthenticated,
-)
+from croncord.errors import Conflict, Forbidden, Invalid, NotFound, NotReady, Unauthenticated
 from croncord.service.auth.authentication import AccessService
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.sessions import SESSION_SECONDS
@@ -24,7 +17,7 @@ from croncord.service.auth.throttle import Throttled
 from croncord.service.auth.users import UserService
 from croncord.service.auth.visibility import sees_all
 from croncord.service.state_client import StateClient
-from croncord.state import access_apply
+from croncord.state.auth import sessions
 
 HERE = "127.0.0.1"
 
@@ -317,7 +310,7 @@ async def test_a_session_that_ended_stays_so_when_the_clock_was_ahead(timed):
 
 
 async def test_ended_sessions_are_forgotten_when_their_cookies_have_expired(timed, monkeypatch):
-    monkeypatch.setattr(access_apply, "ENDED_KEPT", 0)
+    monkeypatch.setattr(sessions, "ENDED_KEPT", 0)
     await timed.add_user("eve")
     access, state = timed.services.access, timed.replica.state
     for _ in range(3):

@@ -16,7 +16,7 @@ from croncord.features.webhooks.service import JobAddressService
 from croncord.service import Caller
 from croncord.service.auth.users import sha256
 from croncord.service.jobs.check import JobChanges
-from croncord.state.access_commands import PutJobAddress
+from croncord.state.webhooks import PutJobAddress
 
 SECOND_ADMIN = Caller("user:cy", "admin", "")
 DAILY = "10 12 * * *"

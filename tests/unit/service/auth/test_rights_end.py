@@ -8,7 +8,7 @@ from croncord.errors import Conflict, Forbidden, NotFound, Unauthenticated
 from croncord.features.saved_views.operations import ViewBody, ViewDefinition
 from croncord.service.auth.authentication import AccessService
 from croncord.service.state_client import StateClient, caller_check
-from croncord.state.commands import PauseCluster
+from croncord.state.cluster.settings import PauseCluster
 
 HERE = "127.0.0.1"
 

@@ -11,7 +11,7 @@ from sample_services import ADMIN
 from croncord.domain.auth.credentials import Grant
 from croncord.logs.store import Reading
 from croncord.service import Caller
-from croncord.state.table import Table
+from croncord.state.tables.table import Table
 
 JOBS = 300
 

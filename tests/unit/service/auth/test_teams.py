@@ -9,7 +9,7 @@ from croncord.errors import Conflict, Forbidden, Invalid
 from croncord.features.audit.service import AuditService
 from croncord.operations import ReadInput
 from croncord.service import Caller
-from croncord.state.commands import ConcludeRuns, Conclusion
+from croncord.state.runs.results import ConcludeRuns, Conclusion
 
 HERE = "127.0.0.1"
 HIDDEN = "payroll"

@@ -9,7 +9,7 @@ from croncord.domain.jobs.validation import read_job
 from croncord.domain.model import Job
 from croncord.errors import Conflict, Forbidden, Invalid
 from croncord.service import Caller
-from croncord.state.commands import PutJob
+from croncord.state.jobs import PutJob
 
 HERE = "127.0.0.1"
 TEAM_A = Caller(

@@ -9,14 +9,11 @@ from solo_replica import SoloReplica
 from croncord.domain.feature_level import LEVEL
 from croncord.errors import Conflict, Forbidden, NoLeader, NotFound, NotReady
 from croncord.operations import Input, ReadInput
-from croncord.operations.cluster import (
-    LevelView,
-    Paused,
-)
+from croncord.operations.cluster import LevelView, Paused
 from croncord.operations.nodes import LogLevelChange, NodeRef, NodeRemoval, Space, WantedLogLevel
 from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.service.state_client import ReadNote, read_note
-from croncord.state.commands import SetLogLevel
+from croncord.state.cluster.nodes import SetLogLevel
 from croncord.state.state import Outcome, Refusal
 
 

@@ -12,7 +12,7 @@ from croncord.features.imports.service import ImportWish
 from croncord.protocol.ports import AuditFilter
 from croncord.service import Caller
 from croncord.service.jobs.check import JobChanges
-from croncord.state.commands import DrainNode
+from croncord.state.cluster.nodes import DrainNode
 from croncord.state.state import ClusterState
 
 TEAM = Caller(

@@ -11,7 +11,7 @@ from croncord.domain.calendars import closed_by, read_calendar
 from croncord.domain.jobs.scheduled_times import undecided_ticks
 from croncord.service.jobs import next_allowed_time
 from croncord.service.jobs.next_allowed_time import OpenTicks
-from croncord.state.commands import PutCalendar
+from croncord.state.calendars import PutCalendar
 
 CALENDARS = {
     "weekend": {"weekdays": ["sat", "sun"]},

@@ -10,7 +10,7 @@ from waiting import eventually
 
 from croncord.errors import Conflict, Forbidden, Invalid, NotFound, VersionChanged
 from croncord.service.jobs.sorting import KEPT
-from croncord.state.commands import DecideTicks, JobDecisions
+from croncord.state.runs.scheduling import DecideTicks, JobDecisions
 
 GOOD = {"name": "backup", "script": "true\n", "schedule": "30 2 * * *"}
 

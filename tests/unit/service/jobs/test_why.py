@@ -11,15 +11,12 @@ from croncord.domain.calendars import read_calendar
 from croncord.domain.model import Dependency, Limits, Misfire, Retries, Target
 from croncord.domain.runs.explanation import REASONS
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.state.commands import (
-    DecideApproval,
-    DeleteJob,
-    PauseCluster,
-    PauseJob,
-    PutCalendar,
-    PutNode,
-    RequestKill,
-)
+from croncord.state.calendars import PutCalendar
+from croncord.state.cluster.nodes import PutNode
+from croncord.state.cluster.settings import PauseCluster
+from croncord.state.jobs import DeleteJob, PauseJob
+from croncord.state.runs.approvals import DecideApproval
+from croncord.state.runs.kills import RequestKill
 
 # States
 

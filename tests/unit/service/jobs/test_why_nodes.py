@@ -7,8 +7,8 @@ from why_cluster import Inquiry, text_of
 
 from croncord.domain.model import Target
 from croncord.errors import Invalid
-from croncord.state.commands import PutNode, RemoveNode
-from croncord.state.worker_commands import ReserveNode
+from croncord.state.cluster.nodes import PutNode, RemoveNode
+from croncord.state.cluster.workers import ReserveNode
 
 RESERVED = "n2 is reserved for jobs tagged billing"
 

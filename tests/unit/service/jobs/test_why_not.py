@@ -9,7 +9,7 @@ from why_cluster import Inquiry, launched, rules_of, text_of
 from croncord.domain.model import Dependency, Retries, Target
 from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import Invalid, NotFound
-from croncord.state.commands import DrainNode, PutNode
+from croncord.state.cluster.nodes import DrainNode, PutNode
 
 # Ticks that the schedule never had
 

@@ -5,7 +5,8 @@ from datetime import timedelta
 import msgspec
 from sample_services import ADMIN
 
-from croncord.state.commands import CloseLogs, DecideTicks
+from croncord.state.runs.logs import CloseLogs
+from croncord.state.runs.scheduling import DecideTicks
 from croncord.state.state import Outcome
 
 

@@ -14,7 +14,7 @@ from croncord.errors import Conflict
 from croncord.features.backfills.service import BackfillService
 from croncord.features.webhooks.service import JobAddressService
 from croncord.operations import Input
-from croncord.state.commands import ConcludeRuns, Conclusion
+from croncord.state.runs.results import ConcludeRuns, Conclusion
 
 MANUAL = Path(__file__).parents[4] / "docs" / "concurrency.md"
 DUE = NOON + timedelta(minutes=10)

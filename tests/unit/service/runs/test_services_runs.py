@@ -13,7 +13,7 @@ from croncord.operations import Input
 from croncord.operations.nodes import NodeRef
 from croncord.protocol.ports import LogStatus
 from croncord.service.runs import service as runs
-from croncord.state.commands import PutNode
+from croncord.state.cluster.nodes import PutNode
 
 
 async def test_open_and_final_runs_are_one_list_newest_first(office):

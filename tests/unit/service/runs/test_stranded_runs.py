@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from builders import Cluster
 
 from croncord.service.runs.overdue import AFTER, stranded_runs
-from croncord.state.commands import TriggerRun
+from croncord.state.runs.manual import TriggerRun
 
 
 def overdue(cluster):

@@ -12,14 +12,11 @@ from croncord.domain.model import Dependency, Limits, Retries, Target
 from croncord.domain.runs.lifecycle import RunState
 from croncord.protocol.vitals import NodeReport
 from croncord.service.runs.pending_reason import waits_for
-from croncord.state.commands import (
-    Backfill,
-    Claim,
-    DrainNode,
-    PutCalendar,
-    PutNode,
-    ReconnectRuns,
-)
+from croncord.state.calendars import PutCalendar
+from croncord.state.cluster.nodes import DrainNode, PutNode
+from croncord.state.commands import Backfill
+from croncord.state.runs.claims import Claim
+from croncord.state.runs.reconnecting import ReconnectRuns
 
 
 def told(cluster, run):

@@ -13,10 +13,13 @@ from croncord.errors import Conflict, Forbidden, Invalid
 from croncord.features.backfills.operations import BackfillCancel, BackfillQuery
 from croncord.service import Caller
 from croncord.service.runs.input_files import GivenFile
-from croncord.state import joins, starting
 from croncord.state.apply import apply
-from croncord.state.commands import Assignment, AssignRuns, PauseJob, RemoveNode
+from croncord.state.cluster.nodes import RemoveNode
+from croncord.state.jobs import PauseJob
+from croncord.state.runs import starting
+from croncord.state.runs.scheduling import Assignment, AssignRuns
 from croncord.state.snapshot import decode_state, encode_state
+from croncord.state.workflows import joins
 
 EVERY_NODE = {"every_node": True}
 DRY_RUN = [{"name": "DRY_RUN", "kind": "boolean", "default": False}]

@@ -3,7 +3,7 @@ from sample_services import ADMIN
 
 from croncord.domain.model import Node
 from croncord.operations.nodes import NodeRef
-from croncord.state.commands import PutNode
+from croncord.state.cluster.nodes import PutNode
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from waiting import eventually
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.service import Caller
-from croncord.state.commands import ConcludeRuns, Conclusion
+from croncord.state.runs.results import ConcludeRuns, Conclusion
 from croncord.web.pages.attention import attention
 from croncord.web.pages.jobs import history
 

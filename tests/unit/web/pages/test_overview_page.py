@@ -6,7 +6,8 @@ from manual_clock import ManualClock
 from page_visitor import check_html, visiting
 from sample_services import ADMIN, Office, fast_directory
 
-from croncord.state.notify_commands import RaiseAlarms, UnusualRun
+from croncord.state.notifications.alarms import RaiseAlarms
+from croncord.state.notifications.alerts import UnusualRun
 from croncord.web.format import last_line
 from croncord.web.pages.overview import half_hours, hour_marks
 

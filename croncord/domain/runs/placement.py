@@ -1,0 +1,56 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Node selection: the nodes that match a job's target, and the choice among them."""
+
+from collections.abc import Mapping, Sequence
+
+from croncord.domain.model import Node, Strategy, Target
+from croncord.domain.runs.stable_hash import stable_hash
+
+
+def overlap_scope(target: Target, node_name: str) -> str:
+    """Return the scope of the concurrency policy: the node for per-node jobs, else empty."""
+    return node_name if target.every_node or target.on_join or target.on_boot else ""
+
+
+def matches(target: Target, node: Node, *, exactly: bool = False) -> bool:
+    """Return whether the node matches the target.
+
+    Release 0.1.0 kept and compared whitespace around labels. Targets still have it, whereas nodes
+    strip it at their next start.
+    """
+    if node.joining or (target.nodes and node.name not in target.nodes):
+        return False
+    has = node.labels.get
+    return all(
+        has(key) == value or (not exactly and has(key.strip()) == value.strip())
+        for key, value in target.labels.items()
+    )
+
+
+def choose_node(
+    candidates: Sequence[str], strategy: Strategy, loads: Mapping[str, int], key: str, run_id: str
+) -> str:
+    """Pick one of the candidates, which must not be empty.
+
+    `key` is stable per job, so `hash` keeps a job on one node while that node is up. `random`
+    depends on the run ID. The other strategies pick the smallest of `loads` and break ties by the
+    run ID. For `least_loaded`, the load is the number of assigned runs; for `spread`, see
+    `spread_loads`.
+    """
+    if strategy == "hash":
+        return max(candidates, key=lambda name: stable_hash(key, name))
+    if strategy != "random":
+        least = min(loads.get(name, 0) for name in candidates)
+        candidates = [name for name in candidates if loads.get(name, 0) == least]
+    return candidates[stable_hash(run_id) % len(candidates)]
+
+
+def spread_loads(in_hand: Mapping[str, int], last: Sequence[str]) -> dict[str, int]:
+    """Return loads that prefer the fewest runs of the job, then the least recently used node.
+
+    `in_hand` counts the job's assigned runs per node. `last` lists the nodes of its recent runs,
+    newest last.
+    """
+    rank = {name: place for place, name in enumerate(last, 1)}
+    names = in_hand.keys() | rank.keys()
+    return {name: in_hand.get(name, 0) * (len(last) + 1) + rank.get(name, 0) for name in names}

@@ -1,0 +1,76 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""API tokens."""
+
+import msgspec
+
+from croncord.domain.auth.credentials import Token
+from croncord.state.auth.accounts import owners_of
+from croncord.state.cluster.join_tokens import drop_join_tokens_of
+from croncord.state.command import Command
+from croncord.state.state import ClusterState, Outcome, refuse
+
+
+class PutToken(Command, frozen=True, kw_only=True, tag="PutToken"):
+    """Create an API token."""
+
+    token: Token
+
+    def apply(self, state: ClusterState) -> Outcome:
+        token = self.token
+        if state.level >= 4 and token.created_by:
+            token = msgspec.structs.replace(token, owners=owners_of(state, token.created_by))
+        state.tokens[token.id] = token
+        return Outcome(token)
+
+
+class RevokeToken(Command, frozen=True, kw_only=True, tag="RevokeToken"):
+    """Remove an API token."""
+
+    token_id: str
+
+    def apply(self, state: ClusterState) -> Outcome:
+        token = state.tokens.pop(self.token_id, None)
+        if token is None:
+            return refuse("not_found", "no such token")
+        if state.level >= 2 and all(other.name != token.name for other in state.tokens.values()):
+            # A future token with this name must not inherit them.
+            state.views.pop(f"token:{token.name}", None)
+        drop_join_tokens_of(state, f"token:{token.name}")
+        return Outcome(token)
+
+
+class RotateToken(Command, frozen=True, kw_only=True, tag="RotateToken"):
+    """Replace an API token's secret, invalidating the old one."""
+
+    token_id: str
+    sha256: str
+    prefix: str = ""
+
+    def apply(self, state: ClusterState) -> Outcome:
+        token = state.tokens.get(self.token_id)
+        if token is None:
+            return refuse("not_found", "no such token")
+        if state.level >= 4:
+            owners = {*owners_of(state, f"token:{token.name}"), *owners_of(state, self.by)}
+            token = msgspec.structs.replace(token, owners=tuple(sorted(owners)))
+        token = msgspec.structs.replace(
+            token, sha256=self.sha256, prefix=self.prefix, rotated_at=self.at
+        )
+        state.tokens[token.id] = token
+        return Outcome(token)
+
+
+class RecordTokenUse(Command, frozen=True, kw_only=True, tag="RecordTokenUse"):
+    """Record that an API token was used on a day (UTC, as YYYY-MM-DD)."""
+
+    needs_level = 4
+
+    token_id: str
+    day: str
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Store the day, unless the token was revoked in the meantime."""
+        token = state.tokens.get(self.token_id)
+        if token is not None:
+            state.tokens[token.id] = msgspec.structs.replace(token, last_used_on=self.day)
+        return Outcome(None)

@@ -1,0 +1,114 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Users: creation, single sign-on, passwords and removal."""
+
+import msgspec
+
+from croncord.domain.auth.credentials import Account, Grants, Role, User
+from croncord.domain.model import Name
+from croncord.state.cluster.join_tokens import drop_join_tokens_of
+from croncord.state.command import Command
+from croncord.state.state import ClusterState, Outcome, refuse
+
+
+class PutUser(Command, frozen=True, kw_only=True, tag="PutUser"):
+    """Create or replace a user. With `expect_new`, an existing name is rejected."""
+
+    user: User
+    expect_new: bool = False
+    must_exist: bool = False
+    """Do not create the user, who may have been removed since the read."""
+
+    def apply(self, state: ClusterState) -> Outcome:
+        if self.expect_new and self.user.name in state.users:
+            return refuse(
+                "conflict",
+                f"user {self.user.name!r} already exists",
+                "name",
+                before=f"a user named {self.user.name!r} exists already",
+            )
+        if self.must_exist and self.user.name not in state.users:
+            return refuse(
+                "not_found", "the user no longer exists", before="the user was removed meanwhile"
+            )
+        return _put_user(state, self.user)
+
+
+def _put_user(state: ClusterState, user: User) -> Outcome:
+    state.users[user.name] = user
+    if user.role != "admin":
+        drop_join_tokens_of(state, f"user:{user.name}")
+    return Outcome(user)
+
+
+class AdmitUser(Command, frozen=True, kw_only=True, tag="AdmitUser"):
+    """Create or update a user who was authenticated by an identity provider."""
+
+    name: Name
+    """Used only on creation. An existing user keeps their name."""
+    account: Account
+    role: Role
+    grants: Grants = ()
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Create or update the user of an SSO account. Rejects a name that another user has."""
+        user = state.user_with(self.account)
+        if user is None:
+            if self.name in state.users:
+                return refuse(
+                    "conflict",
+                    f"the user name {self.name!r} belongs to another account",
+                    "name",
+                    before=f"the name {self.name!r} is somebody else's here",
+                )
+            user = User(
+                name=self.name,
+                role=self.role,
+                password="",
+                created_at=self.at,
+                account=self.account,
+            )
+        return _put_user(state, msgspec.structs.replace(user, role=self.role, grants=self.grants))
+
+
+class ChangePassword(Command, frozen=True, kw_only=True, tag="ChangePassword"):
+    """Replace only a user's password, which ends their sessions."""
+
+    name: Name
+    known: str
+    """Hash of the verified old password. The command is rejected if it is no longer current."""
+    password: str
+    """Hash of the new password."""
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Replace the password, unless it has changed since it was verified."""
+        user = state.users.get(self.name)
+        if user is None:
+            return refuse(
+                "not_found", "the user no longer exists", before="the user was removed meanwhile"
+            )
+        if user.password != self.known:
+            return refuse(
+                "conflict",
+                "the password was changed by another request",
+                "current_password",
+                before="the password was changed meanwhile",
+            )
+        changed = msgspec.structs.replace(user, password=self.password)
+        state.users[self.name] = changed
+        return Outcome(changed)
+
+
+class RemoveUser(Command, frozen=True, kw_only=True, tag="RemoveUser"):
+    """Remove a user."""
+
+    name: Name
+
+    def apply(self, state: ClusterState) -> Outcome:
+        user = state.users.pop(self.name, None)
+        if user is None:
+            return refuse("not_found", "no such user")
+        state.views.pop(
+            f"user:{self.name}", None
+        )  # a future token with this name must not inherit them
+        drop_join_tokens_of(state, f"user:{self.name}")
+        return Outcome(user)

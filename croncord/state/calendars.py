@@ -1,0 +1,113 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Calendars, and the results of fetching their URLs."""
+
+from datetime import timedelta
+from typing import Annotated, Final
+
+import msgspec
+
+from croncord.domain.feature_level import since
+from croncord.domain.model import (
+    PERIODS_MAX,
+    Calendar,
+    CalendarSource,
+    CalendarSpec,
+    Name,
+    Period,
+    join_names,
+)
+from croncord.domain.notifications.model import Notice
+from croncord.state.command import Command, LeaderCommand
+from croncord.state.notifications.alerts import notify_cluster
+from croncord.state.state import ClusterState, Outcome, refuse
+
+CALENDARS_MAX = 1000
+READ_AGAIN: Final = timedelta(hours=1)
+_RETRY_DELAY = timedelta(minutes=5)
+ALERT_AFTER_FAILURES: Final = 2
+_ERROR_CHARACTERS = 300
+
+
+class PutCalendar(Command, frozen=True, kw_only=True, tag="PutCalendar"):
+    """Create or replace a calendar. Runs that are already scheduled are not affected."""
+
+    calendar: CalendarSpec
+    source: Annotated[CalendarSource | None, since(2)] = None
+
+    def apply(self, state: ClusterState) -> Outcome:
+        name = self.calendar.name
+        if name not in state.calendars and len(state.calendars) >= CALENDARS_MAX:
+            return refuse(
+                "conflict",
+                f"the limit of {CALENDARS_MAX} calendars is reached; delete one first",
+                before=f"there are {CALENDARS_MAX} calendars already",
+            )
+        calendar = Calendar(
+            spec=self.calendar,
+            updated_at=self.at,
+            updated_by=self.by,
+            source=self.source,
+        )
+        state.calendars[name] = calendar
+        return Outcome(calendar)
+
+
+class DeleteCalendar(Command, frozen=True, kw_only=True, tag="DeleteCalendar"):
+    """Delete a calendar. Rejected while a job uses it."""
+
+    name: Name
+
+    def apply(self, state: ClusterState) -> Outcome:
+        calendar = state.calendars.get(self.name)
+        if calendar is None:
+            return refuse("not_found", f"no calendar is named {self.name!r}")
+        users = [job.name for job in state.jobs.values() if self.name in job.spec.calendars]
+        if users:
+            return refuse("conflict", f"the calendar is used by {join_names(users)}")
+        del state.calendars[self.name]
+        return Outcome(calendar)
+
+
+class RecordCalendar(LeaderCommand, frozen=True, kw_only=True, tag="RecordCalendar"):
+    """Record the result of fetching a calendar's URL."""
+
+    needs_level = 2
+
+    name: Name
+    sealed: bytes
+    """The encrypted URL that was fetched. The calendar's URL may have changed since."""
+    periods: Annotated[tuple[Period, ...], msgspec.Meta(max_length=PERIODS_MAX)] | None = None
+    """None keeps the current periods."""
+    error: str = ""
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Store the periods fetched from a calendar's URL.
+
+        On failure the old periods stay, and the second consecutive failure raises an alert.
+        """
+        calendar = state.calendars.get(self.name)
+        source = None if calendar is None else calendar.source
+        if calendar is None or source is None or source.sealed != self.sealed:
+            return refuse(
+                "conflict",
+                "the calendar's URL has changed",
+                before="the calendar is not read from that address any more",
+            )
+        failures = source.failures + 1 if self.error else 0
+        tried = msgspec.structs.replace(
+            source,
+            read_at=source.read_at if self.error else self.at,
+            next_at=self.at + (_RETRY_DELAY if failures == 1 else READ_AGAIN),
+            failures=failures,
+            error=self.error[:_ERROR_CHARACTERS],
+        )
+        spec = calendar.spec
+        if self.periods is not None:
+            spec = msgspec.structs.replace(spec, periods=self.periods)
+        state.calendars[self.name] = msgspec.structs.replace(calendar, spec=spec, source=tried)
+        if failures == ALERT_AFTER_FAILURES or (
+            not failures and source.failures >= ALERT_AFTER_FAILURES
+        ):
+            notice = Notice(kind="calendar", at=self.at, calendar=self.name, detail=tried.error)
+            notify_cluster(state, notice, f"calendar:{self.name}", self.at)
+        return Outcome(state.calendars[self.name])

@@ -1,0 +1,1 @@
+"""Nodes, workers, settings and the feature level."""

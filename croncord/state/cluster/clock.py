@@ -1,0 +1,155 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Repairs the state after the clock was set back past already scheduled times.
+
+Every timestamp in the state matched the leader's clock when it was committed. One that is further
+in the future than the allowed clock skew came from a wrong clock.
+"""
+
+from datetime import datetime, timedelta
+from typing import ClassVar, Final
+
+import msgspec
+
+from croncord.domain.feature_level import reworded
+from croncord.domain.model import Instant, Job, SetBack, script_sha256
+from croncord.domain.notifications.model import Notice
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.record import Run, run_id
+from croncord.state.command import LeaderCommand, Part
+from croncord.state.notifications.alerts import notify_cluster, store_watch
+from croncord.state.runs.endings import end_run, skip_pending
+from croncord.state.state import ClusterState, Outcome
+
+AHEAD: Final = timedelta(seconds=15)
+"""Greater than the normal clock skew and the scheduler's lookahead."""
+TICKS: Final = frozenset({Trigger.SCHEDULE, Trigger.CATCH_UP, Trigger.EVERY_NODE})
+
+
+def is_ahead(job: Job, at: datetime) -> bool:
+    """Check whether a job's next scheduled time was computed before the clock was set back."""
+    return max(job.anchor, job.decided_until or job.anchor) > at + AHEAD
+
+
+def has_future_timers(state: ClusterState, at: datetime) -> bool:
+    """Check whether a run or an alert timer counts from a time in the future."""
+    since = (watch.since for watch in state.watches.values())
+    return any(_counted_from(run) > at + AHEAD for run in state.open_runs.values()) or any(
+        instant is not None and instant > at + AHEAD for instant in since
+    )
+
+
+def _counted_from(run: Run) -> datetime:
+    """Return when the run was claimed, or else when it began to wait."""
+    last = run.attempts[-1].finished_at if run.attempts else None
+    return run.claimed_at or last or run.decided_at
+
+
+class NextTick(Part, frozen=True, kw_only=True):
+    """A job's recomputed next scheduled time."""
+
+    job_id: str
+    job_version: int
+    next_due: Instant | None
+    done: tuple[Instant, ...] = ()
+    """Future scheduled times that already ran shortly before the clock was set back."""
+
+
+class RescheduleJobs(LeaderCommand, frozen=True, kw_only=True, tag="RescheduleJobs"):
+    """Revert scheduling decisions for future times after the clock was set back."""
+
+    needs_level: ClassVar[int] = 2
+
+    noticed_at: Instant
+    """Identical in all commands for one clock correction."""
+    jobs: tuple[NextTick, ...] = ()
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Apply the next scheduled times computed by the leader; the value is the job IDs."""
+        at, rows, jobs = self.at, list[Run](), list[str]()
+        for tick in self.jobs:
+            job = state.jobs.get(tick.job_id)
+            if job is not None and job.version == tick.job_version and is_ahead(job, at):
+                rows += _reschedule(state, job, tick, self)
+                jobs.append(job.id)
+        for run in [*state.open_runs.values()]:
+            if _counted_from(run) > at + AHEAD:
+                state.put_run(_restart_timers(run, at))
+        for job_id, watch in [*state.watches.items()]:
+            if watch.since is not None and watch.since > at:
+                store_watch(state, job_id, watch, msgspec.structs.replace(watch, since=at))
+        if jobs:
+            _notify_clock_set_back(state, self)
+        return Outcome(tuple(jobs), rows=tuple(rows))
+
+
+def _restart_timers(run: Run, at: datetime) -> Run:
+    """Return the run with its timers restarted at `at`, keeping the length of any delay."""
+    if run.claimed_at is not None:
+        return msgspec.structs.replace(run, claimed_at=at)
+    *before, last = run.attempts or (None,)
+    attempts = (*before, msgspec.structs.replace(last, finished_at=at)) if last else ()
+    if run.is_later:
+        return msgspec.structs.replace(run, decided_at=at)
+    due_at = max(at, run.due_at - (_counted_from(run) - at))
+    decided_at = min(at, run.decided_at)
+    return msgspec.structs.replace(run, due_at=due_at, decided_at=decided_at, attempts=attempts)
+
+
+def _reschedule(
+    state: ClusterState, job: Job, tick: NextTick, command: RescheduleJobs
+) -> list[Run]:
+    at = command.at
+    until = job.decided_until or at
+    if job.set_back is not None:
+        until = max(until, job.set_back.until)
+    job = msgspec.structs.replace(
+        job,
+        anchor=min(job.anchor, at),
+        next_due=tick.next_due,
+        decided_until=at,
+        set_back=SetBack(at=at, until=until, done=tick.done),
+    )
+    state.put_job(job)
+    future_runs = [
+        run
+        for run in state.runs_of_job(job.id)
+        if run.trigger in TICKS and run.nominal_time > at and not run.attempts
+    ]
+    rows = skip_pending(state, future_runs, Reason.CLOCK_SET_BACK, command)
+    state.drop_recent_after(job.id, at)
+    return [*rows, *end_run(state, _set_back_record(state, job, command), command)]
+
+
+def _set_back_record(state: ClusterState, job: Job, command: RescheduleJobs) -> Run:
+    """Return the run record that shows the clock change in the job's history."""
+    assert job.set_back is not None, "it was set back just now"
+    until = f"{job.set_back.until:%Y-%m-%d %H:%M:%S} UTC"
+    return Run(
+        id=run_id(job.id, command.at, "set-back"),
+        job_id=job.id,
+        job=job.name,
+        job_version=job.version,
+        script_sha256=script_sha256(job.spec.script),
+        nominal_time=command.at,
+        due_at=command.at,
+        trigger=Trigger.SCHEDULE,
+        state=RunState.SKIPPED,
+        reason=Reason.CLOCK_SET_BACK,
+        decided_at=command.at,
+        decided_by=command.by,
+        decided_term=command.term,
+        finished_at=command.at,
+        ended_by=command.by,
+        ended_term=command.term,
+        detail=reworded(
+            state.level,
+            f"before the clock was set back, runs had already been scheduled up to {until}",
+            before=f"ticks up to {until} had been decided",
+        ),
+    )
+
+
+def _notify_clock_set_back(state: ClusterState, command: RescheduleJobs) -> None:
+    """Notify the default channels, once per clock correction."""
+    notice = Notice(kind="clock", at=command.at, node=command.by.partition(":")[2])
+    notify_cluster(state, notice, "clock", command.noticed_at)

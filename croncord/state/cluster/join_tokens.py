@@ -1,0 +1,179 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Join tokens and the admission of nodes."""
+
+from typing import Annotated
+
+import msgspec
+
+from croncord.domain.feature_level import since
+from croncord.domain.model import JoinToken, JoinUse, Name, Node, NodeRole
+from croncord.domain.workers import WorkerIdentity, WorkerKey, name_matches
+from croncord.state.cluster.nodes import ban_disk
+from croncord.state.cluster.reservations import unassign_refused
+from croncord.state.cluster.workers import note_exposed_secret, note_secrets, worker_policy
+from croncord.state.command import Command
+from croncord.state.state import ClusterState, Outcome, refuse
+
+USES_KEPT = 100
+
+
+class PutJoinToken(Command, frozen=True, kw_only=True, tag="PutJoinToken"):
+    """Store a join token and prune the expired ones."""
+
+    token: JoinToken
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Store a join token and drop those that expired."""
+        for key, token in list(state.join_tokens.items()):
+            if token.expires_at <= self.at:
+                del state.join_tokens[key]
+        state.join_tokens[self.token.id] = self.token
+        return Outcome(self.token)
+
+
+class RevokeJoinToken(Command, frozen=True, kw_only=True, tag="RevokeJoinToken"):
+    """Delete a join token. The nodes that it admitted stay."""
+
+    needs_level = 4
+
+    token_id: str
+
+    def apply(self, state: ClusterState) -> Outcome:
+        token = state.join_tokens.pop(self.token_id, None)
+        return Outcome(token) if token else refuse("not_found", "no such join token")
+
+
+def drop_join_tokens_of(state: ClusterState, creator: str) -> None:
+    """Delete the join tokens of a user or API token that is no longer an admin."""
+    if state.level >= 4:
+        for token in [it for it in state.join_tokens.values() if it.created_by == creator]:
+            del state.join_tokens[token.id]
+
+
+class AdmitNode(Command, frozen=True, kw_only=True, tag="AdmitNode"):
+    """Admit a node that presented a join token or, without one, the cluster secret.
+
+    Repeating a request changes nothing. Rejected if a node with that name is up.
+    """
+
+    name: Name
+    http: str
+    raft: str
+    role: Annotated[NodeRole, since(2, "worker")] = "auto"
+    token_id: str = ""
+    request_sha256: str
+    key: Annotated[WorkerKey | None, since(4)] = None
+    """The first key of a worker."""
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Consume one use of the token and admit the node; the value is the role to request."""
+        role = self.role
+        token = state.join_tokens.get(self.token_id) if self.token_id else None
+        if self.token_id:
+            if token is None or token.expires_at <= self.at:
+                return refuse(
+                    "forbidden",
+                    "the join token is invalid or has expired",
+                    before="the join token has expired or is not known",
+                )
+            role = self.role if token.role == "auto" else token.role
+            if any(use.request_sha256 == self.request_sha256 for use in token.uses):
+                return Outcome(role)
+            if refusal := _refuse_if_used_up(token):
+                return refusal
+        old = state.nodes.get(self.name)
+        if state.level >= 4 and (refusal := _refuse_admission(state, self, token, old)):
+            return refusal
+        if old is not None and old.up and not old.joining:
+            return refuse(
+                "conflict",
+                f"a node named {self.name!r} is already in the cluster and is running",
+                "name",
+                before=f"a node named {self.name!r} is a member and answers",
+            )
+        if token is not None:
+            use = JoinUse(name=self.name, request_sha256=self.request_sha256, at=self.at)
+            state.join_tokens[token.id] = msgspec.structs.replace(
+                token,
+                uses_left=token.uses_left - (not token.is_reusable),
+                uses=(*token.uses, use)[-USES_KEPT:],
+            )
+        if old is not None:
+            ban_disk(state, old, self, has_deregistered=bool(old.ephemeral_seconds))
+        node = Node(
+            name=self.name,
+            http=self.http,
+            raft=self.raft,
+            role=role,
+            up=False,
+            joining=True,
+            joined_at=self.at,
+            changed_at=self.at,
+        )
+        state.nodes[node.name] = _with_terms(node, token, old) if state.level >= 4 else node
+        _put_identity(state, self)
+        unassign_refused(state, state.runs_of_node(node.name))
+        for run in state.runs_of_node(node.name):  # the previous node of that name left them
+            note_secrets(state, run)
+        return Outcome(role)
+
+
+def _refuse_admission(
+    state: ClusterState, command: AdmitNode, token: JoinToken | None, old: Node | None
+) -> Outcome | None:
+    if token is None:
+        if command.role == "worker" and worker_policy(state).requires_keys:
+            return refuse("forbidden", "this cluster admits workers only with a join token")
+        return None
+    if not name_matches(token.name, command.name):
+        return refuse("forbidden", f"the join token is only valid for the name {token.name}")
+    if old is None or token.name == command.name or (old.up and not old.joining):
+        return None
+    if old.join_token == token.id and (old.joining or old.ephemeral_seconds):
+        return None
+    return refuse(
+        "forbidden",
+        f"a node named {command.name!r} exists, and the join token was not created for that name",
+        "name",
+    )
+
+
+def _with_terms(node: Node, token: JoinToken | None, old: Node | None) -> Node:
+    """Return a new node with what its token prescribes. A replacement keeps the reservation."""
+    node = msgspec.structs.replace(node, only_for=old.only_for if old else ())
+    if token is None:
+        return node
+    return msgspec.structs.replace(
+        node,
+        join_token=token.id,
+        labels=token.labels,
+        has_assigned_labels=bool(token.labels),
+        only_for=token.only_for or node.only_for,
+        ephemeral_seconds=token.ephemeral_seconds,
+    )
+
+
+def _put_identity(state: ClusterState, command: AdmitNode) -> None:
+    state.workers.pop(command.name, None)
+    if command.key is None:
+        return
+    state.workers[command.name] = WorkerIdentity(
+        name=command.name,
+        current=command.key,
+        join_request=command.request_sha256,
+        had_cluster_secret=not command.token_id,
+    )
+    if not command.token_id:
+        note_exposed_secret(state, command.key.key_id)
+
+
+def _refuse_if_used_up(token: JoinToken) -> Outcome | None:
+    if token.uses_left > 0:
+        return None
+    last = token.uses[-1] if token.uses else None
+    by = f" by {last.name}" if last else ""
+    return refuse(
+        "forbidden",
+        f"the join token was already used{by}",
+        before=f"the join token was used already{by}",
+    )

@@ -1,0 +1,228 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Nodes: registration, liveness, draining and removal."""
+
+from typing import Annotated, Literal
+
+import msgspec
+
+from croncord.domain.feature_level import since
+from croncord.domain.jobs.eligibility import accepts
+from croncord.domain.model import Instant, Job, LogLevel, Name, Node
+from croncord.domain.runs.gates import gates_of, stopping_pause
+from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.placement import matches
+from croncord.domain.runs.record import Run, run_id
+from croncord.domain.workers import as_admitted
+from croncord.state.cluster.reservations import unassign_refused
+from croncord.state.cluster.workers import removal_record
+from croncord.state.command import Command, LeaderCommand
+from croncord.state.runs.endings import end_run
+from croncord.state.runs.starting import new_run, skipped
+from croncord.state.state import ClusterState, Outcome, refuse
+
+REMOVED_KEPT = 1000
+"""Maximum number of removed disks that are remembered."""
+
+
+class MarkNodes(LeaderCommand, frozen=True, kw_only=True, tag="MarkNodes"):
+    """Mark nodes as up or down."""
+
+    up: tuple[str, ...] = ()
+    down: tuple[str, ...] = ()
+
+    def apply(self, state: ClusterState) -> Outcome:
+        for names, up in ((self.up, True), (self.down, False)):
+            for name in names:
+                node = state.nodes.get(name)
+                if node is not None and node.up is not up and not node.joining:
+                    state.nodes[name] = msgspec.structs.replace(node, up=up, changed_at=self.at)
+        return Outcome(None)
+
+
+class PutNode(Command, frozen=True, kw_only=True, tag="PutNode"):
+    """Register a node or update its details."""
+
+    node: Node
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Add a node or update its self-reported fields, keeping those set by others.
+
+        A node with the same name but another disk replaces the old one. Jobs with `on_join` or
+        `on_boot` get a run when the node joins or its machine reboots.
+        """
+        old = state.nodes.get(self.node.name)
+        node = self.node
+        if node.disk in state.removed:
+            return refuse("conflict", f"{node.name} was removed from the cluster", "disk")
+        if old is not None:
+            node = msgspec.structs.replace(
+                node,
+                draining=old.draining,
+                joined_at=old.joined_at,
+                log_level=old.log_level,
+                log_level_until=old.log_level_until,
+            )
+            if state.level >= 4:
+                if refusal := _refuse_other_disk(state, old, node):
+                    return refusal
+                node = as_admitted(old, node)
+            if old.disk not in ("", node.disk):
+                ban_disk(state, old, self)
+            if old.role == "worker" and node.role != "worker":
+                state.workers.pop(node.name, None)
+        state.nodes[node.name] = node
+        unassign_refused(state, state.runs_of_node(node.name))
+        rows: list[Run] = []
+        if old is None or old.joining:
+            rows = _run_on_join(state, node, self)
+        elif old.boot and node.boot not in {"", old.boot}:  # not reported below feature level 2
+            wanted = [job for job in state.jobs.values() if job.spec.target.on_boot]
+            rows = _run_once(state, node, self, "boot", wanted)
+        return Outcome(node, rows=tuple(rows))
+
+
+def _refuse_other_disk(state: ClusterState, old: Node, node: Node) -> Outcome | None:
+    """Keep a worker from getting another node's disk banned, or its own ban lifted."""
+    if old.role != "worker" or node.role != "worker" or old.disk == node.disk:
+        return None
+    if old.disk or any(other.disk == node.disk for other in state.nodes.values()):
+        return refuse("conflict", f"{node.name} has joined with another data directory", "disk")
+    return None
+
+
+def _run_on_join(state: ClusterState, node: Node, command: PutNode) -> list[Run]:
+    wanted = [job for job in state.jobs.values() if job.spec.target.on_join]
+    return _run_once(state, node, command, "join", wanted)
+
+
+def _run_once(
+    state: ClusterState, node: Node, command: PutNode, why: str, jobs: list[Job]
+) -> list[Run]:
+    rows: list[Run] = []
+    for job in sorted(jobs, key=lambda job: job.id):
+        if not matches(job.spec.target, node, exactly=state.level < 2):
+            continue
+        if not accepts(node, job.trusted_tags):
+            continue
+        row = msgspec.structs.replace(
+            new_run(
+                job,
+                command,
+                run_id=run_id(job.id, command.at, why, node.name),
+                nominal_time=command.at,
+                trigger=Trigger.EVERY_NODE,
+            ),
+            decided_by="",
+            by=f"node:{node.name}",
+            target=node.name,
+        )
+        if reason := stopping_pause(gates_of(row), job, is_cluster_paused=state.paused):
+            rows += end_run(state, skipped(row, reason), command)
+        elif state.run(row.id) is None:
+            state.put_run(row)
+    return rows
+
+
+class FreezeNode(Command, frozen=True, kw_only=True, tag="FreezeNode"):
+    """Record that a node is about to be frozen in a drill. Does not change the state."""
+
+    name: Name
+    seconds: int
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Only check that the node exists. The drill itself is not replicated."""
+        if self.name not in state.nodes:
+            return refuse("not_found", f"no node is named {self.name!r}")
+        return Outcome(None)
+
+
+class DrainNode(Command, frozen=True, kw_only=True, tag="DrainNode"):
+    """Stop or resume assigning runs to a node."""
+
+    name: Name
+    draining: bool
+
+    def apply(self, state: ClusterState) -> Outcome:
+        node = state.nodes.get(self.name)
+        if node is None:
+            return refuse("not_found", f"no node named {self.name!r}")
+        node = msgspec.structs.replace(node, draining=self.draining, changed_at=self.at)
+        state.nodes[node.name] = node
+        return Outcome(node)
+
+
+class SetLogLevel(Command, frozen=True, kw_only=True, tag="SetLogLevel"):
+    """Temporarily override a node's log level. An empty level restores the configured one."""
+
+    name: Name
+    level: LogLevel | Literal[""]
+    until: Instant | None = None
+
+    def apply(self, state: ClusterState) -> Outcome:
+        node = state.nodes.get(self.name)
+        if node is None:
+            return refuse("not_found", f"no node named {self.name!r}")
+        node = msgspec.structs.replace(
+            node,
+            log_level=self.level,
+            log_level_until=self.until if self.level else None,
+        )
+        state.nodes[node.name] = node
+        return Outcome(node)
+
+
+class RemoveNode(Command, frozen=True, kw_only=True, tag="RemoveNode"):
+    """Remove a node and permanently reject its disk. Rejected while it has active runs.
+
+    The leader then removes it from the voters.
+    """
+
+    name: Name
+    force: bool = False
+    """Remove it despite active runs. They are marked lost or restarted elsewhere, per their
+    jobs."""
+    deregisters: Annotated[bool, since(4)] = False
+    """Whether an ephemeral worker leaves by itself, because it shuts down or has been down too long."""
+    revokes_token: Annotated[bool, since(4)] = False
+    """Also delete the join token that admitted the node, so that it has no time to join again."""
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Remove a node that is down or idle, and record its disk as removed."""
+        node = state.nodes.get(self.name)
+        if node is None:
+            return refuse("not_found", f"no node named {self.name!r}")
+        if self.deregisters and not node.ephemeral_seconds:
+            return refuse("forbidden", f"{node.name} is not an ephemeral worker")
+        if self.deregisters and node.up and self.by != f"node:{node.name}":
+            return refuse("conflict", f"{node.name} is up again")
+        runs = state.runs_of_node(node.name)
+        if self.deregisters:  # the leader gives unclaimed runs to other nodes
+            runs = [run for run in runs if run.state is not RunState.PENDING]
+        if node.up and runs and not self.force:
+            return refuse(
+                "conflict",
+                f"node {node.name} has active runs; drain it and wait for them to finish, or use --force",
+                before="the node has runs in hand; drain it and wait for them, or force it",
+            )
+        del state.nodes[self.name]
+        ban_disk(state, node, self, has_deregistered=self.deregisters)
+        state.workers.pop(node.name, None)
+        if self.revokes_token:
+            state.join_tokens.pop(node.join_token, None)
+        return Outcome(node)
+
+
+def ban_disk(
+    state: ClusterState, node: Node, command: Command, *, has_deregistered: bool = False
+) -> None:
+    record = removal_record(state, node, command.at, command.by)
+    # A worker that has not reported a disk is remembered under the id of its key.
+    entry = node.disk or min(record.revocations, default="")
+    if not entry:
+        return
+    state.removed[entry] = msgspec.structs.replace(record, has_deregistered=has_deregistered)
+    while len(state.removed) > REMOVED_KEPT:
+        # Evict workers with keys first: they stay locked out without an entry, unlike members.
+        with_keys = (disk for disk, it in state.removed.items() if it.revocations)
+        others = (disk for disk in with_keys if disk != entry)
+        del state.removed[next(others, next(iter(state.removed)))]

@@ -1,0 +1,53 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Cluster settings: identity, pause and label limits."""
+
+from croncord.domain.runs.gates import gates_of
+from croncord.domain.runs.lifecycle import Reason
+from croncord.state.command import Command
+from croncord.state.runs.endings import skip_pending
+from croncord.state.state import ClusterState, Outcome, refuse
+
+
+class SetLabelLimits(Command, frozen=True, kw_only=True, tag="SetLabelLimits"):
+    """Replace the concurrency limits per label, such as `gpu=a100`, across all its nodes."""
+
+    limits: dict[str, int]
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Replace all label limits."""
+        if any(limit < 0 for limit in self.limits.values()):
+            return refuse("invalid", "must be 0 or more", "limits")
+        state.label_limits.clear()
+        for label in sorted(self.limits):
+            state.label_limits[label] = self.limits[label]
+        return Outcome(dict(self.limits))
+
+
+class PauseCluster(Command, frozen=True, kw_only=True, tag="PauseCluster"):
+    """Pause or resume the cluster. While paused, due runs are skipped as `cluster_paused`."""
+
+    paused: bool
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Pause or resume the cluster. Pausing skips runs that are scheduled but not yet claimed."""
+        state.paused = self.paused
+        if not self.paused:
+            return Outcome(False)
+        waiting = [
+            run for run in state.open_runs.values() if gates_of(run).cluster_pause == "stops"
+        ]
+        return Outcome(True, rows=tuple(skip_pending(state, waiting, Reason.CLUSTER_PAUSED, self)))
+
+
+class InitCluster(Command, frozen=True, kw_only=True, tag="InitCluster"):
+    """Set the cluster ID and session key. Only the first such command takes effect."""
+
+    cluster_id: str
+    session_key: bytes
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Set the cluster ID and session key, unless they are already set."""
+        if not state.cluster_id:
+            state.cluster_id = self.cluster_id
+            state.session_key = self.session_key
+        return Outcome(state.cluster_id)

@@ -1,0 +1,149 @@
+"""The subset of the replicated state that a member sends to a worker.
+
+The worker rebuilds it into a `ClusterState`, which its agent reads like a member's. It contains
+only the worker, its runs and what those need.
+"""
+
+from collections.abc import Callable, Iterable
+
+from croncord.domain.model import Job, Node
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Run
+from croncord.protocol.ports import LogKey
+from croncord.protocol.worker import Orders
+from croncord.state.runs.concurrency import running_beside
+from croncord.state.runs.reconnecting import lost_attempt
+from croncord.state.state import ClusterState
+from croncord.state.workflows.upstream_runs import cause_chain, upstream_ids
+
+
+def is_worker(node: Node) -> bool:
+    """Check whether a node is a worker, which has no state copy, logs or address."""
+    return node.role == "worker"
+
+
+def was_given_to_worker(run: Run, node: Node) -> bool:
+    """Check whether a member got this run while it was a worker, so has no copy of the logs."""
+    return not is_worker(node) and bool(run.replicas) and node.name not in run.replicas
+
+
+def members_of(state: ClusterState) -> tuple[str, ...]:
+    """Return the names of the members, which store the state and logs."""
+    return tuple(node.name for node in state.nodes.values() if not is_worker(node))
+
+
+def addresses_of(state: ClusterState) -> dict[str, str]:
+    """Return the members' HTTP addresses by name, for workers to connect to."""
+    nodes = (state.nodes[name] for name in members_of(state))
+    return {node.name: node.http for node in nodes if not node.joining}
+
+
+class OrderTracker:
+    """Tracks what was sent to one connected worker and computes its updates."""
+
+    def __init__(
+        self, name: str, in_hand: Iterable[LogKey], row: Callable[[str], Run | None]
+    ) -> None:
+        """`in_hand` are the worker's active attempts. `row` looks up a run in the run history."""
+        self._name = name
+        self._active_attempts = set(in_hand)
+        self._find_run = row
+        self._last_sent: tuple[object, ...] = ()
+        self._jobs: set[tuple[str, int]] = set()
+        """Definitions that the worker has, by id and version."""
+        self._absent: set[str] = set()
+        """Upstream runs whose records this member did not have for the last orders."""
+        self.holds_back = False
+        """Whether one of the worker's runs is withheld because it waits for other runs."""
+
+    def news(self, state: ClusterState, members: dict[str, str]) -> Orders | None:
+        """Return new orders, or None if nothing changed. The worker must be in the state.
+
+        `members` is the result of `addresses_of`.
+        """
+        given = state.runs_of_node(self._name)
+        mine = {run.id: run for run in given if _may_be_taken(state, run)}
+        self.holds_back = len(mine) < len(given)
+        self._active_attempts |= {LogKey(run.id, run.attempt) for run in mine.values()}
+        lost = []
+        for key in sorted(
+            self._active_attempts - {LogKey(run.id, run.attempt) for run in mine.values()}
+        ):
+            if lost_attempt(state, self._name, key.run_id, key.attempt) is None:
+                self._active_attempts.discard(key)
+            elif key.run_id in state.open_runs:
+                mine[key.run_id] = state.open_runs[key.run_id]
+            else:
+                lost.append(state.lost[key.run_id])
+        runs = tuple(mine.values())
+        jobs = _definitions(state, (*runs, *lost))
+        names = sorted({name for job in jobs for name in job.spec.secrets})
+        secrets = tuple(state.secrets[name] for name in names if name in state.secrets)
+        contents = (state.nodes[self._name], state.level, runs, lost, jobs, secrets, members)
+        if contents == self._last_sent and not any(map(self._find_run, self._absent)):
+            return None
+        self._last_sent = contents
+        known, self._jobs = self._jobs, {(job.id, job.version) for job in jobs}
+        return Orders(
+            cluster_id=state.cluster_id,
+            level=state.level,
+            node=state.nodes[self._name],
+            runs=runs,
+            lost=tuple(lost),
+            jobs=tuple(job for job in jobs if (job.id, job.version) not in known),
+            before=self._earlier_runs(state, runs),
+            secrets=secrets,
+            members=members,
+        )
+
+    def _earlier_runs(self, state: ClusterState, runs: Iterable[Run]) -> tuple[Run, ...]:
+        """Return the upstream runs of the worker's runs, and the runs that caused them."""
+        found: dict[str, Run | None] = {}
+
+        def find(run_id: str) -> Run | None:
+            if run_id not in found:
+                found[run_id] = state.run(run_id) or self._find_run(run_id)
+            return found[run_id]
+
+        for run in runs:
+            for run_id in upstream_ids(run):
+                find(run_id)
+            cause_chain(run, find)
+        self._absent = {run_id for run_id, run in found.items() if run is None}
+        return tuple(filter(None, found.values()))
+
+
+def _may_be_taken(state: ClusterState, run: Run) -> bool:
+    """Check that a run need not be withheld: the worker cannot see the runs that block it."""
+    if run.state is not RunState.PENDING:
+        return True
+    return not (running_beside(state, run) or state.lock_blocker(run.id, run.locks))
+
+
+def _definitions(state: ClusterState, runs: Iterable[Run]) -> list[Job]:
+    """Return the job versions of the runs, or the current one if theirs is not retained."""
+    wanted = sorted({(run.job_id, run.job_version) for run in runs})
+    found = (state.job_version(*job) or state.jobs.get(job[0]) for job in wanted)
+    return [job for job in found if job is not None]
+
+
+def state_of(orders: Orders, before: ClusterState) -> ClusterState:
+    """Build a worker's state from its orders. `before` supplies the definitions sent earlier."""
+    state = ClusterState()
+    state.cluster_id, state.level = orders.cluster_id, orders.level
+    state.nodes[orders.node.name] = orders.node
+    needed = {run.job_id for run in (*orders.runs, *orders.lost)}
+    for job_id in needed & before.versions.keys():
+        state.versions[job_id] = before.versions[job_id]
+    for job in orders.jobs:
+        others = (each for each in state.versions.get(job.id, ()) if each.version != job.version)
+        state.versions[job.id] = (*others, job)
+    for job_id, versions in state.versions.items():
+        state.jobs[job_id] = versions[-1]
+    for run in orders.runs:
+        state.put_run(run)
+    for run in orders.lost:
+        state.lost[run.id] = run
+    for secret in orders.secrets:
+        state.secrets[secret.name] = secret
+    return state

@@ -1,0 +1,334 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Heartbeat monitoring: the pings with which external jobs report their runs.
+
+Below feature level 4, a ping is a `ReportRun`.
+"""
+
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Final, Literal, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from croncord.domain.auth.credentials import JobAddress
+from croncord.domain.model import Instant, Job
+from croncord.domain.notifications.alert_rules import with_alert
+from croncord.domain.notifications.model import Watch
+from croncord.domain.notifications.routing import kinds_of
+from croncord.domain.runs.external import (
+    MESSAGE_CHARACTERS_MAX,
+    REPEAT_WINDOW,
+    RUNS_MAX,
+    ActiveRun,
+    EndedRun,
+    ExternalRuns,
+)
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.record import Run, run_id
+from croncord.state.command import Command, LeaderCommand, Part
+from croncord.state.notifications.alerts import Deadline, notify_overdue, store_watch
+from croncord.state.runs.approval_rules import as_requested
+from croncord.state.runs.endings import end_run
+from croncord.state.runs.starting import new_run
+from croncord.state.state import ClusterState, Outcome, refuse
+from croncord.state.webhooks import use_job_address
+
+_EXCERPT_LINES: Final = 10
+_EXCERPT_CHARACTERS: Final = 2000
+
+
+class PingUrl(NamedTuple):
+    """A ping URL and its job."""
+
+    job: Job
+    address: JobAddress
+
+
+def find_ping_url(state: ClusterState, job_id: str, address_id: str) -> PingUrl | None:
+    """Return a ping URL, or None if it was revoked or its job was deleted."""
+    job = state.jobs.get(job_id)
+    address = next((it for it in state.addresses.get(job_id, ()) if it.id == address_id), None)
+    return None if job is None or address is None else PingUrl(job, address)
+
+
+PingEvent = Literal["start", "log", "success", "failure"]
+
+
+class RecordPing(Command, frozen=True, kw_only=True, tag="RecordPing"):
+    """Record a request to a ping URL."""
+
+    needs_level = 4
+
+    job_id: str
+    address_id: str
+    event: PingEvent
+    exit_code: int | None = None
+    rid: str = ""
+    """Digest of the ID that the client gave the run."""
+    text: str = ""
+    """The end of the request body."""
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Record a ping. The value is the run record, if the ping ended a run."""
+        url = find_ping_url(state, self.job_id, self.address_id)
+        if url is None:
+            return refuse("not_found", "the ping URL was revoked")
+        tracker, row = _Tracker(state, url, self), None
+        if self.event == "start":
+            tracker.start(self)
+        elif self.event == "log":
+            tracker.log(self)
+        else:
+            row = tracker.end(self)
+        tracker.save()
+        use_job_address(state, url.job.id, url.address.id, used_at=self.at)
+        return Outcome(row, rows=tuple(tracker.rows))
+
+
+class AttachPingLog(Command, frozen=True, kw_only=True, tag="AttachPingLog"):
+    """Add the log that a node has stored to the record of an external run."""
+
+    needs_level = 4
+
+    run: Run
+    """The whole record, with `log` and `replicas`: the state holds only the last few of a job."""
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Add a log to the record of an external run that has none."""
+        known = state.run(self.run.id)
+        row = replace(known or self.run, log=self.run.log, replicas=self.run.replicas)
+        if row.trigger is not Trigger.ELSEWHERE or row.is_open or (known and known.log.sha256):
+            return refuse("conflict", "the run is not an external run without a log")
+        if known is not None:
+            state.close_run(row)
+        return Outcome((row.id,), rows=(row,))
+
+
+class PingUrlCheck(Part, frozen=True, kw_only=True):
+    """A ping URL that has overdue runs, or that no longer exists."""
+
+    address_id: str
+    deadlines: dict[str, Instant] = msgspec.field(default_factory=dict)
+    """The missed deadlines by run ID. The leader computes them, because that needs time zones."""
+
+
+class CheckExternalRuns(LeaderCommand, frozen=True, kw_only=True, tag="CheckExternalRuns"):
+    """Send the alerts of overdue external runs, and end those that have timed out."""
+
+    needs_level = 4
+
+    checks: tuple[PingUrlCheck, ...]
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Alert on overdue runs and time them out, once each. Drop runs of revoked ping URLs."""
+        rows: list[Run] = []
+        for check in self.checks:
+            runs = state.external_runs.get(check.address_id)
+            url = None if runs is None else find_ping_url(state, runs.job_id, check.address_id)
+            if url is None:
+                state.external_runs.pop(check.address_id, None)
+                continue
+            tracker = _Tracker(state, url, self)
+            tracker.check(check.deadlines)
+            tracker.save()
+            rows += tracker.rows
+        return Outcome(rows=tuple(rows))
+
+
+class _Tracker:
+    """Applies one command to the runs of one ping URL."""
+
+    def __init__(self, state: ClusterState, url: PingUrl, command: Command) -> None:
+        self._state = state
+        self._job, self._address = url
+        self._command = command
+        self._runs = state.external_runs.get(url.address.id, ExternalRuns(job_id=url.job.id))
+        self.rows: list[Run] = []
+        """The run records that became final."""
+
+    def save(self) -> None:
+        """Write the changes to the state."""
+        self._state.external_runs[self._address.id] = self._runs
+        begun_at = self._runs.active[-1].started_at if self._runs.active else None
+        use_job_address(self._state, self._job.id, self._address.id, begun_at=begun_at)
+
+    def start(self, ping: RecordPing) -> None:
+        """Begin a run. Earlier runs stay active until their own result or timeout."""
+        same = self._runs.active_run(ping.rid)
+        if ping.rid and same is not None and ping.at - same.started_at < REPEAT_WINDOW:
+            return
+        run = self._new(ping.rid, ping.at)
+        run = replace(run, messages=_with_message(run.messages, ping.text))
+        self._runs = replace(self._runs, active=(*self._runs.active, run))
+        if len(self._runs.active) > RUNS_MAX:
+            detail = f"no result was reported before {RUNS_MAX} newer runs of this ping URL started"
+            self._time_out(self._runs.active[0], detail)
+
+    def log(self, ping: RecordPing) -> None:
+        """Keep a message for the log of its run."""
+        messages = _with_message(self._runs.messages_of(ping.rid), ping.text)
+        if run := self._runs.active_run(ping.rid):
+            self._update(replace(run, messages=messages))
+        else:
+            self._runs = replace(self._runs, messages=messages)
+
+    def end(self, ping: RecordPing) -> Run | None:
+        """Record a result. Return its run record, or None for a duplicate."""
+        result = RunState.SUCCEEDED if ping.event == "success" else RunState.FAILED
+        before = next((it for it in self._runs.ended if it.rid == ping.rid), None)
+        if run := self._runs.active_run(ping.rid):
+            row = self._record(run, result)
+        elif before is not None and before.state is RunState.TIMED_OUT:
+            run = self._new(ping.rid, ping.at)
+            row = replace(
+                self._record(run, result),
+                started_at=min(before.started_at or ping.at, ping.at),
+                detail="this result was reported after the run had timed out",
+                fire_dependents=result is RunState.SUCCEEDED,  # the timeout ran the handlers
+            )
+        elif ping.rid and before and before.state is result and _is_recent(before, ping.at):
+            return None
+        else:
+            # The ping URL's `begun_at` is the only record of a start reported below feature level
+            # 4.
+            begun_at = None if ping.rid or self._runs.active else self._address.begun_at
+            run = self._new(ping.rid, min(begun_at or ping.at, ping.at))
+            row = replace(self._record(run, result), started_at=begun_at and run.started_at)
+        row = replace(row, exit_code=ping.exit_code, excerpt=_excerpt(run.messages + ping.text))
+        self._finish(run, row)
+        return row
+
+    def check(self, deadlines: Mapping[str, datetime]) -> None:
+        """Send the alerts that are due, and end the runs that have timed out."""
+        spec, at = self._job.spec, self._command.at
+        for before in self._runs.active:
+            run = before
+            if run.needs_too_long_alert(spec, at):
+                self._alert(run, None)
+                run = replace(run, alerted_too_long=True)
+            if run.id in deadlines and not run.alerted_deadline:
+                self._alert(run, Deadline(run_id=run.id, at=deadlines[run.id]))
+                run = replace(run, alerted_deadline=True)
+            if run.is_timed_out(spec, at):
+                self._time_out(run, "the external job reported its start, but no result")
+            elif run is not before:
+                self._update(run)
+
+    def _new(self, rid: str, at: datetime) -> ActiveRun:
+        key = f"elsewhere:{self._address.id}:{self._runs.count}"
+        run = ActiveRun(
+            id=run_id(self._job.id, at, key), rid=rid, started_at=at, messages=self._runs.messages
+        )
+        self._runs = replace(self._runs, count=self._runs.count + 1, messages="")
+        return run
+
+    def _update(self, run: ActiveRun) -> None:
+        active = tuple(run if it.id == run.id else it for it in self._runs.active)
+        self._runs = replace(self._runs, active=active)
+
+    def _record(self, run: ActiveRun, state: RunState) -> Run:
+        command = self._command
+        started_at = min(run.started_at, command.at)
+        row = new_run(
+            self._job, command, run_id=run.id, nominal_time=started_at, trigger=Trigger.ELSEWHERE
+        )
+        return replace(
+            as_requested(self._state, row, self._address.created_by),
+            state=state,
+            by=f"address:{self._address.name}",
+            locks=(),
+            due_at=started_at,
+            started_at=started_at,
+            finished_at=command.at,
+            ended_by=command.by,
+        )
+
+    def _alert(self, run: ActiveRun, deadline: Deadline | None) -> None:
+        state, job = self._state, self._job
+        row = self._record(run, RunState.RUNNING)
+        notify_overdue(state, job, self._command.at, row, deadline)
+        watch = state.watches.get(job.id, Watch())
+        wanted = kinds_of(job, state.notify_rule)
+        alerted = with_alert(watch, "", "too_long", due=row.nominal_time, wanted=wanted)
+        store_watch(state, job.id, watch, alerted)
+
+    def _time_out(self, run: ActiveRun, detail: str) -> None:
+        row = self._record(run, RunState.TIMED_OUT)
+        excerpt = _excerpt(run.messages)
+        self._finish(run, replace(row, reason=Reason.TIMEOUT, detail=detail, excerpt=excerpt))
+
+    def _finish(self, run: ActiveRun, row: Run) -> None:
+        at = self._command.at
+        ended = (
+            *(it for it in self._runs.ended if it.rid != run.rid),
+            EndedRun(rid=run.rid, state=row.state, started_at=row.started_at, ended_at=at),
+        )
+        awaited = [it for it in ended if it.state is RunState.TIMED_OUT or _is_recent(it, at)]
+        active = tuple(it for it in self._runs.active if it.id != run.id)
+        self._runs = replace(self._runs, active=active, ended=tuple(awaited[-RUNS_MAX:]))
+        if run.alerted_deadline:  # `end_run` must not await the same deadline again
+            watch = self._state.watches.get(self._job.id, Watch())
+            reported = replace(watch, deadlines=watch.deadlines | {run.id: True})
+            store_watch(self._state, self._job.id, watch, reported)
+        self.rows += end_run(self._state, row, self._command)
+
+
+def _is_recent(run: EndedRun, at: datetime) -> bool:
+    return at - run.ended_at < REPEAT_WINDOW
+
+
+def _with_message(messages: str, text: str) -> str:
+    """Append a message as whole lines, and keep the end."""
+    line_end = "\n" if text and not text.endswith("\n") else ""
+    return (messages + text + line_end)[-MESSAGE_CHARACTERS_MAX:]
+
+
+def _excerpt(text: str) -> str:
+    return "\n".join(text.splitlines()[-_EXCERPT_LINES:])[-_EXCERPT_CHARACTERS:]
+
+
+class ReportRun(Command, frozen=True, kw_only=True, tag="ReportRun"):
+    """Report the start or result of an external job."""
+
+    needs_level = 2
+
+    job_id: str
+    address_id: str
+    event: Literal["start", "success", "failure"]
+    exit_code: int | None = None
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Record a ping below feature level 4, where only the last start is remembered."""
+        url = find_ping_url(state, self.job_id, self.address_id)
+        if url is None:
+            return refuse(
+                "not_found", "the ping URL was revoked", before="the address was withdrawn"
+            )
+        job, address = url
+        at, is_start = self.at, self.event == "start"
+        use_job_address(state, job.id, address.id, used_at=at, begun_at=at if is_start else None)
+        if is_start:
+            return Outcome()
+        begun_at = min(address.begun_at or at, at)
+        run = new_run(
+            job,
+            self,
+            run_id=run_id(job.id, begun_at, f"elsewhere:{address.id}"),
+            nominal_time=begun_at,
+            trigger=Trigger.ELSEWHERE,
+        )
+        if state.has_row(job.id, run.id):
+            return Outcome()
+        row = replace(
+            as_requested(state, run, address.created_by),
+            state=RunState.SUCCEEDED if self.event == "success" else RunState.FAILED,
+            by=self.by,
+            locks=(),
+            due_at=begun_at,
+            started_at=address.begun_at and begun_at,
+            finished_at=at,
+            ended_by=self.by,
+            exit_code=self.exit_code,
+        )
+        return Outcome(row, rows=tuple(end_run(state, row, self)))

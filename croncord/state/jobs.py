@@ -1,0 +1,283 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Saving, pausing and deleting jobs."""
+
+from collections.abc import Collection
+from typing import Annotated
+
+import msgspec
+
+from croncord.domain.feature_level import reworded, since
+from croncord.domain.model import Instant, Job, JobRights, JobSpec, join_names
+from croncord.domain.runs.lifecycle import Reason
+from croncord.domain.runs.record import Kill
+from croncord.state.cluster.reservations import unassign_refused
+from croncord.state.command import Command
+from croncord.state.notifications.alerts import reset_alerts, unknown_channel
+from croncord.state.runs.endings import set_paused, skip_pending, skip_when_paused
+from croncord.state.runs.reconnecting import may_still_run
+from croncord.state.state import ClusterState, Outcome, refuse
+from croncord.state.workflows.dependents import circle
+
+TIMING_FIELDS = ("schedule", "timezone", "dst", "start_at", "end_at")
+
+
+class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
+    """Create a job or replace its definition.
+
+    `expect_version` 0 means that the job must not exist; None accepts any version.
+    """
+
+    job_id: str
+    spec: JobSpec
+    next_due: Instant | None
+    expect_version: int | None = None
+    must_exist: bool = False
+    """Do not create the job, which may have been deleted since the read."""
+    decided_until: Annotated[Instant | None, since(3)] = None
+    """The job's `decided_until` when `next_due` was computed."""
+    needs_own_user: Annotated[bool, since(4)] = False
+    foreign_tags: Annotated[tuple[str, ...], since(4)] = ()
+    """See `JobRights`."""
+    resumes: Annotated[tuple[str, ...], since(4)] = ()
+    """Names of upstream jobs whose suspended dependencies count again."""
+    keeps_downstream: Annotated[tuple[str, ...] | None, since(4)] = None
+    """If set, the dependencies on this job are suspended, except in the jobs with these IDs."""
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Create or replace a job. Its timing cannot change while a due run is undecided."""
+        old = state.jobs.get(self.job_id)
+        if old is None and self.must_exist:
+            return refuse(
+                "not_found", "the job no longer exists", before="the job was deleted meanwhile"
+            )
+        retimed = old is None or timing(old.spec) != timing(self.spec)
+        if refusal := _check_names(state, self, old):
+            return refusal
+        if self.expect_version is not None:
+            version = old.version if old else 0
+            if version != self.expect_version:
+                return refuse(
+                    "version",
+                    f"the job is at version {version}, but your change is based on version {self.expect_version}",
+                    before=f"the job is at version {version}, the change was made to {self.expect_version}",
+                )
+        if old is not None and retimed and _is_behind(old, self):
+            return refuse(
+                "behind",
+                "the job cannot be changed while the scheduler is processing a run that is due; try again in a moment",
+                before="ticks of this moment are still being decided; try again",
+            )
+        job = Job(
+            id=self.job_id,
+            version=old.version + 1 if old else 1,
+            spec=self.spec,
+            created_at=old.created_at if old else self.at,
+            updated_at=self.at,
+            updated_by=self.by,
+            anchor=self.at if old is None or retimed else old.anchor,
+            next_due=self.next_due if old is None or retimed else old.next_due,
+            decided_until=old.decided_until if old else None,
+            failures=old.failures if old else 0,
+            paused_at=old.paused_at if old else None,
+            paused_by=old.paused_by if old else "",
+            set_back=old.set_back if old else None,
+            rights=_rights(old, self),
+        )
+        if job.spec.paused != (old is not None and old.spec.paused):
+            job = set_paused(job, self, paused=job.spec.paused, by=self.by)
+        state.put_job(job)
+        state.put_version(job)
+        reset_alerts(state, job, old, self.at)
+        if old is not None and old.trusted_tags != job.trusted_tags:
+            unassign_refused(state, state.runs_of_job(job.id))
+        if old is not None and old.name != job.name:
+            _rename_in_dependents(state, old.name, job.name, self)
+        if self.keeps_downstream is not None:
+            downstream = {each.id for each in state.jobs_after(job.name)}
+            _suspend(state, job, downstream.difference(self.keeps_downstream))
+        return Outcome(job, rows=tuple(skip_when_paused(state, job, self)))
+
+
+def _rights(old: Job | None, command: PutJob) -> JobRights:
+    """Return the saved job's rights. A suspension outlasts a save that was prepared before it."""
+    kept = {entry.job for entry in command.spec.after}.difference(command.resumes)
+    return JobRights(
+        needs_own_user=command.needs_own_user,
+        foreign_tags=command.foreign_tags,
+        suspended=tuple(name for name in old.rights.suspended if name in kept) if old else (),
+    )
+
+
+def _suspend(state: ClusterState, upstream: Job, job_ids: Collection[str]) -> None:
+    """Suspend the dependency of these jobs on the upstream job."""
+    for job in state.jobs_after(upstream.name):
+        if job.id in job_ids:
+            state.put_job(_with_suspended(job, {*job.rights.suspended, upstream.name}))
+
+
+def _with_suspended(job: Job, names: Collection[str]) -> Job:
+    rights = msgspec.structs.replace(job.rights, suspended=tuple(sorted(names)))
+    return msgspec.structs.replace(job, rights=rights)
+
+
+def _rename_in_dependents(state: ClusterState, old: str, new: str, command: PutJob) -> None:
+    """Save a new version of each job that depends on a renamed job."""
+    for job in state.jobs_after(old, with_suspended=True):
+        after = tuple(
+            msgspec.structs.replace(entry, job=new) if entry.job == old else entry
+            for entry in job.spec.after
+        )
+        changed = msgspec.structs.replace(
+            _with_suspended(job, {new if name == old else name for name in job.rights.suspended}),
+            spec=msgspec.structs.replace(job.spec, after=after),
+            version=job.version + 1,
+            updated_at=command.at,
+            updated_by=command.by,
+        )
+        state.put_job(changed)
+        state.put_version(changed)
+
+
+def _is_behind(old: Job, command: PutJob) -> bool:
+    """Check whether a due time is undecided, or one decided early would become due again."""
+    if old.next_due is not None and old.next_due <= command.at:
+        return True
+    decided, due = old.decided_until, command.next_due
+    if decided is None:
+        return False
+    if command.decided_until is not None and decided < command.decided_until:
+        return True  # the clock has been set back, so those times will recur
+    return due is not None and due <= decided
+
+
+def _check_names(state: ClusterState, command: PutJob, old: Job | None) -> Outcome | None:
+    """Reject name conflicts, references to missing objects and dependency cycles."""
+    spec = command.spec
+    taken = state.job_named(spec.name)
+    if taken is not None and taken.id != command.job_id:
+        return refuse(
+            "conflict",
+            f"job {spec.name!r} already exists",
+            "name",
+            before=f"a job named {spec.name!r} exists already",
+        )
+    if unknown := _unknown_name(state, spec):
+        return refuse("invalid", unknown[1], unknown[0])
+    if error := secret_reference_error(state, spec):
+        return refuse("invalid", error, "secrets")
+    former = old.name if old is not None and state.level >= 4 else ""
+    if found := circle(state, command.job_id, spec, former):
+        return refuse(
+            "invalid",
+            f"would create a dependency cycle: {' after '.join(found)}",
+            "after",
+            before=f"jobs would wait for each other: {' after '.join(found)}",
+        )
+    is_renamed = old is not None and old.name != spec.name
+    if old is not None and is_renamed and state.level < 4 and (jobs := _dependents(state, old)):
+        return refuse("conflict", f"{jobs}; change them before its name")
+    return None
+
+
+def _unknown_name(state: ClusterState, spec: JobSpec) -> tuple[str, str] | None:
+    """Return the field that refers to a missing object, and the error message."""
+    if name := next((name for name in spec.calendars if name not in state.calendars), None):
+        return "calendars", f"no calendar is named {name!r}"
+    if name := unknown_channel(state, spec.notify.channels):
+        return "notify.channels", f"no channel is named {name!r}"
+    return None
+
+
+def secret_reference_error(state: ClusterState, spec: JobSpec) -> str:
+    """Return the error message for a job's secret references; empty if they are valid."""
+    for name in spec.secrets:
+        secret = state.secrets.get(name)
+        if secret is None:
+            return f"no secret is named {name!r}"
+        if not secret.is_for(spec.tags):
+            return f"{name} is only for jobs with the tags {', '.join(secret.tags)}"
+    return ""
+
+
+def _dependents(state: ClusterState, job: Job, ignored_ids: Collection[str] = ()) -> str:
+    """Return a clause that names the job's downstream jobs; empty if it has none."""
+    names = [each.name for each in state.jobs_after(job.name) if each.id not in ignored_ids]
+    if not names:
+        return ""
+    s = "s" if len(names) == 1 else ""
+    verb = reworded(state.level, f"depend{s} on", before=f"run{s} after")
+    return f"{join_names(names)} {verb} {job.name!r}"
+
+
+def timing(spec: JobSpec) -> tuple[object, ...]:
+    """Return the fields that determine a job's scheduled times."""
+    return tuple(getattr(spec, field) for field in TIMING_FIELDS)
+
+
+class PauseJob(Command, frozen=True, kw_only=True, tag="PauseJob"):
+    """Pause or resume a job. While it is paused, its scheduled runs are recorded as skipped."""
+
+    job_id: str
+    paused: bool
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Pause or resume a job. Pausing skips runs that are scheduled but not yet claimed."""
+        job = state.jobs.get(self.job_id)
+        if job is None:
+            return refuse("not_found", "no such job")
+        if job.spec.paused != self.paused:
+            was, job = job, set_paused(job, self, paused=self.paused, by=self.by)
+            state.put_job(job)
+            reset_alerts(state, job, was, self.at)
+        return Outcome(job, rows=tuple(skip_when_paused(state, job, self)))
+
+
+class DeleteJob(Command, frozen=True, kw_only=True, tag="DeleteJob"):
+    """Delete a job and skip its queued runs. With `kill`, also kill its running ones."""
+
+    job_id: str
+    kill: bool = False
+    expect_version: int | None = None
+    suspends: Annotated[tuple[str, ...], since(4)] = ()
+    """IDs of downstream jobs whose dependencies are suspended instead of preventing the deletion."""
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Delete a job and skip its queued runs."""
+        job = state.jobs.get(self.job_id)
+        if job is None:
+            return refuse("not_found", "no such job")
+        if self.expect_version is not None and job.version != self.expect_version:
+            return refuse("version", f"the job is at version {job.version}")
+        suspends = frozenset(self.suspends)
+        if jobs := _dependents(state, job, suspends):
+            return refuse(
+                "conflict",
+                f"{jobs}; edit or delete the downstream jobs first",
+                before=f"{jobs}; change or delete them first",
+            )
+        if job.next_due is not None and job.next_due <= self.at:
+            return refuse(
+                "behind",
+                "the job cannot be changed while the scheduler is processing a run that is due; try again in a moment",
+                before="ticks that were due are still being decided; try again",
+            )
+        rows = skip_pending(state, state.runs_of_job(job.id), Reason.DELETED, self)
+        if self.kill:
+            kill = Kill(
+                requested_at=self.at,
+                by=self.by,
+                grace_seconds=job.spec.kill_grace_seconds,
+                reason=Reason.DELETED,
+            )
+            for run in state.runs_of_job(job.id):
+                if run.kill is None:
+                    state.put_run(msgspec.structs.replace(run, kill=kill))
+            lost = [run for run in state.lost.values() if run.job_id == job.id and run.kill is None]
+            for run in lost:
+                if may_still_run(state, run.id) is not None:
+                    rows.append(msgspec.structs.replace(run, kill=kill))
+                    state.close_run(rows[-1])
+        _suspend(state, job, suspends)
+        state.remove_job(job)
+        state.addresses.pop(job.id, None)
+        return Outcome(job, rows=tuple(rows))

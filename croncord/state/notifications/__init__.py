@@ -1,0 +1,1 @@
+"""Alerts, channels and deliveries."""

@@ -1,0 +1,109 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Time-based alerts, which the leader raises."""
+
+from typing import Annotated
+
+import msgspec
+
+from croncord.domain.feature_level import since
+from croncord.domain.notifications.model import Watch
+from croncord.domain.notifications.routing import (
+    is_overdue,
+    needs_deadline_alert,
+    takes_too_long,
+    with_long_run,
+    with_too_long_alert,
+)
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Run
+from croncord.state.command import LeaderCommand
+from croncord.state.notifications.alerts import (
+    Deadline,
+    MissedDeadline,
+    UnusualRun,
+    notify_overdue,
+    notify_unusual_run,
+    settle_deadline,
+    store_watch,
+)
+from croncord.state.notifications.delay_alert import end_delay_alert
+from croncord.state.notifications.deliveries import ERROR_CHARACTERS
+from croncord.state.state import ClusterState, Outcome
+
+_UNUSUAL_STATES = frozenset({RunState.RUNNING, RunState.SUCCEEDED})
+
+
+class RaiseAlarms(LeaderCommand, frozen=True, kw_only=True, tag="RaiseAlarms"):
+    """Raise time-based alerts. Entries whose condition no longer holds are ignored."""
+
+    late: tuple[str, ...] = ()
+    """IDs of jobs that have not succeeded within their expected interval."""
+    too_long: tuple[str, ...] = ()
+    """IDs of runs that exceed their job's duration threshold."""
+    deadlines: Annotated[tuple[Deadline, ...], since(2)] = ()
+    """Deadlines that active runs have missed or will probably miss."""
+    unusual: Annotated[tuple[UnusualRun, ...], since(2)] = ()
+    missed_deadlines: Annotated[tuple[MissedDeadline, ...], since(4)] = ()
+    ends_delay_alert: Annotated[bool, since(4)] = False
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Raise the alerts that are new and still apply; the value is their job and run IDs."""
+        if self.ends_delay_alert:
+            end_delay_alert(state, self.at)
+        alerted: list[str] = []
+        for job_id in self.late:
+            job, watch = state.jobs.get(job_id), state.watches.get(job_id)
+            if job is None or watch is None or not is_overdue(job, watch, self.at):
+                continue
+            notify_overdue(state, job, self.at, None)
+            store_watch(state, job_id, watch, msgspec.structs.replace(watch, is_late=True))
+            alerted.append(job_id)
+        for open_id in self.too_long:
+            run = state.open_runs.get(open_id)
+            job = state.jobs.get(run.job_id) if run is not None else None
+            if run is None or job is None:
+                continue
+            watch = state.watches.get(job.id, Watch())
+            if not takes_too_long(job, run, watch, self.at):
+                continue
+            notify_overdue(state, job, self.at, run)
+            store_watch(state, job.id, watch, with_long_run(job, run, watch))
+            alerted.append(open_id)
+        for deadline in self.deadlines:
+            run = state.open_runs.get(deadline.run_id)
+            job = state.jobs.get(run.job_id) if run is not None else None
+            if run is None or job is None:
+                continue
+            watch = state.watches.get(job.id, Watch())
+            if not needs_deadline_alert(run.id, deadline.at, watch, self.at):
+                continue
+            notify_overdue(state, job, self.at, run, deadline)
+            passed = {run.id: self.at >= deadline.at}
+            watched = msgspec.structs.replace(watch, deadlines=watch.deadlines | passed)
+            store_watch(state, job.id, watch, with_too_long_alert(job, run, watched))
+            alerted.append(run.id)
+        alerted += [
+            it.job_id for it in self.missed_deadlines if settle_deadline(state, it, self.at)
+        ]
+        rows = [
+            marked
+            for found in self.unusual
+            if (marked := _mark_unusual(state, found, self)) is not None
+        ]
+        ended = tuple(row for row in rows if not row.is_open)
+        return Outcome((*alerted, *(row.id for row in rows)), rows=ended)
+
+
+def _mark_unusual(state: ClusterState, found: UnusualRun, command: RaiseAlarms) -> Run | None:
+    """Record an anomaly on a run and send a notification, once per run."""
+    run = state.run(found.run_id)
+    job = state.jobs.get(run.job_id) if run is not None else None
+    if run is None or job is None or run.unusual or run.state not in _UNUSUAL_STATES:
+        return None
+    marked = msgspec.structs.replace(run, unusual=found.text[:ERROR_CHARACTERS])
+    if marked.is_open:
+        state.put_run(marked)
+    else:
+        state.close_run(marked)
+    notify_unusual_run(state, job, marked, command.at)
+    return marked

@@ -1,0 +1,353 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Queues notifications for finished runs, missed deadlines and other alerts.
+
+The rules of `croncord.domain.notifications.routing` are applied in the same command that finalizes
+the run record, so a leader change cannot lose or duplicate a notification.
+"""
+
+from collections.abc import Iterable
+from datetime import datetime
+from itertools import chain, count
+
+import msgspec
+
+from croncord.domain.feature_level import reworded
+from croncord.domain.model import Instant, Job
+from croncord.domain.notifications.alert_rules import judge_run, with_alert, without_removed_nodes
+from croncord.domain.notifications.model import Delivery, Kind, Notice, Watch
+from croncord.domain.notifications.routing import (
+    channels_of,
+    judge,
+    kinds_of,
+    watch_after_job_change,
+)
+from croncord.domain.runs.approval_text import input_lines
+from croncord.domain.runs.gates import gates_of, source_of
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.placement import overlap_scope
+from croncord.domain.runs.record import Run, run_id
+from croncord.state.command import Part
+from croncord.state.notifications.deadlines import unmet_after
+from croncord.state.state import ClusterState
+
+PENDING_MAX = 5000
+"""Maximum queued deliveries. Beyond it, the oldest is dropped."""
+FINISHED_KEPT = 500
+EXCERPT_CHARACTERS = 1000
+_DETAIL_CHARACTERS = 500
+_INPUT_CHARACTERS = 80
+_INPUTS_MAX = 40
+_EMPTY_WATCH = Watch()
+
+
+def notify_run_finished(state: ClusterState, row: Run, at: datetime) -> None:
+    """Update the job's alert state and queue the notifications for a finished run."""
+    job = state.jobs.get(row.job_id)
+    if job is None:
+        return
+    before = state.watches.get(job.id, _EMPTY_WATCH)
+    wanted = kinds_of(job, state.notify_rule)
+    if state.level >= 4:
+        for job_id, unmet in unmet_after(state, job, row):
+            watch = state.watches.get(job_id, _EMPTY_WATCH)
+            store_watch(state, job_id, watch, msgspec.structs.replace(watch, unmet=unmet))
+        before = state.watches.get(job.id, _EMPTY_WATCH)
+        others = chain(state.recent.get(job.id, ()), _blocking_runs(state, job, row))
+        current = without_removed_nodes(before, state.nodes, wanted)
+        judged = judge_run(row, current, job, wanted=wanted, others=others, at=at)
+    else:
+        judged = judge(row, before, job, state.notify_rule)
+    store_watch(state, job.id, before, judged.watch)
+    for kind in judged.kinds:
+        notice = _run_notice(row, job, at, kind=kind)
+        if kind in ("recovery", "success") and state.level >= 2:
+            still = sum(trouble in wanted for trouble in judged.watch.trouble.values())
+            notice = msgspec.structs.replace(
+                notice, still=still, leaves_alert_open=judged.leaves_alert_open
+            )
+        if kind == "missed" and state.level >= 4:
+            # The upstream job may belong to a team that this job's channels are not for.
+            detail = "" if notice.detail.startswith(f"run {row.upstream} of ") else notice.detail
+            notice = msgspec.structs.replace(notice, source=str(source_of(row)), detail=detail)
+            _notify_dropped(state, job, notice, at, may_merge=bool(before.trouble))
+        else:
+            notify_job(state, job, notice, at)
+
+
+def _blocking_runs(state: ClusterState, job: Job, row: Run) -> list[Run]:
+    """Return the active runs because of which a run may have been skipped."""
+    if row.state is not RunState.SKIPPED or gates_of(row).skip_alert != "persistent":
+        return []
+    return state.runs_of_job(job.id, overlap_scope(job.spec.target, row.target))
+
+
+def _notify_dropped(
+    state: ClusterState, job: Job, notice: Notice, at: datetime, *, may_merge: bool
+) -> None:
+    """Queue a `missed` notification, or merge it into an unsent one.
+
+    Only notifications with the same minute and cause are merged. The first one after a recovery is
+    never merged, so that it arrives after the recovery.
+    """
+    minute = at.replace(second=0, microsecond=0)
+    cause = f"missed:{notice.source}:{notice.state}:{notice.reason}"
+    for channel in channels_of(job, state.notify_rule):
+        if channel not in state.channels:
+            continue
+        last = None
+        for number in count():
+            key = run_id(job.id, minute, f"{cause}:{number}", channel)
+            if key not in state.deliveries and key not in state.delivered:
+                break
+            last = state.deliveries.get(key)
+        if may_merge and last is not None and last.tries == 0:
+            grown = msgspec.structs.replace(last.notice, more=last.notice.more + 1)
+            state.deliveries[last.id] = msgspec.structs.replace(last, notice=grown)
+        else:
+            post(state, key, channel, notice, at)
+
+
+def _run_notice(row: Run, job: Job, at: datetime, *, kind: Kind) -> Notice:
+    return Notice(
+        kind=kind,
+        at=at,
+        job_id=job.id,
+        job=job.name,
+        run_id=row.id,
+        state=str(row.state),
+        reason=str(row.reason or ""),
+        node=row.node or "",
+        attempt=row.attempt,
+        nominal_time=row.nominal_time,
+        exit_code=row.exit_code,
+        signal=row.signal,
+        failures=job.failures,
+        detail=row.detail[:_DETAIL_CHARACTERS],
+        excerpt=row.excerpt[-EXCERPT_CHARACTERS:],
+    )
+
+
+class Deadline(Part, frozen=True, kw_only=True):
+    """The deadline of an active run."""
+
+    run_id: str
+    at: Instant
+    detail: str = ""
+    """For an early warning: why the deadline will probably be missed."""
+
+
+def notify_overdue(
+    state: ClusterState, job: Job, at: datetime, run: Run | None, deadline: Deadline | None = None
+) -> None:
+    """Queue an alert for a slow run or its deadline or, without `run`, for a late job."""
+    if run is not None:
+        notice = _run_notice(run, job, at, kind="too_long")
+        if deadline is not None:
+            detail = deadline.detail[:_DETAIL_CHARACTERS]
+            notice = msgspec.structs.replace(notice, must_end_by=deadline.at, detail=detail)
+    else:
+        watch = state.watches.get(job.id, _EMPTY_WATCH)
+        notice = Notice(
+            kind="late",
+            at=at,
+            job_id=job.id,
+            job=job.name,
+            failures=job.failures,
+            since=watch.since,
+        )
+    if notice.kind in kinds_of(job, state.notify_rule):
+        notify_job(state, job, notice, at)
+
+
+class MissedDeadline(Part, frozen=True, kw_only=True):
+    """A deadline that passed without a success. It also settles the job's earlier deadlines."""
+
+    job_id: str
+    due: Instant
+    at: Instant
+    run_id: str = ""
+    """The run of the job, or an upstream run, that is the cause. Empty: no alert is needed."""
+    detail: str = ""
+    more: int = 0
+    """How many earlier deadlines the alert covers."""
+
+
+def settle_deadline(state: ClusterState, missed: MissedDeadline, at: datetime) -> bool:
+    """Record that a deadline has passed, and return whether that raised an alert.
+
+    Nothing changes if its cause is gone by now; the leader then checks again.
+    """
+    job, before = state.jobs.get(missed.job_id), state.watches.get(missed.job_id, _EMPTY_WATCH)
+    if job is None or not job.spec.must_end_by:
+        return False
+    settled = [it for it in before.unmet if it.due <= missed.due]
+    is_current = missed.run_id in state.open_runs or any(
+        it.run_id == missed.run_id for it in settled
+    )
+    if missed.run_id and not is_current:
+        return False
+    last = before.last_deadline
+    is_new = last is None or not missed.at <= last <= at  # a later one: the clock was set back
+    watch = msgspec.structs.replace(
+        before, unmet=before.unmet[len(settled) :], last_deadline=missed.at if is_new else last
+    )
+    is_alert = is_new and bool(missed.run_id)
+    if is_alert:
+        wanted = kinds_of(job, state.notify_rule)
+        late = (run for run in state.runs_of_job(job.id) if run.nominal_time == missed.due)
+        scopes = {overlap_scope(job.spec.target, run.target) for run in late}
+        scopes |= {it.scope for it in settled if it.due == missed.due}
+        # A skipped run never finishes. The run that blocked it clears the alert when it succeeds.
+        was_skipped = any(it.run_id == missed.run_id and it.state == "skipped" for it in settled)
+        due = None if was_skipped else missed.due
+        for scope in sorted(scopes or {""}):
+            watch = with_alert(watch, scope, "too_long", due=due, wanted=wanted)
+        if "too_long" in wanted:
+            notify_job(state, job, _deadline_notice(state, job, missed, at), at)
+    store_watch(state, job.id, before, watch)
+    return is_alert
+
+
+def _deadline_notice(state: ClusterState, job: Job, missed: MissedDeadline, at: datetime) -> Notice:
+    run = state.run(missed.run_id)
+    if run is not None and run.job_id == job.id:
+        notice = _run_notice(run, job, at, kind="too_long")
+    else:
+        notice = Notice(kind="too_long", at=at, job_id=job.id, job=job.name, failures=job.failures)
+    return msgspec.structs.replace(
+        notice,
+        nominal_time=missed.due,
+        must_end_by=missed.at,
+        detail=missed.detail[:_DETAIL_CHARACTERS],
+        more=missed.more,
+    )
+
+
+def notify_approval_needed(state: ClusterState, job: Job, run: Run, at: datetime) -> None:
+    """Queue the notification for a run that needs approval."""
+    if run.approval is None or job.spec.notify.muted:
+        return
+    until = f"{run.approval.until:%Y-%m-%d %H:%M} UTC"
+    describe = _approval_request if state.level >= 4 else _old_approval_request
+    notice = _run_notice(run, job, at, kind="approval")
+    notify_job(state, job, msgspec.structs.replace(notice, detail=describe(run, until)), at)
+
+
+def _approval_request(run: Run, until: str) -> str:
+    secrets, files = [it.name for it in run.secrets], run.given.names if run.given else {}
+    lines = input_lines(run.environment, secrets, files, _INPUT_CHARACTERS)
+    if len(lines) > _INPUTS_MAX:
+        lines[_INPUTS_MAX:] = [f"… and {len(lines) - _INPUTS_MAX} more; see the run's page"]
+    head = f"{run.by or 'An upstream job'} requested this run. The request expires at {until}."
+    return "\n".join((head, *lines))
+
+
+def _old_approval_request(run: Run, until: str) -> str:
+    """Return the text that is stored below feature level 4."""
+    inputs = [f"{name}={value}" for name, value in run.environment.items()]
+    inputs += [f"{secret.name}: a secret" for secret in run.secrets]
+    values = f" with {', '.join(inputs)}"[:_DETAIL_CHARACTERS] if inputs else ""
+    return f"{run.by or 'Somebody'} asked for it{values}; it waits until {until}."
+
+
+def notify_unusual_run(state: ClusterState, job: Job, run: Run, at: datetime) -> None:
+    """Queue an anomaly notification if the job subscribes to `too_long`."""
+    if "too_long" in kinds_of(job, state.notify_rule):
+        notice = _run_notice(run, job, at, kind="unusual")
+        notify_job(state, job, msgspec.structs.replace(notice, detail=run.unusual), at)
+
+
+def store_watch(state: ClusterState, job_id: str, before: Watch, after: Watch) -> None:
+    """Store a job's alert state if it changed. An empty state is removed."""
+    if after == before:
+        return
+    if after == _EMPTY_WATCH:
+        state.watches.pop(job_id, None)
+    else:
+        state.watches[job_id] = after
+
+
+def reset_alerts(state: ClusterState, job: Job, old: Job | None, at: datetime) -> None:
+    """Update missed-run monitoring after a job was saved, paused or resumed."""
+    before = state.watches.get(job.id, _EMPTY_WATCH)
+    resumed = old is not None and old.spec.paused and not job.spec.paused
+    store_watch(state, job.id, before, watch_after_job_change(job, before, at, resumed=resumed))
+
+
+def reset_alerts_after_restore(state: ClusterState, at: datetime) -> None:
+    """Drop queued notifications and restart the alert timers after a restore from backup."""
+    for delivery in [*state.deliveries.values()]:
+        finish(state, delivery, at, dropped="the cluster was restored from a backup")
+    for job_id, watch in [*state.watches.items()]:
+        since = at if watch.since is not None else None
+        fresh = msgspec.structs.replace(watch, since=since, long_runs=(), deadlines={}, unmet=())
+        store_watch(state, job_id, watch, fresh)
+
+
+def unknown_channel(state: ClusterState, names: Iterable[str]) -> str | None:
+    """Return the first name that is not an existing channel."""
+    return next((name for name in names if name not in state.channels), None)
+
+
+def notify_job(state: ClusterState, job: Job, notice: Notice, at: datetime) -> None:
+    """Queue a notification for each of the job's channels.
+
+    Below feature level 4, the missed runs of one minute share a delivery until its first attempt.
+    """
+    for channel in channels_of(job, state.notify_rule):
+        if channel not in state.channels:
+            continue
+        why = ":must_end_by" if notice.must_end_by else ""
+        key = f"{notice.kind}:{notice.run_id}:{notice.attempt}{why}"
+        if notice.kind == "missed":
+            shared = run_id(job.id, at.replace(second=0, microsecond=0), "missed", channel)
+            known = state.deliveries.get(shared)
+            if known is not None and known.tries == 0:
+                grown = msgspec.structs.replace(known.notice, more=known.notice.more + 1)
+                state.deliveries[shared] = msgspec.structs.replace(known, notice=grown)
+                continue
+            if known is None and shared not in state.delivered:
+                post(state, shared, channel, notice, at)
+                continue
+        post(state, run_id(job.id, at, key, channel), channel, notice, at)
+
+
+def notify_cluster(state: ClusterState, notice: Notice, key: str, happened_at: datetime) -> None:
+    """Queue a notification for the default channels, once per `key` and `happened_at`."""
+    for channel in state.notify_rule.channels:
+        if channel in state.channels:
+            post(state, run_id("cluster", happened_at, key, channel), channel, notice, notice.at)
+
+
+def post(state: ClusterState, key: str, channel: str, notice: Notice, at: datetime) -> Delivery:
+    """Queue a delivery, deduplicated by `key`. Drop the oldest if the queue is full."""
+    known = state.deliveries.get(key) or state.delivered.get(key)
+    if known is not None:
+        return known
+    delivery = Delivery(id=key, channel=channel, notice=notice, created_at=at, next_at=at)
+    state.deliveries[key] = delivery
+    while len(state.deliveries) > PENDING_MAX:
+        oldest = state.deliveries[next(iter(state.deliveries))]
+        queued = reworded(state.level, "notifications were queued", before="notices were waiting")
+        finish(state, oldest, at, dropped=f"more than {PENDING_MAX} {queued}")
+    return delivery
+
+
+def finish(state: ClusterState, delivery: Delivery, at: datetime, *, dropped: str = "") -> None:
+    """Move a delivery from the queue to the bounded delivery history."""
+    state.deliveries.pop(delivery.id, None)
+    state.delivered[delivery.id] = msgspec.structs.replace(
+        delivery,
+        state="dropped" if dropped else "delivered",
+        finished_at=at,
+        detail=dropped or delivery.detail,
+    )
+    while len(state.delivered) > FINISHED_KEPT:
+        del state.delivered[next(iter(state.delivered))]
+
+
+class UnusualRun(Part, frozen=True, kw_only=True):
+    """A run that deviates from its job's usual behavior, with a description."""
+
+    run_id: str
+    text: str

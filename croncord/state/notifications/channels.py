@@ -1,0 +1,96 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Notification channels and settings. Channel URLs arrive already encrypted."""
+
+import msgspec
+
+from croncord.domain.model import join_names
+from croncord.domain.notifications.model import Channel, NotifySettings
+from croncord.state.command import Command
+from croncord.state.notifications.alerts import finish, unknown_channel
+from croncord.state.state import ClusterState, Outcome, refuse
+from croncord.state.tables.notify_tables import NOTIFY_KEY
+
+CHANNELS_MAX = 200
+
+
+class PutChannel(Command, frozen=True, kw_only=True, tag="PutChannel"):
+    """Create or replace a channel."""
+
+    channel: Channel
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Create or replace a channel. Queued deliveries go to the new destination."""
+        name = self.channel.name
+        if name not in state.channels and len(state.channels) >= CHANNELS_MAX:
+            return refuse(
+                "conflict",
+                f"the limit of {CHANNELS_MAX} channels is reached; delete one first",
+                before=f"there are {CHANNELS_MAX} channels already",
+            )
+        state.channels[name] = self.channel
+        return Outcome(self.channel)
+
+
+class DeleteChannel(Command, frozen=True, kw_only=True, tag="DeleteChannel"):
+    """Delete a channel. Rejected while a job or the notification settings use it."""
+
+    name: str
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Delete an unused channel and drop its queued deliveries."""
+        channel = state.channels.get(self.name)
+        if channel is None:
+            return refuse("not_found", f"no channel is named {self.name!r}")
+        rule = state.notify_rule
+        routed = (name for route in rule.routes for name in route.channels)
+        if self.name in (*rule.channels, *routed, *rule.report.channels):
+            return refuse(
+                "conflict",
+                "the notification settings use this channel; remove the channel from those settings first",
+                before="it is one of the cluster's own channels; change the settings",
+            )
+        jobs = state.jobs.values()
+        users = [job.name for job in jobs if self.name in job.spec.notify.channels]
+        if users:
+            return refuse("conflict", f"the channel is used by {join_names(users)}")
+        del state.channels[self.name]
+        for delivery in [*state.deliveries.values()]:
+            if delivery.channel == self.name:
+                finish(state, delivery, self.at, dropped="its channel was deleted")
+        return Outcome(channel)
+
+
+class SetNotifySettings(Command, frozen=True, kw_only=True, tag="SetNotifySettings"):
+    """Replace the cluster's notification settings."""
+
+    settings: NotifySettings
+
+    def apply(self, state: ClusterState) -> Outcome:
+        if unknown := unknown_channel(state, self.settings.channels):
+            return refuse("invalid", f"no channel is named {unknown!r}", "channels")
+        for route in self.settings.routes:
+            if unknown := unknown_channel(state, route.channels):
+                return refuse("invalid", f"no channel is named {unknown!r}", "routes")
+        if unknown := unknown_channel(state, self.settings.report.channels):
+            return refuse("invalid", f"no channel is named {unknown!r}", "report.channels")
+        settings, before = self.settings, state.notify_rule
+        if state.level >= 2:
+            since = before.reported_at if before.report.channels else self.at
+            reported_at = since if settings.report.channels else None
+            settings = msgspec.structs.replace(settings, reported_at=reported_at)
+        state.notify_settings[NOTIFY_KEY] = settings
+        return Outcome(settings)
+
+
+class SetPublicUrl(Command, frozen=True, kw_only=True, tag="SetPublicUrl"):
+    """Set the cluster's public URL without changing other settings."""
+
+    needs_level = 2
+
+    url: str
+
+    def apply(self, state: ClusterState) -> Outcome:
+        state.notify_settings[NOTIFY_KEY] = msgspec.structs.replace(
+            state.notify_rule, public_url=self.url
+        )
+        return Outcome(self.url)

@@ -1,0 +1,125 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Tracks which jobs with a deadline lack a success, including those whose run was never created.
+
+A run that ends without success leaves an `Unmet` entry for its job and for the jobs downstream of it.
+The leader turns due times into deadlines, because that needs time zones: see `croncord.features.notifications.alerts.sla`.
+"""
+
+from collections.abc import Callable, Iterator
+from datetime import datetime
+from typing import Final
+
+from croncord.domain.model import Job
+from croncord.domain.notifications.alert_rules import CONFIGURED_STOPS, USER_DECISIONS, is_outdated
+from croncord.domain.notifications.model import Unmet, Watch
+from croncord.domain.runs.gates import gates_of
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.placement import overlap_scope
+from croncord.domain.runs.record import Run
+from croncord.state.state import ClusterState
+
+UNMET_MAX: Final = 20
+"""Entries per job. Beyond it, the oldest ones and the newest one are kept."""
+_EXEMPT_REASONS: Final = (
+    CONFIGURED_STOPS | USER_DECISIONS | {Reason.CLOCK_SET_BACK, Reason.NODE_LEFT}
+)
+_EMPTY_WATCH: Final = Watch()
+
+
+def unmet_after(state: ClusterState, job: Job, run: Run) -> Iterator[tuple[str, tuple[Unmet, ...]]]:
+    """Yield the ID and the new entries of each job whose entries a finished run may change."""
+    scope, due = overlap_scope(job.spec.target, run.target), run.nominal_time
+    watch = state.watches.get(job.id, _EMPTY_WATCH)
+    if run.state is RunState.SUCCEEDED:
+        yield job.id, tuple(it for it in watch.unmet if it.due > due or it.scope not in ("", scope))
+        return
+    if run.reason in CONFIGURED_STOPS:
+        yield job.id, tuple(it for it in watch.unmet if it.due != due)
+    if run.reason in _EXEMPT_REASONS or run.is_later or not has_deadline(state, run):
+        return
+    # The run that failed first has covered the jobs further downstream.
+    walks = run.fire_dependents and run.reason is not Reason.DEPENDENCY_FAILED
+    late = [(it, "") for it in required_after(state, job, _is_paused)] if walks else []
+    if not watch.deadlines.get(run.id):  # else it was reported below feature level 4
+        late.append((job, scope))
+    for each, on in late:
+        if each.spec.must_end_by and not each.spec.paused and not has_success(state, each, due, on):
+            entry = Unmet(
+                due=due,
+                scope=on,
+                job_id=job.id,
+                run_id=run.id,
+                state=str(run.state),
+                reason=str(run.reason or ""),
+            )
+            yield each.id, _with_entry(state.watches.get(each.id, _EMPTY_WATCH).unmet, entry)
+
+
+def has_deadline(state: ClusterState, run: Run) -> bool:
+    """Whether deadlines count from the run's due time. They do not after a rerun of an old one."""
+    return gates_of(run).deadline and not is_outdated(run, state.recent.get(run.job_id, ()))
+
+
+def has_success(state: ClusterState, job: Job, due: datetime, scope: str = "") -> bool:
+    """Whether one of the job's recent runs succeeded for that due time or a later one."""
+    return any(
+        run.state is RunState.SUCCEEDED and run.nominal_time >= due and scope in ("", run.target)
+        for run in state.recent.get(job.id, ())
+    )
+
+
+def required_after(
+    state: ClusterState, origin: Job, is_stopped: Callable[[Job], bool]
+) -> list[Job]:
+    """Return the jobs that have to run after a job if every step succeeds.
+
+    Failure handlers, the jobs for which `is_stopped` is true, and what needs those are left out.
+    """
+    reached, todo = {origin.name: origin}, [origin]
+    unconditional: set[str] = set()
+    while todo:
+        name = todo.pop().name
+        for job in state.jobs_after(name):
+            upstream = _upstream_on_success(job)
+            if job.name in reached or name not in upstream or is_stopped(job):
+                continue
+            if job.spec.after_mode == "all" and not all(
+                entry.job in upstream
+                and (entry.job in reached or _runs_always(state, entry.job, unconditional))
+                for entry in job.spec.after
+            ):
+                continue
+            reached[job.name] = job
+            todo.append(job)
+    return [*reached.values()][1:]
+
+
+def _upstream_on_success(job: Job) -> set[str]:
+    return {entry.job for entry in job.spec.after if entry.on != "failure"}
+
+
+def _runs_always(state: ClusterState, name: str, known: set[str]) -> bool:
+    """Check that no failure handler is at or upstream of a job. `known` caches such jobs."""
+    seen, todo = {name}, [name]
+    while todo:
+        job = state.job_named(todo.pop())
+        if job is None:
+            return False
+        upstream = {entry.job for entry in job.spec.after}
+        if upstream != _upstream_on_success(job):
+            return False
+        todo += upstream - seen - known
+        seen |= upstream
+    known |= seen
+    return True
+
+
+def _is_paused(job: Job) -> bool:
+    return job.spec.paused
+
+
+def _with_entry(entries: tuple[Unmet, ...], new: Unmet) -> tuple[Unmet, ...]:
+    if any((it.due, it.scope) == (new.due, new.scope) for it in entries):
+        return entries
+    *older, newest = sorted((*entries, new), key=lambda it: it.due)
+    return (*older[: UNMET_MAX - 1], newest)

@@ -1,0 +1,33 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Raises and clears the cluster delay alert; see `croncord.domain.notifications.delay_alert`."""
+
+from datetime import datetime
+
+from croncord.domain.notifications.delay_alert import delayed_at
+from croncord.domain.notifications.model import Notice
+from croncord.domain.runs.record import Run
+from croncord.state.notifications.alerts import notify_cluster
+from croncord.state.state import ClusterState
+from croncord.state.tables.notify_tables import NOTIFY_KEY
+
+
+def record_delay(state: ClusterState, run: Run, now: datetime) -> None:
+    """Count a finished run if the cluster delayed it."""
+    at = delayed_at(run) if state.level >= 4 else None
+    if at is None:
+        return
+    before = state.cluster_delays
+    after = before.with_delay(at, now)
+    if after != before:
+        state.delays[NOTIFY_KEY] = after
+    if after.alerted_at != before.alerted_at:
+        notify_cluster(
+            state, Notice(kind="delayed", at=now, since=after.minutes[0]), "delayed", now
+        )
+
+
+def end_delay_alert(state: ClusterState, now: datetime) -> None:
+    """End the alert, unless another run was delayed since the leader decided that."""
+    if state.cluster_delays.has_ended(now):
+        del state.delays[NOTIFY_KEY]
+        notify_cluster(state, Notice(kind="on_time", at=now), "on_time", now)

@@ -1,0 +1,165 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Test notifications, weekly reports and the results of delivery attempts."""
+
+from typing import Annotated
+
+import msgspec
+
+from croncord.domain.feature_level import reworded, since
+from croncord.domain.model import Instant
+from croncord.domain.notifications.model import Delivery, DeliveryAttempt, Notice
+from croncord.domain.notifications.routing import (
+    KEPT_FOR,
+    TRIES_MIN,
+    UNCONFIRMED_DELAYS,
+    UNCONFIRMED_MAX,
+    next_try,
+)
+from croncord.domain.runs.record import run_id
+from croncord.state.command import Command, LeaderCommand, Part
+from croncord.state.notifications.alerts import finish, post
+from croncord.state.state import ClusterState, Outcome, refuse
+from croncord.state.tables.notify_tables import NOTIFY_KEY
+
+ATTEMPTS_KEPT = 10
+ERROR_CHARACTERS = 500
+_REPORT_CHARACTERS = 20_000
+
+
+class SendReport(LeaderCommand, frozen=True, kw_only=True, tag="SendReport"):
+    """Queue the weekly report, unless it was already sent."""
+
+    needs_level = 2
+
+    due: Instant
+    text: str
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Queue the weekly report for the configured email channels."""
+        rule = state.notify_rule
+        if rule.reported_at is None or self.due <= rule.reported_at:
+            return refuse(
+                "conflict",
+                "the weekly report was already sent or is turned off",
+                before="this report was sent, or nobody wishes it any more",
+            )
+        notice = Notice(kind="report", at=self.at, detail=self.text[:_REPORT_CHARACTERS])
+        for name in rule.report.channels:
+            channel = state.channels.get(name)
+            if channel is not None and channel.kind == "email":
+                post(state, run_id("cluster", self.due, "report", name), name, notice, self.at)
+        reported = msgspec.structs.replace(rule, reported_at=self.due)
+        state.notify_settings[NOTIFY_KEY] = reported
+        return Outcome(reported)
+
+
+class SendTest(Command, frozen=True, kw_only=True, tag="SendTest"):
+    """Send a test notification to a channel. Idempotent per `delivery_id`."""
+
+    delivery_id: str
+    channel: str
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Queue a test notification; the value is its delivery."""
+        if self.channel not in state.channels:
+            return refuse("not_found", f"no channel is named {self.channel!r}")
+        notice = Notice(kind="test", at=self.at, detail=self.by)
+        return Outcome(post(state, self.delivery_id, self.channel, notice, self.at))
+
+
+class DeliveryResult(Part, frozen=True, kw_only=True):
+    """The result of one delivery attempt."""
+
+    delivery_id: str
+    at: Instant
+    error: str = ""
+    """Empty on success."""
+    reached: bool = False
+    """Whether the destination responded, even with an error."""
+    more: int = 0
+    """The notification's `more` when it was sent. It may have grown since."""
+    left: Annotated[tuple[str, ...], since(2)] = ()
+    """Recipients that still need it after a partial delivery."""
+    refused: Annotated[str, since(2)] = ""
+    """Recipients that were permanently rejected, with the reasons."""
+    answer: Annotated[str, since(2)] = ""
+    """The destination's response on success."""
+    is_unconfirmed: Annotated[bool, since(4)] = False
+    """Whether the failed attempt transmitted a complete email, which may have been delivered."""
+
+
+class RecordDeliveries(LeaderCommand, frozen=True, kw_only=True, tag="RecordDeliveries"):
+    """Record successful and failed delivery attempts. Finished deliveries do not change."""
+
+    results: tuple[DeliveryResult, ...]
+    sent: Annotated[tuple[str, ...], since(4)] = ()
+    """IDs of the deliveries whose email has been transmitted and awaits confirmation."""
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Record delivery results; the value is the IDs of the changed deliveries."""
+        changed: list[str] = []
+        for delivery_id in self.sent:
+            if (sent := state.deliveries.get(delivery_id)) is not None:
+                state.deliveries[delivery_id] = msgspec.structs.replace(sent, sent_by=self.by)
+        for result in self.results:
+            delivery = state.deliveries.get(result.delivery_id)
+            if delivery is not None:
+                _record(state, delivery, result, self)
+                changed.append(delivery.id)
+        return Outcome(tuple(changed))
+
+
+def _record(
+    state: ClusterState, delivery: Delivery, result: DeliveryResult, command: RecordDeliveries
+) -> None:
+    attempt = DeliveryAttempt(
+        at=result.at,
+        by=command.by,
+        error=result.error[:ERROR_CHARACTERS],
+        answer=result.answer[:ERROR_CHARACTERS],
+    )
+    tries = delivery.tries + 1
+    refused = "; ".join(filter(None, (delivery.detail, result.refused)))
+    tried = msgspec.structs.replace(
+        delivery,
+        tries=tries,
+        attempts=(*delivery.attempts, attempt)[-ATTEMPTS_KEPT:],
+        left=result.left or delivery.left,
+        detail=refused[:ERROR_CHARACTERS],
+        sent_by="",
+        unconfirmed=delivery.unconfirmed + result.is_unconfirmed,
+    )
+    if not result.error:
+        finish(state, tried, command.at)
+        left = delivery.notice.more - result.more
+        if left > 0:
+            # More missed runs were merged in during delivery. Report them in a new notification.
+            rest = msgspec.structs.replace(delivery.notice, more=left - 1)
+            post(state, f"{delivery.id}.{left}", delivery.channel, rest, command.at)
+    elif result.is_unconfirmed and tried.unconfirmed >= UNCONFIRMED_MAX:
+        reason = (
+            f"the email was sent {tried.unconfirmed} times without a confirmation from the SMTP "
+            "server; it may have been delivered"
+        )
+        finish(state, tried, command.at, dropped=reason)
+    elif result.is_unconfirmed:
+        next_at = command.at + UNCONFIRMED_DELAYS[delivery.unconfirmed]
+        state.deliveries[delivery.id] = msgspec.structs.replace(tried, next_at=next_at)
+    elif command.at - delivery.created_at > KEPT_FOR and (tries >= TRIES_MIN or state.level < 2):
+        finish(
+            state,
+            tried,
+            command.at,
+            dropped=reworded(
+                state.level,
+                "delivery kept failing for 24 hours",
+                before="nobody took it for 24 hours",
+            ),
+        )
+    elif state.level >= 2 and not result.reached:
+        # The leader backs off the whole channel. A per-delivery delay would let later ones overtake
+        # this one.
+        state.deliveries[delivery.id] = msgspec.structs.replace(tried, next_at=command.at)
+    else:
+        next_at = next_try(command.at, tries, reached=result.reached)
+        state.deliveries[delivery.id] = msgspec.structs.replace(tried, next_at=next_at)

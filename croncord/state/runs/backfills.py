@@ -1,0 +1,109 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Backfills, which run past scheduled times a few at a time."""
+
+from typing import Annotated
+
+import msgspec
+
+from croncord.domain.feature_level import since
+from croncord.domain.model import Instant
+from croncord.domain.runs.gates import GATES, Source
+from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.record import Run, backfill_key, run_id
+from croncord.state.command import Command
+from croncord.state.runs.approval_rules import as_requested
+from croncord.state.runs.endings import store_runs
+from croncord.state.runs.kills import RequestKill
+from croncord.state.runs.starting import for_each_node, new_run
+from croncord.state.state import ClusterState, Outcome, refuse
+from croncord.state.workflows.inheritance import as_first_step
+
+TICKS_MAX = 1000
+"""Maximum active backfill runs per job."""
+
+
+class Backfill(Command, frozen=True, kw_only=True, tag="Backfill"):
+    """Request runs for past scheduled times. Idempotent per `backfill_id`."""
+
+    job_id: str
+    backfill_id: str
+    ticks: tuple[Instant, ...]
+    environments: Annotated[tuple[dict[str, str], ...], since(2)] = ()
+    """For each scheduled time, the parameter values that its schedule sets."""
+    max_parallel: int = 1
+    fire_dependents: bool = False
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Queue a run with a new ID per scheduled time and target; the value is their number."""
+        job = state.jobs.get(self.job_id)
+        if job is None:
+            return refuse("not_found", "no such job")
+        if job.spec.approver != "none" and GATES[Source.BACKFILL].approval == "refused":
+            return refuse(
+                "conflict",
+                "a job that requires approval cannot be backfilled; start each run manually",
+                before="each run of the job needs an approval: start them one by one",
+            )
+        key = f"{job.id}/backfill:{self.backfill_id}"
+        if key in state.keys:
+            return Outcome(0)
+        ticks = dict.fromkeys(self.ticks)
+        waiting = sum(1 for run in state.runs_of_job(job.id) if run.backfill)
+        if len(ticks) + waiting > TICKS_MAX or self.max_parallel < 1:
+            return refuse(
+                "conflict",
+                f"a job can have at most {TICKS_MAX} queued or running backfill runs",
+                before=f"a job may have {TICKS_MAX} runs of backfills that wait or run",
+            )
+        given = dict(zip(self.ticks, self.environments, strict=False))
+        rows: list[Run] = []
+        made = 0
+        for tick in ticks:
+            run = msgspec.structs.replace(
+                new_run(
+                    job,
+                    self,
+                    run_id=run_id(job.id, tick, f"backfill:{self.backfill_id}"),
+                    nominal_time=tick,
+                    trigger=Trigger.BACKFILL,
+                ),
+                by=self.by,
+                backfill=self.backfill_id,
+                max_parallel=self.max_parallel,
+                fire_dependents=self.fire_dependents,
+            )
+            environment = run.environment | given.get(tick, {})
+            run = msgspec.structs.replace(run, environment=environment)
+            run = as_requested(state, as_first_step(state, job, run, given.get(tick, {})), self.by)
+            runs = for_each_node(state, job, run)
+            made += len(runs)
+            rows += store_runs(state, runs, self)
+        state.remember_key(key, self.backfill_id)
+        return Outcome(made, rows=tuple(rows))
+
+
+def runs_of_backfill(state: ClusterState, job_id: str, backfill_id: str) -> list[Run]:
+    """Return the active runs of a backfill: those of its job, then those of downstream steps."""
+    own = [run for run in state.runs_of_job(job_id) if run.backfill == backfill_id]
+    key = backfill_key(job_id, backfill_id)
+    steps = (it for it in state.open_runs.values() if key and it.inherited.backfill == key)
+    return state.in_order(own) + [run for run in steps if not run.backfill]
+
+
+class CancelBackfill(Command, frozen=True, kw_only=True, tag="CancelBackfill"):
+    """Cancel a backfill's queued runs and, with `kill`, its running ones."""
+
+    job_id: str
+    backfill_id: str
+    kill: bool = False
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Kill the backfill's queued runs, and running ones with `kill`; the value is the count."""
+        rows: list[Run] = []
+        ended = 0
+        for run in runs_of_backfill(state, self.job_id, self.backfill_id):
+            if run.state is RunState.PENDING or self.kill:
+                outcome = RequestKill(at=self.at, by=self.by, run_id=run.id).apply(state)
+                rows += outcome.rows
+                ended += 1
+        return Outcome(ended, rows=tuple(rows))

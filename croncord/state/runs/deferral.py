@@ -1,0 +1,30 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Skips the deferred runs that a result shows to be real overlaps; see `croncord.domain.runs.deferral`.
+
+This happens with the result because the state does not keep the times of every finished run.
+"""
+
+from croncord.domain.runs.deferral import script_time, skip_for
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import Run
+from croncord.state.command import Command
+from croncord.state.runs.concurrency import overlapping_runs
+from croncord.state.runs.endings import end_run, not_launched
+from croncord.state.state import ClusterState
+
+
+def skip_overlapped(state: ClusterState, ended: Run, command: Command) -> list[Run]:
+    """Skip the deferred runs that overlapped a finished attempt. Return their final records."""
+    if ended.job_id not in state.deferred or ended.backfill or ended.id not in state.open_runs:
+        return []
+    job, script = state.job_version(ended.job_id, ended.job_version), script_time(ended)
+    if job is None or script is None:
+        return []
+    others = overlapping_runs(state, job, ended.id, ended.target)
+    rows: list[Run] = []
+    for run in state.in_order(it for it in others if it.waits_deferred):
+        skip = skip_for(run.nominal_time, ended, job, script, command.at)
+        if skip is not None and run.id in state.open_runs:
+            skipped = not_launched(run, RunState.SKIPPED, skip.reason, command, skip.detail)
+            rows += end_run(state, skipped, command)
+    return rows

@@ -1,0 +1,108 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Releases delayed manual runs when their start time arrives."""
+
+from typing import ClassVar
+
+import msgspec
+
+from croncord.domain.model import Job, join_names, script_sha256
+from croncord.domain.runs.gates import pause_when_due
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.record import Run
+from croncord.state.auth.accounts import find_account, lost_permission, may_set_any_variable
+from croncord.state.command import LeaderCommand
+from croncord.state.runs.approval_rules import as_requested, ask_for_approval, needs_approval
+from croncord.state.runs.endings import not_launched, store_runs
+from croncord.state.runs.starting import for_each_node
+from croncord.state.state import ClusterState, Outcome
+
+
+class BeginLaterRuns(LeaderCommand, frozen=True, kw_only=True, tag="BeginLaterRuns"):
+    """Release delayed manual runs whose start time has arrived."""
+
+    needs_level: ClassVar[int] = 2
+
+    run_ids: tuple[str, ...]
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Process each run as if it were requested now; the value is their IDs."""
+        rows, begun = list[Run](), []
+        for run_id in self.run_ids:
+            run = state.open_runs.get(run_id)
+            job = state.jobs.get(run.job_id) if run is not None else None
+            if run is None or job is None or not run.is_later:
+                continue
+            begun.append(run_id)
+            rows += store_runs(state, _when_due(state, job, run, self), self)
+        return Outcome(tuple(begun), rows=tuple(rows))
+
+
+def _when_due(state: ClusterState, job: Job, run: Run, command: BeginLaterRuns) -> list[Run]:
+    """Return the run records, active or finished, that a delayed run becomes."""
+    must_ask = state.level >= 4 and needs_approval(job, run)
+    is_approved = run.approval is not None and not must_ask
+    approved = state.job_version(job.id, run.job_version) if is_approved else None
+    defined = approved or job  # an approved run keeps the definition that was approved
+    fresh = _as_of_now(defined, run)
+    if run.inherited.request is None:  # it was requested below feature level 4
+        fresh = as_requested(state, fresh, run.by)
+    if reason := pause_when_due(run, job, is_cluster_paused=state.paused):
+        return [not_launched(fresh, RunState.SKIPPED, reason, command)]
+    if state.level >= 4:
+        cause = lost_permission(state, run.by, job, since=run.decided_at, now=command.at)
+        if cause := cause or _lost_variables(state, defined, run):
+            return [
+                not_launched(fresh, RunState.SKIPPED, Reason.PERMISSION_REVOKED, command, cause)
+            ]
+        if names := _removed_parameters(state, defined, run):
+            detail = (
+                f"invalid parameters: the job no longer has {', '.join(names)}. "
+                "The job changed after the run was requested. Request the run again."
+            )
+            end = RunState.SKIPPED if must_ask else RunState.FAILED
+            return [not_launched(fresh, end, Reason.START_FAILED, command, detail)]
+    if must_ask:
+        fresh = ask_for_approval(state, job, fresh, run.by, command.at)
+    return [_ended_now(each, command) for each in for_each_node(state, defined, fresh)]
+
+
+def _as_of_now(job: Job, run: Run) -> Run:
+    """Return the run with this job definition and the originally requested values."""
+    return msgspec.structs.replace(
+        run,
+        is_later=False,
+        job=job.name,
+        job_version=job.version,
+        script_sha256=script_sha256(job.spec.script),
+        locks=job.spec.locks,
+        environment=job.spec.default_parameter_values() | run.environment,
+    )
+
+
+def _lost_variables(state: ClusterState, job: Job, run: Run) -> str:
+    """Return an error if the requester may no longer set the run's variables; else empty."""
+    is_from_below_level_4 = run.inherited.request is None
+    if is_from_below_level_4 or may_set_any_variable(find_account(state, run.by), job.spec):
+        return ""
+    requested = (state.job_version(job.id, run.job_version) or job).spec
+    offered = {*requested.environment, *(it.name for it in requested.parameters)}
+    names = sorted(it for it in run.environment.keys() - offered if not it.startswith("WEBHOOK_"))
+    return f"{run.by} is no longer allowed to set {join_names(names)}" if names else ""
+
+
+def _removed_parameters(state: ClusterState, job: Job, run: Run) -> list[str]:
+    """Return the parameters that a run has values for and that were since renamed or removed.
+
+    The node checks all other values, but cannot distinguish these from plain variables.
+    """
+    requested = state.job_version(job.id, run.job_version) or job
+    given = {name for name, value in run.environment.items() if value}
+    given |= {secret.name for secret in run.secrets} | set(run.given.names if run.given else ())
+    given -= {parameter.name for parameter in job.spec.parameters}
+    return [it.name for it in requested.spec.parameters if it.name in given]
+
+
+def _ended_now(run: Run, command: BeginLaterRuns) -> Run:
+    if run.is_open:
+        return run
+    return msgspec.structs.replace(run, finished_at=command.at, ended_by=command.by)

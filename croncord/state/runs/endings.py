@@ -1,0 +1,171 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Finalizes runs: stores the record, auto-pauses the job and creates downstream runs.
+
+Every handler must end runs through this module, so that no consequence is missed.
+"""
+
+from collections import deque
+from collections.abc import Iterable
+
+import msgspec
+
+from croncord.domain.model import Job
+from croncord.domain.runs.gates import gates_of
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.record import Run
+from croncord.state.command import Command
+from croncord.state.notifications.alerts import notify_run_finished
+from croncord.state.notifications.delay_alert import record_delay
+from croncord.state.runs.retries import as_last_attempt
+from croncord.state.state import ClusterState
+from croncord.state.workflows.dependents import rows_after
+from croncord.state.workflows.joins import note_end, rows_of_join
+
+CASCADE_MAX = 1000
+"""Limits the runs that one result finalizes, in case dependencies multiply them."""
+CLUSTER = "cluster"
+"""The actor recorded when a job is paused after too many failures."""
+_FAILURES = frozenset({RunState.FAILED, RunState.TIMED_OUT, RunState.LOST})
+
+
+def end_run(state: ClusterState, row: Run, command: Command) -> list[Run]:
+    """Store a final run record. Return it and the records that it finalized in turn."""
+    rows: list[Run] = []
+    todo = deque([row])
+    waiting: dict[tuple[str, str], Run] = {}
+    """Joins to evaluate, by workflow run and job ID, each with the latest upstream run to
+    finish."""
+    following: Iterable[Run]
+    while todo or waiting:
+        if todo:
+            row = todo.popleft()
+            # A late result for a lost run only corrects its record. Its consequences already
+            # happened.
+            had_ended = row.reconnected is not None and row.reconnected.had_ended
+            is_correction = had_ended or row.id in state.lost
+            state.close_run(row)
+            rows.append(row)
+            todo += _count_failures(state, row, command, is_correction=is_correction)
+            notify_run_finished(state, row, command.at)
+            record_delay(state, row, command.at)
+            for job_id in note_end(state, row):
+                waiting[row.flow_id, job_id] = row
+            following = () if is_correction else rows_after(state, row, command)
+        else:  # all direct downstream runs exist now, so joins see which are still active
+            (_, job_id), ended = waiting.popitem()
+            following = rows_of_join(state, job_id, ended, command)
+        if len(rows) < CASCADE_MAX:
+            for next_row in following:
+                if next_row.is_open:
+                    state.put_run(next_row)
+                else:
+                    todo.append(next_row)
+    return rows
+
+
+def store_runs(state: ClusterState, runs: Iterable[Run], command: Command) -> list[Run]:
+    """Store the runs that one trigger creates. Return the records that became final.
+
+    From feature level 2 on, active runs are stored first, so that joins see them as active.
+    """
+    rows: list[Run] = []
+    for run in sorted(runs, key=lambda run: state.level >= 2 and not run.is_open):
+        if run.is_open:
+            state.put_run(run)
+        else:
+            rows += end_run(state, run, command)
+    return rows
+
+
+def skip_pending(
+    state: ClusterState, runs: Iterable[Run], reason: Reason, command: Command
+) -> list[Run]:
+    """Skip those of the runs that no node has claimed."""
+    rows: list[Run] = []
+    for row in _skipped(state.in_order(runs), reason, command):
+        if row.id in state.open_runs:  # an earlier skip may have ended it
+            rows += end_run(state, row, command)
+    return rows
+
+
+def _skipped(runs: Iterable[Run], reason: Reason, command: Command) -> list[Run]:
+    return [
+        not_launched(run, RunState.SKIPPED, reason, command)
+        for run in runs
+        if run.state is RunState.PENDING
+    ]
+
+
+def not_launched(
+    run: Run, state: RunState, reason: Reason, command: Command, detail: str = ""
+) -> Run:
+    """Return the final record of a queued run that will not start.
+
+    A run that was waiting for a retry gets the result of its last attempt: it did run, so it must
+    not be recorded as skipped or missed.
+    """
+    if not run.attempts:
+        return msgspec.structs.replace(
+            run,
+            state=state,
+            reason=reason,
+            finished_at=command.at,
+            ended_by=command.by,
+            detail=detail,
+        )
+    because = str(reason).replace("_", " ") + (f", {detail}" if detail else "")
+    last = as_last_attempt(run)
+    return msgspec.structs.replace(
+        last,
+        finished_at=last.finished_at or command.at,
+        ended_by=command.by,
+        detail=f"no further attempt was made: {because}",
+    )
+
+
+def skip_when_paused(state: ClusterState, job: Job, command: Command) -> list[Run]:
+    """Skip the queued runs of a paused job, except those that ignore pauses."""
+    return skip_pending(state, _waiting(state, job), Reason.PAUSED, command)
+
+
+def _waiting(state: ClusterState, job: Job) -> list[Run]:
+    if not job.spec.paused:
+        return []
+    return [run for run in state.runs_of_job(job.id) if gates_of(run).job_pause == "stops"]
+
+
+def set_paused(job: Job, command: Command, *, paused: bool, by: str) -> Job:
+    """Return the job paused or resumed. Resuming resets the failure count."""
+    return msgspec.structs.replace(
+        job,
+        spec=msgspec.structs.replace(job.spec, paused=paused),
+        updated_at=command.at,
+        updated_by=by,
+        paused_at=command.at if paused else None,
+        paused_by=by if paused else "",
+        failures=job.failures if paused else 0,
+    )
+
+
+def _count_failures(
+    state: ClusterState, row: Run, command: Command, *, is_correction: bool
+) -> list[Run]:
+    """Count consecutive failures. Return the runs that are skipped if the job is auto-paused."""
+    job = state.jobs.get(row.job_id)
+    if job is None:
+        return []
+    failures = job.failures
+    if row.state is RunState.SUCCEEDED:
+        failures = 0
+    elif row.state in _FAILURES and not is_correction:
+        failures += 1
+    if failures == job.failures:
+        return []
+    job = msgspec.structs.replace(job, failures=failures)
+    limit = job.spec.pause_after_failures
+    if limit is None or failures < limit or job.spec.paused:
+        state.put_job(job)
+        return []
+    job = set_paused(job, command, paused=True, by=CLUSTER)
+    state.put_job(job)
+    return _skipped(state.in_order(_waiting(state, job)), Reason.PAUSED, command)

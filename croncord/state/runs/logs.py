@@ -1,0 +1,61 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Finalizes the logs of an attempt whose node was lost."""
+
+import msgspec
+
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import LogInfo, Run
+from croncord.state.command import Command, Part
+from croncord.state.state import ClusterState, Outcome
+
+
+class LogClosure(Part, frozen=True, kw_only=True):
+    """The final size and digest of a lost attempt's logs."""
+
+    run_id: str
+    attempt: int
+    expect_sha256: str = ""
+    """The currently committed digest, initially empty. Of two concurrent updates, the first
+    wins."""
+    log: LogInfo
+
+
+class CloseLogs(Command, frozen=True, kw_only=True, tag="CloseLogs"):
+    """Finalize logs whose writer was lost, or extend them if it returned with more data."""
+
+    closures: tuple[LogClosure, ...]
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Store the logs' size and digest in their run records; the value is the changed IDs."""
+        rows: list[Run] = []
+        closed: list[str] = []
+        for closure in self.closures:
+            run_id = closure.run_id
+            run = (
+                state.open_runs.get(run_id) or state.lost.get(run_id) or state.unclosed.get(run_id)
+            )
+            changed = None if run is None or not closure.log.sha256 else _closed(run, closure)
+            if changed is None:
+                continue
+            if changed.is_open:
+                state.put_run(changed)
+            else:
+                state.close_run(changed)
+                rows.append(changed)
+            closed.append(run_id)
+        return Outcome(tuple(closed), rows=tuple(rows))
+
+
+def _closed(run: Run, closure: LogClosure) -> Run | None:
+    if closure.attempt == run.attempt:
+        is_lost = run.state is RunState.LOST and run.claimed_at is not None
+        if not is_lost or run.log.sha256 != closure.expect_sha256:
+            return None
+        return msgspec.structs.replace(run, log=closure.log)
+    attempts = tuple(
+        msgspec.structs.replace(attempt, log=closure.log)
+        if attempt.number == closure.attempt and attempt.lacks_log and not closure.expect_sha256
+        else attempt
+        for attempt in run.attempts
+    )
+    return None if attempts == run.attempts else msgspec.structs.replace(run, attempts=attempts)

@@ -1,0 +1,134 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Runs that a user or a webhook requests."""
+
+from typing import Annotated
+
+import msgspec
+
+from croncord.domain.feature_level import since
+from croncord.domain.model import Instant, Job
+from croncord.domain.runs.gates import QUEUE_MAX, gates_of, outside_dates, stopping_pause
+from croncord.domain.runs.lifecycle import Reason, Trigger
+from croncord.domain.runs.record import GivenFiles, GivenSecret, Run
+from croncord.state.auth.accounts import find_account, has_expired
+from croncord.state.command import Command
+from croncord.state.runs.approval_rules import as_requested
+from croncord.state.runs.endings import store_runs
+from croncord.state.runs.starting import (
+    APPROVALS_MAX,
+    admit,
+    as_later,
+    is_approval_limit_reached,
+    is_delayed_limit_reached,
+    is_queue_full,
+    new_run,
+)
+from croncord.state.state import ClusterState, Outcome, refuse
+from croncord.state.webhooks import use_job_address
+from croncord.state.workflows.inheritance import as_first_step
+
+
+class TriggerRun(Command, frozen=True, kw_only=True, tag="TriggerRun"):
+    """Request a manual run. A repeated run ID or idempotency key returns the first run."""
+
+    job_id: str
+    run_id: str
+    environment: dict[str, str] = {}  # noqa: RUF012  # a struct: each gets a copy
+    node: str = ""
+    idempotency_key: str = ""
+    fire_dependents: bool = True
+    secrets: Annotated[tuple[GivenSecret, ...], since(2)] = ()
+    address_id: Annotated[str, since(2)] = ""
+    """ID of the webhook that triggered the run."""
+    run_at: Annotated[Instant | None, since(2)] = None
+    """Requested start time of a delayed run."""
+    given: Annotated[GivenFiles | None, since(2)] = None
+    request_digest: Annotated[str, since(4)] = ""
+    """Identifies the request: a known idempotency key with another digest is refused."""
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Queue a run for the scheduler to place, or one per node for an every-node job.
+
+        The value is the first of them. A known idempotency key returns its original run.
+        """
+        job = state.jobs.get(self.job_id)
+        if job is None:
+            return refuse("not_found", "no such job")
+        through = self.address_id
+        if through and not use_job_address(state, job.id, through, used_at=self.at):
+            return refuse(
+                "not_found", "the webhook was revoked", before="the address was withdrawn"
+            )
+        key = f"{self.job_id}/{self.idempotency_key}"
+        if (repeated := _repeated(state, self, key)) is not None:
+            return repeated
+        webhook = next((it for it in state.addresses.get(job.id, ()) if it.id == through), None)
+        requested_by = webhook.created_by if webhook else self.by
+        run = new_run(job, self, run_id=self.run_id, nominal_time=self.at, trigger=Trigger.MANUAL)
+        run = msgspec.structs.replace(
+            run,
+            by=self.by,
+            environment={**run.environment, **self.environment},
+            secrets=self.secrets,
+            given=self.given,
+            target=self.node,
+            fire_dependents=self.fire_dependents,
+            respects_pauses=webhook is not None and webhook.respect_pauses,
+        )
+        if self.run_at is not None and self.run_at > self.at:
+            run = as_later(run, self.run_at, self.environment)
+        if refusal := refuse_request(state, job, run):
+            return refusal
+        run = as_requested(state, as_first_step(state, job, run, self.environment), requested_by)
+        runs = admit(state, job, run, requested_by)
+        rows = store_runs(state, runs, self)
+        if self.idempotency_key:
+            state.remember_key(key, run.id, self.request_digest)
+        return Outcome(runs[0], rows=tuple(rows))
+
+
+def _repeated(state: ClusterState, command: TriggerRun, key: str) -> Outcome | None:
+    """Return the answer to a request whose run id or idempotency key is already known."""
+    first = state.keys.get(key) if command.idempotency_key else None
+    digest = state.request_digests.get(key) if first else None
+    if digest and command.request_digest and digest != command.request_digest:
+        return refuse("invalid", "was already used for a different request", "idempotency_key")
+    known = state.run(first or command.run_id) or first
+    return None if known is None else Outcome(known)
+
+
+def refuse_request(state: ClusterState, job: Job, run: Run) -> Outcome | None:
+    """Reject a request whose run could not start, so that the caller gets the error."""
+    if run.is_later and is_delayed_limit_reached(state, job):
+        return refuse(
+            "conflict",
+            "the job has too many runs queued for a later time; cancel some first",
+            before="too many runs of the job wait for their time: take some back",
+        )
+    if state.level >= 4 and run.is_later and has_expired(find_account(state, run.by), run.due_at):
+        return refuse(
+            "conflict",
+            f"{run.by} expires before the run is due; use a token that is still valid then",
+        )
+    if problem := limit_reached(state, job, run):
+        return refuse("conflict", problem)
+    gates = gates_of(run)
+    if pause := stopping_pause(gates, job, is_cluster_paused=state.paused):
+        paused = "job" if pause is Reason.PAUSED else "cluster"
+        return refuse(
+            "conflict", f"the {paused} is paused; send the request again after it resumes"
+        )
+    if gates.calendar != "ignored" and (cause := outside_dates(job, run.decided_at)):
+        return refuse("conflict", cause)
+    return None
+
+
+def limit_reached(state: ClusterState, job: Job, run: Run) -> str:
+    if is_queue_full(state, job):
+        return f"the job already has {QUEUE_MAX} queued or running runs; wait, or cancel some first"
+    if is_approval_limit_reached(state, job, run, run.by):
+        return (
+            f"{run.by} already has {APPROVALS_MAX} runs of the job waiting for approval; "
+            "have them approved or rejected, or cancel some first"
+        )
+    return ""

@@ -1,0 +1,85 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Restores lost runs when their node reconnects with the scripts still running.
+
+While a node is unreachable, the state of its scripts is unknown. Its runs end as `lost`, and their
+jobs' settings decide what starts meanwhile. If a script is still running when the node returns, its
+run becomes running again: it can be killed and counts toward the concurrency policy, locks and
+capacity.
+"""
+
+from datetime import datetime
+
+import msgspec
+
+from croncord.domain.runs.lifecycle import Reason, RunEvent, RunState, move
+from croncord.domain.runs.record import LogInfo, Reconnected, Run
+from croncord.state.command import Command
+from croncord.state.runs.claims import Claim
+from croncord.state.runs.retries import as_last_attempt
+from croncord.state.state import ClusterState, Outcome, refuse
+
+
+def lost_attempt(state: ClusterState, node: str, run_id: str, attempt: int) -> Run | None:
+    """Return the record of a lost attempt that its node may resume.
+
+    Returns None if another attempt has started or the job was deleted.
+    """
+    run = state.lost.get(run_id) or state.open_runs.get(run_id)
+    if run is not None and run.state is RunState.PENDING and run.attempts:
+        run = as_last_attempt(run)
+    if run is None or run.state is not RunState.LOST or run.job_id not in state.jobs:
+        return None
+    return run if (run.node, run.attempt) == (node, attempt) else None
+
+
+class ReconnectRuns(Command, frozen=True, kw_only=True, tag="ReconnectRuns"):
+    """Report attempts that were marked lost but are still running on a reconnected node."""
+
+    needs_level = 2
+
+    node: str
+    claims: tuple[Claim, ...]
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Set lost runs back to running; the value is the accepted IDs.
+
+        The node must be marked up, or the leader would mark the runs lost again.
+        """
+        node = state.nodes.get(self.node)
+        if node is None or not node.up:
+            return refuse("conflict", f"the leader has not heard from {self.node} yet")
+        accepted = []
+        for claim in self.claims:
+            run = lost_attempt(state, self.node, claim.run_id, claim.attempt)
+            state_after = None if run is None else move(run.state, RunEvent.RECONNECT)
+            if run is None or state_after is None:
+                continue
+            state.reopen_run(
+                msgspec.structs.replace(
+                    as_reconnected(state, run, self.at),
+                    state=state_after,
+                    reason=None,
+                    finished_at=None,
+                    ended_by="",
+                    ended_term=0,
+                    log=LogInfo(),
+                    detail="",
+                )
+            )
+            accepted.append(run.id)
+        return Outcome(tuple(accepted))
+
+
+def as_reconnected(state: ClusterState, run: Run, at: datetime) -> Run:
+    """Return a lost run's record with the reconnection noted."""
+    before = run.reconnected
+    had_ended = run.id in state.lost or (before is not None and before.had_ended)
+    note = Reconnected(lost_at=run.finished_at or at, at=at, had_ended=had_ended)
+    return msgspec.structs.replace(run, reconnected=note)
+
+
+def may_still_run(state: ClusterState, run_id: str) -> Run | None:
+    """Return a lost run whose script may still be running on an unreachable node."""
+    run = state.lost.get(run_id) if state.level >= 2 else None
+    is_away = run is not None and run.reason is Reason.NODE_DOWN and run.node in state.nodes
+    return run if is_away else None

@@ -1,0 +1,201 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""The end of an attempt, as its node reports it or the leader decides."""
+
+from datetime import datetime, timedelta
+from typing import Annotated
+
+import msgspec
+
+from croncord.domain.feature_level import since
+from croncord.domain.model import Instant
+from croncord.domain.runs.lifecycle import (
+    KnownReason,
+    MaybeReason,
+    Reason,
+    RunEvent,
+    RunState,
+    move,
+)
+from croncord.domain.runs.record import NO_FILES, LogInfo, Messages, Run, RunFiles
+from croncord.state.command import Command, LeaderCommand, Part
+from croncord.state.runs.deferral import skip_overlapped
+from croncord.state.runs.endings import end_run, not_launched
+from croncord.state.runs.reconnecting import as_reconnected
+from croncord.state.runs.retries import RETRIED_STATES, as_last_attempt, queue_retry
+from croncord.state.state import ClusterState, Outcome
+
+_END_EVENTS = {
+    RunState.SUCCEEDED: RunEvent.SUCCEED,
+    RunState.FAILED: RunEvent.FAIL,
+    RunState.TIMED_OUT: RunEvent.TIME_OUT,
+    RunState.KILLED: RunEvent.KILL,
+    RunState.SKIPPED: RunEvent.SKIP,
+    RunState.MISSED: RunEvent.MISS,
+    RunState.LOST: RunEvent.LOSE,
+}
+_DECLARED_STATES = frozenset({RunState.SKIPPED, RunState.MISSED, RunState.LOST})
+_REPORTED_STATES = frozenset(_END_EVENTS) - {RunState.SKIPPED, RunState.MISSED}
+_DEFAULT_REASONS = {
+    RunState.TIMED_OUT: Reason.TIMEOUT,
+    RunState.KILLED: Reason.REQUESTED,
+    RunState.LOST: Reason.NODE_RESTARTED,
+}
+"""Default reason for each state when the node reports none."""
+_NATURAL_END_STATES = frozenset({RunState.SUCCEEDED, *RETRIED_STATES})
+_DAY = timedelta(days=1)
+
+
+class RunResult(Part, frozen=True, kw_only=True):
+    """The result of an attempt, as reported by its node."""
+
+    run_id: str
+    attempt: int
+    state: RunState
+    """Succeeded, failed, timed out, killed, or lost if the node cannot determine the result."""
+    reason: MaybeReason = None
+    started_at: Instant | None = None
+    finished_at: Instant
+    exit_code: int | None = None
+    signal: int | None = None
+    cpu_seconds: float | None = None
+    max_rss_bytes: int | None = None
+    log: LogInfo = LogInfo()
+    excerpt: str = ""
+    detail: str = ""
+    signalled_at: Instant | None = None
+    survivors: tuple[int, ...] = ()
+    messages: Messages = Messages()
+    files: Annotated[RunFiles, since(2)] = NO_FILES
+
+
+class FinishRuns(Command, frozen=True, kw_only=True, tag="FinishRuns"):
+    """Report a node's results, including those of runs that were marked lost."""
+
+    node: str
+    results: tuple[RunResult, ...]
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Record results; the value is the changed IDs. Repeated results change nothing."""
+        rows: list[Run] = []
+        finished = []
+        for result in self.results:
+            run = state.open_runs.get(result.run_id) or state.lost.get(result.run_id)
+            if run is not None and _is_late_result(run, result):
+                run = as_last_attempt(run)
+            if run is None or run.node != self.node or run.attempt != result.attempt:
+                continue
+            if result.state not in _REPORTED_STATES:
+                continue
+            state_after = move(run.state, _END_EVENTS[result.state])
+            if state_after is None:
+                continue
+            by = self.by or f"node:{self.node}"
+            if run.state is RunState.LOST and state.level >= 2 and by.startswith("node:"):
+                run = as_reconnected(state, run, self.at)
+            ended = _with_result(run, result, state_after, by)
+            rows += skip_overlapped(state, ended, self)
+            clock_is_sane = abs(result.finished_at - self.at) < _DAY
+            rows += _end(state, ended, result.finished_at if clock_is_sane else self.at, self)
+            finished.append(run.id)
+        return Outcome(tuple(finished), rows=tuple(rows))
+
+
+def _is_late_result(run: Run, result: RunResult) -> bool:
+    """Check for a late result of a lost attempt whose successor has not started.
+
+    The successor is then unnecessary: the run takes this result, and normal retry rules apply. This
+    excludes an attempt that its node killed because it was marked lost.
+    """
+    if (
+        run.state is not RunState.PENDING
+        or not run.attempts
+        or result.state not in _NATURAL_END_STATES
+    ):
+        return False
+    last = run.attempts[-1]
+    return last.state is RunState.LOST and last.number == result.attempt
+
+
+def _with_result(run: Run, result: RunResult, state_after: RunState, by: str) -> Run:
+    kill = run.kill
+    if kill is not None:
+        kill = msgspec.structs.replace(
+            kill,
+            signalled_at=result.signalled_at or kill.signalled_at,
+            confirmed_at=result.finished_at,
+            survivors=result.survivors,
+        )
+    reason = kill.reason if kill and state_after is RunState.KILLED else result.reason
+    return msgspec.structs.replace(
+        run,
+        state=state_after,
+        reason=reason or _DEFAULT_REASONS.get(state_after),
+        ended_by=by,
+        ended_term=0,
+        started_at=result.started_at,
+        finished_at=result.finished_at,
+        exit_code=result.exit_code,
+        signal=result.signal,
+        cpu_seconds=result.cpu_seconds,
+        max_rss_bytes=result.max_rss_bytes,
+        log=result.log,
+        excerpt=result.excerpt,
+        messages=result.messages,
+        files=result.files,
+        detail=result.detail,
+        kill=kill,
+    )
+
+
+class Conclusion(Part, frozen=True, kw_only=True):
+    """A final state that the leader sets for a run: skipped, missed or lost."""
+
+    run_id: str
+    attempt: int
+    state: RunState
+    reason: KnownReason
+    detail: str = ""
+
+
+class ConcludeRuns(LeaderCommand, frozen=True, kw_only=True, tag="ConcludeRuns"):
+    """End runs by decision of the leader."""
+
+    conclusions: tuple[Conclusion, ...]
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """End runs as the leader decided; the value is the changed IDs."""
+        rows: list[Run] = []
+        concluded = []
+        for conclusion in self.conclusions:
+            run = state.open_runs.get(conclusion.run_id)
+            if run is None or run.attempt != conclusion.attempt:
+                continue
+            if conclusion.state not in _DECLARED_STATES:
+                continue
+            if conclusion.reason is Reason.EXPIRED and run.approval and not run.awaits_approval:
+                continue  # it was approved at the last moment
+            state_after = move(run.state, _END_EVENTS[conclusion.state])
+            if state_after is None:
+                continue
+            if run.state is RunState.PENDING:
+                ended = not_launched(run, state_after, conclusion.reason, self, conclusion.detail)
+                ended = msgspec.structs.replace(ended, ended_term=self.term)
+                rows += end_run(state, ended, self)
+                concluded.append(run.id)
+                continue
+            ended = msgspec.structs.replace(
+                run,
+                state=state_after,
+                reason=conclusion.reason,
+                finished_at=self.at,
+                ended_by=self.by,
+                ended_term=self.term,
+                detail=conclusion.detail,
+            )
+            rows += _end(state, ended, self.at, self)
+            concluded.append(run.id)
+        return Outcome(tuple(concluded), rows=tuple(rows))
+
+
+def _end(state: ClusterState, run: Run, at: datetime, command: Command) -> list[Run]:
+    return [] if queue_retry(state, run, at) else end_run(state, run, command)

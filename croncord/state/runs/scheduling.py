@@ -1,0 +1,227 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""The leader's scheduling decisions and its assignments of runs to nodes."""
+
+from datetime import datetime
+from typing import Annotated
+
+import msgspec
+
+from croncord.domain.feature_level import reworded, since
+from croncord.domain.model import Instant, Job, script_sha256
+from croncord.domain.runs.gates import GATES, Source, stopping_pause
+from croncord.domain.runs.lifecycle import KnownTrigger, MaybeReason, Reason, RunState
+from croncord.domain.runs.record import Run
+from croncord.state.cluster.reservations import is_accepted
+from croncord.state.cluster.workers import note_secrets
+from croncord.state.command import LeaderCommand, Part
+from croncord.state.runs.concurrency import active_in_backfill, blocking_run
+from croncord.state.runs.endings import end_run, skip_pending
+from croncord.state.state import ClusterState, Outcome
+from croncord.state.workflows.inheritance import as_first_step
+
+_DECIDED_STATES = frozenset({RunState.PENDING, RunState.SKIPPED, RunState.MISSED})
+
+
+class Decision(Part, frozen=True, kw_only=True):
+    """The scheduling decision for one scheduled time on one target."""
+
+    run_id: str
+    nominal_time: Instant
+    due_at: Instant
+    trigger: KnownTrigger
+    state: RunState
+    """Pending, skipped or missed."""
+    reason: MaybeReason = None
+    node: str | None = None
+    replicas: tuple[str, ...] = ()
+    target: str = ""
+    shard_index: int = 0
+    shard_count: int = 1
+    detail: str = ""
+    """The leader's explanation of the decision."""
+    environment: Annotated[dict[str, str], since(2)] = {}  # noqa: RUF012  # as above
+    """Parameter values set by the schedule that triggered the run."""
+    is_deferred: Annotated[bool, since(4)] = False
+    """Queued behind an active run instead of skipped; see `croncord.domain.runs.deferral`."""
+
+
+class JobDecisions(Part, frozen=True, kw_only=True):
+    """All decisions for one job up to its next scheduled time.
+
+    Rejected if the job has another version or its first undecided time is not `due`.
+    """
+
+    job_id: str
+    job_version: int
+    due: Instant
+    next_due: Instant | None
+    decisions: tuple[Decision, ...]
+
+
+class DecideTicks(LeaderCommand, frozen=True, kw_only=True, tag="DecideTicks"):
+    """A batch of scheduling decisions for several jobs."""
+
+    jobs: tuple[JobDecisions, ...]
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Create a run record per decision; the value is the IDs of the accepted jobs."""
+        rows: list[Run] = []
+        decided: list[str] = []
+        for batch in self.jobs:
+            job = state.jobs.get(batch.job_id)
+            if job is None or job.version != batch.job_version or job.next_due != batch.due:
+                continue
+            if not _is_well_formed(batch):
+                continue
+            newest = max((made.nominal_time for made in batch.decisions), default=batch.due)
+            state.put_job(
+                msgspec.structs.replace(
+                    job,
+                    next_due=batch.next_due,
+                    decided_until=max(newest, job.decided_until or newest),
+                )
+            )
+            firsts: dict[datetime, str] = {}
+            for decision in sorted(
+                # Active runs first, as in `store_runs`.
+                batch.decisions,
+                key=lambda made: state.level >= 2 and made.state is not RunState.PENDING,
+            ):
+                first = firsts.setdefault(decision.nominal_time, decision.run_id)
+                if state.has_row(job.id, decision.run_id):
+                    continue
+                row = _decided_row(state, job, decision, self)
+                row = as_first_step(state, job, row, decision.environment)
+                if first != row.id and state.level >= 2:  # same scheduled time, another node
+                    row = msgspec.structs.replace(row, flow=first)
+                if not row.is_open:
+                    rows += end_run(state, row, self)
+                    continue
+                state.put_run(row)
+                note_secrets(state, row)
+                # A pause may have been committed between the leader's decision and this command.
+                if reason := stopping_pause(
+                    GATES[Source.SCHEDULE], job, is_cluster_paused=state.paused
+                ):
+                    rows += skip_pending(state, [row], reason, self)
+            decided.append(job.id)
+        return Outcome(tuple(decided), rows=tuple(rows))
+
+
+def _is_well_formed(batch: JobDecisions) -> bool:
+    ahead = batch.next_due is None or batch.next_due > batch.due
+    return ahead and all(
+        decision.state in _DECIDED_STATES and decision.nominal_time >= batch.due
+        for decision in batch.decisions
+    )
+
+
+def _decided_row(state: ClusterState, job: Job, decision: Decision, command: DecideTicks) -> Run:
+    pending = decision.state is RunState.PENDING
+    reason, detail, locks = decision.reason, decision.detail, job.spec.locks
+    assigned = pending and decision.node is not None and is_accepted(state, decision.node, job)
+    if assigned and (blocker := state.lock_blocker(decision.run_id, locks)):
+        # The lock was taken after the leader decided, so the run must wait.
+        assigned, reason, detail = False, Reason.LOCK_HELD, blocker
+    if assigned and not state.has_room(decision.node or "", decision.run_id):
+        assigned, reason = False, Reason.NO_CAPACITY
+    if assigned and (other := blocking_run(state, job, decision.run_id, decision.target)):
+        assigned = False
+        detail = reworded(
+            state.level, f"run {other} was still active", before=f"run {other} was in hand"
+        )
+    if assigned:
+        state.fence += 1
+    return Run(
+        id=decision.run_id,
+        job_id=job.id,
+        job=job.name,
+        job_version=job.version,
+        script_sha256=script_sha256(job.spec.script),
+        nominal_time=decision.nominal_time,
+        due_at=decision.due_at,
+        trigger=decision.trigger,
+        state=decision.state,
+        reason=reason,
+        is_deferred=decision.is_deferred,
+        environment=job.spec.default_parameter_values() | decision.environment,
+        locks=locks,
+        target=decision.target,
+        shard_index=decision.shard_index,
+        shard_count=decision.shard_count,
+        node=decision.node if assigned else None,
+        replicas=decision.replicas if assigned else (),
+        fence=state.fence if assigned else 0,
+        decided_at=command.at,
+        decided_by=command.by,
+        decided_term=command.term,
+        assigned_at=command.at if assigned else None,
+        assigned_by=command.by if assigned else "",
+        assigned_term=command.term if assigned else 0,
+        finished_at=None if pending else command.at,
+        ended_by="" if pending else command.by,
+        ended_term=0 if pending else command.term,
+        detail=detail,
+    )
+
+
+class Assignment(Part, frozen=True, kw_only=True):
+    """The assignment of a queued run to a node."""
+
+    run_id: str
+    attempt: int
+    node: str
+    replicas: tuple[str, ...] = ()
+
+
+class AssignRuns(LeaderCommand, frozen=True, kw_only=True, tag="AssignRuns"):
+    """Assign queued runs to nodes, including unclaimed runs of nodes that went down."""
+
+    assignments: tuple[Assignment, ...]
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Assign queued runs to nodes; the value is the assigned IDs."""
+        assigned = []
+        for assignment in self.assignments:
+            run = state.open_runs.get(assignment.run_id)
+            if (
+                run is None
+                or run.attempt != assignment.attempt
+                or run.state is not RunState.PENDING
+            ):
+                continue
+            if run.awaits_approval:
+                continue
+            if not is_accepted(
+                state, assignment.node, state.job_version(run.job_id, run.job_version)
+            ):
+                continue
+            # The leader may not have seen one of its own assignments that was committed meanwhile.
+            has_room = state.has_room(assignment.node, run.id) and _has_turn(state, run)
+            if not has_room or state.lock_blocker(run.id, run.locks):
+                continue
+            state.fence += 1
+            state.put_run(
+                msgspec.structs.replace(
+                    run,
+                    node=assignment.node,
+                    replicas=assignment.replicas,
+                    assigned_at=self.at,
+                    assigned_by=self.by,
+                    assigned_term=self.term,
+                    fence=state.fence,
+                    reason=None,
+                    detail="",
+                )
+            )
+            note_secrets(state, state.open_runs[run.id])
+            assigned.append(run.id)
+        return Outcome(tuple(assigned))
+
+
+def _has_turn(state: ClusterState, run: Run) -> bool:
+    """Check whether the concurrency policy or the backfill's limit lets the run start."""
+    if not run.backfill:
+        job = state.job_version(run.job_id, run.job_version)
+        return job is None or not blocking_run(state, job, run.id, run.target)
+    return len(active_in_backfill(state, run)) < run.max_parallel

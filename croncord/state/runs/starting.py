@@ -1,0 +1,134 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""New runs that do not come from a schedule, and the gates that they pass when they are created."""
+
+from datetime import datetime
+
+import msgspec
+
+from croncord.domain.jobs.eligibility import exclusions, is_leaving, may_run
+from croncord.domain.model import Job, script_sha256
+from croncord.domain.runs.gates import QUEUE_MAX, gates_of, stopping_pause
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.record import Run, run_id
+from croncord.state.command import Command
+from croncord.state.runs.approval_rules import ask_for_approval, needs_approval
+from croncord.state.state import ClusterState
+
+LATER_MAX = 100
+"""Maximum delayed manual runs per job."""
+APPROVALS_MAX = 100
+"""Requests of one user, token or webhook that may wait for approval of one job."""
+
+
+def new_run(
+    job: Job, command: Command, *, run_id: str, nominal_time: datetime, trigger: Trigger
+) -> Run:
+    """Return a queued run without a node."""
+    return Run(
+        id=run_id,
+        job_id=job.id,
+        job=job.name,
+        job_version=job.version,
+        script_sha256=script_sha256(job.spec.script),
+        nominal_time=nominal_time,
+        due_at=command.at,
+        trigger=trigger,
+        state=RunState.PENDING,
+        environment=job.spec.default_parameter_values(),
+        locks=job.spec.locks,
+        decided_at=command.at,
+        decided_by=command.by,
+    )
+
+
+def as_later(run: Run, at: datetime, environment: dict[str, str]) -> Run:
+    """Return the run delayed until `at`, keeping only the explicitly requested values."""
+    return msgspec.structs.replace(
+        run, nominal_time=at, due_at=at, is_later=True, environment=environment
+    )
+
+
+def is_delayed_limit_reached(state: ClusterState, job: Job) -> bool:
+    """Check whether the job has reached its limit of delayed runs."""
+    return len(state.later_runs(job.id)) >= LATER_MAX
+
+
+def is_queue_full(state: ClusterState, job: Job) -> bool:
+    """Whether the job can take no more runs."""
+    return state.level >= 4 and state.count_runs(job.id) >= QUEUE_MAX
+
+
+def is_approval_limit_reached(state: ClusterState, job: Job, run: Run, by: str) -> bool:
+    """Check whether the run needs approval and its requester has reached `APPROVALS_MAX`.
+
+    The runs of an every-node job count once. A backfill has its own limit.
+    """
+    if state.level < 4 or run.inherited.is_backfill or not needs_approval(job, run):
+        return False
+    waiting = (it for it in state.runs_of_job(job.id) if it.awaits_approval and it.by == by)
+    return len({(it.flow_id, it.decided_at) for it in waiting}) >= APPROVALS_MAX
+
+
+def admit(state: ClusterState, job: Job, run: Run, requested_by: str) -> list[Run]:
+    """Apply pauses, the queue limit and approval to a new run, and return its records.
+
+    The records are active or skipped. The scheduler applies the other gates of
+    `croncord.domain.runs.gates` when the run is due to start.
+    """
+    gates = gates_of(run)
+    if pause := stopping_pause(gates, job, is_cluster_paused=state.paused):
+        return [skipped(run, pause)]
+    if is_queue_full(state, job) or is_approval_limit_reached(
+        state, job, run, run.by or requested_by
+    ):
+        return [skipped(run, Reason.QUEUE_FULL)]
+    if needs_approval(job, run):
+        run = ask_for_approval(state, job, run, requested_by, run.decided_at)
+    return [run] if run.is_later else for_each_node(state, job, run)
+
+
+def for_each_node(state: ClusterState, job: Job, run: Run) -> list[Run]:
+    """Return the run itself, or one run per matching node for an every-node job.
+
+    The first keeps the run's ID and the other IDs derive from it; together they are one workflow
+    run. Runs for nodes that are down are missed immediately, as for a scheduled run. Ephemeral
+    workers that are down or drained get none.
+    """
+    if not job.spec.target.every_node or run.target:
+        return [run]
+    nodes = sorted(
+        (node for node in state.nodes.values() if may_run(job, node) and not is_leaving(node)),
+        key=lambda node: node.name,
+    )
+    if not nodes:
+        end = skipped if state.level >= 4 and run.awaits_approval else missed
+        detail = exclusions(job.spec.target, job.trusted_tags, state.nodes.values()) or run.detail
+        return [end(msgspec.structs.replace(run, detail=detail), Reason.NO_TARGET)]
+    rows = []
+    for index, node in enumerate(nodes):
+        key = f"every_node:{run.id}"
+        row = msgspec.structs.replace(
+            run,
+            id=run_id(job.id, run.nominal_time, key, node.name) if index else run.id,
+            flow=run.flow_id if index and state.level >= 2 else run.flow,
+            target=node.name,
+            shard_index=index,
+            shard_count=len(nodes),
+        )
+        may_start = node.up or row.awaits_approval
+        rows.append(row if may_start else missed(row, Reason.NODE_DOWN))
+    return rows
+
+
+def missed(run: Run, reason: Reason) -> Run:
+    return msgspec.structs.replace(
+        run,
+        state=RunState.MISSED,
+        reason=reason,
+        finished_at=run.decided_at,
+        ended_by=run.decided_by,
+    )
+
+
+def skipped(run: Run, reason: Reason) -> Run:
+    return msgspec.structs.replace(missed(run, reason), state=RunState.SKIPPED)

@@ -1,0 +1,48 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Test runs, which run an unsaved job definition once."""
+
+from typing import Annotated, ClassVar
+
+import msgspec
+
+from croncord.domain.feature_level import since
+from croncord.domain.model import Job, JobRights, JobSpec
+from croncord.domain.runs.lifecycle import Trigger
+from croncord.state.command import Command
+from croncord.state.jobs import secret_reference_error
+from croncord.state.runs.starting import new_run
+from croncord.state.state import ClusterState, Outcome, refuse
+
+
+class TryJob(Command, frozen=True, kw_only=True, tag="TryJob"):
+    """Request a test run. `job_id` is a new ID that no saved job ever has."""
+
+    needs_level: ClassVar[int] = 2
+
+    job_id: str
+    run_id: str
+    spec: JobSpec
+    rights: Annotated[JobRights, since(4)] = JobRights()
+
+    def apply(self, state: ClusterState) -> Outcome:
+        job_id = self.job_id
+        if job_id in state.jobs or job_id in state.versions or state.run(self.run_id) is not None:
+            return refuse("conflict", "a job or a run has that id")
+        if error := secret_reference_error(state, self.spec):
+            return refuse("invalid", error, "secrets")
+        job = Job(
+            id=job_id,
+            version=1,
+            spec=self.spec,
+            created_at=self.at,
+            updated_at=self.at,
+            updated_by=self.by,
+            anchor=self.at,
+            next_due=None,
+            rights=self.rights,
+        )
+        run = new_run(job, self, run_id=self.run_id, nominal_time=self.at, trigger=Trigger.TRIAL)
+        run = msgspec.structs.replace(run, by=self.by, fire_dependents=False)
+        state.put_run(run)
+        state.put_version(job)
+        return Outcome(run)

@@ -1,0 +1,142 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Secrets, and the re-encryption of all values that are encrypted with the cluster secret."""
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+import msgspec
+
+from croncord.domain.auth.credentials import Secret
+from croncord.domain.model import Value, join_names
+from croncord.domain.notifications.model import (
+    CALENDAR_SEAL,
+    CHANNEL_SEAL,
+    HEARTBEAT_SEAL,
+    SMTP_SEAL,
+)
+from croncord.domain.workers import WORKER_KEY_SEAL, seal_name
+from croncord.state.command import Command
+from croncord.state.state import ClusterState, Outcome, refuse
+from croncord.state.tables.notify_tables import NOTIFY_KEY
+
+
+class SealedValue(NamedTuple):
+    """An encrypted value as it is stored in the replicated state."""
+
+    name: str
+    sealed: bytes
+    key_id: str
+
+
+def sealed_values(state: ClusterState) -> Iterator[SealedValue]:
+    for secret in state.secrets.values():
+        yield SealedValue(secret.name, secret.sealed, secret.key_id)
+    for channel in state.channels.values():
+        if channel.sealed:
+            yield SealedValue(f"{CHANNEL_SEAL}{channel.name}", channel.sealed, channel.key_id)
+    for calendar in state.calendars.values():
+        if (source := calendar.source) is not None:
+            yield SealedValue(f"{CALENDAR_SEAL}{calendar.spec.name}", source.sealed, source.key_id)
+    rule = state.notify_rule
+    for name, part in ((SMTP_SEAL, rule.smtp), (HEARTBEAT_SEAL, rule.heartbeat)):
+        if part.sealed:
+            yield SealedValue(name, part.sealed, part.key_id)
+    for worker in state.workers.values():
+        for key in worker.all_keys().values():
+            yield SealedValue(seal_name(worker.name, key.id), key.sealed, key.key_id)
+
+
+class Resealed(Value, frozen=True, kw_only=True):
+    """A ciphertext before and after re-encryption.
+
+    See `croncord.state.secrets` for the format of `name`.
+    """
+
+    name: str
+    old: bytes
+    new: bytes
+
+
+class Reseal(Command, frozen=True, kw_only=True, tag="Reseal"):
+    """Replace ciphertexts with re-encrypted ones, skipping values that have changed since."""
+
+    key_id: str
+    values: tuple[Resealed, ...]
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Replace the ciphertexts that are unchanged since they were read; the value is the count."""
+        held = {value.name: value.sealed for value in sealed_values(state)}
+        wanted = [it for it in self.values if held.get(it.name) == it.old]
+        for it in wanted:
+            put_sealed(state, SealedValue(it.name, it.new, self.key_id))
+        return Outcome(len(wanted))
+
+
+def put_sealed(state: ClusterState, value: SealedValue) -> None:
+    """Replace an existing value with its re-encrypted form."""
+    name = value.name
+    fields: dict[str, bytes | str] = {"sealed": value.sealed, "key_id": value.key_id}
+    if name.startswith(CHANNEL_SEAL):
+        channel = state.channels[name.removeprefix(CHANNEL_SEAL)]
+        state.channels[channel.name] = msgspec.structs.replace(channel, **fields)
+    elif name.startswith(CALENDAR_SEAL):
+        calendar = state.calendars[name.removeprefix(CALENDAR_SEAL)]
+        assert calendar.source is not None  # the ciphertext was found there
+        source = msgspec.structs.replace(calendar.source, **fields)
+        state.calendars[calendar.spec.name] = msgspec.structs.replace(calendar, source=source)
+    elif name.startswith(WORKER_KEY_SEAL):
+        worker = state.workers[name.removeprefix(WORKER_KEY_SEAL).rpartition(":")[0]]
+        keys = {
+            field: msgspec.structs.replace(key, **fields)
+            for field, key in worker.all_keys().items()
+            if seal_name(worker.name, key.id) == name
+        }
+        state.workers[worker.name] = msgspec.structs.replace(worker, **keys)
+    elif name == SMTP_SEAL:
+        rule = state.notify_rule
+        smtp = msgspec.structs.replace(rule.smtp, **fields)
+        state.notify_settings[NOTIFY_KEY] = msgspec.structs.replace(rule, smtp=smtp)
+    elif name == HEARTBEAT_SEAL:
+        rule = state.notify_rule
+        beat = msgspec.structs.replace(rule.heartbeat, **fields)
+        state.notify_settings[NOTIFY_KEY] = msgspec.structs.replace(rule, heartbeat=beat)
+    else:
+        state.secrets[name] = msgspec.structs.replace(state.secrets[name], **fields)
+
+
+SECRETS_MAX = 1000
+
+
+class PutSecret(Command, frozen=True, kw_only=True, tag="PutSecret"):
+    """Create or replace a secret. The value is already encrypted."""
+
+    secret: Secret
+
+    def apply(self, state: ClusterState) -> Outcome:
+        name = self.secret.name
+        if name not in state.secrets and len(state.secrets) >= SECRETS_MAX:
+            return refuse(
+                "conflict",
+                f"the limit of {SECRETS_MAX} secrets is reached; delete one first",
+                before=f"there are {SECRETS_MAX} secrets already",
+            )
+        state.secrets[name] = self.secret
+        return Outcome(self.secret)
+
+
+class DeleteSecret(Command, frozen=True, kw_only=True, tag="DeleteSecret"):
+    """Remove a secret. Rejected while a job uses it, unless forced."""
+
+    name: str
+    force: bool = False
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Delete an unused secret. With `force`, also one in use, whose jobs then cannot start."""
+        secret = state.secrets.get(self.name)
+        if secret is None:
+            return refuse("not_found", f"no secret is named {self.name!r}")
+        users = [job.name for job in state.jobs.values() if self.name in job.spec.secrets]
+        if users and not self.force:
+            return refuse("conflict", f"the secret is used by {join_names(users)}")
+        del state.secrets[self.name]
+        return Outcome(secret)

@@ -1,0 +1,37 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""The notification tables of the replicated state."""
+
+from croncord.domain.notifications.delay_alert import Delays
+from croncord.domain.notifications.model import Channel, Delivery, NotifySettings, Watch
+from croncord.domain.runs.external import ExternalRuns
+from croncord.state.tables.table import Table
+
+NOTIFY_KEY = "cluster"
+
+
+class NotifyTables:
+    """Mixed into `croncord.state.state.ClusterState`."""
+
+    def __init__(self) -> None:
+        self.channels: Table[Channel] = Table()
+        self.notify_settings: Table[NotifySettings] = Table()
+        """At most one entry, named `cluster`; see `notify_rule`."""
+        self.watches: Table[Watch] = Table()
+        """Alert state of the jobs that have an open alert or must succeed within an interval."""
+        self.external_runs: Table[ExternalRuns] = Table()
+        """Heartbeat monitoring, by the ID of the ping URL. Since feature level 4."""
+        self.delays: Table[Delays] = Table()
+        """At most one entry, named `cluster`; see `cluster_delays`. Since feature level 4."""
+        self.deliveries: Table[Delivery] = Table()
+        """Queued deliveries, oldest first."""
+        self.delivered: Table[Delivery] = Table()
+        """The most recent completed or dropped deliveries."""
+
+    @property
+    def cluster_delays(self) -> Delays:
+        return self.delays.get(NOTIFY_KEY) or Delays()
+
+    @property
+    def notify_rule(self) -> NotifySettings:
+        """The cluster's notification settings."""
+        return self.notify_settings.get(NOTIFY_KEY) or NotifySettings()

@@ -1,0 +1,135 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""The last finished runs and the result of each job: a part of the cluster state."""
+
+from collections import Counter
+from collections.abc import Sequence
+from datetime import datetime
+
+from sortedcontainers import SortedList
+
+from croncord.domain.jobs.result import (
+    JobResult,
+    result_of_runs,
+    was_never_due,
+    with_run,
+    without_run,
+)
+from croncord.domain.model import Job, Node
+from croncord.domain.runs.record import Run
+from croncord.state.tables.notify_tables import NotifyTables
+from croncord.state.tables.packed_table import PackedTable
+from croncord.state.tables.table import Table
+
+RECENT_KEPT = 5
+
+
+class RecentRuns(NotifyTables):
+    """A base class of `croncord.state.state.ClusterState`."""
+
+    level: int
+    jobs: Table[Job]
+    nodes: Table[Node]
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.recent = PackedTable(tuple[Run, ...])
+        """The last finished runs of each job, sorted by id. For a job's state, use `result_of`.
+
+        Reading an entry decodes it, which is too slow to do for all jobs in one request.
+        """
+        self.results = PackedTable(JobResult)
+        """By job id, for jobs that finished a run at feature level 4 or later."""
+        self.last_states: Counter[str] = Counter()
+        """The number of jobs with each `last_state`."""
+        self._last_state: dict[str, str] = {}
+        self._last_due: dict[str, datetime] = {}
+        self._ended: SortedList[tuple[datetime, str]] = SortedList()
+        self._filed: dict[str, str] = {}
+        """The job id of each run in `recent`."""
+
+    def result_of(self, job_id: str) -> JobResult:
+        """Return a job's result. Before feature level 4, it covers only the runs in `recent`."""
+        if (result := self.results.get(job_id)) is not None:
+            return result
+        job = self.jobs.get(job_id)
+        if job is None:
+            return JobResult()
+        return result_of_runs(self.recent.get(job_id, ()), job, self.nodes)
+
+    def last_state(self, job_id: str) -> str | None:
+        """Return `result_of(job_id).state`, from an index."""
+        return self._last_state.get(job_id)
+
+    def last_due(self, job_id: str) -> datetime | None:
+        """Return the scheduled time of the job's last run in `recent`, from an index."""
+        return self._last_due.get(job_id)
+
+    def drop_recent_after(self, job_id: str, at: datetime) -> None:
+        """Forget the job's recent runs that were due after this time."""
+        rows = self.recent.get(job_id, ())
+        if rows and rows[-1].nominal_time > at:
+            self.results.pop(job_id, None)
+        self._set_recent(job_id, [row for row in rows if row.nominal_time <= at])
+
+    def _add_recent(self, job: Job, run: Run) -> None:
+        if self.level >= 4:
+            self.results[job.id] = with_run(self.result_of(job.id), run, job, self.nodes)
+        rows = [row for row in self.recent.get(job.id, ()) if row.id != run.id]
+        self._set_recent(job.id, sorted([*rows, run], key=lambda row: row.id)[-RECENT_KEPT:])
+
+    def _remove_recent(self, run: Run) -> None:
+        if run.job_id in self.results:
+            result = without_run(self.results[run.job_id], run.id)
+            if result.latest:
+                self.results[run.job_id] = result
+            else:
+                del self.results[run.job_id]
+        rows = self.recent.get(run.job_id, ())
+        self._set_recent(run.job_id, [row for row in rows if row.id != run.id])
+
+    def _forget_recent(self, job_id: str) -> None:
+        self.results.pop(job_id, None)
+        self._set_recent(job_id, ())
+
+    def _set_recent(self, job_id: str, rows: Sequence[Run]) -> None:
+        """Replace the recent runs of a job, and update the indexes."""
+        before = self.recent.get(job_id, ())
+        for row in before:
+            del self._filed[row.id]
+        if before:
+            self._ended.remove((self._last_due.pop(job_id), job_id))
+        self._filed |= dict.fromkeys((row.id for row in rows), job_id)
+        if rows:
+            self._last_due[job_id] = rows[-1].nominal_time
+            self._ended.add((rows[-1].nominal_time, job_id))
+            self.recent[job_id] = tuple(rows)
+        else:
+            self.recent.pop(job_id, None)
+        self._index_last_state(job_id)
+
+    def _index_last_state(self, job_id: str) -> None:
+        if (old := self._last_state.pop(job_id, None)) is not None:
+            self.last_states[old] -= 1
+        rows = () if job_id in self.results else self.recent.get(job_id, ())
+        state = rows[-1].state if _last_run_decides(rows) else self.result_of(job_id).state
+        if state is None:
+            return
+        self._last_state[job_id] = str(state)
+        self.last_states[str(state)] += 1
+
+    def _index_recent(self) -> None:
+        self._filed, self._last_due, self._last_state, self.last_states = {}, {}, {}, Counter()
+        for job_id, rows in self.recent.items():
+            self._filed |= dict.fromkeys((row.id for row in rows), job_id)
+            self._last_due[job_id] = rows[-1].nominal_time
+            self._index_last_state(job_id)
+        for job_id in self.results.keys() - self.recent.keys():
+            self._index_last_state(job_id)
+        self._ended = SortedList((due, job_id) for job_id, due in self._last_due.items())
+
+
+def _last_run_decides(rows: Sequence[Run]) -> bool:
+    """Whether the last run is alone at its due time: a shortcut for loading large, older snapshots."""
+    if not rows or was_never_due(rows[-1]):
+        return False
+    return len(rows) == 1 or rows[-2].nominal_time < rows[-1].nominal_time

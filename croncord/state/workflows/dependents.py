@@ -1,0 +1,146 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Workflow dependencies: downstream runs and cycle detection.
+
+With `after_mode` any, each entry of `after` is a separate trigger; `croncord.state.workflows.joins` handles
+`all`. Downstream runs are created by the command that records the upstream result, with IDs derived
+from the upstream run's, so a failover can neither lose nor duplicate one.
+"""
+
+from collections.abc import Iterator
+
+import msgspec
+
+from croncord.domain.jobs.eligibility import may_run
+from croncord.domain.model import Dependency, Job, JobSpec
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.outcome import Result, conditions, meets_condition, result_of
+from croncord.domain.runs.record import Inherited, Run, run_id
+from croncord.state.command import Command
+from croncord.state.runs.starting import admit, new_run, skipped
+from croncord.state.state import ClusterState
+from croncord.state.workflows.inheritance import lane_after, passed_on, with_inheritance
+
+
+def rows_after(state: ClusterState, ended: Run, command: Command) -> Iterator[Run]:
+    """Yield the queued and skipped runs that a finished run creates. The caller stores them.
+
+    A run that a rule skipped starts nothing, unless it was skipped because its own upstream job
+    failed. If its ephemeral worker left, the steps that would have continued on that worker are
+    skipped for the same reason.
+    """
+    upstream = state.jobs.get(ended.job_id)
+    result = "success" if ended.node_left else downstream_result(ended)
+    if upstream is None or not ended.fire_dependents or result == "skipped":
+        return
+    for job in state.jobs_after(upstream.name):
+        wanted = conditions(job)[upstream.name]
+        starts = meets_condition(wanted, result)
+        if job.spec.after_mode == "all" or (not starts and "success" not in wanted):
+            continue
+        inherited = msgspec.structs.replace(
+            passed_on(ended.inherited, upstream, job), lane=lane_after(ended.job_id, ended.slot)
+        )
+        row = new_step(state, job, ended, command, inherited)
+        row = msgspec.structs.replace(
+            row, detail=f"run {ended.id} of {ended.job} ended as {ended.state}"
+        )
+        is_handler = wanted == {"failure"}  # such as a rollback, which concerns all nodes
+        stays_on_node = state.level >= 4 and not is_handler and bool(ended.target)
+        if stays_on_node and _has_same_nodes(state, upstream, job):
+            row = msgspec.structs.replace(
+                row,
+                target=ended.target,
+                shard_index=ended.shard_index,
+                shard_count=ended.shard_count,
+            )
+        if not ended.node_left:
+            yield from decide_step(state, job, row, starts=starts)
+        elif row.target:
+            yield skipped(row, Reason.NODE_LEFT)
+
+
+def downstream_result(ended: Run) -> Result:
+    """Return a run's result for downstream jobs.
+
+    Canceling a backfill starts no failure handlers.
+    """
+    is_unstarted = ended.claimed_at is None and not ended.attempts
+    is_canceled = ended.inherited.is_backfill and ended.state is RunState.KILLED and is_unstarted
+    return "skipped" if is_canceled else result_of(ended)
+
+
+def _has_same_nodes(state: ClusterState, upstream: Job, job: Job) -> bool:
+    """Whether both are every-node jobs for the same nodes, so that each node continues by itself."""
+    first, second = upstream.spec.target, job.spec.target
+    is_same = first.labels == second.labels and set(first.nodes) == set(second.nodes)
+    if not (first.every_node and second.every_node and is_same):
+        return False
+    reserved = (node for node in state.nodes.values() if node.only_for)
+    return all(may_run(upstream, node) == may_run(job, node) for node in reserved)
+
+
+def new_step(
+    state: ClusterState, job: Job, ended: Run, command: Command, inherited: Inherited
+) -> Run:
+    """Return a pending run of a job downstream of a finished run."""
+    row = msgspec.structs.replace(
+        new_run(
+            job,
+            command,
+            run_id=run_id(job.id, ended.nominal_time, f"after:{ended.id}"),
+            nominal_time=ended.nominal_time,
+            trigger=Trigger.AFTER,
+        ),
+        decided_by="",
+        upstream=ended.id,
+        flow=ended.flow_id if state.level >= 2 else "",
+    )
+    return with_inheritance(job, row, inherited) if state.level >= 4 else row
+
+
+def decide_step(state: ClusterState, job: Job, row: Run, *, starts: bool) -> list[Run]:
+    """Return the run records of a step whose upstream jobs have finished."""
+    if not starts:
+        return [skipped(row, Reason.DEPENDENCY_FAILED)]
+    request = row.inherited.request
+    return admit(state, job, row, request.by if request else "")
+
+
+def circle(state: ClusterState, job_id: str, spec: JobSpec, former: str = "") -> list[str]:
+    """Return the names of a cycle that saving the spec would close, empty if there is none.
+
+    `former` is the job's name so far, if the jobs that depend on it follow a rename.
+    """
+    if not _may_close_cycle(state, job_id, spec, former):
+        return []
+    came_from: dict[str, str] = {}
+    todo = [spec.name]
+    while todo:
+        name = todo.pop()
+        found = state.job_named(name)
+        after = spec.after if name == spec.name else _after(found, job_id)
+        for upstream in (entry.job for entry in after):
+            if upstream in (spec.name, former):
+                path = [name]
+                while path[-1] != spec.name:
+                    path.append(came_from[path[-1]])
+                return [*reversed(path), spec.name]
+            if upstream not in came_from:
+                came_from[upstream] = name
+                todo.append(upstream)
+    return []
+
+
+def _may_close_cycle(state: ClusterState, job_id: str, spec: JobSpec, former: str) -> bool:
+    """Rule out the usual cases without a search, so that saving a chain of jobs takes linear time."""
+    upstream, old = {entry.job for entry in spec.after}, state.jobs.get(job_id)
+    if state.level >= 4 and old is not None and old.name == spec.name:
+        upstream -= {entry.job for entry in old.spec.after}
+    names = (spec.name, former)
+    return bool(upstream) and any(
+        name in upstream or state.jobs_after(name, with_suspended=True) for name in names
+    )
+
+
+def _after(job: Job | None, replaced: str) -> tuple[Dependency, ...]:
+    return () if job is None or job.id == replaced else job.spec.after

@@ -1,0 +1,234 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Joins: jobs with `after_mode` all, which start once per workflow run after all their upstream jobs.
+
+The table `flows` remembers the results that a join waits for.
+"""
+
+from collections.abc import Collection, Iterable, Sequence
+from datetime import UTC, datetime
+from typing import Final
+
+import msgspec
+
+from croncord.domain.model import Job
+from croncord.domain.runs.outcome import (
+    Result,
+    conditions,
+    meets_condition,
+    newest_in_slots,
+    result_of,
+    slots_overlap,
+)
+from croncord.domain.runs.record import Flow, FlowEnd, Run, StepEnd
+from croncord.state.command import Command
+from croncord.state.state import ClusterState
+from croncord.state.workflows.dependents import decide_step, downstream_result, new_step
+from croncord.state.workflows.inheritance import lane_after, merged, passed_on
+
+FLOWS_KEPT = 10_000
+"""Beyond this, the oldest inactive workflow run is evicted. A resume restores it."""
+_LANES_MAX: Final = 100
+"""Paths can multiply with each step. Results in further lanes stay until newer ones replace them."""
+_EARLIEST: Final = datetime.min.replace(tzinfo=UTC)
+
+
+def joins_after(state: ClusterState, job: Job) -> list[Job]:
+    """Return the joins that depend directly on a job."""
+    return [each for each in state.jobs_after(job.name) if each.spec.after_mode == "all"]
+
+
+def note_end(state: ClusterState, ended: Run) -> list[str]:
+    """Record a run's result for its joins. Return the IDs of the joins that may be ready."""
+    upstream, flow = state.jobs.get(ended.job_id), state.flows.get(ended.flow_id, Flow())
+    joins = joins_after(state, upstream) if upstream and ended.fire_dependents else []
+    if joins and (state.level >= 4 or result_of(ended) != "skipped"):
+        before = flow.ends.get(ended.job_id)
+        end = with_end(before, [ended]) if state.level >= 4 else _old_end(before, ended)
+        ends = {**flow.ends, ended.job_id: end}
+        remember(state, ended.flow_id, msgspec.structs.replace(flow, ends=ends))
+    return [*flow.waiting, *(job.id for job in joins)]
+
+
+def with_end(before: FlowEnd | None, runs: Sequence[Run]) -> FlowEnd:
+    """Return the results of a job after one or more of its runs have ended."""
+    steps = {step.run: step for step in before.steps or _steps(before)} if before else {}
+    for run in runs:
+        steps[run.id] = StepEnd(
+            run=run.id,
+            slot=run.slot,
+            result="node_left" if run.node_left else downstream_result(run),
+            generation=run.inherited.generation,
+            decided_at=run.decided_at,
+        )
+    ordered = sorted(steps.values(), key=lambda it: (it.generation, it.decided_at or _EARLIEST))
+    earlier = [before.inherited] if before else []
+    return FlowEnd(
+        run=runs[-1].id,
+        steps=tuple(newest_in_slots(ordered, lambda step: step.slot)),
+        inherited=merged([*earlier, *(run.inherited for run in runs)]),
+    )
+
+
+def _old_end(before: FlowEnd | None, ended: Run) -> FlowEnd:
+    """Return the results of a job as they are stored below feature level 4."""
+    failures = {**before.failed} if before else {}
+    failures.pop(ended.target, None)
+    if result_of(ended) == "failure":
+        failures[ended.target] = ended.id
+    return FlowEnd(run=ended.id, failed=failures)
+
+
+def _steps(end: FlowEnd) -> Sequence[StepEnd]:
+    """Return the results that count, in either stored form."""
+    if end.steps:
+        return [step for step in end.steps if step.result != "node_left"] or end.steps
+    failed = [
+        StepEnd(run=run, slot=f"/{target}" if target else "", result="failure")
+        for target, run in end.failed.items()
+    ]
+    return failed or [StepEnd(run=end.run, result="success")]
+
+
+def remember(state: ClusterState, flow_id: str, flow: Flow) -> None:
+    """Store a workflow run's entry as the newest one."""
+    state.flows.pop(flow_id, None)
+    state.flows[flow_id] = flow
+    while len(state.flows) > FLOWS_KEPT:
+        inactive = (it for it in state.flows if state.level < 4 or not state.runs_of_flow(it))
+        oldest = next((it for it in inactive if it != flow_id), None)
+        if oldest is None:
+            return
+        del state.flows[oldest]
+
+
+def rows_of_join(state: ClusterState, job_id: str, ended: Run, command: Command) -> Iterable[Run]:
+    """Return the run records of a join, if this end was the last one that it waited for."""
+    job, flow = state.jobs.get(job_id), state.flows.get(ended.flow_id)
+    if job is None or job.spec.after_mode != "all" or flow is None or job.id in flow.decided:
+        return []
+    wanted = conditions(job)
+    upstream = [each for name in wanted if (each := state.job_named(name)) is not None]
+    if not upstream or job.rights.suspended or any(each.id not in flow.ends for each in upstream):
+        return []
+    others = tuple(it for it in flow.waiting if it != job.id)
+    if _is_active(state, upstream, ended.flow_id):
+        if state.level >= 4 and job.id not in flow.waiting:
+            state.flows[ended.flow_id] = msgspec.structs.replace(flow, waiting=(*others, job.id))
+        return []
+    steps = {each.name: _steps(flow.ends[each.id]) for each in upstream}
+    results = {name: _worst(found) for name, found in steps.items()}
+    if "skipped" in results.values():  # until the skipped step is resumed
+        return []
+    decided = (*flow.decided, job.id)
+    state.flows[ended.flow_id] = msgspec.structs.replace(flow, decided=decided, waiting=others)
+    inherited = merged(passed_on(flow.ends[each.id].inherited, each, job) for each in upstream)
+    row = new_step(state, job, ended, command, inherited)
+    row = _with_joined(state, row, [flow.ends[each.id] for each in upstream])
+    starts = True
+    for name, result in results.items():
+        if meets_condition(wanted[name], result):
+            continue
+        if "success" not in wanted[name]:
+            return []
+        starts = False
+        failed = next(step.run for step in steps[name] if step.result == "failure")
+        row = msgspec.structs.replace(
+            row, upstream=failed, detail=f"run {failed} of {name} did not succeed"
+        )
+    return decide_step(state, job, row, starts=starts)
+
+
+def _worst(steps: Iterable[StepEnd]) -> Result:
+    results = {step.result for step in steps}
+    return "failure" if "failure" in results else "success" if results == {"success"} else "skipped"
+
+
+def _is_active(state: ClusterState, upstream: Collection[Job], flow_id: str) -> bool:
+    """Whether one of these jobs has an active run in the workflow run, or can still get one."""
+    active = {run.job_id for run in state.runs_of_flow(flow_id)}
+    seen, todo = {job.id for job in upstream}, [*upstream]
+    while active and todo:
+        job = todo.pop()
+        if job.id in active:
+            return True
+        for name in conditions(job) if state.level >= 4 else ():
+            found = state.job_named(name)
+            if found is not None and found.id not in seen:
+                seen.add(found.id)
+                todo.append(found)
+    return False
+
+
+def _with_joined(state: ClusterState, row: Run, ends: Sequence[FlowEnd]) -> Run:
+    joined = tuple(
+        run
+        for end in ends
+        for run in [it.run for it in sorted(_steps(end), key=lambda it: it.slot) if end.steps]
+        or [end.run]
+    )
+    is_direct = state.level < 4 or row.upstream in joined
+    return msgspec.structs.replace(
+        row, joined=joined, upstream=row.upstream if is_direct else joined[-1]
+    )
+
+
+def reopen(state: ClusterState, job: Job, run: Run) -> None:
+    """Reset the joins downstream of a repeated run, dropping the results that followed it."""
+    flow = state.flows.get(run.flow_id)
+    if flow is None:
+        return
+    following = _lanes_after(state, job, run.slot)
+    ends: dict[str, FlowEnd] = {}
+    for job_id, end in flow.ends.items():
+        if job_id not in following:
+            ends[job_id] = end
+        elif steps := tuple(it for it in end.steps if not _is_in(it.slot, following[job_id])):
+            ends[job_id] = msgspec.structs.replace(end, steps=steps)
+    decided = tuple(job_id for job_id in flow.decided if job_id not in following)
+    state.flows[run.flow_id] = msgspec.structs.replace(flow, ends=ends, decided=decided)
+
+
+def detach_superseded(state: ClusterState, job: Job, run: Run) -> list[Run]:
+    """Stop active runs downstream of a repeated run from starting more steps. Return them."""
+    following = _lanes_after(state, job, run.slot)
+    superseded = [
+        msgspec.structs.replace(other, fire_dependents=False)
+        for other in state.in_order(state.runs_of_flow(run.flow_id))
+        if other.job_id in following and _is_in(other.slot, following[other.job_id])
+    ]
+    for other in superseded:
+        state.put_run(other)
+    return superseded
+
+
+def is_being_repeated(state: ClusterState, run: Run) -> bool:
+    """Whether an active run repeats the same step as this new run, or will lead to that step."""
+    active = state.runs_of_flow(run.flow_id)
+    if any(it.job_id == run.job_id and slots_overlap(it.slot, run.slot) for it in active):
+        return True
+    for job_id, slot in {(it.job_id, it.slot) for it in active if it.fire_dependents}:
+        job = state.jobs.get(job_id)
+        lanes = _lanes_after(state, job, slot).get(run.job_id) if job else None
+        if lanes and _is_in(run.slot, lanes):
+            return True
+    return False
+
+
+def _lanes_after(state: ClusterState, job: Job, slot: str) -> dict[str, set[str]]:
+    """Return the ids of all downstream jobs, each with the lanes that a run in this slot leads to."""
+    found: dict[str, set[str]] = {}
+    todo = [(job, slot)]
+    while todo:
+        upstream, slot = todo.pop()
+        for each in state.jobs_after(upstream.name):
+            lane = "" if each.spec.after_mode == "all" else lane_after(upstream.id, slot)
+            lanes = found.setdefault(each.id, set())
+            if lane not in lanes and len(lanes) < _LANES_MAX:
+                lanes.add(lane)
+                todo.append((each, lane))
+    return found
+
+
+def _is_in(slot: str, lanes: Collection[str]) -> bool:
+    has_no_lane = not slot.partition("/")[0]  # a join, or a run from below feature level 4
+    return has_no_lane or any(slots_overlap(slot, lane) for lane in lanes)

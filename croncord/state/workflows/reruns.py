@@ -1,0 +1,124 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Repeats a step in its workflow run: a resume or a rerun."""
+
+from typing import Annotated, ClassVar
+
+import msgspec
+
+from croncord.domain.feature_level import since
+from croncord.domain.model import Instant, Job
+from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.record import (
+    NOTHING_INHERITED,
+    Flow,
+    GivenFiles,
+    GivenSecret,
+    Inherited,
+    Run,
+    run_id,
+)
+from croncord.state.command import Command
+from croncord.state.runs.approval_rules import as_requested
+from croncord.state.runs.endings import store_runs
+from croncord.state.runs.kills import RequestKill
+from croncord.state.runs.manual import refuse_request
+from croncord.state.runs.starting import admit, new_run
+from croncord.state.state import ClusterState, Outcome, refuse
+from croncord.state.workflows.joins import detach_superseded, is_being_repeated, remember, reopen
+
+
+class ContinueFlow(Command, frozen=True, kw_only=True, tag="ContinueFlow"):
+    """Run a job again in the same workflow run. Resuming from the same run twice creates one run.
+
+    The state may no longer hold the earlier run, so the command carries what must stay the same.
+    """
+
+    needs_level: ClassVar[int] = 2
+
+    job_id: str
+    failed_run: str
+    flow: str
+    nominal_time: Instant
+    environment: dict[str, str] = {}  # noqa: RUF012  # a struct: each gets a copy
+    secrets: tuple[GivenSecret, ...] = ()
+    given: GivenFiles | None = None
+    target: str = ""
+    shard_index: int = 0
+    shard_count: int = 1
+    upstream: str = ""
+    joined: tuple[str, ...] = ()
+    fire_dependents: bool = True
+    rerun_id: Annotated[str, since(4)] = ""
+    """ID of the new run, for a rerun. `failed_run` may then have succeeded and can be rerun
+    repeatedly."""
+    inherited: Annotated[Inherited, since(4)] = NOTHING_INHERITED
+    ends: Annotated[Flow | None, since(4)] = None
+    """The results that joins wait for, from the run history, in case the state has forgotten them."""
+
+    def apply(self, state: ClusterState) -> Outcome:
+        """Queue a run in the same workflow run.
+
+        The value is that run, or only its ID if the state no longer holds it.
+        """
+        job = state.jobs.get(self.job_id)
+        if job is None:
+            return refuse("not_found", "no such job")
+        new_id = self.rerun_id or run_id(job.id, self.nominal_time, f"continue:{self.failed_run}")
+        key = f"{job.id}/continue:{self.rerun_id or self.failed_run}"
+        if (known := state.keys.get(key)) is not None:
+            return Outcome(state.run(known) or known)
+        earlier = state.run(self.failed_run)
+        if earlier is not None:
+            is_done = earlier.state is RunState.SUCCEEDED and not self.rerun_id
+            if earlier.is_open or is_done:
+                return refuse("conflict", f"the run is {earlier.state}")
+        run = as_requested(state, _repetition(state, job, self, new_id), self.by)
+        if refusal := refuse_request(state, job, run):
+            return refusal
+        rows: list[Run] = []
+        if state.level >= 4 and (run.upstream or state.jobs_after(job.name)):
+            if is_being_repeated(state, run):
+                return refuse(
+                    "conflict",
+                    "this step or an earlier one is already being repeated; wait for it, or kill it",
+                )
+            rows += _supersede(state, job, run, self)
+        if self.ends is not None and self.flow not in state.flows:
+            remember(state, self.flow, self.ends)
+        reopen(state, job, run)
+        runs = admit(state, job, run, self.by)
+        rows += store_runs(state, runs, self)
+        state.remember_key(key, run.id)
+        return Outcome(runs[0], rows=tuple(rows))
+
+
+def _supersede(state: ClusterState, job: Job, run: Run, command: ContinueFlow) -> list[Run]:
+    """Detach the active runs that a repetition supersedes. Return those that it cancels."""
+    rows: list[Run] = []
+    for other in detach_superseded(state, job, run):
+        if other.awaits_approval:  # it could otherwise run last, with outdated inputs
+            cancel = RequestKill(at=command.at, by=command.by, run_id=other.id)
+            rows += cancel.apply(state).rows
+    return rows
+
+
+def _repetition(state: ClusterState, job: Job, command: ContinueFlow, new_id: str) -> Run:
+    run = new_run(
+        job, command, run_id=new_id, nominal_time=command.nominal_time, trigger=Trigger.MANUAL
+    )
+    return msgspec.structs.replace(
+        run,
+        by=command.by,
+        environment={**run.environment, **command.environment},
+        secrets=command.secrets,
+        given=command.given,
+        target=command.target,
+        shard_index=command.shard_index,
+        shard_count=command.shard_count,
+        upstream=command.upstream,
+        joined=command.joined,
+        flow=command.flow,
+        fire_dependents=command.fire_dependents,
+        inherited=command.inherited,
+        rerun_of=command.failed_run if state.level >= 4 else "",
+    )
