@@ -8,9 +8,9 @@ import json
 import math
 import re
 import unicodedata
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from decimal import Decimal
-from typing import Any, Final
+from typing import Final
 
 _SECONDS: Final = {"w": 604800, "d": 86400, "h": 3600, "m": 60, "s": 1}
 _UNIT: Final = re.compile(
@@ -102,31 +102,6 @@ def parse_pairs(text: str) -> dict[str, str]:
 def pairs_text(pairs: Mapping[str, str]) -> str:
     """Format labels in the syntax of `parse_pairs`."""
     return ", ".join(f"{quoted(k, ',=')}={quoted(v, ',=')}" for k, v in pairs.items())
-
-
-def parse_routes(entries: Iterable[str]) -> list[dict[str, Any]]:
-    """Parse notification routes: `tag:db=dba-chat` (tag) or `etl-=etl-chat` (job name prefix)."""
-    found: dict[str, list[str]] = {}
-    for entry in entries:
-        jobs, channel = parse_pair(entry)
-        if jobs == "tag:" or not channel.strip():
-            raise ValueError(
-                f"{entry[:64]!r} is not a valid routing rule; write tag:TAG=CHANNEL or JOB_NAME_PREFIX=CHANNEL (examples: tag:db=dba-chat, etl-=etl-chat)"
-            )
-        found.setdefault(jobs, []).append(channel.strip())
-    return [
-        {"tag" if jobs.startswith("tag:") else "prefix": jobs.removeprefix("tag:"), "channels": to}
-        for jobs, to in found.items()
-    ]
-
-
-def route_entries(routes: Iterable[Mapping[str, Any]]) -> list[str]:
-    """Format routes in the syntax of `parse_routes`."""
-    return [
-        f"{'tag:' + route['tag'] if route.get('tag') else route.get('prefix', '')}={channel}"
-        for route in routes
-        for channel in route["channels"]
-    ]
 
 
 def bare(text: str) -> str:

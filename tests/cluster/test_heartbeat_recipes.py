@@ -44,7 +44,7 @@ def runs_of(node):
 
 
 def test_every_documented_ping_has_a_time_limit():
-    page = (ROOT / "croncord/features/webhooks/templates/job_addresses.html").read_text()
+    page = (ROOT / "croncord/features/webhooks/templates/webhooks.html").read_text()
     commands = re.findall(r"curl [^;\n]*\$PING_URL", GUIDE + page)
     assert commands
     assert all("--max-time" in command for command in commands)

@@ -34,7 +34,8 @@ with _instrumented:
     from croncord.features.calendars.ical_files import Request
     from croncord.features.imports.crontab.reader import read_crontab
     from croncord.features.imports.existing_jobs import ExistingJobs
-    from croncord.features.imports.service import Around, ImportWish, read_text
+    from croncord.features.imports.operations import ImportWish
+    from croncord.features.imports.service import ImportContext, read_text
     from croncord.jobfiles.formats import parse
     from croncord.logs.output.blocks import BlockHeader, decode_block, decode_header, encode_block
     from croncord.net.peer_auth import PeerVerifier
@@ -145,7 +146,7 @@ def job_file(data: bytes) -> None:
 
 def imported_text(data: bytes) -> None:
     text = data.decode(errors="replace")
-    read_text(ImportWish(text=text, user="ada"), Around(ExistingJobs({}, {}), 2, NOW))
+    read_text(ImportWish(text=text, user="ada"), ImportContext(ExistingJobs({}, {}), 2, NOW))
 
 
 def typed_text(data: bytes) -> None:

@@ -15,7 +15,9 @@ from workflow_jobs import DAY_SECONDS, api_fields
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.errors import Conflict, Invalid, NoLeader, NotFound, NotReady, OutcomeUnknown
 from croncord.features.backfills.service import BackfillService
-from croncord.features.webhooks.service import JobAddressService
+from croncord.features.notifications.operations import ChannelDefinition
+from croncord.features.notifications.service import NotificationService
+from croncord.features.webhooks.service import WebhookService
 from croncord.service import Caller, Services
 from croncord.service.auth.users import NODES_TOKEN
 from croncord.service.runs.outcomes import with_outcome
@@ -66,8 +68,14 @@ class Users:
     async def create_channel(self) -> None:
         """Send the default kinds of notifications to one channel."""
         channel = {"kind": "command", "command": "page"}
-        await self._retry(lambda it: it.notifications.put_channel(USER, "ops", channel))
-        await self._retry(lambda it: it.notifications.put_settings(USER, {"channels": ["ops"]}))
+        await self._retry(
+            lambda it: it.get(NotificationService).put_channel(
+                USER, ChannelDefinition(channel="ops", body=channel)
+            )
+        )
+        await self._retry(
+            lambda it: it.get(NotificationService).put_settings(USER, {"channels": ["ops"]})
+        )
 
     async def create_jobs(self, schedules_end: float) -> None:
         """Create the jobs, and a webhook for the first job of each workflow."""
@@ -76,9 +84,9 @@ class Users:
             await self._world.call(lambda it, fields=fields: it.jobs.create(USER, fields))
         for name in self._first_jobs:
             webhook = await self._world.call(
-                lambda it, name=name: it.addresses.create(USER, name, {"name": "ci"}, "")
+                lambda it, name=name: it.get(WebhookService).create(USER, name, {"name": "ci"}, "")
             )
-            job_id, key = webhook["url"].split("/")[-2:]
+            job_id, key = webhook.url.split("/")[-2:]
             self._webhooks[name] = job_id, key
 
     async def act(self) -> None:
@@ -297,14 +305,14 @@ class Users:
 
 
 async def _post(services: Services, job_id: str, key: str, options: dict):
-    webhook = await services.get(JobAddressService).webhook(job_id, key, USER.address)
-    return await services.get(JobAddressService).start(
+    webhook = await services.get(WebhookService).webhook(job_id, key, USER.address)
+    return await services.get(WebhookService).start(
         webhook, USER.address, environment={}, files={}, **options
     )
 
 
 async def _reply(services: Services, job_id: str, started, of: str) -> str:
-    reply = await services.get(JobAddressService).outcome(
+    reply = await services.get(WebhookService).outcome(
         job_id, started, USER.address, "", workflow=of == "workflow"
     )
     return str(reply.state)

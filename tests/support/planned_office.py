@@ -10,6 +10,7 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.features.notifications.alerts.missed_runs import Expectations
 from croncord.features.notifications.alerts.sla import Deadlines
 from croncord.features.notifications.notifier import alarms
+from croncord.features.notifications.operations import ChannelDefinition
 from croncord.protocol.ports import LogKey, RunFilter
 from croncord.scheduler.planner import PlannerInput, PlannerTimeouts, plan
 from croncord.state.runs.claims import Claim, ClaimRuns
@@ -103,7 +104,9 @@ async def planned_office():
         office = await PlannedOffice.open(path, clock=ManualClock(NOON), nodes=("n1", "n2", "n3"))
         try:
             channel = {"kind": "webhook", "url": "http://127.0.0.1:9/hook"}
-            await office.notification_service.put_channel(ADMIN, "ops", channel)
+            await office.notification_service.put_channel(
+                ADMIN, ChannelDefinition(channel="ops", body=channel)
+            )
             await office.notification_service.put_settings(ADMIN, {"channels": ["ops"]})
             yield office
         finally:

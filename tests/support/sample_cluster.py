@@ -9,6 +9,7 @@ from sample_services import ADMIN, OPERATOR, STDERR
 from croncord.domain.model import CalendarSource, CalendarSpec, Period
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Messages
+from croncord.features.notifications.operations import ChannelDefinition, ChannelRef
 from croncord.features.notifications.service import NotificationService
 from croncord.features.secrets.service import SecretService
 from croncord.protocol.ports import LogKey
@@ -123,8 +124,10 @@ async def fill_corners(office):
         ADMIN, "DB_PASSWORD", {"value": "geheim", "tags": ["prod"]}
     )
     chat = {"kind": "webhook", "url": "https://hooks.example.com/very-secret"}
-    await services.get(NotificationService).put_channel(ADMIN, "chat", chat)
-    await services.get(NotificationService).test(ADMIN, "chat")
+    await services.get(NotificationService).put_channel(
+        ADMIN, ChannelDefinition(channel="chat", body=chat)
+    )
+    await services.get(NotificationService).test_channel(ADMIN, ChannelRef(channel="chat"))
 
 
 async def _flow(office):

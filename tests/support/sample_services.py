@@ -32,7 +32,7 @@ from croncord.features.notifications.service import NotificationService
 from croncord.features.saved_views.service import SavedViewService
 from croncord.features.search.service import SearchService
 from croncord.features.secrets.service import SecretService
-from croncord.features.webhooks.service import JobAddressService
+from croncord.features.webhooks.service import WebhookService
 from croncord.logs.history.audit_log import AuditLog
 from croncord.logs.history.run_history import RunLedger
 from croncord.logs.log_store import LogStore
@@ -107,7 +107,7 @@ class Office:
         self.backup = self.services.get(BackupService)
         self.drills = self.services.get(DrillService)
         self.search = self.services.get(SearchService)
-        self.addresses = self.services.get(JobAddressService)
+        self.webhooks = self.services.get(WebhookService)
         self.pings = self.services.get(PingService)
         self.imports = self.services.get(ImportService)
         self.backfills = self.services.get(BackfillService)

@@ -1,4 +1,4 @@
-"""Ping URLs of external jobs: `/api/v1/ping`, compatible with the pinging API of Healthchecks."""
+"""Handlers for the ping URLs of external jobs."""
 
 import asyncio
 import re
@@ -10,32 +10,35 @@ from aiohttp import web
 from aiohttp.http import HttpProcessingError
 
 from croncord.clock.pacing import checkpoint
-from croncord.domain.model import Value
+from croncord.features.heartbeats import operations as ops
 from croncord.features.heartbeats.service import BODY_BYTES_MAX, Body, PingService
 from croncord.web import auth
 from croncord.web.api.body import BODY_SECONDS
-from croncord.web.api.endpoint import Call, Endpoint
+from croncord.web.api.endpoint import Call, handles
 
-_URL: Final = "/api/v1/ping/{job_id}/{key}"
 _RELEASED_EVENTS: Final = re.compile(r"start|success|failure|0*(1?\d?\d|2[0-4]\d|25[0-5])")
 
 
-class PingQuery(Value, frozen=True, kw_only=True):
-    """Selects the run that a ping belongs to."""
+@handles(ops.POST_PING)
+@handles(ops.GET_PING)
+async def report_success(call: Call[ops.Ping]) -> web.Response:
+    return await _report(call, "success")
 
-    rid: str = ""
-    """An ID that the client chooses for the run, such as a UUID."""
+
+@handles(ops.POST_EVENT)
+@handles(ops.GET_EVENT)
+async def report_event(call: Call[ops.EventPing]) -> web.Response:
+    return await _report(call, call.input.event)
 
 
-async def report(call: Call[PingQuery]) -> web.Response:
+async def _report(call: Call[ops.P], event: str) -> web.Response:
     request = call.request
-    event = request.match_info.get("event", "success")
     await call.services.get(PingService).report(
-        call.part("job_id"),
-        call.part("key"),
+        call.input.job_id,
+        call.input.key,
         auth.address_of(request),
         event=event,
-        rid=call.query.rid,
+        rid=call.input.rid,
         read_body=partial(_read_end, request),
     )
     headers = {"Ping-Body-Limit": str(BODY_BYTES_MAX)}
@@ -64,31 +67,3 @@ async def _read_end(request: web.Request) -> Body:
                 del kept[:-BODY_BYTES_MAX]
                 await checkpoint()
     return Body(bytes(kept), size - len(kept))
-
-
-def _endpoints(path: str, summary: str) -> tuple[Endpoint, Endpoint]:
-    endpoint = partial(
-        Endpoint,
-        path=path,
-        handler=report,
-        role=None,
-        query=PingQuery,
-        answer=bytes,
-        media=("text/plain",),
-        is_lenient=True,
-    )
-    with_body = f"{summary}. The request body, of any type, becomes the run's log"
-    return (
-        endpoint(method="POST", summary=with_body, body=bytes, status=204, other_status=200),
-        endpoint(method="GET", summary=summary),
-    )
-
-
-ENDPOINTS = (
-    *_endpoints(_URL, "Report a successful run of an external job to its ping URL"),
-    *_endpoints(
-        _URL + "/{event}",
-        "Report an event of an external job's run to its ping URL. `event` is `start`, `log`, "
-        "`success`, `fail`, `failure` or an exit code",
-    ),
-)

@@ -14,7 +14,7 @@ from croncord.domain.runs.external import MESSAGE_CHARACTERS_MAX
 from croncord.domain.runs.log_replicas import choose_replicas
 from croncord.domain.runs.record import Run
 from croncord.errors import CronCordError, FieldError, Invalid
-from croncord.features.webhooks.service import JobAddressService
+from croncord.features.webhooks.service import WebhookService
 from croncord.protocol.artifacts import FullFrames
 from croncord.protocol.log_frames import STDOUT, encode_frame, encode_gap
 from croncord.protocol.ports import LogKey
@@ -51,7 +51,7 @@ class PingService:
 
     def __init__(self, services: Services) -> None:
         self._state_client = services.state_client
-        self._addresses = services.get(JobAddressService)
+        self._webhooks = services.get(WebhookService)
         self._audit_events = services.audit_events
         self._logs = services.logs
         self._name = services.name
@@ -70,9 +70,9 @@ class PingService:
 
         Raises NotFound, Throttled, Forbidden, and Invalid for an unknown event.
         """
-        address = await self._addresses.find(job_id, key, remote, "report")
+        address = await self._webhooks.find(job_id, key, remote, "report")
         kind, exit_code = _parse_event(event)
-        caller = self._addresses.caller_of(job_id, address, remote)
+        caller = self._webhooks.caller_of(job_id, address, remote)
         data, dropped_bytes = await read_body()
         data = data.replace(key.encode(), b"***")  # `set -x` prints the ping URL
         ping = RecordPing(
@@ -102,7 +102,7 @@ class PingService:
 
     async def _record(self, address: JobAddress, ping: RecordPing) -> Run | None:
         """Commit a ping. Returns the record of the run that it ended, if that can have a log."""
-        token = caller_check.set(lambda: self._addresses.confirm(ping.job_id, address))
+        token = caller_check.set(lambda: self._webhooks.confirm(ping.job_id, address))
         try:
             if self._state_client.state.level < 4:
                 await self._record_below_level_4(ping)

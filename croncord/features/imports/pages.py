@@ -9,7 +9,8 @@ from aiohttp import web
 from croncord.domain.fields import read_fields
 from croncord.errors import CronCordError, FieldError, Invalid
 from croncord.features.imports.crontab import CRONS
-from croncord.features.imports.service import JOBS_MAX, ImportAnswer, ImportService, ImportWish
+from croncord.features.imports.operations import ImportAnswer, ImportWish, JobImport
+from croncord.features.imports.service import JOBS_MAX, ImportService
 from croncord.schedule import zone_names
 from croncord.text.files import decode_text
 from croncord.text.parsing import parse_list, parse_pairs
@@ -42,7 +43,7 @@ class ImportPage:
         self._frame = frame
 
     def routes(self) -> list[web.RouteDef]:
-        return [web.get("/jobs/import", self.new), web.post("/jobs/import", self.take)]
+        return [web.get("/jobs/import", self.new), web.post("/jobs/import", self.submit)]
 
     async def new(self, request: web.Request) -> web.Response:
         auth.caller(request).require_some_job("edit")
@@ -50,7 +51,7 @@ class ImportPage:
         typed = dict.fromkeys(_TEXTS, "") | {"timezone": zone, "paused": False}
         return await self._form(request, typed)
 
-    async def take(self, request: web.Request) -> web.Response:
+    async def submit(self, request: web.Request) -> web.Response:
         """Preview the import, create the selected jobs, or return to the form."""
         caller, post = auth.caller(request), await form_of(request)
         caller.require_some_job("edit")
@@ -64,7 +65,9 @@ class ImportPage:
             import_request = _import_request(
                 typed, post.getall("job", []) if then == "make" else None
             )
-            found = await self._frame.services.get(ImportService).take(caller, import_request)
+            found = await self._frame.services.get(ImportService).import_jobs(
+                caller, JobImport(body=import_request)
+            )
         except CronCordError as error:
             return await self._form(request, typed, error)
         return await self._found(request, typed, found, is_done=not import_request.dry_run)
@@ -84,7 +87,7 @@ class ImportPage:
             "can_choose": any(_may_choose(it.change, it.refused) for it in items),
             "may_choose": _may_choose,
             "shown": _shown,
-            "words": _DONE if is_done else _TO_DO,
+            "change_labels": _DONE if is_done else _TO_DO,
         }
         return await self._frame.page(request, "import_found.html", context)
 

@@ -8,9 +8,8 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from itertools import islice
-from typing import Annotated, Any, Final, Literal
+from typing import Any, Final, Literal
 
-import msgspec
 from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
@@ -18,7 +17,7 @@ from croncord.domain.fields import write_fields
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.scheduled_times import ticks_after
 from croncord.domain.jobs.validation import read_job_without_patterns
-from croncord.domain.model import JobSpec, Label, Origin, Value
+from croncord.domain.model import JobSpec, Origin
 from croncord.errors import ConfigError, CronCordError, FieldError, Invalid, NoLeader, NotReady
 from croncord.features.imports.crontab import CRONS, Entry, cron_of
 from croncord.features.imports.crontab.conversion import ImportedLine, read_lines
@@ -27,17 +26,25 @@ from croncord.features.imports.crontab.pam.settings import NOT_CONSIDERED
 from croncord.features.imports.crontab.sync import compare as compare_crontabs
 from croncord.features.imports.existing_jobs import ExistingJobs
 from croncord.features.imports.imported_jobs import compare, in_order, read_found
+from croncord.features.imports.operations import (
+    IMPORT_JOBS,
+    FieldDifference,
+    ImportAnswer,
+    ImportedView,
+    ImportWish,
+    JobImport,
+)
 from croncord.features.imports.sources import read_cronicle, read_dkron
 from croncord.features.imports.unmatched_targets import unmatched_warning
 from croncord.jobfiles.formats import TextKind, jobs_in, kind_of, parse
 from croncord.jobfiles.plan import Difference, plan
-from croncord.operations import Time, View
 from croncord.schedule import zone_info
 from croncord.schedule.explain import explain_all
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.concurrency_limit import Slots
 from croncord.service.idempotency import handling_repetition
+from croncord.service.implements import implements
 from croncord.service.jobs.check import JobChanges
 from croncord.service.jobs.matching_nodes import eligible_nodes, placement
 from croncord.text.files import normalize_newlines
@@ -52,91 +59,6 @@ _READ_AS: Final[Mapping[TextKind, str]] = {
     "toml": "Job files",
     "json": "Job files",
 }
-
-
-class ImportWish(Value, frozen=True, kw_only=True):
-    """Request to import jobs.
-
-    `text` is a crontab, a Cronicle or Dkron export, or a job file in TOML or JSON. Set `dry_run` to
-    preview the import without changing any jobs.
-    """
-
-    text: str
-    kind: TextKind | Literal[""] = ""
-    """Detected automatically if empty."""
-    file: Annotated[str, msgspec.Meta(max_length=255)] = ""
-    """The source file name. A later import of a crontab with the same name updates its jobs."""
-    user: str = ""
-    """The owner of the crontab."""
-    node: str = ""
-    """The node that a crontab comes from, to which its jobs are pinned; empty for any node."""
-    cron: Literal["", "debian", "cronie", "busybox", "bsd"] = ""
-    """The cron implementation that a crontab was written for; detected automatically if empty."""
-    timezone: str = "UTC"
-    """Used if the text specifies no time zone."""
-    prefix: str = ""
-    """Prefix for the names of new jobs, except those from job files."""
-    tags: Annotated[tuple[Label, ...], msgspec.Meta(max_length=50)] = ()
-    """Added to each new job."""
-    labels: dict[Label, Label] = msgspec.field(default_factory=dict)
-    """New jobs run on nodes that have all of these labels."""
-    paused: bool = False
-    jobs: tuple[str, ...] | None = None
-    """The jobs to save or delete; null for all new and changed jobs."""
-    dry_run: bool = False
-
-
-class FieldDifference(View, frozen=True, kw_only=True):
-    """The change that an import makes to one field of a job."""
-
-    field: str
-    before: Any
-    after: Any
-
-
-class ImportedView(View, frozen=True, kw_only=True):
-    """One entry of the imported file, such as a crontab line, and the change that it causes.
-
-    `refused` is the reason if the entry cannot be imported.
-    """
-
-    source: str
-    """`line 3`, or the job's name in the old scheduler."""
-    text: str
-    """The original crontab line."""
-    job: str | None
-    """The equivalent job; null for settings and rejected entries."""
-    change: Literal["create", "update", "unchanged", "delete"] | None
-    """`delete` means that the line is gone. The job is deleted only if `jobs` names it."""
-    differences: list[FieldDifference]
-    kept: list[str]
-    """Fields that were changed in the cluster and are preserved."""
-    when: str
-    """Description of the schedule."""
-    timezone: str
-    next: list[Time]
-    old_next: list[Time] | None
-    """The next runs under the old scheduler's rules, if they can be computed."""
-    user: str
-    where: str
-    """The nodes that it can run on."""
-    paused: bool
-    notes: list[str]
-    """Differences from the old scheduler, and probable mistakes."""
-    refused: str
-    done: bool
-    """Whether the change was made."""
-
-
-class ImportAnswer(View, frozen=True, kw_only=True):
-    """The result or preview of an import."""
-
-    kind: TextKind
-    read_as: str
-    """For example `Crontab of ada, parsed with the rules of …`."""
-    notes: list[str]
-    """Notes that apply to all entries."""
-    items: list[ImportedView]
 
 
 @dataclass
@@ -165,7 +87,7 @@ class _Item:
 
 
 @dataclass(frozen=True)
-class Around:
+class ImportContext:
     """The cluster state that an import is compared with."""
 
     jobs: ExistingJobs
@@ -181,19 +103,21 @@ class ImportService:
         self._jobs = services.jobs
         self._slots = Slots("imports", 1)
 
-    async def take(self, caller: Caller, request: ImportWish) -> ImportAnswer:
+    @implements(IMPORT_JOBS)
+    async def import_jobs(self, caller: Caller, given: JobImport) -> ImportAnswer:
         """Preview an import and, unless it is a dry run, save the jobs.
 
         Raises Invalid if the text cannot be parsed or has too many entries.
         """
         caller.require_some_job("edit")
+        request = given.body
         state = await self._state_client.read()
         if request.node and request.node not in state.nodes:
             raise Invalid([FieldError("node", f"node {request.node[:128]!r} not found")])
         zone_info(request.timezone)
         async with self._slots.hold(caller.name):  # the scheduler needs the CPU too
             state = self._state_client.state
-            context = Around(
+            context = ImportContext(
                 await ExistingJobs.read(state, caller), state.level, self._state_client.now()
             )
             kind, read_as, items = await asyncio.to_thread(read_text, request, context)
@@ -205,7 +129,7 @@ class ImportService:
         await self._check(caller, items, request.jobs, with_warnings=is_job_file)
         if not request.dry_run:
             with handling_repetition():  # a repeated import finds its jobs unchanged
-                await self._make(caller, items, request.jobs)
+                await self._apply(caller, items, request.jobs)
         shown = [self._view(item) async for item in paced(items)]
         notes = [NOT_CONSIDERED] if kind in {"crontab", "system-crontab"} else []
         return ImportAnswer(kind=kind, read_as=read_as, notes=notes, items=shown)
@@ -248,7 +172,7 @@ class ImportService:
             if with_warnings:
                 item.notes = [*item.notes, *checked.warnings]
 
-    async def _make(
+    async def _apply(
         self, caller: Caller, items: Sequence[_Item], chosen: Collection[str] | None
     ) -> None:
         wanted = [item for item in in_order(items) if item.change in {"create", "update"}]
@@ -294,7 +218,7 @@ class ImportService:
         )
 
 
-def read_text(request: ImportWish, context: Around) -> tuple[TextKind, str, list[_Item]]:
+def read_text(request: ImportWish, context: ImportContext) -> tuple[TextKind, str, list[_Item]]:
     """Parse the text. Return its kind, a description and its entries. Raises Invalid."""
     text = normalize_newlines(request.text)
     if not text.strip():
@@ -323,7 +247,7 @@ def _bounded(count: int, what: str) -> None:
 
 
 def _crontab(
-    request: ImportWish, text: str, context: Around, *, system: bool
+    request: ImportWish, text: str, context: ImportContext, *, system: bool
 ) -> tuple[str, list[_Item]]:
     text = text.rstrip("\n") + "\n"  # pasted text often lacks the final newline
     stripped = (line.strip() for line in text.split("\n"))
@@ -368,7 +292,9 @@ def _line(line: ImportedLine) -> _Item:
     return item
 
 
-def _others(request: ImportWish, text: str, kind: TextKind, context: Around) -> Iterator[_Item]:
+def _others(
+    request: ImportWish, text: str, kind: TextKind, context: ImportContext
+) -> Iterator[_Item]:
     """Yield the jobs of a Cronicle or Dkron export."""
     reader: Callable[..., list[Any]] = read_cronicle if kind == "cronicle" else read_dkron
     found = reader(
@@ -391,7 +317,9 @@ def _others(request: ImportWish, text: str, kind: TextKind, context: Around) -> 
         yield item
 
 
-def _files(request: ImportWish, text: str, kind: TextKind, context: Around) -> Iterator[_Item]:
+def _files(
+    request: ImportWish, text: str, kind: TextKind, context: ImportContext
+) -> Iterator[_Item]:
     """Yield the jobs of a file as `job apply` reads it."""
     name, form = request.file or "the input", kind.upper()
     try:
@@ -413,7 +341,11 @@ def _files(request: ImportWish, text: str, kind: TextKind, context: Around) -> I
 
 
 def _read_job_entry(
-    item: _Item, fields: dict[str, Any], request: ImportWish, context: Around, taken: set[str]
+    item: _Item,
+    fields: dict[str, Any],
+    request: ImportWish,
+    context: ImportContext,
+    taken: set[str],
 ) -> None:
     if request.paused:
         fields["paused"] = True

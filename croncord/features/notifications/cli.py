@@ -5,17 +5,18 @@ from datetime import UTC, datetime
 from typing import Any, get_args
 
 from croncord.cli import format as fmt
-from croncord.cli.calling import connected
+from croncord.cli.calling import add_operation, connected, print_reply
 from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import Nouns, SingleValue, Verbs, add_noun, add_verb, at_least_one, entries
 from croncord.cli.secret_input import read_value
 from croncord.client.http import Client
-from croncord.client.wire import path_of
 from croncord.domain.notifications.channel_kinds import KINDS
 from croncord.domain.notifications.model import ChannelKind
 from croncord.errors import CronCordError, FieldError, Invalid
+from croncord.features.notifications import operations as ops
 from croncord.features.notifications.cli_settings import add_settings
-from croncord.features.notifications.doctor import list_of_channels, warn_of_unreported_failures
+from croncord.features.notifications.doctor import warn_of_unreported_failures
+from croncord.operations import ReadInput
 
 _STATES = ("pending", "delivered", "dropped")
 
@@ -112,15 +113,14 @@ def _add_channels(verbs: Verbs[Any]) -> None:
         metavar="NAME",
         help="for command channels: the name of a command defined with `serve --notify-command`",
     )
-    delete = add_verb(
+    add_operation(
         verbs,
         "delete-channel",
-        connected(delete_channel),
+        ops.DELETE_CHANNEL,
+        "Deleted channel {channel}.",
         "delete a channel that is not in use",
         example="croncord notification delete-channel ops-chat",
-        prints_data=False,
     )
-    delete.add_argument("name", metavar="NAME", help="channel name")
     test = add_verb(
         verbs,
         "test",
@@ -132,51 +132,53 @@ def _add_channels(verbs: Verbs[Any]) -> None:
 
 
 async def list_notifications(client: Client, args: argparse.Namespace) -> None:
-    query = {"job": args.job, "state": args.state, "limit": str(args.limit)}
-    answer = await client.get(path_of("notifications"), query)
-    if args.json:
-        print_json(answer)
-        return
+    query = ops.NotificationQuery(
+        job=args.job or "", state=tuple(args.state or ()), limit=args.limit
+    )
+    print_reply(args, await client.call(ops.LIST_NOTIFICATIONS, query), _print_history)
+
+
+def _print_history(page: ops.NotificationPage) -> None:
     now = datetime.now(UTC)
-    columns: list[Column[Any]] = [
-        Column("CREATED", lambda n: fmt.relative(n["created_at"], now)),
-        Column("MESSAGE", lambda n: fmt.cell(n["text"])),
-        Column("CHANNEL", lambda n: fmt.cell(n["channel"])),
-        Column("STATE", lambda n: n["state"]),
-        Column("ATTEMPTS", lambda n: str(n["tries"]), align="right"),
+    columns: list[Column[ops.NotificationView]] = [
+        Column("CREATED", lambda n: fmt.relative(n.created_at, now)),
+        Column("MESSAGE", lambda n: fmt.cell(n.text)),
+        Column("CHANNEL", lambda n: fmt.cell(n.channel)),
+        Column("STATE", lambda n: n.state),
+        Column("ATTEMPTS", lambda n: str(n.tries), align="right"),
         Column("LAST RESPONSE", lambda n: fmt.cell(_last_response(n)) or "-"),
     ]
-    print_table(columns, answer["items"], "No notifications found.")
+    print_table(columns, page.items, "No notifications found.")
 
 
-def _last_response(notification: dict[str, Any]) -> str:
-    if notification.get("awaits_confirmation"):
+def _last_response(notification: ops.NotificationView) -> str:
+    if notification.awaits_confirmation:
         return "sent; waiting for the SMTP server to confirm"
-    attempts = notification["attempts"]
-    error = attempts[-1]["error"] if attempts else ""
-    if notification["detail"] and not (error and notification["state"] == "pending"):
-        return str(notification["detail"])
-    return str(error or attempts[-1].get("answer") or "delivered") if attempts else ""
+    attempts = notification.attempts
+    error = attempts[-1].error if attempts else ""
+    if notification.detail and not (error and notification.state == "pending"):
+        return notification.detail
+    return (error or attempts[-1].answer or "delivered") if attempts else ""
 
 
 async def list_channels(client: Client, args: argparse.Namespace) -> None:
-    answer = await list_of_channels(client)
+    reply = await client.call(ops.LIST_CHANNELS, ReadInput())
     if args.json:
-        print_json(answer)
+        print_json(reply.json)
         return
-    columns: list[Column[Any]] = [
-        Column("NAME", lambda c: fmt.cell(c["name"])),
-        Column("TYPE", lambda c: c["kind"]),
-        Column("DESTINATION", lambda c: fmt.cell(c["shown"])),
-        Column("DEFAULT", lambda c: "yes" if c["is_default"] else "-"),
-        Column("USED BY", lambda c: fmt.cell(", ".join(c["jobs"])) or "-"),
+    columns: list[Column[ops.ChannelView]] = [
+        Column("NAME", lambda c: fmt.cell(c.name)),
+        Column("TYPE", lambda c: c.kind),
+        Column("DESTINATION", lambda c: fmt.cell(c.shown)),
+        Column("DEFAULT", lambda c: "yes" if c.is_default else "-"),
+        Column("USED BY", lambda c: fmt.cell(", ".join(c.jobs)) or "-"),
         Column(
             "READABLE",
-            lambda c: "yes" if c["is_readable"] else "no (cannot decrypt; set the channel again)",
+            lambda c: "yes" if c.is_readable else "no (cannot decrypt; set the channel again)",
         ),
     ]
-    print_table(columns, answer["items"], "There are no channels.")
-    warn_of_unreported_failures(answer)
+    print_table(columns, reply.value.items, "There are no channels.")
+    warn_of_unreported_failures(reply)
 
 
 async def set_channel(client: Client, args: argparse.Namespace) -> None:
@@ -199,43 +201,40 @@ async def set_channel(client: Client, args: argparse.Namespace) -> None:
         "make_default": args.default,
     }
     given = {name: value for name, value in body.items() if value}
-    channel = await client.put(
-        path_of("notifications", "channels", args.name), {"kind": args.kind} | given
-    )
+    definition = ops.ChannelDefinition(channel=args.name, body={"kind": args.kind} | given)
+    reply = await client.call(ops.PUT_CHANNEL, definition)
     if args.json:
-        print_json(channel)
+        print_json(reply.json)
         return
-    echo(f"Saved channel {fmt.cell(channel['name'])}. Destination: {fmt.cell(channel['shown'])}.")
-    if channel.get("hint"):
-        echo(f"Hint: {fmt.cell(channel['hint'])}.")
+    channel = reply.value
+    echo(f"Saved channel {fmt.cell(channel.name)}. Destination: {fmt.cell(channel.shown)}.")
+    if channel.hint:
+        echo(f"Hint: {fmt.cell(channel.hint)}.")
     if args.default:
         echo("It is a default channel.")
-    warn_of_unreported_failures(await list_of_channels(client))
-
-
-async def delete_channel(client: Client, args: argparse.Namespace) -> None:
-    await client.delete(path_of("notifications", "channels", args.name))
-    echo(f"Deleted channel {fmt.cell(args.name)}.")
+    warn_of_unreported_failures(await client.call(ops.LIST_CHANNELS, ReadInput()))
 
 
 async def test_channel(client: Client, args: argparse.Namespace) -> None:
-    delivery = await client.post(path_of("notifications", "channels", args.name, "test"), {})
-    name, attempts = fmt.cell(args.name), delivery["attempts"]
-    if args.json:
-        print_json(delivery)
-    elif delivery.get("awaits_confirmation"):
+    reply = await client.call(ops.TEST_CHANNEL, ops.ChannelRef(channel=args.name))
+    print_reply(args, reply, _print_test_result)
+
+
+def _print_test_result(delivery: ops.NotificationView) -> None:
+    name, attempts = fmt.cell(delivery.channel), delivery.attempts
+    if delivery.awaits_confirmation:
         echo(
             f"Sent the test notification to {name}, but the SMTP server has not confirmed it yet. "
             "See `croncord notification list`."
         )
     elif not attempts:
         echo(f"Queued a test notification for {name}. See `croncord notification list`.")
-    elif error := attempts[-1]["error"]:
+    elif error := attempts[-1].error:
         raise CronCordError(
             f"the test notification to {name} failed: {fmt.cell(error)}",
             hint="Delivery will be retried. See `croncord notification list`.",
         )
     else:
         echo(
-            f"Delivered the test notification to {name}. Response: {fmt.cell(attempts[-1].get('answer') or 'empty')}"
+            f"Delivered the test notification to {name}. Response: {fmt.cell(attempts[-1].answer or 'empty')}"
         )

@@ -9,11 +9,12 @@ from croncord.cli.output import Column, print_json, print_table
 from croncord.cli.parser import Verbs, add_verb, at_least_one, duration, entries
 from croncord.cli.secret_input import read_value
 from croncord.client.http import Client
-from croncord.client.wire import path_of
-from croncord.domain.notifications.model import DEFAULT_SMTP_PORTS, JOB_KINDS, WEEKDAYS
+from croncord.domain.notifications.model import DEFAULT_SMTP_PORTS, JOB_KINDS, WEEKDAYS, ReportPlan
 from croncord.errors import FieldError, Invalid
-from croncord.features.notifications.doctor import list_of_channels, warn_of_unreported_failures
-from croncord.text.parsing import parse_routes, route_entries
+from croncord.features.notifications import operations as ops
+from croncord.features.notifications.doctor import warn_of_unreported_failures
+from croncord.features.notifications.routes import parse_routes, route_entries
+from croncord.operations import ReadInput
 
 _SECURITY = ("starttls", "tls", "none")
 
@@ -141,21 +142,19 @@ def _add_oauth_options(verb: argparse.ArgumentParser) -> None:
 
 async def settings(client: Client, args: argparse.Namespace) -> None:
     """Apply the given changes, if any, then print the settings."""
-    path = path_of("notifications", "settings")
-    shown = await client.get(path)
-    changes = _changes(args)
-    if changes:
-        shown = await client.put(path, _merged(shown, changes))
+    reply = await client.call(ops.GET_SETTINGS, ReadInput())
+    if changes := _changes(args):
+        definition = ops.SettingsDefinition(body=_merged(reply.json, changes))
+        reply = await client.call(ops.PUT_SETTINGS, definition)
     if args.json:
-        print_json(shown)
+        print_json(reply.json)
         return
-    columns: list[Column[Any]] = [
-        Column("SETTING", lambda row: row["name"]),
-        Column("VALUE", lambda row: row["value"]),
+    columns: list[Column[tuple[str, str]]] = [
+        Column("SETTING", lambda row: row[0]),
+        Column("VALUE", lambda row: row[1]),
     ]
-    rows = [{"name": name, "value": value} for name, value in _rows(shown)]
-    print_table(columns, rows, "")
-    warn_of_unreported_failures(await list_of_channels(client))
+    print_table(columns, _rows(reply.value), "")
+    warn_of_unreported_failures(await client.call(ops.LIST_CHANNELS, ReadInput()))
 
 
 def _changes(args: argparse.Namespace) -> dict[str, Any]:
@@ -244,31 +243,31 @@ def _merged_smtp(shown: dict[str, Any], changes: dict[str, Any]) -> dict[str, An
     return _given(smtp)  # nodes of earlier releases reject `oauth`, even if it is null
 
 
-def _report(report: dict[str, Any]) -> str:
-    if not report.get("channels"):
+def _report(report: ReportPlan) -> str:
+    if not report.channels:
         return ""
-    when = f"{report['weekday']} at {report['hour']}:00 {report['timezone']}"
-    return f"{', '.join(report['channels'])}, {when}"
+    when = f"{report.weekday} at {report.hour}:00 {report.timezone}"
+    return f"{', '.join(report.channels)}, {when}"
 
 
-def _rows(shown: dict[str, Any]) -> list[tuple[str, str]]:
-    smtp, heartbeat = shown["smtp"], shown["heartbeat"]
+def _rows(settings: ops.NotifySettingsView) -> list[tuple[str, str]]:
+    smtp, heartbeat = settings.smtp, settings.heartbeat
     mail = "none"
-    if smtp["host"]:
-        user = f", as {smtp['username']}" if smtp["username"] else ""
-        if oauth := smtp.get("oauth"):
-            user += f" with OAuth client {oauth['client_id']} at {oauth['token_url']}"
-        mail = f"{smtp['host']}:{smtp['port']} ({smtp['security']}){user}, from {smtp['sender']}"
+    if smtp.host:
+        user = f", as {smtp.username}" if smtp.username else ""
+        if oauth := smtp.oauth:
+            user += f" with OAuth client {oauth.client_id} at {oauth.token_url}"
+        mail = f"{smtp.host}:{smtp.port} ({smtp.security}){user}, from {smtp.sender}"
     beat = "none"
-    if heartbeat["shown"]:
-        beat = f"{heartbeat['shown']} every {fmt.span(heartbeat['every_seconds'])}"
+    if heartbeat.shown:
+        beat = f"{heartbeat.shown} every {fmt.span(heartbeat.every_seconds)}"
     return [
-        ("default events", fmt.cell(", ".join(shown["on"])) or "none"),
-        ("default channels", fmt.cell(", ".join(shown["channels"])) or "none"),
-        ("routes", fmt.cell(", ".join(route_entries(shown.get("routes", []))) or "none")),
-        ("weekly report", fmt.cell(_report(shown.get("report", {})) or "none")),
-        ("quorum loss alert", "on" if shown["no_quorum"] else "off"),
+        ("default events", fmt.cell(", ".join(settings.on)) or "none"),
+        ("default channels", fmt.cell(", ".join(settings.channels)) or "none"),
+        ("routes", fmt.cell(", ".join(route_entries(settings.routes)) or "none")),
+        ("weekly report", fmt.cell(_report(settings.report) or "none")),
+        ("quorum loss alert", "on" if settings.no_quorum else "off"),
         ("SMTP server", fmt.cell(mail)),
         ("cluster heartbeat", fmt.cell(beat)),
-        ("base URL for links", fmt.cell(shown["url"]) or "-"),
+        ("base URL for links", fmt.cell(settings.url) or "-"),
     ]

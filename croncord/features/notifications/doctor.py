@@ -1,41 +1,34 @@
 """The check that a channel receives job failures, for `croncord doctor` and as a warning."""
 
 import argparse
-from collections.abc import Mapping
-from typing import Any
 
 from croncord.cli.output import note
 from croncord.client.http import Client
-from croncord.client.wire import path_of
+from croncord.client.typed import Reply
 from croncord.domain.health import HealthCheck
 from croncord.errors import CronCordError
+from croncord.features.notifications import operations as ops
+from croncord.operations import ReadInput
 
 
-def failures_check(channels: Mapping[str, Any]) -> HealthCheck | None:
+def _failures_check(channels: Reply[ops.ChannelList]) -> HealthCheck | None:
     """Return the check for a channel list, or None if an earlier release sent the list."""
-    if "reports_failures" not in channels:
+    if "reports_failures" not in channels.json:
         return None
-    if channels["reports_failures"]:
+    if channels.value.reports_failures:
         return HealthCheck("alerts", "ok", "a notification channel receives job failures")
     advice = (
         "Set a default channel with `croncord notification settings --channel NAME`, "
         "and keep the event `failure` turned on."
-        if channels["items"]
+        if channels.value.items
         else "Create one with `croncord notification set-channel NAME TYPE --default`."
     )
     return HealthCheck("alerts", "warning", "no notification channel receives job failures", advice)
 
 
-async def list_of_channels(client: Client, *, stale: bool = False) -> Any:
-    """Fetch the channel list. With `stale`, the node responds even without a leader."""
-    return await client.get(
-        path_of("notifications", "channels"), {"stale": "allow"} if stale else {}
-    )
-
-
-def warn_of_unreported_failures(channels: Mapping[str, Any]) -> None:
+def warn_of_unreported_failures(channels: Reply[ops.ChannelList]) -> None:
     """Print the warning to standard error if it applies."""
-    check = failures_check(channels)
+    check = _failures_check(channels)
     if check is not None and check.verdict != "ok":
         note(f"Warning: {check.message}. {check.advice}")
 
@@ -43,7 +36,7 @@ def warn_of_unreported_failures(channels: Mapping[str, Any]) -> None:
 async def _alerts(client: Client) -> list[HealthCheck]:
     """Check that failures are reported, if the token may list channels."""
     try:
-        check = failures_check(await list_of_channels(client, stale=True))
+        check = _failures_check(await client.call(ops.LIST_CHANNELS, ReadInput(stale="allow")))
     except CronCordError:
         return []
     return [check] if check else []

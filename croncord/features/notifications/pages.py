@@ -5,13 +5,17 @@ from typing import Any, Final
 
 from aiohttp import web
 
+from croncord.domain.fields import write_fields
 from croncord.domain.notifications.body_template import NAMES
 from croncord.domain.notifications.channel_kinds import KINDS
 from croncord.domain.notifications.model import DEFAULT_SMTP_PORTS, JOB_KINDS, WEEKDAYS
 from croncord.errors import Conflict, CronCordError, FieldError, Invalid
+from croncord.features.notifications import operations as ops
+from croncord.features.notifications.routes import parse_routes, route_entries
 from croncord.features.notifications.service import NotificationService
+from croncord.operations import ReadInput
 from croncord.service.alert_routing import reports_failures
-from croncord.text.parsing import parse_list, parse_routes, parse_seconds, route_entries
+from croncord.text.parsing import parse_list, parse_seconds
 from croncord.web import auth
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, Part, see_other
@@ -61,27 +65,30 @@ class NotificationPages:
     ) -> web.Response:
         caller = auth.caller(request)
         settings = await self._notifications.settings(caller) if caller.may("admin") else None
+        form = None
         if settings:
-            settings["route_words"] = "\n".join(route_entries(settings["routes"]))
-        has_client_secret = bool(settings and settings["smtp"]["oauth"])
-        if settings and typed is not None and section == "settings":
-            settings = _as_typed(settings, typed)
+            form = write_fields(settings) | {"routes": "\n".join(route_entries(settings.routes))}
+            if typed is not None and section == "settings":
+                form = _as_typed(form, typed)
         job = request.query.get("job", "")
-        result = await self._notifications.list(caller, job=job, limit=SHOWN)
-        sees_channels = caller.may_some_job("edit")
+        query = ops.NotificationQuery(job=job, limit=SHOWN)
+        history = await self._notifications.list_deliveries(caller, query)
+        channels = []
+        if caller.may_some_job("edit"):
+            channels = (await self._notifications.list_channels(caller, ReadInput())).items
         is_reported = reports_failures(self._frame.services.replica.state)
         is_retyped = typed is not None and section == "channels"
         context = {
             "reports_failures": is_reported,
             "make_default": "make_default" in (typed or {}) if is_retyped else not is_reported,
             "job": job,
-            "deliveries": result["items"],
-            "pending": result["pending"],
+            "deliveries": history.items,
+            "pending": history.pending,
             "is_admin": caller.may("admin"),
-            "channels": await self._notifications.channels(caller) if sees_channels else [],
-            "settings": settings,
-            "smtp_port": _custom_port(settings["smtp"]) if settings else "",
-            "has_client_secret": has_client_secret,
+            "channels": channels,
+            "settings": form,
+            "smtp_port": _custom_port(form["smtp"]) if form else "",
+            "has_client_secret": bool(settings and settings.smtp.oauth),
             "section": section,
             "error": error,
             "typed": {name: str((typed or {}).get(name, "")) for name in _KEPT},
@@ -106,34 +113,41 @@ class NotificationPages:
         for field in ("key", "chat", "command", "body"):
             if typed := _text(post, field):
                 fields[field] = typed
+        definition = ops.ChannelDefinition(channel=name, body=fields)
         try:
-            await self._notifications.put_channel(auth.caller(request), name, fields)
+            await self._notifications.put_channel(auth.caller(request), definition)
         except Invalid as error:
             return await self._show(request, section="channels", error=error, typed=post)
         return see_other(f"{HERE}#channels", f"Channel {name} saved.")
 
     async def test_channel(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]
-        notification = await self._notifications.test(auth.caller(request), name)
-        attempts = notification["attempts"]
-        if notification["awaits_confirmation"]:
+        notification = await self._notifications.test_channel(
+            auth.caller(request), ops.ChannelRef(channel=name)
+        )
+        attempts = notification.attempts
+        if notification.awaits_confirmation:
             result = f"Test notification sent to {name}. The SMTP server has not confirmed it yet."
         elif not attempts:
             result = f"Test notification queued for {name}."
-        elif delivery_error := attempts[-1]["error"]:
+        elif delivery_error := attempts[-1].error:
             error = Conflict(
                 f"could not deliver the test notification to {name}: {delivery_error}",
                 hint="Delivery will be retried.",
             )
             return await self._show(request, section="channels", error=error)
         else:
-            result = f"Test notification delivered to {name}: {attempts[-1]['answer'] or 'empty response'}"
+            result = (
+                f"Test notification delivered to {name}: {attempts[-1].answer or 'empty response'}"
+            )
         return see_other(HERE, result)
 
     async def delete_channel(self, request: web.Request) -> web.Response:
         name = request.match_info["name"]
         try:
-            await self._notifications.delete_channel(auth.caller(request), name)
+            await self._notifications.delete_channel(
+                auth.caller(request), ops.ChannelRef(channel=name)
+            )
         except CronCordError as error:
             if error.status != 409:
                 raise
@@ -163,7 +177,7 @@ def _as_typed(settings: dict[str, Any], post: Any) -> dict[str, Any]:
         **settings,
         "on": post.getall("on", []),
         "channels": post.getall("channels", []),
-        "route_words": _text(post, "routes"),
+        "routes": _text(post, "routes"),
         "report": {
             "channels": post.getall("report.channels", []),
             **{name: _text(post, f"report.{name}") for name in ("weekday", "hour", "timezone")},
@@ -242,9 +256,11 @@ def _text(post: Post, name: str) -> str:
 
 
 async def _job_history(frame: Frame, request: web.Request, job: ShownJob) -> Part | None:
-    service = frame.services.get(NotificationService)
-    deliveries = (await service.list(auth.caller(request), job=job.id, limit=5))["items"]
-    return ("job_deliveries.html", {"deliveries": deliveries, "job": job}) if deliveries else None
+    query = ops.NotificationQuery(job=job.id, limit=5)
+    page = await frame.services.get(NotificationService).list_deliveries(
+        auth.caller(request), query
+    )
+    return ("job_deliveries.html", {"deliveries": page.items, "job": job}) if page.items else None
 
 
 PAGES = (NotificationPages,)

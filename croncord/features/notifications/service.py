@@ -2,17 +2,17 @@
 
 import json
 import secrets
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from datetime import datetime
-from typing import Literal
 from urllib.parse import urlsplit
 
 import msgspec
 
 from croncord.clock import to_milliseconds
-from croncord.domain.fields import read_fields, write_fields
+from croncord.domain.fields import read_fields
+from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.notifications.body_template import body_template_error
-from croncord.domain.notifications.channel_kinds import KINDS, ChannelField
+from croncord.domain.notifications.channel_kinds import KINDS, ChannelField, service_at
 from croncord.domain.notifications.model import (
     CHANNEL_SEAL,
     CHANNELS_LISTED_MAX,
@@ -27,32 +27,27 @@ from croncord.domain.notifications.model import (
 from croncord.domain.notifications.text import headline
 from croncord.domain.runs.record import milliseconds
 from croncord.errors import FieldError, Invalid, NotReady, ScheduleError
-from croncord.features.notifications.schemas import (
+from croncord.features.notifications import operations as ops
+from croncord.features.notifications.operations import (
     ChannelBody,
-    ChannelView,
     HeartbeatBody,
     NotifySettingsBody,
-    channel_view,
-    notification_view,
-    settings_view,
-    without_responses,
 )
 from croncord.features.notifications.smtp_settings import smtp_errors, updated_smtp
 from croncord.net.http_client import mail_address_error, redacted_url, url_error
-from croncord.operations import Json
+from croncord.operations import Json, ReadInput
 from croncord.schedule.zones import zone_info
 from croncord.service import Services
+from croncord.service.alert_routing import reports_failures
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_job_id
-from croncord.service.filters import Values, values_of
+from croncord.service.filters import values_of
+from croncord.service.implements import implements
 from croncord.service.jobs.references import job_names_by
 from croncord.service.lookup import find_job
 from croncord.service.paging import page
-from croncord.service.schemas import Rows
 from croncord.state.notifications.channels import DeleteChannel, PutChannel, SetNotifySettings
 from croncord.state.notifications.deliveries import SendTest
-
-State = Literal["", "pending", "delivered", "dropped"]
 
 ANSWER_SECONDS = 15.0
 """How long a test notification waits for the channel's response."""
@@ -68,56 +63,53 @@ class NotificationService:
 
     # Delivery history
 
-    async def list(
-        self,
-        caller: Caller,
-        *,
-        job: str = "",
-        state: Values = "",
-        limit: int = 100,
-        cursor: str = "",
-        stale: bool = False,
-    ) -> Json:
+    @implements(ops.LIST_NOTIFICATIONS)
+    async def list_deliveries(
+        self, caller: Caller, query: ops.NotificationQuery
+    ) -> ops.NotificationPage:
         """Return a page of pending and recently finished deliveries, newest first."""
         caller.require("viewer")
-        cluster_state = await self._state_client.read(stale=stale)
-        job_id = find_job(cluster_state, caller, job).id if job else ""
-        states = values_of(state)
+        state = await self._state_client.read(stale=bool(query.stale))
+        job_id = find_job(state, caller, query.job).id if query.job else ""
+        states = values_of(query.state)
         found = [
             delivery
-            for table in (cluster_state.deliveries, cluster_state.delivered)
+            for table in (state.deliveries, state.delivered)
             for delivery in table.values()
             if (not job_id or delivery.notice.job_id == job_id)
             and (not states or delivery.state in states)
-            and sees_job_id(cluster_state, caller, delivery.notice.job_id)
+            and sees_job_id(state, caller, delivery.notice.job_id)
         ]
         shown, next_cursor = page(
             ((milliseconds(it.created_at), it.id, it) for it in found),
             descending=True,
-            limit=limit,
-            cursor=cursor,
+            limit=query.limit,
+            cursor=query.cursor,
         )
         if not caller.may("admin"):
-            shown = [without_responses(it) for it in shown]
-        items = [notification_view(it, headline(it.notice)) for it in shown]
-        return {
-            "items": write_fields(items),
-            "next_cursor": next_cursor,
-            "pending": sum(delivery.state == "pending" for delivery in found),
-        }
+            shown = [_without_responses(it) for it in shown]
+        return ops.NotificationPage(
+            items=[_notification_view(it) for it in shown],
+            next_cursor=next_cursor,
+            pending=sum(delivery.state == "pending" for delivery in found),
+        )
 
     # Channels
 
-    async def channels(self, caller: Caller, *, stale: bool = False) -> Rows:
+    @implements(ops.LIST_CHANNELS)
+    async def list_channels(self, caller: Caller, query: ReadInput) -> ops.ChannelList:
         """Return the channels, sorted by name, to callers who can edit a job."""
         caller.require_some_job("edit")
-        state = await self._state_client.read(stale=stale)
-        return await self._views(caller, *(it for _, it in sorted(state.channels.items())))
+        state = await self._state_client.read(stale=bool(query.stale))
+        items = await self._views(caller, *(it for _, it in sorted(state.channels.items())))
+        return ops.ChannelList(items=items, reports_failures=reports_failures(state))
 
-    async def put_channel(self, caller: Caller, name: str, fields: Json) -> Json:
+    @implements(ops.PUT_CHANNEL)
+    async def put_channel(self, caller: Caller, request: ops.ChannelDefinition) -> ops.ChannelView:
         caller.require("admin")
+        name = request.channel
         _check_name(name)
-        body = read_fields(ChannelBody, fields)
+        body = read_fields(ChannelBody, request.body)
         state = await self._state_client.read()
         old = state.channels.get(name)
         is_secret = "url" in (*KINDS[body.kind].needs, *KINDS[body.kind].takes)
@@ -172,12 +164,16 @@ class NotificationService:
         )
         return SetNotifySettings(at=at, by=caller.name, settings=settings)
 
-    async def delete_channel(self, caller: Caller, name: str) -> None:
+    @implements(ops.DELETE_CHANNEL)
+    async def delete_channel(self, caller: Caller, ref: ops.ChannelRef) -> None:
         """Delete a channel. Raises NotFound, or Conflict if a job or the settings use it."""
         caller.require("admin")
-        await self._state_client.propose(lambda at: DeleteChannel(at=at, by=caller.name, name=name))
+        await self._state_client.propose(
+            lambda at: DeleteChannel(at=at, by=caller.name, name=ref.channel)
+        )
 
-    async def test(self, caller: Caller, name: str) -> Json:
+    @implements(ops.TEST_CHANNEL)
+    async def test_channel(self, caller: Caller, ref: ops.ChannelRef) -> ops.NotificationView:
         """Send a test notification and return the result of the first attempt.
 
         Returns the pending delivery after a timeout. Raises NotFound.
@@ -185,11 +181,9 @@ class NotificationService:
         caller.require("admin")
         key = f"test-{secrets.token_hex(8)}"
         delivery = await self._state_client.propose(
-            lambda at: SendTest(at=at, by=caller.name, delivery_id=key, channel=name)
+            lambda at: SendTest(at=at, by=caller.name, delivery_id=key, channel=ref.channel)
         )
-        delivery = await self._wait_for_attempt(delivery)
-        shown: Json = write_fields(notification_view(delivery, headline(delivery.notice)))
-        return shown
+        return _notification_view(await self._wait_for_attempt(delivery))
 
     async def _wait_for_attempt(self, delivery: Delivery) -> Delivery:
         """Return the delivery after the leader's first attempt, or unchanged after a timeout."""
@@ -204,11 +198,11 @@ class NotificationService:
 
     # Settings
 
-    async def settings(self, caller: Caller, *, stale: bool = False) -> Json:
+    async def settings(self, caller: Caller, *, stale: bool = False) -> ops.NotifySettingsView:
         caller.require("admin")
-        return _settings((await self._state_client.read(stale=stale)).notify_rule)
+        return _settings_view((await self._state_client.read(stale=stale)).notify_rule)
 
-    async def put_settings(self, caller: Caller, fields: Json) -> Json:
+    async def put_settings(self, caller: Caller, fields: Json) -> ops.NotifySettingsView:
         """Replace the cluster-wide settings. Omitted secrets are preserved."""
         caller.require("admin")
         body = read_fields(NotifySettingsBody, fields)
@@ -245,7 +239,7 @@ class NotificationService:
             )
             return SetNotifySettings(at=at, by=caller.name, settings=settings)
 
-        return _settings(await self._state_client.propose(command))
+        return _settings_view(await self._state_client.propose(command))
 
     def _host_errors(self, field: str, host: str | None) -> Iterator[FieldError]:
         if host and (message := self._policy.host_error(host)):
@@ -267,30 +261,75 @@ class NotificationService:
             raise NotReady("this node has no encryption key, so it cannot store secrets")
         return self._vault.seal(name, value), self._vault.key_id
 
-    async def _views(self, caller: Caller, *channels: Channel) -> Rows:
+    async def _views(self, caller: Caller, *channels: Channel) -> list[ops.ChannelView]:
         if not channels:
             return []
-        state = self._state_client.state
+        state, vault = self._state_client.state, self._vault
         jobs = await job_names_by(state, caller, lambda spec: spec.notify.channels)
-        return [self._channel(caller, it, jobs.get(it.name, ())) for it in channels]
+        return [
+            ops.ChannelView.of(
+                it,
+                is_default=it.name in state.notify_rule.channels,
+                jobs=[*jobs.get(it.name, ())],
+                is_readable=not it.sealed or (vault is not None and vault.opens(it.key_id)),
+                hint=_hint(it),
+                body=it.body if caller.may("admin") else "",
+            )
+            for it in channels
+        ]
 
-    def _channel(self, caller: Caller, channel: Channel, jobs: Iterable[str]) -> Json:
-        state = self._state_client.state
-        is_sealed_for_us = self._vault is not None and self._vault.opens(channel.key_id)
-        view: ChannelView = channel_view(
-            channel,
-            is_default=channel.name in state.notify_rule.channels,
-            jobs=[*jobs],
-            is_readable=not channel.sealed or is_sealed_for_us,
-            shows_body=caller.may("admin"),
+
+def _settings_view(settings: NotifySettings) -> ops.NotifySettingsView:
+    smtp = settings.smtp
+    return ops.NotifySettingsView.of(
+        settings,
+        smtp=ops.SmtpView.of(smtp, has_password=bool(smtp.sealed) and smtp.oauth is None),
+        heartbeat=ops.HeartbeatView.of(settings.heartbeat),
+    )
+
+
+def _hint(channel: Channel) -> str:
+    """Return advice for a service that shuts down, or that has a better channel kind than `webhook`."""
+    if service_at(channel.shown) == "opsgenie":
+        return (
+            "Opsgenie shuts down on 5 April 2027; before then, move to Jira Service Management (an "
+            "opsgenie channel with the URL https://api.atlassian.com/jsm/ops/integration), PagerDuty "
+            "or Alertmanager"
         )
-        fields: Json = write_fields(view)
-        return fields
+    service = service_at(channel.shown) if channel.kind == "webhook" and not channel.body else None
+    if service is None:
+        return ""
+    return (
+        f"this URL belongs to {KINDS[service].title}; use the channel kind {service} to send "
+        "messages in that service's format"
+    )
 
 
-def _settings(settings: NotifySettings) -> Json:
-    fields: Json = write_fields(settings_view(settings))
-    return fields
+def _without_responses(delivery: Delivery) -> Delivery:
+    """Return a delivery without what the channel's host responded: it may be an internal service."""
+    replace = msgspec.structs.replace
+    attempts = tuple(
+        replace(it, error=it.error and "delivery failed; admins can see the cause", answer="")
+        for it in delivery.attempts
+    )
+    rejected = delivery.detail and "the mail server rejected some recipients"
+    detail = delivery.detail if delivery.state == "dropped" else rejected
+    return replace(delivery, attempts=attempts, detail=detail)
+
+
+def _notification_view(delivery: Delivery) -> ops.NotificationView:
+    notice = delivery.notice
+    return ops.NotificationView.of(
+        delivery,
+        kind=notice.kind,
+        job=notice.job,
+        job_id=notice.job_id,
+        run=notice.run_id,
+        text=headline(notice),
+        awaits_confirmation=delivery.state == "pending" and bool(delivery.sent_by),
+        next_at=iso_utc(delivery.next_at) if delivery.state == "pending" else None,
+        attempts=[ops.DeliveryAttemptView.of(it) for it in delivery.attempts],
+    )
 
 
 class _Named(msgspec.Struct):

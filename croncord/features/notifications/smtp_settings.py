@@ -13,7 +13,7 @@ from croncord.domain.notifications.model import (
     SmtpOAuth,
 )
 from croncord.errors import FieldError
-from croncord.features.notifications.schemas import SmtpBody, SmtpOAuthBody
+from croncord.features.notifications.operations import SmtpBody, SmtpOAuthBody
 from croncord.net.http_client import mail_address_error, url_error
 
 

@@ -9,8 +9,10 @@ from croncord.cli.calling import connected
 from croncord.cli.output import Column, echo, note, print_json, print_table
 from croncord.cli.parser import Nouns, add_noun, add_old_name, add_verb
 from croncord.client.http import Client
-from croncord.client.wire import path_of
+from croncord.client.typed import Reply
 from croncord.errors import NotFound
+from croncord.features.webhooks import operations as ops
+from croncord.operations import Json
 
 _TYPES = {"generic": "webhook", "github": "GitHub webhook", "gitlab": "GitLab webhook"}
 
@@ -25,7 +27,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
     create = add_verb(
         verbs,
         "create",
-        connected(create_address),
+        connected(create_webhook),
         "create a webhook or ping URL for a job; the URL is printed only once",
         example="croncord webhook create deploy ci --respect-pauses\n"
         "croncord webhook create deploy repo --sender github --branch main\n"
@@ -66,12 +68,12 @@ def add_parser(nouns: Nouns[Any]) -> None:
     listing = add_verb(
         verbs,
         "list",
-        connected(list_addresses),
+        connected(list_webhooks),
         "list the webhooks and ping URLs of a job",
         example="croncord webhook list deploy",
     )
     listing.add_argument("job", metavar="JOB", help="job name")
-    withdraw = add_verb(
+    revoke = add_verb(
         verbs,
         "revoke",
         connected(revoke_webhook),
@@ -79,14 +81,12 @@ def add_parser(nouns: Nouns[Any]) -> None:
         example="croncord webhook revoke deploy gitlab",
         prints_data=False,
     )
-    withdraw.add_argument("job", metavar="JOB", help="job name")
-    withdraw.add_argument(
-        "address_ref", metavar="NAME|ID", help="name or ID of the webhook or ping URL"
-    )
+    revoke.add_argument("job", metavar="JOB", help="job name")
+    revoke.add_argument("webhook", metavar="NAME|ID", help="name or ID of the webhook or ping URL")
     add_old_name(verbs, "withdraw", of="revoke")
 
 
-async def create_address(client: Client, args: argparse.Namespace) -> None:
+async def create_webhook(client: Client, args: argparse.Namespace) -> None:
     """Print a new URL and, below it, its shared secret if it has one."""
     purpose = "report" if args.report else "start"
     options = {
@@ -95,18 +95,16 @@ async def create_address(client: Client, args: argparse.Namespace) -> None:
         "branches": args.branch,
         "respect_pauses": args.respect_pauses,
     }
-    given = {
-        name: value for name, value in options.items() if value
-    }  # older nodes reject these fields
-    created = await client.post(
-        path_of("jobs", args.job, "addresses"), {"name": args.name, "purpose": purpose} | given
-    )
+    given = {name: it for name, it in options.items() if it}  # older nodes reject these fields
+    body = {"name": args.name, "purpose": purpose} | given
+    reply = await client.call(ops.CREATE_WEBHOOK, ops.WebhookDefinition(job=args.job, body=body))
     if args.json:
-        print_json(created)
+        print_json(reply.json)
         return
-    echo(created["url"])
-    if created.get("secret"):
-        echo(created["secret"])
+    created = Reply[ops.NewJobAddressAnswer](_with_sender(reply.json), reply.kind).value
+    echo(created.url)
+    if created.secret:
+        echo(created.secret)
         note(
             "Enter the URL (first line) and the secret (second line) in the repository's webhook "
             "settings. They will not be shown again."
@@ -118,56 +116,62 @@ async def create_address(client: Client, args: argparse.Namespace) -> None:
     )
 
 
-async def list_addresses(client: Client, args: argparse.Namespace) -> None:
+async def list_webhooks(client: Client, args: argparse.Namespace) -> None:
     """List a job's webhooks and ping URLs. The secret URLs themselves are not available."""
-    found = await client.get(path_of("jobs", args.job, "addresses"))
+    reply = await client.call(ops.LIST_WEBHOOKS, ops.JobWebhooks(job=args.job))
     if args.json:
-        print_json(found)
+        print_json(reply.json)
         return
     now = datetime.now(UTC)
-    columns: list[Column[Any]] = [
-        Column("ID", lambda it: it["id"]),
-        Column("NAME", lambda it: fmt.cell(it["name"])),
+    columns: list[Column[ops.JobAddressView]] = [
+        Column("ID", lambda it: it.id),
+        Column("NAME", lambda it: fmt.cell(it.name)),
         Column("TYPE", _type),
         Column("OPTIONS", lambda it: fmt.cell(_options(it))),
-        Column("CREATED", lambda it: fmt.relative(it["created_at"], now)),
-        Column("CREATED BY", lambda it: fmt.cell(it["created_by"])),
-        Column("LAST USED", lambda it: fmt.relative(it["used_at"], now).replace("-", "never")),
-        Column("PROBLEM", lambda it: fmt.cell(it["problem"] or _throttling(it, now))),
+        Column("CREATED", lambda it: fmt.relative(it.created_at, now)),
+        Column("CREATED BY", lambda it: fmt.cell(it.created_by)),
+        Column("LAST USED", lambda it: fmt.relative(it.used_at, now).replace("-", "never")),
+        Column("PROBLEM", lambda it: fmt.cell(it.problem or _throttling(it, now))),
     ]
-    print_table(columns, found["items"], "The job has no webhooks or ping URLs.")
+    print_table(columns, _webhooks_in(reply), "The job has no webhooks or ping URLs.")
 
 
-def _throttling(address: dict[str, Any], now: datetime) -> str:
-    at = address.get("throttled_at")
+def _webhooks_in(reply: Reply[ops.JobAddressList]) -> list[ops.JobAddressView]:
+    items = [_with_sender(it) for it in reply.json["items"]]
+    return Reply[ops.JobAddressList]({"items": items}, reply.kind).value.items
+
+
+def _with_sender(fields: Json) -> Json:
+    """Add the field that older nodes omit, and that has no empty value."""
+    return {"sender": "generic"} | fields
+
+
+def _throttling(webhook: ops.JobAddressView, now: datetime) -> str:
+    at = webhook.throttled_at
     return f"rate limit exceeded {fmt.relative(at, now)}" if at else ""
 
 
-def _type(address: dict[str, Any]) -> str:
-    if address["purpose"] == "report":
+def _type(webhook: ops.JobAddressView) -> str:
+    if webhook.purpose == "report":
         return "ping URL"
-    return _TYPES.get(address.get("sender", ""), "webhook")
+    return _TYPES[webhook.sender]
 
 
-def _options(address: dict[str, Any]) -> str:
-    options = [
-        f"{name}: {', '.join(address[name])}"
-        for name in ("events", "branches")
-        if address.get(name)
-    ]
-    if address.get("respect_pauses"):
+def _options(webhook: ops.JobAddressView) -> str:
+    filters = {"events": webhook.events, "branches": webhook.branches}
+    options = [f"{name}: {', '.join(globs)}" for name, globs in filters.items() if globs]
+    if webhook.respect_pauses:
         options.append("respects pauses")
     return "; ".join(options)
 
 
 async def revoke_webhook(client: Client, args: argparse.Namespace) -> None:
-    path = path_of("jobs", args.job, "addresses")
-    items = (await client.get(path))["items"]
-    found = next((it for it in items if args.address_ref in (it["name"], it["id"])), None)
+    items = _webhooks_in(await client.call(ops.LIST_WEBHOOKS, ops.JobWebhooks(job=args.job)))
+    found = next((it for it in items if args.webhook in (it.name, it.id)), None)
     if found is None:
         raise NotFound(
-            f"the job has no webhook or ping URL {args.address_ref!r}",
+            f"the job has no webhook or ping URL {args.webhook!r}",
             hint="See `croncord webhook list JOB`.",
         )
-    await client.delete(path_of("jobs", args.job, "addresses", found["id"]))
-    echo(f"Revoked {fmt.cell(found['name'])}.")
+    await client.call(ops.REVOKE_WEBHOOK, ops.WebhookRef(job=args.job, address=found.id))
+    echo(f"Revoked {fmt.cell(found.name)}.")

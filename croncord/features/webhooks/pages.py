@@ -3,8 +3,9 @@
 from aiohttp import web
 
 from croncord.errors import Conflict, CronCordError, Invalid
+from croncord.features.webhooks import operations as ops
 from croncord.features.webhooks.repository_events import FORGE_NAMES
-from croncord.features.webhooks.service import JobAddressService
+from croncord.features.webhooks.service import WebhookService
 from croncord.operations import Json
 from croncord.web import auth
 from croncord.web.forms import form_of
@@ -15,19 +16,19 @@ from croncord.web.request_origin import site_of
 _FIELDS = ("name", "purpose", "events", "branches", "respect_pauses")
 
 
-class JobAddressesPage:
+class WebhooksPage:
     """Handlers for `/jobs/{job}/addresses` and its actions."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
-        self._addresses = frame.services.get(JobAddressService)
+        self._webhooks = frame.services.get(WebhookService)
 
     def routes(self) -> list[web.RouteDef]:
         page = "/jobs/{job}/addresses"
         return [
             web.get(page, self.show),
             web.post(page, self.create),
-            web.post(f"{page}/{{address}}/withdraw", self.withdraw),
+            web.post(f"{page}/{{address}}/withdraw", self.revoke),
         ]
 
     async def show(self, request: web.Request) -> web.Response:
@@ -39,15 +40,17 @@ class JobAddressesPage:
         post = await form_of(request)
         typed = {field: str(post.get(field, "")).strip() for field in _FIELDS}
         try:
-            created = await self._addresses.create(caller, ref, _request(typed), site_of(request))
+            created = await self._webhooks.create(caller, ref, _request(typed), site_of(request))
         except (Invalid, Conflict) as error:
             return await self._page(request, typed, error)
         return await self._page(request, created=created)
 
-    async def withdraw(self, request: web.Request) -> web.Response:
+    async def revoke(self, request: web.Request) -> web.Response:
         caller, ref = auth.caller(request), request.match_info["job"]
         job = await self._frame.services.jobs.get(caller, ref)
-        await self._addresses.withdraw(caller, ref, request.match_info["address"])
+        await self._webhooks.revoke(
+            caller, ops.WebhookRef(job=ref, address=request.match_info["address"])
+        )
         page = f"{job_path(job['name'], job['id'])}/addresses"
         return see_other(page, "URL revoked. It no longer works.")
 
@@ -57,7 +60,7 @@ class JobAddressesPage:
         typed: dict[str, str] | None = None,
         error: CronCordError | None = None,
         *,
-        created: Json | None = None,
+        created: ops.NewJobAddressAnswer | None = None,
     ) -> web.Response:
         caller, ref = auth.caller(request), request.match_info["job"]
         errors: dict[str, list[str]] = {}
@@ -66,14 +69,14 @@ class JobAddressesPage:
         can_respect_pauses = self._frame.services.replica.state.level >= 4
         context = {
             "job": await self._frame.services.jobs.get(caller, ref),
-            "addresses": await self._addresses.list(caller, ref),
+            "webhooks": (await self._webhooks.list_all(caller, ops.JobWebhooks(job=ref))).items,
             "typed": typed or {"respect_pauses": "true" if can_respect_pauses else ""},
             "error": error,
             "errors": errors,
-            "made": created,
+            "created": created,
         }
         status = error.status if error else 200
-        return await self._frame.page(request, "job_addresses.html", context, status=status)
+        return await self._frame.page(request, "webhooks.html", context, status=status)
 
 
 def _request(typed: dict[str, str]) -> Json:
@@ -88,4 +91,4 @@ def _request(typed: dict[str, str]) -> Json:
     }
 
 
-PAGES = (JobAddressesPage,)
+PAGES = (WebhooksPage,)

@@ -15,7 +15,7 @@ _MINUTE_SECONDS: Final = 60
 _log = logging.getLogger(__name__)
 
 
-class AddressLimits:
+class WebhookLimits:
     """Rate limiter that allows a burst of one minute's requests and reports rejections."""
 
     def __init__(self, state_client: StateClient, policy: SecurityPolicy) -> None:

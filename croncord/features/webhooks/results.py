@@ -5,56 +5,10 @@ from typing import NamedTuple
 from croncord.domain.runs.explanation import REASONS
 from croncord.domain.runs.outcome import GroupOutcome, StepOutcome, WorkflowOutcome
 from croncord.domain.runs.record import Run
-from croncord.operations import View
+from croncord.features.webhooks.operations import NodeResult, RunOutcome, StepState
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_job_id
 from croncord.state.state import ClusterState
-
-
-class NodeResult(View, frozen=True, kw_only=True):
-    """One run that a webhook started. A job that runs on every node has one run per node."""
-
-    run: str
-    node: str | None
-    state: str
-    reason: str | None
-    exit_code: int | None
-    signal: int | None
-    outputs: dict[str, str]
-    metrics: dict[str, float]
-
-
-class StepState(View, frozen=True, kw_only=True):
-    """One step of a workflow. Without a run, `state` is `waiting`, `not_needed` or `not_run`."""
-
-    job: str
-    state: str
-
-
-class RunOutcome(View, frozen=True, kw_only=True):
-    """Status of the runs that a webhook request started.
-
-    `state` is an active state until the runs on all nodes have `ended`, and then the worst state.
-    `reason`, `exit_code`, `signal`, `outputs` and `metrics` come from the run with that state. With
-    `workflow=true`, `state`, `ended` and `summary` describe the whole workflow, and `steps` lists the
-    steps that the webhook's creator can see. Poll the URL in `again` for updates. `page` links to the
-    run in the web UI.
-    """
-
-    run: str
-    job: str
-    state: str
-    ended: bool
-    summary: str
-    reason: str | None
-    exit_code: int | None
-    signal: int | None
-    outputs: dict[str, str]
-    metrics: dict[str, float]
-    runs: list[NodeResult]
-    steps: list[StepState]
-    again: str
-    page: str
 
 
 class Links(NamedTuple):

@@ -11,18 +11,19 @@ import secrets
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from types import MappingProxyType
-from typing import Any, Final, Literal, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from croncord.domain.auth.credentials import AddressPurpose, JobAddress
-from croncord.domain.fields import read_fields, write_fields
+from croncord.domain.fields import read_fields
 from croncord.domain.jobs.validation import look_alike_errors, name_errors
-from croncord.domain.model import Job, Name, Parameter, Value
-from croncord.domain.repository_hook import EVENT_VARIABLES, Forge, Globs, RepositoryHook
+from croncord.domain.model import Job, Parameter
+from croncord.domain.repository_hook import EVENT_VARIABLES, RepositoryHook
 from croncord.errors import FieldError, Forbidden, Invalid, NotFound
-from croncord.features.webhooks.rate_limits import AddressLimits
+from croncord.features.webhooks import operations as ops
+from croncord.features.webhooks.rate_limits import WebhookLimits
 from croncord.features.webhooks.repository_events import PAYLOAD_PARAMETER, RepositoryEvent
-from croncord.features.webhooks.results import Links, RunOutcome, webhook_result
-from croncord.operations import Json, Time, View
+from croncord.features.webhooks.results import Links, webhook_result
+from croncord.operations import Json
 from croncord.service import Services
 from croncord.service.auth.approval_permissions import require_ping_url
 from croncord.service.auth.job_permissions import webhook_problem
@@ -31,9 +32,9 @@ from croncord.service.auth.sessions import derive
 from croncord.service.auth.throttle import Throttle, address_throttle_key
 from croncord.service.auth.users import sha256
 from croncord.service.idempotency import handling_repetition
+from croncord.service.implements import implements
 from croncord.service.lookup import find_job
 from croncord.service.runs.input_files import Files, GivenFile
-from croncord.service.schemas import Rows
 from croncord.service.state_client import caller_check
 from croncord.state.webhooks import PutJobAddress, WithdrawJobAddress
 
@@ -42,46 +43,7 @@ _PATHS: Final[Mapping[AddressPurpose, str]] = MappingProxyType(
     {"start": "/api/v1/start", "report": "/api/v1/ping"}
 )
 _KEY_CHARACTERS_MAX: Final = 128
-Sender = Literal["generic", Forge]
 _log = logging.getLogger(__name__)
-
-
-class NewJobAddress(Value, frozen=True, kw_only=True):
-    """Request to create a webhook (`purpose` is `start`) or a ping URL (`purpose` is `report`) for a job.
-
-    A webhook whose `sender` is `github` or `gitlab` accepts that service's repository events. `events`
-    (default: `push`) and `branches` are glob patterns that select the events that start the job. With
-    `respect_pauses`, pauses, calendars and the job's start and end dates stop the webhook.
-    """
-
-    name: Name
-    """A descriptive name, such as `gitlab`."""
-    purpose: AddressPurpose = "start"
-    sender: Sender = "generic"
-    events: Globs = ()
-    branches: Globs = ()
-    respect_pauses: bool = False
-
-
-class JobAddressView(View, frozen=True, kw_only=True):
-    """A webhook or ping URL of a job. The secret key is not included."""
-
-    id: str
-    name: str
-    created_at: Time
-    created_by: str
-    purpose: AddressPurpose
-    sender: Sender
-    events: list[str]
-    branches: list[str]
-    respect_pauses: bool
-    used_at: Time | None
-    begun_at: Time | None
-    """Start time of an external run whose end has not been reported yet."""
-    throttled_at: Time | None
-    """When the rate limit last rejected a request; updated at most once an hour."""
-    problem: str
-    """Why the URL does not work; empty if it works."""
 
 
 class Started(NamedTuple):
@@ -102,7 +64,7 @@ class Webhook(NamedTuple):
     """The secret shared with GitHub or GitLab; empty for a generic webhook."""
 
 
-class JobAddressService:
+class WebhookService:
     """Manages webhooks and ping URLs, and starts jobs for webhook requests."""
 
     def __init__(self, services: Services) -> None:
@@ -112,23 +74,28 @@ class JobAddressService:
         self._runs = services.runs
         self._flows = services.flows
         self._throttle = Throttle(services.state_client.clock)
-        self._limits = AddressLimits(services.state_client, services.policy)
+        self._limits = WebhookLimits(services.state_client, services.policy)
 
     # Management, for callers who can run the job
 
-    async def list(self, caller: Caller, ref: str) -> Rows:
+    @implements(ops.LIST_WEBHOOKS)
+    async def list_all(self, caller: Caller, ref: ops.JobWebhooks) -> ops.JobAddressList:
         """Return a job's webhooks and ping URLs without their keys, oldest first."""
         state = await self._state_client.read()
-        job = find_job(state, caller, ref, "run")
-        return [self._view(job, address) for address in state.addresses.get(job.id, ())]
+        job = find_job(state, caller, ref.job, "run")
+        return ops.JobAddressList(
+            items=[self._view(job, it) for it in state.addresses.get(job.id, ())]
+        )
 
-    async def create(self, caller: Caller, ref: str, fields: Json, site: str) -> Json:
+    async def create(
+        self, caller: Caller, ref: str, fields: Json, site: str
+    ) -> ops.NewJobAddressAnswer:
         """Create a webhook or ping URL. Only this response contains its `url` and `secret`.
 
         `site` is the base URL.
         """
         job = find_job(await self._state_client.read(), caller, ref, "run")
-        wanted = read_fields(NewJobAddress, fields)
+        wanted = read_fields(ops.NewJobAddress, fields)
         if wanted.purpose == "report":
             require_ping_url(caller, job)
         name = wanted.name
@@ -143,7 +110,7 @@ class JobAddressService:
                 events=wanted.events or ("push",),
                 branches=wanted.branches,
             )
-        made: JobAddress = await self._state_client.propose(
+        created: JobAddress = await self._state_client.propose(
             lambda at: PutJobAddress(
                 at=at,
                 by=caller.name,
@@ -162,29 +129,29 @@ class JobAddressService:
             draws_secret=True,
         )
         url = f"{site}{_PATHS[wanted.purpose]}/{job.id}/{key}"
-        return self._view(job, made) | {"url": url, "secret": _shared_secret(made, key)}
+        return ops.NewJobAddressAnswer.of(
+            self._view(job, created), url=url, secret=_shared_secret(created, key)
+        )
 
-    async def withdraw(self, caller: Caller, ref: str, address_id: str) -> None:
-        """Revoke a webhook or ping URL. Raises NotFound."""
-        job = find_job(await self._state_client.read(), caller, ref, "run")
+    @implements(ops.REVOKE_WEBHOOK)
+    async def revoke(self, caller: Caller, ref: ops.WebhookRef) -> None:
+        job = find_job(await self._state_client.read(), caller, ref.job, "run")
         await self._state_client.propose(
             lambda at: WithdrawJobAddress(
-                at=at, by=caller.name, job_id=job.id, address_id=address_id
+                at=at, by=caller.name, job_id=job.id, address_id=ref.address
             )
         )
 
-    def _view(self, job: Job, address: JobAddress) -> Json:
-        maker = self._access.maker(address.created_by, address.created_at)
+    def _view(self, job: Job, address: JobAddress) -> ops.JobAddressView:
+        creator = self._access.maker(address.created_by, address.created_at)
         hook = address.repository
-        view = JobAddressView.of(
+        return ops.JobAddressView.of(
             address,
-            problem=webhook_problem(job, address, maker),
+            problem=webhook_problem(job, address, creator),
             sender=hook.sender if hook else "generic",
             events=list(hook.events) if hook else [],
             branches=list(hook.branches) if hook else [],
         )
-        fields: Json = write_fields(view)
-        return fields
 
     # Requests to a webhook or ping URL
 
@@ -252,7 +219,7 @@ class JobAddressService:
 
     async def outcome(
         self, job_id: str, started: Started, remote: str, site: str, *, workflow: bool
-    ) -> RunOutcome:
+    ) -> ops.RunOutcome:
         """Return the result of a webhook request on all nodes, or that of its whole `workflow`.
 
         `site` is the base URL for links. Raises as `webhook` does.
@@ -311,14 +278,14 @@ class JobAddressService:
     def caller_of(self, job_id: str, address: JobAddress, remote: str) -> Caller:
         """Return the caller that the URL acts as. Raises Forbidden."""
         job = self._state_client.state.jobs.get(job_id)
-        maker = self._access.maker(address.created_by, address.created_at)
-        if (problem := webhook_problem(job, address, maker)) or maker is None:
+        creator = self._access.maker(address.created_by, address.created_at)
+        if (problem := webhook_problem(job, address, creator)) or creator is None:
             raise Forbidden(problem, hint="Ask a user with that permission to create a new URL.")
         name = f"address:{address.name}"
-        return replace(maker, name=name, address=remote, scopes=("run",), session=None)
+        return replace(creator, name=name, address=remote, scopes=("run",), session=None)
 
 
-def _option_errors(wanted: NewJobAddress) -> Iterator[FieldError]:
+def _option_errors(wanted: ops.NewJobAddress) -> Iterator[FieldError]:
     if wanted.purpose == "report":
         if wanted.sender != "generic":
             yield FieldError("sender", "applies only to webhooks, not to ping URLs")

@@ -139,7 +139,7 @@ def handles(operation: Operation[I, Any]) -> Callable[[HandlerOf[I]], HandlerOf[
     """Route the operation to this function: for streams, uploads, waiting and response headers."""
 
     def mark(handler: HandlerOf[I]) -> HandlerOf[I]:
-        vars(handler)["operation"] = operation
+        vars(handler).setdefault("operations", []).append(operation)
         return handler
 
     return mark
@@ -155,8 +155,8 @@ def endpoints_in(module: ModuleType) -> Iterator[Endpoint]:
             for method in vars(member).values():
                 if inspect.isfunction(method) and "operation" in vars(method):
                     yield _endpoint(vars(method)["operation"], _service_handler(member, method))
-        elif inspect.isfunction(member) and "operation" in vars(member):
-            yield _endpoint(vars(member)["operation"], member)
+        elif inspect.isfunction(member):
+            yield from (_endpoint(it, member) for it in vars(member).get("operations", ()))
 
 
 def _endpoint(operation: Operation[Any, Any], handler: Handler) -> Endpoint:

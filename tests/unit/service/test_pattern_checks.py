@@ -12,7 +12,7 @@ from waiting import eventually
 from croncord.domain.jobs.validation import read_job
 from croncord.domain.model import Parameter
 from croncord.errors import Invalid, NotReady
-from croncord.features.imports.service import ImportWish
+from croncord.features.imports.operations import ImportWish, JobImport
 from croncord.service import Caller
 
 MARK = "from-a-user"
@@ -61,7 +61,7 @@ def processes(monkeypatch):
 
 async def import_job(office, fields, *, dry_run=True):
     wish = ImportWish(text=json.dumps(fields), dry_run=dry_run)
-    (item,) = (await office.imports.take(ADMIN, wish)).items
+    (item,) = (await office.imports.import_jobs(ADMIN, JobImport(body=wish))).items
     return item
 
 

@@ -2,10 +2,10 @@
 
 import asyncio
 import io
-import json
 import logging
 from urllib.parse import urlsplit
 
+import msgspec
 import pytest
 from aiohttp import FormData
 from builders import NOON
@@ -16,6 +16,8 @@ from sample_services import ADMIN, ADMIN_TOKEN, OPERATOR, VIEWER, Office, fast_d
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.notifications.text import headline
 from croncord.errors import Conflict, Invalid
+from croncord.features.notifications.operations import ChannelDefinition, NotificationQuery
+from croncord.features.webhooks.operations import JobWebhooks
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries
 from croncord.state.runs import starting
 
@@ -46,8 +48,8 @@ async def client(office):
 
 
 async def create_url(office, name="ci", job="deploy", **fields):
-    made = await office.addresses.create(ADMIN, job, {"name": name, **fields}, "")
-    return urlsplit(made["url"]).path, made["secret"]
+    made = await office.webhooks.create(ADMIN, job, {"name": name, **fields}, "")
+    return urlsplit(made.url).path, made.secret
 
 
 async def statuses(client, path, count, **options):
@@ -89,7 +91,9 @@ async def test_parallel_pings_from_one_address_are_all_accepted(office, client):
 
 
 async def test_rejected_requests_are_reported_once_an_hour(office, client):
-    await office.notification_service.put_channel(ADMIN, "chat", CHAT)
+    await office.notification_service.put_channel(
+        ADMIN, ChannelDefinition(channel="chat", body=CHAT)
+    )
     path, _ = await create_url(office)
     await statuses(client, path, 6)
     await office.clock.advance(120)
@@ -108,8 +112,8 @@ async def test_nothing_is_replicated_about_rejections_below_level_4(office, clie
     path, _ = await create_url(office)
     office.replica.state.level = 3
     assert (await statuses(client, path, 4))[-1] == 429
-    (listed,) = await office.addresses.list(ADMIN, "deploy")
-    assert listed["throttled_at"] is None
+    (listed,) = (await office.webhooks.list_all(ADMIN, JobWebhooks(job="deploy"))).items
+    assert listed.throttled_at is None
     assert "rejecting requests to the webhook or ping URL 'ci'" in caplog.text
 
 
@@ -225,18 +229,23 @@ async def test_daemon_log_has_no_key_of_a_mistyped_url(office, client, caplog):
 
 async def test_only_admins_see_what_a_channel_responded(office):
     notifications = office.notification_service
-    await notifications.put_channel(ADMIN, "chat", CHAT)
+    await notifications.put_channel(ADMIN, ChannelDefinition(channel="chat", body=CHAT))
     await office.ran("deploy", state="failed")
     (delivery,) = office.replica.state.deliveries
     for fields in ({"error": "500 internal-1"}, {"answer": "internal-2", "refused": "internal-3"}):
         result = DeliveryResult(delivery_id=delivery, at=NOON, reached=True, **fields)
         term = office.replica.state.term
         await office.do(RecordDeliveries(at=NOON, term=term, results=(result,)))
-    assert json.dumps(await notifications.list(ADMIN)).count("internal-") == 3
+    assert (
+        msgspec.json.encode(await notifications.list_deliveries(ADMIN, NotificationQuery())).count(
+            b"internal-"
+        )
+        == 3
+    )
     for caller in (OPERATOR, VIEWER):
-        page = await notifications.list(caller)
-        assert "internal-" not in json.dumps(page)
-        assert [bool(it["error"]) for it in page["items"][0]["attempts"]] == [True, False]
+        page = await notifications.list_deliveries(caller, NotificationQuery())
+        assert b"internal-" not in msgspec.json.encode(page)
+        assert [bool(it.error) for it in page.items[0].attempts] == [True, False]
 
 
 @pytest.mark.parametrize(
@@ -250,7 +259,9 @@ async def test_only_admins_see_what_a_channel_responded(office):
 )
 async def test_channel_with_a_host_that_is_not_allowed_cannot_be_saved(office, fields):
     with pytest.raises(Invalid, match=r"url: the host .* is not allowed"):
-        await office.notification_service.put_channel(ADMIN, "chat", fields)
+        await office.notification_service.put_channel(
+            ADMIN, ChannelDefinition(channel="chat", body=fields)
+        )
 
 
 async def test_smtp_server_and_heartbeat_need_an_allowed_host(office):

@@ -16,7 +16,8 @@ from croncord.domain.auth.identity_provider import Person
 from croncord.errors import Conflict, Forbidden, Invalid, Unauthenticated
 from croncord.features.audit.service import AuditFilter
 from croncord.features.offboarding.service import CreatedCredentialsService
-from croncord.features.webhooks.service import JobAddressService
+from croncord.features.webhooks.operations import JobWebhooks
+from croncord.features.webhooks.service import WebhookService
 from croncord.service.auth import authentication as access_module
 from croncord.service.auth.password_attempts import (
     FREE_FAILURES_PER_ADDRESS,
@@ -117,14 +118,14 @@ async def test_turning_passwords_off_ends_their_sessions_and_setup_links(office)
 
 async def test_sso_tokens_and_webhooks_work_without_passwords(office):
     await office.job("deploy")
-    webhook = await office.addresses.create(ADMIN, "deploy", {"name": "ci"}, "")
+    webhook = await office.webhooks.create(ADMIN, "deploy", {"name": "ci"}, "")
     node = restarted(office, password_sign_in=False)
     account = Account(issuer="https://sso.example.com", subject="7")
     person = Person(name="sam", account=account, role="admin", grants=())
     _, cookie = await node.services.access.admit(person, SHARED)
     assert node.services.access.session(cookie, SHARED).name == "user:sam"
     async with visiting(node) as visitor:
-        assert (await visitor.client.post(webhook["url"])).status == 202
+        assert (await visitor.client.post(webhook.url)).status == 202
         page = await visitor.text("/login")
         check_html(page)
         assert 'name="password"' not in page
@@ -137,7 +138,7 @@ async def test_maximum_age_applies_to_existing_tokens_until_they_are_rotated(off
     token = await create_token(office)
     await office.job("deploy")
     creator = await office.services.access.authenticate_token(token["token"], SHARED)
-    await office.addresses.create(creator, "deploy", {"name": "hook"}, "")
+    await office.webhooks.create(creator, "deploy", {"name": "hook"}, "")
     await office.clock.advance(30 * DAY - 1)
     node = restarted(office, token_max_age_days=30)
     access = node.services.access
@@ -148,11 +149,15 @@ async def test_maximum_age_applies_to_existing_tokens_until_they_are_rotated(off
         await access.authenticate_token(token["token"], SHARED)
     assert "rotate" in refusal.value.hint
     assert access.session(cookie, SHARED) is None
-    assert (await node.services.get(JobAddressService).list(ADMIN, "deploy"))[0]["problem"]
+    assert (
+        (await node.services.get(WebhookService).list_all(ADMIN, JobWebhooks(job="deploy"))).items
+    )[0].problem
     await access.authenticate_token(ADMIN_TOKEN, SHARED)
     rotated = await node.services.people.rotate_token(ADMIN, token["id"])
     await access.authenticate_token(rotated["token"], SHARED)
-    assert not (await node.services.get(JobAddressService).list(ADMIN, "deploy"))[0]["problem"]
+    assert not (
+        (await node.services.get(WebhookService).list_all(ADMIN, JobWebhooks(job="deploy"))).items
+    )[0].problem
 
 
 async def test_new_token_cannot_outlast_the_maximum_age(office):
@@ -226,8 +231,8 @@ async def test_removing_a_user_lists_the_credentials_that_still_work(office):
     as_parent = await services.access.authenticate_token(parent["token"], SHARED)
     await create_token(office, "child", as_parent)
     await create_token(office, "expired", expires_at=(NOON + timedelta(seconds=1)).isoformat())
-    await services.get(JobAddressService).create(ADMIN, "deploy", {"name": "own"}, "")
-    await services.get(JobAddressService).create(as_parent, "deploy", {"name": "indirect"}, "")
+    await services.get(WebhookService).create(ADMIN, "deploy", {"name": "own"}, "")
+    await services.get(WebhookService).create(as_parent, "deploy", {"name": "indirect"}, "")
     await office.clock.advance(1)
     async with visiting(office) as visitor:
         await visitor.sign_in()

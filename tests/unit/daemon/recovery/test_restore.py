@@ -27,6 +27,7 @@ from croncord.domain.backup_format import BODY_BYTES_MAX, MAGIC
 from croncord.domain.model import Node
 from croncord.errors import ConfigError, Forbidden
 from croncord.features.backups.operations import BackupOrder
+from croncord.features.notifications.operations import ChannelDefinition
 from croncord.logs.history.audit_log import AuditLog
 from croncord.logs.history.run_history import RunLedger
 from croncord.logs.log_store import LogStore
@@ -57,7 +58,9 @@ async def taken(path, *, output=True, secret=False, worker=False, channel=False)
         await office.secrets.put(ADMIN, "DB_PASSWORD", {"value": "hunter22"})
     if channel:
         fields = {"kind": "webhook", "url": "https://example.com/hook"}
-        await office.notification_service.put_channel(ADMIN, "ops", fields)
+        await office.notification_service.put_channel(
+            ADMIN, ChannelDefinition(channel="ops", body=fields)
+        )
     if worker:
         await join(office, "w1", reusable=True)
         await send_secret(office, "w1", "API_KEY")

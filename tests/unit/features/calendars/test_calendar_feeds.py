@@ -12,6 +12,7 @@ from croncord.domain.notifications.model import NotifySettings
 from croncord.domain.notifications.text import headline
 from croncord.errors import Forbidden, Invalid
 from croncord.features.calendars import feeds as calendar_feeds
+from croncord.features.notifications.operations import ChannelDefinition
 from croncord.node.vault import SecretVault
 from croncord.state.notifications.channels import SetNotifySettings
 
@@ -70,7 +71,8 @@ async def test_the_last_good_copy_counts_and_somebody_is_told(
 ):
     client = office.calendar_feeds._state_client
     await office.notification_service.put_channel(
-        ADMIN, "chat", {"kind": "webhook", "url": "http://127.0.0.1:1/"}
+        ADMIN,
+        ChannelDefinition(channel="chat", body={"kind": "webhook", "url": "http://127.0.0.1:1/"}),
     )
     settings = NotifySettings(channels=("chat",))
     await client.propose(lambda at: SetNotifySettings(at=at, settings=settings))

@@ -12,7 +12,8 @@ from sample_services import ADMIN
 
 from croncord.domain.auth.credentials import Grant
 from croncord.errors import Invalid
-from croncord.features.imports.service import JOBS_MAX, ImportWish
+from croncord.features.imports.operations import ImportWish, JobImport
+from croncord.features.imports.service import JOBS_MAX
 from croncord.service.auth.rbac import Caller
 
 CRONICLE = Path(__file__).parents[3] / "data" / "import" / "cronicle.txt"
@@ -54,7 +55,7 @@ async def visitor(office):
 
 
 async def took(office, text, caller=ADMIN, **wish):
-    answer = await office.imports.take(caller, ImportWish(text=text, **wish))
+    answer = await office.imports.import_jobs(caller, JobImport(body=ImportWish(text=text, **wish)))
     return {it.job or it.source: it for it in answer.items}
 
 

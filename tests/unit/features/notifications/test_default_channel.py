@@ -8,6 +8,7 @@ from sample_services import ADMIN
 
 from croncord.domain.notifications.model import CHANNELS_LISTED_MAX
 from croncord.errors import Invalid
+from croncord.features.notifications.operations import ChannelDefinition
 
 HERE = "/settings/notifications"
 WARNING = "No channel receives job failures"
@@ -45,7 +46,9 @@ async def test_a_job_with_its_own_channel_ends_the_warning(visitor):
     office = visitor.office
     for number in range(4):
         await office.job(name=f"job-{number}")
-    await office.notification_service.put_channel(ADMIN, "ops", MAIL)
+    await office.notification_service.put_channel(
+        ADMIN, ChannelDefinition(channel="ops", body=MAIL)
+    )
     assert WARNING in await visitor.text("/")
     await office.job(name="quiet", notify={"channels": ["ops"], "on": ["late"]})
     assert WARNING in await visitor.text("/")
@@ -62,8 +65,10 @@ async def test_the_job_page_names_the_channels_after_routing(visitor):
         return re.search(r"<dt>Notifications</dt>\s*<dd>(.*?)</dd>", page, re.DOTALL)[1]
 
     assert "no channel" in await shown()
-    await service.put_channel(ADMIN, "ops", MAIL | {"make_default": True})
-    await service.put_channel(ADMIN, "etl-chat", MAIL)
+    await service.put_channel(
+        ADMIN, ChannelDefinition(channel="ops", body=MAIL | {"make_default": True})
+    )
+    await service.put_channel(ADMIN, ChannelDefinition(channel="etl-chat", body=MAIL))
     assert "ops" in await shown()
     routes = [{"prefix": "etl-", "channels": ["etl-chat"]}]
     await service.put_settings(ADMIN, {"channels": ["ops"], "routes": routes})
@@ -74,7 +79,11 @@ async def test_the_job_page_names_the_channels_after_routing(visitor):
 async def test_one_default_channel_too_many_is_rejected_before_it_is_saved(office):
     service = office.notification_service
     for number in range(CHANNELS_LISTED_MAX):
-        await service.put_channel(ADMIN, f"c{number}", MAIL | {"make_default": True})
+        await service.put_channel(
+            ADMIN, ChannelDefinition(channel=f"c{number}", body=MAIL | {"make_default": True})
+        )
     with pytest.raises(Invalid, match="at most 20 default channels"):
-        await service.put_channel(ADMIN, "extra", MAIL | {"make_default": True})
+        await service.put_channel(
+            ADMIN, ChannelDefinition(channel="extra", body=MAIL | {"make_default": True})
+        )
     assert "extra" not in office.replica.state.channels

@@ -8,6 +8,7 @@ from sample_services import ADMIN
 
 from croncord.domain.notifications.model import JOB_KINDS
 from croncord.features.notifications import service as notifications
+from croncord.features.notifications.operations import ChannelDefinition
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries, SendTest
 
 HERE = "/settings/notifications"
@@ -203,7 +204,9 @@ async def test_a_wrong_channel_is_told_at_its_field(visitor):
 
 @pytest.mark.parametrize("role", ["viewer", "operator"])
 async def test_what_was_told_is_seen_with_each_attempt_by_everybody(office, role):
-    await office.notification_service.put_channel(ADMIN, "chat", {"kind": "webhook", "url": URL})
+    await office.notification_service.put_channel(
+        ADMIN, ChannelDefinition(channel="chat", body={"kind": "webhook", "url": URL})
+    )
     await office.notification_service.put_settings(ADMIN, {"channels": ["chat"]})
     await office.job("<b>job")
     run = await office.ran("<b>job", state="failed")

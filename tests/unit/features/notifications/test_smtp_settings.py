@@ -7,6 +7,7 @@ from sample_services import ADMIN
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.notifications.model import MICROSOFT_SMTP_SCOPE, SMTP_SEAL
 from croncord.features.notifications import service as notifications
+from croncord.features.notifications.operations import ChannelDefinition, ChannelRef
 from croncord.state.notifications.deliveries import RecordDeliveries
 from croncord.state.secrets import sealed_values
 
@@ -141,15 +142,17 @@ async def test_form_shows_only_a_port_that_is_not_the_default(admin, office, typ
 async def test_history_shows_an_email_that_awaits_confirmation(admin, office, monkeypatch):
     monkeypatch.setattr(notifications, "ANSWER_SECONDS", 0)
     service = office.notification_service
-    await service.put_channel(ADMIN, "mail", {"kind": "email", "to": ["ops@example.com"]})
-    queued = await service.test(ADMIN, "mail")
-    assert not queued["awaits_confirmation"]
+    await service.put_channel(
+        ADMIN, ChannelDefinition(channel="mail", body={"kind": "email", "to": ["ops@example.com"]})
+    )
+    queued = await service.test_channel(ADMIN, ChannelRef(channel="mail"))
+    assert not queued.awaits_confirmation
     sent = RecordDeliveries(
         at=office.clock.now(),
         by="node:n1",
         term=office.replica.state.term,
         results=(),
-        sent=(queued["id"],),
+        sent=(queued.id,),
     )
     await office.replica.propose(sent)
     assert "Waiting for the SMTP server to confirm" in await admin.text(PAGE)

@@ -18,6 +18,7 @@ from croncord.domain.notifications.model import (
     SMTP_SEAL,
 )
 from croncord.errors import Forbidden
+from croncord.features.notifications.operations import ChannelDefinition
 from croncord.features.secrets.key_rotation import keep_worker_keys_current, reseal
 from croncord.features.secrets.service import SecretService
 from croncord.node.vault import SecretVault
@@ -36,7 +37,9 @@ async def kept(office, monkeypatch):
     for service in (office.secrets, office.notification_service):
         monkeypatch.setattr(service, "_vault", old)
     await office.secrets.put(ADMIN, "TOKEN", {"value": "a value", "tags": ["a"]})
-    await office.notification_service.put_channel(ADMIN, "chat", {"kind": "webhook", "url": URL})
+    await office.notification_service.put_channel(
+        ADMIN, ChannelDefinition(channel="chat", body={"kind": "webhook", "url": URL})
+    )
     smtp = {"host": "mail.example.com", "sender": "a@example.com", "username": "a"}
     settings = {"smtp": smtp | {"password": "pass"}, "heartbeat": {"url": URL}}
     await office.notification_service.put_settings(ADMIN, settings)

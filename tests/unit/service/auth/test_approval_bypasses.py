@@ -12,7 +12,7 @@ from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.errors import Conflict, Forbidden
 from croncord.features.backfills.service import BackfillService
 from croncord.features.heartbeats.service import Body
-from croncord.features.webhooks.service import JobAddressService
+from croncord.features.webhooks.service import WebhookService
 from croncord.service import Caller
 from croncord.service.auth.users import sha256
 from croncord.service.jobs.check import JobChanges
@@ -77,8 +77,8 @@ async def ping(office, job, key):
 
 async def ping_url(office, caller, job):
     fields = {"name": "host", "purpose": "report"}
-    made = await office.addresses.create(caller, job, fields, "")
-    return made["url"].rpartition("/")[2]
+    made = await office.webhooks.create(caller, job, fields, "")
+    return made.url.rpartition("/")[2]
 
 
 # Pings
@@ -96,7 +96,7 @@ async def test_creating_a_ping_url_requires_permission_to_edit(
     else:
         with pytest.raises(Forbidden, match="only an admin can create a ping URL"):
             await ping_url(office, OPERATOR, "gate")
-    await office.addresses.create(ci, "gate", {"name": "webhook"}, "")
+    await office.webhooks.create(ci, "gate", {"name": "webhook"}, "")
 
 
 async def test_an_old_ping_url_of_a_run_token_works_only_while_the_job_has_no_approver(office, ci):
@@ -168,10 +168,10 @@ async def test_a_step_waits_unless_a_schedule_started_its_workflow(office, ci, w
     if way == "manual":
         await start(office, ci, "build")
     elif way == "webhook":
-        made = await services.get(JobAddressService).create(ci, "build", {"name": "push"}, "")
-        webhook = await services.get(JobAddressService).webhook(*made["url"].split("/")[-2:], "")
+        made = await services.get(WebhookService).create(ci, "build", {"name": "push"}, "")
+        webhook = await services.get(WebhookService).webhook(*made.url.split("/")[-2:], "")
         inputs = {"environment": {}, "parameters": {}, "files": {}, "idempotency_key": ""}
-        await services.get(JobAddressService).start(webhook, "", **inputs)
+        await services.get(WebhookService).start(webhook, "", **inputs)
     elif way == "backfill":
         period = {"since": NOON - timedelta(days=1), "until": NOON}
         await services.get(BackfillService).start(ci, "build", **period, fire_dependents=True)

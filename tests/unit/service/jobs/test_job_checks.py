@@ -8,7 +8,7 @@ from sample_services import ADMIN, VIEWER
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.jobs.dependency_order import upstream_first
 from croncord.errors import Conflict, CronCordError, Invalid
-from croncord.features.imports.service import ImportWish
+from croncord.features.imports.operations import ImportWish, JobImport
 from croncord.protocol.ports import AuditFilter
 from croncord.service import Caller
 from croncord.service.jobs.check import JobChanges
@@ -54,7 +54,7 @@ async def test_all_checks_agree_with_saving(office, caller, fields, message):
     (checked,) = await check(office, fields, caller=caller)
     report = await office.services.jobs.validate(caller, fields)
     wish = ImportWish(text=json.dumps({"jobs": [fields]}), kind="json", dry_run=True)
-    (imported,) = (await office.imports.take(caller, wish)).items
+    (imported,) = (await office.imports.import_jobs(caller, JobImport(body=wish))).items
     with pytest.raises(CronCordError, match=message) as refused:
         await office.services.jobs.replace(caller, fields["name"], fields)
     assert (checked.error, checked.status) == (refused.value.message, refused.value.status)

@@ -12,7 +12,7 @@ from croncord.domain.runs.gates import Source, source_of
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.errors import Conflict
 from croncord.features.backfills.service import BackfillService
-from croncord.features.webhooks.service import JobAddressService
+from croncord.features.webhooks.service import WebhookService
 from croncord.operations import Input
 from croncord.state.runs.results import ConcludeRuns, Conclusion
 
@@ -90,9 +90,9 @@ class Webhook(Trial):
 
     async def fire(self):
         await self.office.add_user("ada", "admin")
-        webhooks = self.services.get(JobAddressService)
+        webhooks = self.services.get(WebhookService)
         made = await webhooks.create(ADMIN, "job", {"name": "ci", **self.options}, "")
-        webhook = await webhooks.webhook(*made["url"].split("/")[-2:], "127.0.0.1")
+        webhook = await webhooks.webhook(*made.url.split("/")[-2:], "127.0.0.1")
         inputs = {"parameters": {}, "files": {}, "idempotency_key": ""}
         await webhooks.start(webhook, "127.0.0.1", environment=self.environment, **inputs)
 

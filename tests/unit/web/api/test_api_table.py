@@ -15,12 +15,13 @@ from sample_workers import introduce, join
 from croncord.features.backfills.service import BackfillService
 from croncord.features.calendars.operations import CalendarDefinition
 from croncord.features.calendars.service import CalendarService
+from croncord.features.notifications.operations import ChannelDefinition
 from croncord.features.notifications.service import NotificationService
 from croncord.features.saved_views.operations import ViewBody, ViewDefinition
 from croncord.features.saved_views.service import SavedViewService
 from croncord.features.secrets.service import SecretService
 from croncord.features.web import ENDPOINTS
-from croncord.features.webhooks.service import JobAddressService, Started
+from croncord.features.webhooks.service import Started, WebhookService
 from croncord.protocol.ports import LogKey
 from croncord.web.api.openapi import describe
 
@@ -109,7 +110,9 @@ async def address(door, endpoint):
             caller, ViewDefinition(listing="jobs", view="mine", body=ViewBody(query="state=failed"))
         )
     mail = {"kind": "email", "to": ["ops@example.com"]}
-    await services.get(NotificationService).put_channel(ADMIN, "ops", mail)
+    await services.get(NotificationService).put_channel(
+        ADMIN, ChannelDefinition(channel="ops", body=mail)
+    )
     backfill = ""
     if "{backfill}" in endpoint.path:
         since, until = (datetime.fromisoformat(PAST[name]) for name in ("since", "until"))
@@ -123,12 +126,12 @@ async def address(door, endpoint):
     admin = await services.access.authenticate_token(door.tokens["admin"], "")
     purpose = "report" if "/ping/" in endpoint.path else "start"
     fields = {"name": "ci", "purpose": purpose}
-    made = await services.get(JobAddressService).create(admin, "backup", fields, "")
-    job_id, key = made["url"].split("/")[-2:]
+    made = await services.get(WebhookService).create(admin, "backup", fields, "")
+    job_id, key = made.url.split("/")[-2:]
     started = Started("", "")
     if "/started/" in endpoint.path:
-        webhook = await services.get(JobAddressService).webhook(job_id, key, "")
-        started = await services.get(JobAddressService).start(
+        webhook = await services.get(WebhookService).webhook(job_id, key, "")
+        started = await services.get(WebhookService).start(
             webhook, "", environment={}, parameters={}, files={}, idempotency_key=""
         )
     if endpoint.path.endswith(("/approve", "/refuse")):
@@ -154,7 +157,7 @@ async def address(door, endpoint):
         id=token["id"],
         calendar="holidays",
         secret="DB_PASSWORD",
-        address=made["id"],
+        address=made.id,
         job_id=job_id,
         key=key,
         run_id=started.run_id,

@@ -9,6 +9,7 @@ from croncord.domain.fields import field_types
 from croncord.domain.jobs.validation import read_job
 from croncord.domain.model import JobSpec
 from croncord.errors import FieldError
+from croncord.features.notifications.operations import ChannelDefinition
 from croncord.service.schemas import spec_json
 from croncord.web.pages.jobs.form import (
     NAMES,
@@ -121,7 +122,9 @@ async def test_every_field_of_a_job_is_in_the_form(office):
         await visitor.sign_in()
         await visitor.office.put_calendar("holidays", {"dates": ["12-25"]})
         mail = {"kind": "email", "to": ["ops@example.com"]}
-        await visitor.office.notification_service.put_channel(ADMIN, "chat", mail)
+        await visitor.office.notification_service.put_channel(
+            ADMIN, ChannelDefinition(channel="chat", body=mail)
+        )
         page = await visitor.text("/jobs/new")
     shown = set(re.findall(r'<(?:input|select|textarea)[^>]* name="([^"]+?)(?:\.0\.\w+)?"', page))
     assert set(job_fields()) - shown == set(NOT_IN_THE_FORM)

@@ -6,6 +6,7 @@ from manual_clock import ManualClock
 from page_visitor import check_html, visiting
 from sample_services import ADMIN, Office, fast_directory
 
+from croncord.features.notifications.operations import ChannelDefinition
 from croncord.state.notifications.alarms import RaiseAlarms
 from croncord.state.notifications.alerts import UnusualRun
 from croncord.web.format import last_line
@@ -82,10 +83,14 @@ async def test_the_first_steps_tick_themselves_and_lead_to_a_first_run(visitor):
     assert "View the runs" in page
     assert "Getting started" in page
     channel = {"kind": "email", "to": ["ops@example.com"]}
-    await visitor.office.notification_service.put_channel(ADMIN, "ops", channel)
+    await visitor.office.notification_service.put_channel(
+        ADMIN, ChannelDefinition(channel="ops", body=channel)
+    )
     assert "No channel receives job failures yet." in await visitor.text("/")
     channel |= {"make_default": True}
-    await visitor.office.notification_service.put_channel(ADMIN, "ops", channel)
+    await visitor.office.notification_service.put_channel(
+        ADMIN, ChannelDefinition(channel="ops", body=channel)
+    )
     assert "Getting started" not in await visitor.text("/")
 
 

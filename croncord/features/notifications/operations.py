@@ -1,30 +1,27 @@
-"""API schemas for notifications. Secret URLs and passwords are write-only."""
+"""API operations for notifications. Secret URLs and passwords are write-only."""
 
 from typing import Annotated, Literal
 
 import msgspec
 
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Value
-from croncord.domain.notifications.channel_kinds import KINDS, service_at
 from croncord.domain.notifications.model import (
     DEFAULT_KINDS,
     MICROSOFT_SMTP_SCOPE,
-    Channel,
     ChannelKind,
     Channels,
-    Delivery,
     Kinds,
     MailAddress,
-    NotifySettings,
     ReportPlan,
     Route,
     SmtpOAuth,
 )
-from croncord.operations import Time, View
+from croncord.operations import NO_CONTENT, Input, Json, Operation, ReadInput, Time, View
 
 URL_CHARACTERS_MAX = 2000
 Url = Annotated[str, msgspec.Meta(max_length=URL_CHARACTERS_MAX)]
+ChannelName = Annotated[str, msgspec.Meta(title="NAME", description="channel name")]
+State = Literal["", "pending", "delivered", "dropped"]
 
 
 class ChannelBody(Value, frozen=True, kw_only=True):
@@ -219,67 +216,97 @@ class NotificationView(View, frozen=True, kw_only=True):
     """Why it was dropped, or which recipients rejected it."""
 
 
-def settings_view(settings: NotifySettings) -> NotifySettingsView:
-    smtp = settings.smtp
-    return NotifySettingsView.of(
-        settings,
-        smtp=SmtpView.of(smtp, has_password=bool(smtp.sealed) and smtp.oauth is None),
-        heartbeat=HeartbeatView.of(settings.heartbeat),
-    )
+class NotificationPage(View, frozen=True, kw_only=True):
+    """A page of the notification delivery history, newest first.
+
+    `pending` counts the matching notifications on all pages that are waiting for delivery.
+    """
+
+    items: list[NotificationView]
+    next_cursor: str | None
+    pending: int
 
 
-def channel_view(
-    channel: Channel, *, is_default: bool, jobs: list[str], is_readable: bool, shows_body: bool
-) -> ChannelView:
-    return ChannelView.of(
-        channel,
-        is_default=is_default,
-        jobs=jobs,
-        is_readable=is_readable,
-        hint=_hint(channel),
-        body=channel.body if shows_body else "",
-    )
+class ChannelList(View, frozen=True, kw_only=True):
+    """All notification channels, sorted by name.
+
+    `reports_failures` is false while no channel receives the failures of any job.
+    """
+
+    items: list[ChannelView]
+    reports_failures: bool
 
 
-def _hint(channel: Channel) -> str:
-    """Return advice for a service that shuts down, or that has a better channel kind than `webhook`."""
-    if service_at(channel.shown) == "opsgenie":
-        return (
-            "Opsgenie shuts down on 5 April 2027; before then, move to Jira Service Management (an "
-            "opsgenie channel with the URL https://api.atlassian.com/jsm/ops/integration), PagerDuty "
-            "or Alertmanager"
-        )
-    service = service_at(channel.shown) if channel.kind == "webhook" and not channel.body else None
-    if service is None:
-        return ""
-    return (
-        f"this URL belongs to {KINDS[service].title}; use the channel kind {service} to send "
-        "messages in that service's format"
-    )
+class NotificationQuery(ReadInput, frozen=True, kw_only=True):
+    job: str = ""
+    """Name or ID."""
+    state: tuple[State, ...] = ()
+    limit: int = 100
+    cursor: str = ""
 
 
-def without_responses(delivery: Delivery) -> Delivery:
-    """Return a delivery without what the channel's host responded: it may be an internal service."""
-    replace = msgspec.structs.replace
-    attempts = tuple(
-        replace(it, error=it.error and "delivery failed; admins can see the cause", answer="")
-        for it in delivery.attempts
-    )
-    rejected = delivery.detail and "the mail server rejected some recipients"
-    detail = delivery.detail if delivery.state == "dropped" else rejected
-    return replace(delivery, attempts=attempts, detail=detail)
+class SettingsDefinition(Input, frozen=True, kw_only=True):
+    body: Json
 
 
-def notification_view(delivery: Delivery, text: str) -> NotificationView:
-    notice = delivery.notice
-    return NotificationView.of(
-        delivery,
-        kind=notice.kind,
-        job=notice.job,
-        job_id=notice.job_id,
-        run=notice.run_id,
-        text=text,
-        awaits_confirmation=delivery.state == "pending" and bool(delivery.sent_by),
-        next_at=iso_utc(delivery.next_at) if delivery.state == "pending" else None,
-        attempts=[DeliveryAttemptView.of(it) for it in delivery.attempts],
-    )
+class ChannelRef(Input, frozen=True, kw_only=True):
+    channel: ChannelName
+
+
+class ChannelDefinition(ChannelRef, frozen=True, kw_only=True):
+    body: Json
+
+
+LIST_NOTIFICATIONS = Operation(
+    "GET /api/v1/notifications",
+    NotificationQuery,
+    NotificationPage,
+    "List the notification delivery history, including pending notifications and delivery attempts",
+)
+GET_SETTINGS = Operation(
+    "GET /api/v1/notifications/settings",
+    ReadInput,
+    NotifySettingsView,
+    "Get the cluster-wide notification settings",
+    role="admin",
+)
+PUT_SETTINGS = Operation(
+    "PUT /api/v1/notifications/settings",
+    SettingsDefinition,
+    NotifySettingsView,
+    "Replace the cluster-wide notification settings. The SMTP password and the "
+    "cluster heartbeat URL are not changed if you omit them",
+    role="admin",
+    body_schema=NotifySettingsBody,
+)
+LIST_CHANNELS = Operation(
+    "GET /api/v1/notifications/channels",
+    ReadInput,
+    ChannelList,
+    "List notification channels",
+    role="operator",
+)
+PUT_CHANNEL = Operation(
+    "PUT /api/v1/notifications/channels/{channel}",
+    ChannelDefinition,
+    ChannelView,
+    "Create or replace a notification channel",
+    role="admin",
+    body_schema=ChannelBody,
+)
+DELETE_CHANNEL = Operation(
+    "DELETE /api/v1/notifications/channels/{channel}",
+    ChannelRef,
+    NO_CONTENT,
+    "Delete a notification channel. Fails if a job or the notification settings use the channel",
+    role="admin",
+    status=204,
+)
+TEST_CHANNEL = Operation(
+    "POST /api/v1/notifications/channels/{channel}/test",
+    ChannelRef,
+    NotificationView,
+    "Send a test notification to a channel",
+    role="admin",
+    status=202,
+)
