@@ -1,7 +1,15 @@
 """API operations for runs, their logs and their workflows."""
 
+from typing import Annotated, Final
+
+import msgspec
+
 from croncord.domain.runs.outcome import WorkflowState
 from croncord.operations import Time, View
+
+WAIT_SECONDS_MAX: Final = 3600
+
+WaitSeconds = Annotated[int, msgspec.Meta(ge=0, le=WAIT_SECONDS_MAX)]
 
 
 class LogView(View, frozen=True, kw_only=True):

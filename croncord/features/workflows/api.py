@@ -4,11 +4,11 @@ import msgspec
 from aiohttp import web
 
 from croncord.domain.model import Value
-from croncord.operations.runs import FlowView, RunView
+from croncord.operations.runs import FlowView, RunView, WaitSeconds
 from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_response
 from croncord.web.api.runs import RUN, RUNS
 from croncord.web.api.start_body import read_start
-from croncord.web.api.waiting import WaitSeconds, wait_for_end
+from croncord.web.api.waiting import wait_for_end
 
 
 class ContinueBody(Value, frozen=True, kw_only=True):

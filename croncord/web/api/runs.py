@@ -7,10 +7,10 @@ import msgspec
 from aiohttp import web
 
 from croncord.domain.model import Value
-from croncord.operations.runs import RunPage, RunView, RunWithOutcome
+from croncord.operations.runs import RunPage, RunView, RunWithOutcome, WaitSeconds
 from croncord.service.runs.outcomes import with_outcome
 from croncord.web.api.endpoint import Call, Endpoint, NoQuery, ReadQuery, json_response
-from croncord.web.api.waiting import WaitSeconds, wait_for_end
+from croncord.web.api.waiting import wait_for_end
 
 RUNS = "/api/v1/runs"
 RUN = RUNS + "/{run}"

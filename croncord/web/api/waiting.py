@@ -1,20 +1,17 @@
 """Long polling with `?wait=60`: respond when a run finishes or the timeout expires."""
 
-from typing import Annotated, Any, Final
+from typing import Any, Final
 
-import msgspec
 from aiohttp import web
 
 from croncord.domain.model import Value
+from croncord.operations.runs import WaitSeconds
 from croncord.service import Services
 from croncord.web.api.endpoint import Call
 from croncord.web.app_keys import has_disconnected
 
-WAIT_SECONDS_MAX: Final = 3600
 _PAUSE_SECONDS: Final = 0.2
 _CLOSING: web.AppKey[list[bool]] = web.AppKey("closing", list)
-
-WaitSeconds = Annotated[int, msgspec.Meta(ge=0, le=WAIT_SECONDS_MAX)]
 
 
 class WaitQuery(Value, frozen=True, kw_only=True):
