@@ -20,13 +20,13 @@ from croncord.logs.output.search import LocalSearch
 from croncord.logs.replication.absence import Locator, Query
 from croncord.logs.replication.copying import Reach
 from croncord.logs.replication.shared_follow import Upstream
+from croncord.protocol.peers import Peers
 from croncord.protocol.ports import (
     Absence,
     LogChunk,
     LogKey,
     LogSearchRequest,
     LogStatus,
-    Peers,
     SearchAnswer,
 )
 

@@ -14,11 +14,8 @@ from typing import Literal, Protocol
 import msgspec
 
 from croncord.domain.audit.entry import AuditEntry, AuditFilter
-from croncord.domain.audit.verification import Anchor, ChainReport
-from croncord.domain.model import FreezeOrder
 from croncord.domain.runs.record import FILES_FROM, NO_FILES, LogInfo, Messages, Run, RunFiles
 from croncord.domain.runs.summary import RunSummary
-from croncord.protocol.vitals import NodeReport, Vitals
 
 # Logs and history
 
@@ -452,54 +449,3 @@ class Runner(Protocol):
 
 
 # Other nodes
-
-
-class Peers(Protocol):
-    """Calls to other nodes over HTTP, authenticated with the cluster secret."""
-
-    async def send_vitals(self, leader_http: str, vitals: Vitals) -> tuple[NodeReport, ...]:
-        """Send this node's vitals to the leader and return its reports on all nodes."""
-
-    async def hand_over(self, leader_http: str) -> None:
-        """Ask the leader to transfer leadership, and wait until it has stepped down."""
-
-    def log_stream(
-        self, node_http: str, key: LogKey, *, offset: int, follow: bool
-    ) -> AsyncIterator[bytes]:
-        """Yield framed bytes of another node's copy from `offset` on.
-
-        Raises NotFound if the node has no copy, and Unreachable if it does not respond.
-        """
-
-    async def log_status(self, node_http: str, key: LogKey) -> LogStatus | None:
-        """Call `RunLogs.status` on another node."""
-
-    async def log_check(self, node_http: str, key: LogKey) -> LogStatus | None:
-        """Call `RunLogs.check` on another node."""
-
-    async def log_fence(self, node_http: str, key: LogKey) -> LogStatus:
-        """Call `RunLogs.fence` on another node. Raises Conflict, Unreachable."""
-
-    async def log_prefix_sha256(self, node_http: str, key: LogKey, size: int) -> str:
-        """Call `RunLogs.prefix_sha256` on another node."""
-
-    async def logs_held(self, node_http: str, keys: Sequence[LogKey]) -> list[LogStatus | None]:
-        """Call `RunLogs.statuses` on another node. Raises Unreachable."""
-
-    async def logs_deleted(self, node_http: str, keys: Sequence[LogKey]) -> list[bool]:
-        """Ask which logs another node deleted. Raises NotFound from an older release, Unreachable."""
-
-    async def logs_whole(self, node_http: str, keys: Sequence[LogKey]) -> list[bytes | None]:
-        """Call `RunLogs.whole` on another node. Raises NotFound, Unreachable."""
-
-    async def freeze(self, node_http: str, order: FreezeOrder) -> None:
-        """Freeze another node. Raises Conflict, Unreachable."""
-
-    async def verify_audit(self, node_http: str, anchors: Sequence[Anchor]) -> ChainReport:
-        """Have another member verify its audit log. Raises NoLeader, Unreachable."""
-
-    async def log_search(self, node_http: str, order: LogSearchRequest) -> SearchAnswer:
-        """Call `RunLogs.search` on another node. Raises Unreachable."""
-
-    async def log_tail_offset(self, node_http: str, key: LogKey, lines: int) -> int:
-        """Call `RunLogs.tail_offset` on another node. Raises NotFound, Unreachable."""

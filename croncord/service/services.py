@@ -10,7 +10,8 @@ from croncord.domain.backup_format import CA_SECRET_NAME
 from croncord.domain.model import FreezeOrder
 from croncord.protocol.join import Invitations
 from croncord.protocol.peer_status import PeerAnswer
-from croncord.protocol.ports import AuditTrail, Ledger, Peers, RunLogs, Vault
+from croncord.protocol.peers import Peers
+from croncord.protocol.ports import AuditTrail, Ledger, RunLogs, Vault
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.audit_events import AuditEvents
 from croncord.service.auth.authentication import AccessService

@@ -8,10 +8,13 @@ import asyncio
 import logging
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import aclosing
+from dataclasses import dataclass
+from inspect import isawaitable
 from typing import Final
 
 import msgspec
 from aiohttp import web
+from aiohttp.typedefs import Handler
 
 from croncord.clock.cluster import ClusterClock
 from croncord.domain.audit.verification import Anchor, ChainReport
@@ -27,7 +30,14 @@ from croncord.errors import (
 )
 from croncord.net.peer_auth import PeerVerifier, body_digest
 from croncord.protocol.peer_status import PeerStatus
-from croncord.protocol.ports import AuditPages, LedgerPages, LogKey, LogSearchRequest, RunLogs
+from croncord.protocol.peers import LOG_PATH, PREFIX, P, PeerCall, Peers, R
+from croncord.protocol.ports import (
+    AuditPages,
+    LedgerPages,
+    LogKey,
+    LogStatus,
+    RunLogs,
+)
 from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.protocol.worker import KEY_HEADER
 from croncord.protocol.worker import PATH as WORKER_PATH
@@ -59,7 +69,6 @@ async def _join(request: web.Request) -> web.Response:
     return web.Response(body=answer, content_type="application/octet-stream")
 
 
-PREFIX: Final = "/internal/v1"
 BODY_BYTES_MAX: Final = 64 * 1024
 VITALS_BYTES_MAX: Final = 1024 * 1024
 """A member's status report includes the reports of its connected workers."""
@@ -68,11 +77,6 @@ PAUSE_SECONDS: Final = 5.0
 
 _OFFSET_MAX = 1 << 48
 _log = logging.getLogger(__name__)
-_decode_order = msgspec.msgpack.Decoder(LogSearchRequest).decode
-_decode_freeze = msgspec.msgpack.Decoder(FreezeOrder).decode
-_decode_anchors = msgspec.msgpack.Decoder(list[Anchor]).decode
-_decode_keys = msgspec.msgpack.Decoder(list[LogKey]).decode
-_decode_vitals = msgspec.msgpack.Decoder(Vitals).decode
 
 VerifyAudit = Callable[[Sequence[Anchor]], Awaitable[ChainReport]]
 
@@ -102,76 +106,72 @@ def peer_routes(
     - `freeze` suspends this node for a failover drill.
     - `status` reports the leader as this node knows it.
     """
-    calls = _Calls(
-        verifier,
-        clock,
-        logs,
-        receive_vitals=receive_vitals,
-        hand_over=hand_over,
-        freeze=freeze,
-        ledger=ledger,
-        audit=audit,
-        verify_audit=verify_audit,
-        wants_certificate=wants_certificate,
-        status=status,
-        workers=workers,
-    )
-    log = f"{PREFIX}/logs/{{run}}/{{attempt}}"
-    return [
+    calls = _Calls(verifier, clock, logs, receive_vitals, status, workers, wants_certificate)
+
+    def are_deleted(keys: Sequence[LogKey]) -> list[bool]:
+        """Also count logs without a run record: nodes do not apply retention at the same moment."""
+        return [
+            logs.is_deleted(key) or (ledger is not None and ledger.get(key.run_id) is None)
+            for key in keys
+        ]
+
+    routes = [
         web.post(f"/{WORKER_PATH}", calls.worker),
-        web.get(f"{PREFIX}/clock", calls.clock),
-        web.post(f"{PREFIX}/vitals", calls.vitals),
-        web.get(f"{PREFIX}/status", calls.status_of_node),
-        web.post(f"{PREFIX}/hand-over", calls.hand_over),
-        web.post(f"{PREFIX}/freeze", calls.freeze),
-        web.post(f"{PREFIX}/search", calls.search),
-        web.get(f"{PREFIX}/ledger/days", calls.ledger_days),
-        web.get(f"{PREFIX}/ledger/parts", calls.ledger_parts),
-        web.get(f"{PREFIX}/ledger/rows", calls.ledger_rows),
-        web.get(f"{PREFIX}/audit/days", calls.audit_days),
-        web.get(f"{PREFIX}/audit/entries", calls.audit_entries),
-        web.post(f"{PREFIX}/audit/verify", calls.verify_audit),
-        web.get(log, calls.log, allow_head=False),
-        web.get(f"{log}/status", calls.status),
-        web.get(f"{log}/check", calls.check),
-        web.get(f"{log}/tail", calls.tail),
-        web.get(f"{log}/prefix", calls.prefix),
-        web.post(f"{log}/fence", calls.fence),
-        web.post(f"{PREFIX}/logs/held", calls.held),
-        web.post(f"{PREFIX}/logs/deleted", calls.deleted),
-        web.post(f"{PREFIX}/logs/whole", calls.whole),
+        web.get(f"{PREFIX}/{LOG_PATH}", calls.log, allow_head=False),
+        _route(Peers.clock, calls.clock),
+        _route(Peers.status, calls.status),
+        _route(Peers.send_vitals, calls.vitals),
+        calls.route(Peers.hand_over, hand_over),
+        calls.route(Peers.log_status, calls.log_status),
+        calls.route(Peers.log_check, calls.log_check),
+        calls.route(Peers.log_tail_offset, logs.tail_offset),
+        calls.route(Peers.log_prefix_sha256, logs.prefix_sha256),
+        calls.route(Peers.log_fence, logs.fence),
+        calls.route(Peers.logs_held, logs.statuses),
+        calls.route(Peers.logs_deleted, are_deleted),
+        calls.route(Peers.logs_whole, logs.whole),
+        calls.route(Peers.log_search, logs.search),
     ]
+    if freeze is not None:
+        routes.append(calls.route(Peers.freeze, freeze))
+    if ledger is not None:
+        routes.append(calls.route(Peers.ledger_days, ledger.days))
+        routes.append(calls.route(Peers.ledger_parts, ledger.parts))
+        routes.append(calls.route(Peers.ledger_rows, ledger.rows_from))
+    if audit is not None:
+        routes.append(calls.route(Peers.audit_days, audit.days))
+        routes.append(calls.route(Peers.audit_entries, audit.entries_of))
+    if verify_audit is not None:
+        routes.append(calls.route(Peers.audit_report, verify_audit))
+    return routes
 
 
+def _route(call: PeerCall[P, R], handler: Handler) -> web.RouteDef:
+    return web.route(call.method, f"{PREFIX}/{call.path}", handler)
+
+
+@dataclass
 class _Calls:
-    def __init__(
-        self,
-        verifier: PeerVerifier | None,
-        clock: ClusterClock,
-        logs: RunLogs,
-        *,
-        receive_vitals: Callable[[Vitals], Sequence[NodeReport]],
-        hand_over: Callable[[], Awaitable[None]],
-        freeze: Callable[[FreezeOrder], Awaitable[None]] | None,
-        ledger: LedgerPages | None,
-        audit: AuditPages | None,
-        verify_audit: VerifyAudit | None,
-        wants_certificate: bool,
-        status: Callable[[], PeerStatus],
-        workers: WorkerEndpoint | None,
-    ) -> None:
-        self._workers = workers
-        self._status_of_node = status
-        self._audit = audit
-        self._verify_audit = verify_audit
-        self._wants_certificate = wants_certificate
-        self._hand_over = hand_over
-        self._freeze = freeze
-        self._ledger = ledger
-        self._verifier = verifier
-        self._clock = clock
-        self._logs = logs
-        self._receive_vitals = receive_vitals
+    _verifier: PeerVerifier | None
+    _clock: ClusterClock
+    _logs: RunLogs
+    _receive_vitals: Callable[[Vitals], Sequence[NodeReport]]
+    _status: Callable[[], PeerStatus]
+    _workers: WorkerEndpoint | None
+    _wants_certificate: bool
+
+    def route(self, call: PeerCall[P, R], serve: Callable[P, Awaitable[R] | R]) -> web.RouteDef:
+        """Return a route that authenticates the request and passes its arguments to `serve`."""
+        untyped: Callable[..., object] = serve
+
+        async def handle(request: web.Request) -> web.StreamResponse:
+            if call.method == "GET":
+                self._check_without_body(request)
+            body = await self._signed_body(request) if call.method == "POST" else b""
+            result = untyped(*_arguments(call, request, body))
+            return _msgpack_response(await result if isawaitable(result) else result)
+
+        return _route(call, handle)
 
     async def clock(self, request: web.Request) -> web.StreamResponse:
         """Return the time. The caller's clock is not checked, so it can detect its skew."""
@@ -197,16 +197,13 @@ class _Calls:
 
     async def vitals(self, request: web.Request) -> web.StreamResponse:
         body = await self._signed_body(request, at_most=VITALS_BYTES_MAX)
-        try:
-            vitals = _decode_vitals(body)
-        except (msgspec.DecodeError, UnicodeDecodeError) as error:
-            raise Malformed(f"invalid node status report: {error}") from error
+        vitals = _decoded(body, Vitals, Peers.send_vitals.body)
         proved = _certified_names(request)
         if proved is not None and vitals.name not in proved:
             raise Forbidden(f"the client certificate was not issued for {vitals.name}")
         return _msgpack_response(self._receive_vitals(vitals))
 
-    async def status_of_node(self, request: web.Request) -> web.StreamResponse:
+    async def status(self, request: web.Request) -> web.StreamResponse:
         """Report the leader, even if the caller's clock is wrong or it uses another URL."""
         self._check_caller(request).check_signature(
             request.method,
@@ -214,136 +211,26 @@ class _Calls:
             request.headers,
             called=f"{request.scheme}://{request.host}",
         )
-        return _msgpack_response(self._status_of_node())
+        return _msgpack_response(self._status())
 
-    async def hand_over(self, request: web.Request) -> web.StreamResponse:
-        await self._signed_body(request)
-        await self._hand_over()
-        return _msgpack_response(None)
-
-    async def freeze(self, request: web.Request) -> web.StreamResponse:
-        body = await self._signed_body(request)
-        if self._freeze is None:
-            raise NotFound("this node cannot be frozen for a failover drill")
-        try:
-            order = _decode_freeze(body)
-        except (msgspec.DecodeError, UnicodeDecodeError) as error:
-            raise Malformed(f"invalid freeze request: {error}") from error
-        await self._freeze(order)
-        return _msgpack_response(None)
-
-    async def search(self, request: web.Request) -> web.StreamResponse:
-        body = await self._signed_body(request)
-        try:
-            order = _decode_order(body)
-        except (msgspec.DecodeError, UnicodeDecodeError) as error:
-            raise Malformed(f"invalid search request: {error}") from error
-        return _msgpack_response(await self._logs.search(order))
-
-    async def ledger_days(self, request: web.Request) -> web.StreamResponse:
-        self._check_without_body(request)
-        if self._ledger is None:
-            raise NotFound("this node stores no run history")
-        return _msgpack_response(await self._ledger.days())
-
-    async def ledger_parts(self, request: web.Request) -> web.StreamResponse:
-        self._check_without_body(request)
-        if self._ledger is None:
-            raise NotFound("this node stores no run history")
-        return _msgpack_response(await self._ledger.parts(request.query.get("day", "")))
-
-    async def ledger_rows(self, request: web.Request) -> web.StreamResponse:
-        self._check_without_body(request)
-        if self._ledger is None:
-            raise NotFound("this node stores no run history")
-        first, last = request.query.get("first", ""), request.query.get("last", "")
-        return _msgpack_response(await self._ledger.rows_from(first, last))
-
-    async def audit_days(self, request: web.Request) -> web.StreamResponse:
-        self._check_without_body(request)
-        if self._audit is None:
-            raise NotFound("this node stores no audit log")
-        return _msgpack_response(await self._audit.days())
-
-    async def audit_entries(self, request: web.Request) -> web.StreamResponse:
-        self._check_without_body(request)
-        if self._audit is None:
-            raise NotFound("this node stores no audit log")
-        day, after = request.query.get("day", ""), request.query.get("after", "")
-        return _msgpack_response(await self._audit.entries_of(day, after))
-
-    async def verify_audit(self, request: web.Request) -> web.StreamResponse:
-        body = await self._signed_body(request)
-        if self._verify_audit is None:
-            raise NotFound("this node stores no audit log")
-        try:
-            anchors = _decode_anchors(body)
-        except (msgspec.DecodeError, UnicodeDecodeError) as error:
-            raise Malformed(f"invalid verification request: {error}") from error
-        return _msgpack_response(await self._verify_audit(anchors))
-
-    async def status(self, request: web.Request) -> web.StreamResponse:
-        self._check_without_body(request)
-        key = _key(request)
+    def log_status(self, key: LogKey) -> LogStatus:
         status = self._logs.status(key)
         if status is None:
             raise NotFound(f"this node has no logs for run {key.run_id}")
-        return _msgpack_response(status)
+        return status
 
-    async def check(self, request: web.Request) -> web.StreamResponse:
-        self._check_without_body(request)
-        key = _key(request)
+    async def log_check(self, key: LogKey) -> LogStatus:
         status = await self._logs.check(key)
         if status is None:
             raise NotFound(f"this node has no intact logs for run {key.run_id}")
-        return _msgpack_response(status)
-
-    async def prefix(self, request: web.Request) -> web.StreamResponse:
-        self._check_without_body(request)
-        size = _number(request, "size")
-        return _msgpack_response(await self._logs.prefix_sha256(_key(request), size))
-
-    async def fence(self, request: web.Request) -> web.StreamResponse:
-        await self._signed_body(request)
-        return _msgpack_response(await self._logs.fence(_key(request)))
-
-    async def held(self, request: web.Request) -> web.StreamResponse:
-        keys = await self._signed_keys(request)
-        return _msgpack_response(self._logs.statuses(keys))
-
-    async def deleted(self, request: web.Request) -> web.StreamResponse:
-        keys = await self._signed_keys(request)
-        return _msgpack_response(
-            [self._logs.is_deleted(key) or self._lacks_record(key) for key in keys]
-        )
-
-    def _lacks_record(self, key: LogKey) -> bool:
-        """Whether the run record is gone: nodes do not apply retention at the same moment."""
-        return self._ledger is not None and self._ledger.get(key.run_id) is None
-
-    async def whole(self, request: web.Request) -> web.StreamResponse:
-        return _msgpack_response(await self._logs.whole(await self._signed_keys(request)))
-
-    async def _signed_keys(self, request: web.Request) -> list[LogKey]:
-        body = await self._signed_body(request)
-        try:
-            return _decode_keys(body)
-        except (msgspec.DecodeError, UnicodeDecodeError) as error:
-            raise Malformed(f"invalid list of logs: {error}") from error
-
-    async def tail(self, request: web.Request) -> web.StreamResponse:
-        self._check_without_body(request)
-        return _msgpack_response(
-            await self._logs.tail_offset(_key(request), _number(request, "lines"))
-        )
+        return status
 
     async def log(self, request: web.Request) -> web.StreamResponse:
         self._check_without_body(request)
         key, offset = _key(request), _number(request, "offset")
         if self._logs.damaged(key):
             raise StoreError(f"this node's copy of the logs of run {key.run_id} is corrupted")
-        if self._logs.status(key) is None:
-            raise NotFound(f"this node has no logs for run {key.run_id}")
+        self.log_status(key)  # raises NotFound
         follow = request.query.get("follow") == "1"
         response = web.StreamResponse(headers={"Content-Type": "application/octet-stream"})
         await response.prepare(request)
@@ -427,6 +314,25 @@ def _certified_names(request: web.Request) -> frozenset[str] | None:
 def _msgpack_response(value: object) -> web.Response:
     body = msgspec.msgpack.encode(value)
     return web.Response(body=body, content_type="application/msgpack")
+
+
+def _arguments(call: PeerCall[P, R], request: web.Request, body: bytes) -> list[object]:
+    kinds, _ = call.types
+    if call.body:
+        return [_decoded(body, kinds[0], call.body)]
+    key = [_key(request)] if kinds[:1] == (LogKey,) else []
+    query = [
+        _number(request, name) if kind is int else request.query.get(name, "")
+        for name, kind in zip(call.query, kinds[len(key) :], strict=True)
+    ]
+    return [*key, *query]
+
+
+def _decoded(body: bytes, kind: type[R], name: str) -> R:
+    try:
+        return msgspec.msgpack.decode(body, type=kind)
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise Malformed(f"invalid {name}: {error}") from error
 
 
 def _key(request: web.Request) -> LogKey:

@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import http.client
+import inspect
 import re
 import shutil
 import socket
@@ -11,6 +12,7 @@ import subprocess
 import threading
 import time
 from contextlib import ExitStack, closing, suppress
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -139,7 +141,7 @@ def test_a_worker_has_neither_the_cluster_secret_nor_job_secrets_on_its_disk(fle
 
 
 def test_a_stolen_disk_opens_no_internal_route_api_route_or_page(fleet, stolen, send, tmp_path):
-    unused = dict.fromkeys(("verifier", "clock", "logs", "receive_vitals", "hand_over"))
+    unused = dict.fromkeys(inspect.signature(peer_routes).parameters, Mock())
     internal = {(it.method, it.path) for it in (*peer_routes(**unused), join_route())}
     entries = (it.split() for it in re.split(r"[|\n]", FOR_MEMBERS) if it.strip())
     for_members = {(method, f"/internal/v1/{path}") for method, path in entries}

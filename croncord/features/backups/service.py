@@ -21,7 +21,8 @@ from croncord.domain.backup_format import BackupWriter, Header, Kind, OutputPiec
 from croncord.domain.runs.record import FILES_FROM, Run, milliseconds
 from croncord.errors import CronCordError
 from croncord.features.backups.operations import BackupOrder
-from croncord.protocol.ports import LogKey, Peers, RunFilter
+from croncord.protocol.peers import Peers
+from croncord.protocol.ports import LogKey, RunFilter
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.state.image import encode_image

@@ -6,28 +6,17 @@ audit log.
 
 from collections.abc import Callable, Mapping
 from datetime import timedelta
-from typing import Final, Protocol
+from typing import Final
 
 from croncord.clock import Clock
-from croncord.domain.audit.entry import KEPT_DAYS, AuditEntry
+from croncord.domain.audit.entry import KEPT_DAYS
 from croncord.domain.audit.hash_chain import ChainHead
 from croncord.domain.audit.verification import defect
 from croncord.logs.history.audit_log import AuditLog
 from croncord.logs.history.peer_sync import Filler
+from croncord.protocol.peers import Peers
 
 PAUSE_SECONDS: Final = 3600.0
-
-
-class AuditPeers(Protocol):
-    """Audit log requests to other nodes."""
-
-    async def audit_days(self, node_http: str) -> dict[str, tuple[int, int]]:
-        """Return the node's entry count and checksum for each day."""
-
-    async def audit_entries(
-        self, node_http: str, day: str, after: str
-    ) -> tuple[list[AuditEntry], str]:
-        """Return a page of a day's entries, oldest first, and the next cursor."""
 
 
 class AuditFiller(Filler):
@@ -36,7 +25,7 @@ class AuditFiller(Filler):
     def __init__(
         self,
         trail: AuditLog,
-        peers: AuditPeers,
+        peers: Peers,
         *,
         clock: Clock,
         addresses: Callable[[], Mapping[str, str]],

@@ -7,7 +7,7 @@ a known result.
 from collections.abc import Callable, Mapping
 from datetime import datetime
 from itertools import groupby
-from typing import Final, Protocol
+from typing import Final
 
 from croncord.clock import Clock
 from croncord.domain.runs.lifecycle import RunState
@@ -16,21 +16,9 @@ from croncord.errors import NotFound
 from croncord.logs.history.keys import day_ids, stored_bytes
 from croncord.logs.history.peer_sync import Filler
 from croncord.logs.history.run_history import RunLedger
+from croncord.protocol.peers import Peers
 
 PAUSE_SECONDS: Final = 6 * 3600.0
-
-
-class LedgerPeers(Protocol):
-    """Run history requests to other nodes."""
-
-    async def ledger_days(self, node_http: str) -> dict[str, tuple[int, int]]:
-        """Return the node's record count and checksum for each day."""
-
-    async def ledger_parts(self, node_http: str, day: str) -> dict[str, tuple[int, int]]:
-        """Return the same for the parts of a day, by ID prefix. Older releases raise NotFound."""
-
-    async def ledger_rows(self, node_http: str, first: str, last: str) -> tuple[Run, ...]:
-        """Return one page of records with IDs from `first` to `last` (exclusive), oldest first."""
 
 
 class LedgerFiller(Filler):
@@ -39,7 +27,7 @@ class LedgerFiller(Filler):
     def __init__(
         self,
         ledger: RunLedger,
-        peers: LedgerPeers,
+        peers: Peers,
         *,
         clock: Clock,
         addresses: Callable[[], Mapping[str, str]],

@@ -16,7 +16,8 @@ from croncord.errors import CronCordError
 from croncord.logs.output.counters import is_same_output
 from croncord.logs.output.local import LocalLogs
 from croncord.logs.output.reading import closing, framed_prefix_sha256
-from croncord.protocol.ports import LogKey, Peers
+from croncord.protocol.peers import Peers
+from croncord.protocol.ports import LogKey
 
 PAUSE_SECONDS_MAX: Final = 10.0
 COMMIT_WAIT_SECONDS: Final = 1.0

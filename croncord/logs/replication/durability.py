@@ -14,7 +14,8 @@ from croncord.clock import Clock
 from croncord.domain.runs.log_replicas import confirmed
 from croncord.errors import CronCordError
 from croncord.logs.output.local import LocalLogs
-from croncord.protocol.ports import LogKey, Peers
+from croncord.protocol.peers import Peers
+from croncord.protocol.ports import LogKey
 from croncord.state.port import Replica
 
 LOOK_SECONDS: Final = 1.0

@@ -23,7 +23,8 @@ from croncord.domain.runs.log_replicas import recovery_quorum
 from croncord.domain.runs.record import LogInfo
 from croncord.errors import Conflict, CronCordError, NotFound
 from croncord.logs.output.local import LocalLogs
-from croncord.protocol.ports import LogKey, LogStatus, Peers
+from croncord.protocol.peers import Peers
+from croncord.protocol.ports import LogKey, LogStatus
 from croncord.state.port import Replica
 from croncord.state.runs.logs import CloseLogs, LogClosure
 

@@ -20,7 +20,8 @@ from croncord.logs.output.local import LocalLogs
 from croncord.logs.replication.bundles import Bundles
 from croncord.logs.replication.copying import Copying, CopyRequest, Reach
 from croncord.logs.replication.start_polling import StartPoller
-from croncord.protocol.ports import LogKey, Peers
+from croncord.protocol.peers import Peers
+from croncord.protocol.ports import LogKey
 
 PAUSE_SECONDS: Final = 0.2
 FOLLOWING_MAX: Final = 512

@@ -12,7 +12,8 @@ from typing import Final
 
 from croncord.errors import CronCordError, Unreachable
 from croncord.logs.output.reading import closing
-from croncord.protocol.ports import LogKey, Peers
+from croncord.protocol.peers import Peers
+from croncord.protocol.ports import LogKey
 
 KEPT_BYTES: Final = 1024 * 1024
 """Buffer size per followed log, and thus how far a reader may lag."""

@@ -5,26 +5,17 @@ This lets a node distinguish its own isolation from a cluster-wide outage.
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
-from typing import Final, Protocol
+from typing import Final
 
 from croncord.clock import Clock
 from croncord.errors import CronCordError, NotFound
 from croncord.node.peers.client import RefusedCall
 from croncord.protocol.peer_status import PeerAnswer, PeerStatus
+from croncord.protocol.peers import Peers
 from croncord.state.port import Replica, ReplicaStatus
 
 PERIOD_SECONDS: Final = 1.0
 ANSWER_SECONDS: Final = 2.0
-
-
-class PeerStatusClient(Protocol):
-    """The subset of `HttpPeers` that `PeerCheck` uses."""
-
-    async def status(self, node_http: str) -> PeerStatus:
-        """Return a node's status. Raises RefusedCall, or NotFound for an older release."""
-
-    async def is_ready(self, node_http: str) -> bool:
-        """Check, without authentication, that a node is a member of a cluster with a leader."""
 
 
 class PeerCheck:
@@ -36,7 +27,7 @@ class PeerCheck:
         name: str,
         replica: Replica,
         clock: Clock,
-        peers: PeerStatusClient,
+        peers: Peers,
         seeds: Sequence[str] = (),
         hint: Callable[[str, str], None] = lambda _name, _raft: None,
     ) -> None:

@@ -13,7 +13,7 @@ import msgspec
 from croncord.clock import Clock
 from croncord.errors import CronCordError
 from croncord.node.peers.node_reports import NodeReports
-from croncord.protocol.ports import Peers
+from croncord.protocol.peers import Peers
 from croncord.protocol.vitals import Vitals
 from croncord.state.port import Replica, ReplicaStatus
 from croncord.text.os_errors import os_error_text

@@ -47,7 +47,7 @@ from croncord.operations.nodes import (
     NodeView,
 )
 from croncord.protocol.peer_status import PeerAnswer, PeerStatus
-from croncord.protocol.ports import Peers
+from croncord.protocol.peers import Peers
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_job_id, visible_job_ids

@@ -20,7 +20,8 @@ from croncord.domain.runs.summary import RunSummary, summary_of
 from croncord.errors import Conflict, CronCordError, FieldError, Invalid, NotFound
 from croncord.operations import Json
 from croncord.protocol.artifacts import StoredFiles
-from croncord.protocol.ports import Absence, Ledger, LogKey, LogStatus, Peers, RunFilter, RunLogs
+from croncord.protocol.peers import Peers
+from croncord.protocol.ports import Absence, Ledger, LogKey, LogStatus, RunFilter, RunLogs
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_run, redact_text

@@ -1,6 +1,7 @@
 """How a node comes to its place: it founds, joins, or comes back."""
 
 import asyncio
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -80,7 +81,7 @@ async def test_a_machine_with_a_cluster_of_its_own_is_told_that_it_joins_no_othe
 async def test_a_machine_with_a_cluster_of_its_own_does_not_join_another_that_answers(tmp_path):
     (tmp_path / "raft/journal").mkdir(parents=True)
     DataDir(tmp_path).store_cluster_record(ClusterRecord(cluster_id="c9"))
-    other = await PeerServer(None, status=lambda: PeerStatus(name="n1", cluster_id="c1")).start()
+    other = await PeerServer(Mock(), status=lambda: PeerStatus(name="n1", cluster_id="c1")).start()
     try:
         for secret, cluster in ((SECRET, "cluster c1"), (b"x" * 32, "a different secret")):
             DataDir(tmp_path).store_cluster_secret(secret)

@@ -1,0 +1,150 @@
+"""Node-to-node calls over HTTP, declared once for the client and the server.
+
+The client is `croncord.node.peers.client`, and the server is `croncord.web.peer_routes`.
+"""
+
+from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+from dataclasses import KW_ONLY, dataclass
+from functools import cached_property, partial
+from typing import Any, Concatenate, Final, Generic, ParamSpec, Self, TypeVar, get_args, overload
+
+from croncord.clock.cluster import ClockReading
+from croncord.domain.audit.entry import AuditEntry
+from croncord.domain.audit.verification import Anchor, ChainReport
+from croncord.domain.model import FreezeOrder
+from croncord.domain.runs.record import Run
+from croncord.protocol.peer_status import PeerStatus
+from croncord.protocol.ports import LogKey, LogSearchRequest, LogStatus, SearchAnswer
+from croncord.protocol.vitals import NodeReport, Vitals
+
+PREFIX: Final = "/internal/v1"
+LOG_PATH: Final = "logs/{run}/{attempt}"
+READ_SECONDS: Final = 5.0
+_SLOW_SECONDS: Final = 60.0
+_MIB: Final = 1024 * 1024
+
+Checksums = dict[str, tuple[int, int]]
+"""The count and checksum of records, by day or by ID prefix."""
+P = ParamSpec("P")
+R = TypeVar("R")
+
+
+@dataclass
+class PeerCall(Generic[P, R]):
+    """`PeerCall[[arguments], response]`: a method of `Peers` that takes the node's URL first.
+
+    A `LogKey` argument fills `LOG_PATH`. The other arguments are the `query` parameters, or the
+    body. Bodies and responses are msgpack.
+    """
+
+    method: str
+    path: str
+    _: KW_ONLY
+    query: tuple[str, ...] = ()
+    body: str = ""
+    """The name of the body in error messages; empty if there is no body."""
+    read_seconds: float = READ_SECONDS
+    """The call fails if no data arrives for this long."""
+    response_bytes_max: int = _MIB
+    is_none_if_missing: bool = False
+
+    @cached_property
+    def types(self) -> tuple[tuple[type, ...], type[R]]:
+        """The types of the arguments and of the response."""
+        arguments, response = get_args(vars(self)["__orig_class__"])
+        return arguments, response
+
+    @overload
+    def __get__(self, peers: None, owner: type) -> Self: ...
+    @overload
+    def __get__(
+        self, peers: "Peers", owner: type
+    ) -> Callable[Concatenate[str, P], Coroutine[Any, Any, R]]: ...
+    def __get__(self, peers: "Peers | None", owner: type) -> object:
+        return self if peers is None else partial(peers.call, self)
+
+
+class Peers(ABC):
+    """Calls to other nodes, authenticated with the cluster secret.
+
+    Every call can raise Unreachable, and NotFound if the node's release is too old for it.
+    """
+
+    clock = PeerCall[[], ClockReading]("GET", "clock")
+    status = PeerCall[[], PeerStatus]("GET", "status")
+    send_vitals = PeerCall[[Vitals], tuple[NodeReport, ...]](
+        "POST", "vitals", body="node status report"
+    )
+    """Send this node's vitals to the leader and return its reports on all nodes."""
+    hand_over = PeerCall[[], None]("POST", "hand-over", read_seconds=_SLOW_SECONDS)
+    """Ask the leader to transfer leadership, and wait until it has stepped down."""
+    freeze = PeerCall[[FreezeOrder], None]("POST", "freeze", body="freeze request")
+
+    # These call the methods of `RunLogs`, `LedgerPages` and `AuditPages` on the other node.
+    log_status = PeerCall[[LogKey], LogStatus | None](
+        "GET", f"{LOG_PATH}/status", is_none_if_missing=True
+    )
+    log_check = PeerCall[[LogKey], LogStatus | None](
+        "GET", f"{LOG_PATH}/check", read_seconds=_SLOW_SECONDS, is_none_if_missing=True
+    )
+    log_tail_offset = PeerCall[[LogKey, int], int]("GET", f"{LOG_PATH}/tail", query=("lines",))
+    log_prefix_sha256 = PeerCall[[LogKey, int], str](
+        "GET", f"{LOG_PATH}/prefix", query=("size",), read_seconds=_SLOW_SECONDS
+    )
+    log_fence = PeerCall[[LogKey], LogStatus](
+        "POST", f"{LOG_PATH}/fence", read_seconds=_SLOW_SECONDS
+    )
+    logs_held = PeerCall[[Sequence[LogKey]], list[LogStatus | None]](
+        "POST", "logs/held", body="list of logs"
+    )
+    logs_deleted = PeerCall[[Sequence[LogKey]], list[bool]](
+        "POST", "logs/deleted", body="list of logs"
+    )
+    logs_whole = PeerCall[[Sequence[LogKey]], list[bytes | None]](
+        "POST", "logs/whole", body="list of logs"
+    )
+    log_search = PeerCall[[LogSearchRequest], SearchAnswer](
+        "POST",
+        "search",
+        body="search request",
+        read_seconds=_SLOW_SECONDS,
+        response_bytes_max=8 * _MIB,
+    )
+    ledger_days = PeerCall[[], Checksums]("GET", "ledger/days", read_seconds=_SLOW_SECONDS)
+    ledger_parts = PeerCall[[str], Checksums](
+        "GET", "ledger/parts", query=("day",), read_seconds=_SLOW_SECONDS
+    )
+    ledger_rows = PeerCall[[str, str], list[Run]](
+        "GET", "ledger/rows", query=("first", "last"), response_bytes_max=64 * _MIB
+    )
+    audit_days = PeerCall[[], Checksums]("GET", "audit/days", read_seconds=_SLOW_SECONDS)
+    audit_entries = PeerCall[[str, str], tuple[list[AuditEntry], str]](
+        "GET", "audit/entries", query=("day", "after"), response_bytes_max=64 * _MIB
+    )
+    audit_report = PeerCall[[Sequence[Anchor]], ChainReport](
+        "POST", "audit/verify", body="verification request", read_seconds=600.0
+    )
+
+    async def verify_audit(self, node_http: str, anchors: Sequence[Anchor]) -> ChainReport:
+        """Have another member verify its audit log, failing fast if it is unresponsive."""
+        await self.status(node_http)
+        return await self.audit_report(node_http, anchors)
+
+    @abstractmethod
+    async def call(self, call: PeerCall[..., R], node_http: str, *arguments: object) -> R | None:
+        """Send one of the calls above."""
+
+    @abstractmethod
+    def log_stream(
+        self, node_http: str, key: LogKey, *, offset: int, follow: bool
+    ) -> AsyncIterator[bytes]:
+        """Yield the framed bytes of another node's copy of a log, starting at `offset`.
+
+        Stops at the end of the copy or, with `follow`, when the copy is finalized. Raises NotFound
+        if the node has no copy, and Unreachable if the connection breaks.
+        """
+
+    @abstractmethod
+    async def is_ready(self, node_http: str) -> bool:
+        """Check, without authentication, that a node is caught up and has a leader."""
