@@ -1,15 +1,103 @@
 """API operations for runs, their logs and their workflows."""
 
-from typing import Annotated, Final
+from datetime import datetime
+from typing import Annotated, Final, Literal
 
 import msgspec
 
+from croncord.domain.model import Value
 from croncord.domain.runs.outcome import WorkflowState
-from croncord.operations import Time, View
+from croncord.operations import Input, Operation, ReadInput, Time, View
 
 WAIT_SECONDS_MAX: Final = 3600
 
 WaitSeconds = Annotated[int, msgspec.Meta(ge=0, le=WAIT_SECONDS_MAX)]
+Count = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
+RunId = Annotated[str, msgspec.Meta(title="RUN", description="run ID")]
+Skipped = Literal["all", "none", "series", "unpaused"]
+
+
+class KillBody(Value, frozen=True, kw_only=True):
+    """Options for killing a run.
+
+    `grace_seconds` is the time between SIGTERM and SIGKILL, and defaults to the job's setting.
+    """
+
+    grace_seconds: Annotated[int, msgspec.Meta(ge=0, le=3600)] | None = None
+
+
+class ResolveBody(Value, frozen=True, kw_only=True):
+    """The actual result of a lost run, as determined by the user who resolves it."""
+
+    state: Literal["succeeded", "failed"]
+    note: Annotated[str, msgspec.Meta(max_length=1000)] = ""
+
+
+class RefuseBody(Value, frozen=True, kw_only=True):
+    """An optional note that explains why the run is rejected."""
+
+    note: Annotated[str, msgspec.Meta(max_length=1000)] = ""
+
+
+class RunsQuery(ReadInput, frozen=True, kw_only=True):
+    job: str = ""
+    """Name or ID."""
+    state: tuple[str, ...] = ()
+    reason: tuple[str, ...] = ()
+    node: tuple[str, ...] = ()
+    trigger: tuple[str, ...] = ()
+    since: datetime | None = None
+    """Scheduled time, inclusive."""
+    until: datetime | None = None
+    """Scheduled time, exclusive."""
+    skipped: Skipped = "all"
+    """Handling of skipped runs: `all` lists them, `none` omits them, and `series` summarizes long
+    series in the response's `skipped`. `unpaused` is `series` without the runs of paused jobs."""
+    limit: int = 100
+    cursor: str = ""
+
+
+class RunRead(ReadInput, frozen=True, kw_only=True):
+    run: RunId
+
+
+class RunQuery(RunRead, frozen=True, kw_only=True):
+    wait: WaitSeconds = 0
+    """Respond when the run has finished, after this many seconds at most."""
+
+
+class LogQuery(RunRead, frozen=True, kw_only=True):
+    stream: Literal["", "stdout", "stderr"] = ""
+    offset: Count = 0
+    """Number of bytes to skip. For an event stream, the ID of the last event received."""
+    limit: Count | None = None
+    tail: Count | None = None
+    """Return only this many lines from the end."""
+    attempt: Count | None = None
+    follow: bool = False
+    """Keep streaming until the run ends."""
+
+
+class WorkflowQuery(ReadInput, frozen=True, kw_only=True):
+    flow: RunId
+    wait: WaitSeconds = 0
+    """Respond when the workflow has finished, after this many seconds at most."""
+
+
+class RunRef(Input, frozen=True, kw_only=True):
+    run: RunId
+
+
+class RunKill(RunRef, frozen=True, kw_only=True):
+    body: KillBody = KillBody()
+
+
+class RunRejection(RunRef, frozen=True, kw_only=True):
+    body: RefuseBody = RefuseBody()
+
+
+class RunResolution(RunRef, frozen=True, kw_only=True):
+    body: ResolveBody
 
 
 class LogView(View, frozen=True, kw_only=True):
@@ -282,3 +370,81 @@ class FlowView(View, frozen=True, kw_only=True):
     """In dependency order, upstream steps first."""
     is_more: bool
     """Whether the list of runs is truncated."""
+
+
+LIST_RUNS = Operation(
+    "GET /api/v1/runs",
+    RunsQuery,
+    RunPage,
+    "List active and finished runs, sorted by scheduled time, newest first",
+)
+GET_RUN = Operation(
+    "GET /api/v1/runs/{run}",
+    RunQuery,
+    RunWithOutcome,
+    "Get a run, including the nodes that store its logs. Set `wait` to wait up to "
+    "that many seconds for the job to finish on all nodes",
+)
+KILL_RUN = Operation(
+    "POST /api/v1/runs/{run}/kill",
+    RunKill,
+    RunView,
+    "Kill a running run or cancel a queued run. Repeating the request has no further effect",
+    role="operator",
+    status=202,
+    is_idempotent=True,
+)
+APPROVE_RUN = Operation(
+    "POST /api/v1/runs/{run}/approve",
+    RunRef,
+    RunView,
+    "Approve a run that is waiting for approval. A token needs the scope `approve`. "
+    "You cannot approve a run that you or a token that you created started",
+    role="operator",
+    is_idempotent=True,
+)
+REJECT_RUN = Operation(
+    "POST /api/v1/runs/{run}/refuse",
+    RunRejection,
+    RunView,
+    "Reject a run that is waiting for approval",
+    role="operator",
+    is_idempotent=True,
+)
+RERUN = Operation(
+    "POST /api/v1/runs/{run}/rerun",
+    RunRef,
+    RunView,
+    "Run the job again with the same inputs: parameters, scheduled time and upstream "
+    "results. The new run supersedes this one in its workflow run, and downstream jobs follow",
+    role="operator",
+    status=202,
+)
+RESOLVE_RUN = Operation(
+    "POST /api/v1/runs/{run}/resolve",
+    RunResolution,
+    RunView,
+    "Resolve a lost run by marking it as succeeded or failed",
+    role="operator",
+)
+GET_LOG = Operation(
+    "GET /api/v1/runs/{run}/log",
+    LogQuery,
+    bytes,
+    "Get a run's logs as raw bytes or as server-sent events. A HEAD request returns the size",
+    media=("text/plain", "text/event-stream"),
+)
+GET_WORKFLOW = Operation(
+    "GET /api/v1/flows/{flow}",
+    WorkflowQuery,
+    FlowView,
+    "Get a workflow and its steps by the ID of any run in the workflow. Set "
+    "`wait` to wait up to that many seconds for the workflow to finish",
+)
+STREAM_EVENTS = Operation(
+    "GET /api/v1/events",
+    Input,
+    bytes,
+    "Stream job, run, node and cluster changes as server-sent events",
+    media=("text/event-stream",),
+)

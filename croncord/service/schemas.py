@@ -1,13 +1,12 @@
-"""API schemas for jobs and runs, and `View`, the base class of all response schemas.
+"""API schemas for jobs, and `View`, the base class of all response schemas.
 
 The classes are the interface; `croncord.web.api.openapi` publishes them. Times are text with
 milliseconds and `Z`.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable
 from datetime import datetime
-from types import MappingProxyType
 from typing import Final
 
 from croncord.domain.feature_level import drop_unset
@@ -17,18 +16,8 @@ from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Job, JobSpec, script_sha256
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.outcome import describe_states, group_outcome
-from croncord.domain.runs.record import LogInfo, Run
-from croncord.domain.runs.summary import ms_between
+from croncord.domain.runs.record import Run
 from croncord.operations import Json, Time, View
-from croncord.operations.runs import (
-    ApprovalView,
-    AttemptView,
-    FilesView,
-    KillView,
-    LogView,
-    Messages,
-    RunView,
-)
 from croncord.service.jobs.next_allowed_time import next_manual_run
 from croncord.state.state import ClusterState
 
@@ -188,60 +177,3 @@ def facts_json(
     )
     added: Json = write_fields(facts)
     return added
-
-
-def run_json(
-    run: Run,
-    *,
-    copies: list[str] | None = None,
-    earlier_copies: Sequence[list[str] | None] | None = None,
-    absences: Mapping[int, str] = MappingProxyType({}),
-    log: LogInfo | None = None,
-    confirmed_bytes: int | None = None,
-    waits_for: str = "",
-) -> Json:
-    """Return a run in API format.
-
-    `log` overrides the run record's log metadata while the log is still growing. `copies` lists the
-    nodes with the last attempt's log, and `earlier_copies` does so for each earlier attempt.
-    `absences` maps attempt numbers to the reason why a log is unavailable.
-    """
-    wheres = earlier_copies or [None] * len(run.attempts)
-    view = RunView.of(
-        run,
-        secrets=[secret.name for secret in run.secrets],
-        given=run.given.names if run.given else {},
-        approval=ApprovalView.of(run.approval) if run.approval else None,
-        attempts=[
-            AttemptView.of(
-                attempt,
-                duration_ms=ms_between(attempt.started_at, attempt.finished_at),
-                log=LogView.of(
-                    attempt.log,
-                    copies=where,
-                    unavailable=absences.get(attempt.number),
-                    confirmed_bytes=None,
-                ),
-                files=FilesView.of(attempt.files),
-            )
-            for attempt, where in zip(run.attempts, wheres, strict=True)
-        ],
-        lost_at=iso(run.reconnected.lost_at) if run.reconnected else None,
-        reconnected_at=iso(run.reconnected.at) if run.reconnected else None,
-        flow=run.flow_id,
-        is_later=run.is_later and run.is_open,
-        lateness_ms=ms_between(run.due_at, run.started_at),
-        duration_ms=ms_between(run.started_at, run.finished_at),
-        log=LogView.of(
-            log or run.log,
-            copies=copies,
-            unavailable=absences.get(run.attempt),
-            confirmed_bytes=confirmed_bytes,
-        ),
-        files=FilesView.of(run.files),
-        messages=Messages.of(run.messages),
-        kill=KillView.of(run.kill) if run.kill else None,
-        waits_for=waits_for,
-    )
-    fields: Json = write_fields(view)
-    return fields

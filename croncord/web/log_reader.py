@@ -7,11 +7,12 @@ from typing import Literal
 
 import msgspec
 
+from croncord.domain.runs.lifecycle import OPEN_STATES
 from croncord.errors import NotFound, Unreachable
 from croncord.operations import Json
+from croncord.operations.runs import RunView
 from croncord.protocol.ports import LogChunk, LogKey
 from croncord.service import Caller, Services
-from croncord.service.runs.service import open_log
 
 POLL_SECONDS = 1.0
 """Polling interval for following logs when no event arrives."""
@@ -28,7 +29,7 @@ class Output:
         self,
         services: Services,
         caller: Caller,
-        found: tuple[LogKey, list[str], Json],
+        found: tuple[LogKey, list[str], RunView],
         stream: Stream | None,
     ) -> None:
         self._services = services
@@ -53,27 +54,27 @@ class Output:
 
     def check(self) -> None:
         """Raise NotFound if the caller may no longer see the run's job."""
-        self._services.runs.require_visible(self._caller, self.run["id"], self.run["job_id"])
+        self._services.runs.require_visible(self._caller, self.run.id, self.run.job_id)
 
     @property
     def is_open(self) -> bool:
         """Whether the logs may still grow."""
-        return open_log(self.run, self.key)
+        return self.run.attempt == self.key.attempt and self.run.state in OPEN_STATES
 
     @property
     def is_complete(self) -> bool:
         """Whether the logs are completely stored and finalized."""
-        return not self.is_open and bool(self.run["log"]["complete"])
+        return not self.is_open and self.run.log.complete
 
     @property
     def truncated_bytes(self) -> int:
         """Number of bytes dropped because of the job's log size limit."""
-        return int(self.run["log"]["truncated_bytes"])
+        return self.run.log.truncated_bytes
 
     async def size(self) -> int:
         """Return the current size of the selected stream in bytes."""
         if self._stream is None and self.is_complete:
-            return int(self.run["log"]["bytes"])
+            return self.run.log.bytes
         total = 0
         async with aclosing(self.chunks()) as chunks:
             async for chunk in chunks:
@@ -105,7 +106,7 @@ class Output:
                 async for chunk in chunks:
                     yield chunk
         except NotFound:
-            if not self.is_open and self.run["log"]["bytes"]:
+            if not self.is_open and self.run.log.bytes:
                 raise
 
     async def _followed(self, offset: int, *, system: bool) -> AsyncGenerator[LogChunk, None]:
@@ -120,7 +121,7 @@ class Output:
             while self.is_open:
                 changed.clear()
                 wait_seconds = POLL_SECONDS
-                if self.run["state"] == "running":
+                if self.run.state == "running":
                     try:
                         stored = self._stored(offset, system=system, follow=True)
                         async with aclosing(stored) as chunks:

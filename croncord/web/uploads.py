@@ -18,7 +18,7 @@ async def check_upload(request: web.Request, caller: Caller) -> None:
     if not has_input_files(request) or (is_small and "Content-Encoding" not in request.headers):
         return
     services, path = request.app[SERVICES], request.match_info
-    ref = path.get("job") or (await services.runs.get(caller, path["run"]))["job_id"]
+    ref = path.get("job") or (await services.runs.get(caller, path["run"])).job_id
     job = await services.jobs.get(caller, ref)
     caller.require_job("run", job["tags"])
     if all(it["kind"] != "file" for it in value_of(job, "parameters")):

@@ -5,6 +5,7 @@ from browser_window import expect
 from sample_services import ADMIN, PASSWORD
 
 from croncord.domain.auth.credentials import Grant
+from croncord.operations.runs import RunsQuery
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 NO_SCRIPTS = {"java_script_enabled": False}
@@ -53,7 +54,7 @@ async def test_ticked_jobs_stay_ticked_while_the_list_lives_and_are_paused_toget
     await button(page, "Pause 1 job").click()
     await expect(page.get_by_role("heading", level=1)).to_have_text("1 job was paused")
     assert (await office.services.jobs.get(ADMIN, "bulk one"))["paused"]
-    assert (await office.services.runs.list(ADMIN, job="bulk one"))["items"] == []
+    assert (await office.services.runs.list(ADMIN, RunsQuery(job="bulk one"))).items == []
 
 
 async def test_all_that_a_filter_finds_on_any_page_are_paused_but_those_that_are_refused(
@@ -91,4 +92,4 @@ async def test_enter_on_a_box_starts_nothing_even_without_scripts(desk_window, o
     await page.keyboard.press("Space")
     await page.keyboard.press("Enter")
     await expect(page.get_by_role("heading", level=1)).to_have_text("Pause 1 job?")
-    assert (await office.services.runs.list(ADMIN, job="quiet one"))["items"] == []
+    assert (await office.services.runs.list(ADMIN, RunsQuery(job="quiet one"))).items == []

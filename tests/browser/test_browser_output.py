@@ -20,8 +20,8 @@ FIRST_IN_VIEW = """((top) => Number([...document.querySelectorAll('.log a')].fin
 
 async def started(office):
     run = await office.run("by hand")
-    await office.launch(run["id"])
-    return run["id"]
+    await office.launch(run.id)
+    return run.id
 
 
 def lines(start, count):

@@ -39,7 +39,7 @@ async def test_a_dialog_asks_first_keeps_the_focus_and_gives_it_back(desk_window
     await page.keyboard.press("Escape")
     await expect(dialog).to_be_hidden()
     await expect(kill).to_be_focused()
-    assert (await office.services.runs.get(ADMIN, office.run_ids["live"]))["kill"] is None
+    assert (await office.services.runs.get(ADMIN, office.run_ids["live"])).kill is None
 
 
 async def test_the_first_tab_offers_to_skip_to_the_content(desk_window):
@@ -85,30 +85,30 @@ async def test_the_page_of_a_job_refreshes_only_for_that_job(desk_window, office
 async def test_output_with_colours_arrives_while_one_watches(desk_window, office):
     page = desk_window.page
     run = await office.run("by hand")
-    await office.launch(run["id"])
-    await desk_window.go(f"/runs/{run['id']}")
-    await office.write(run["id"], b"\x1b[32mgreen\x1b[0m <i>\nProceed? ")
+    await office.launch(run.id)
+    await desk_window.go(f"/runs/{run.id}")
+    await office.write(run.id, b"\x1b[32mgreen\x1b[0m <i>\nProceed? ")
     log = page.get_by_role("log")
     await expect(log.locator(".f2")).to_have_text("green")
     await expect(log).to_contain_text("green <i>\nProceed? ")
-    await office.write(run["id"], b"yes\n")
+    await office.write(run.id, b"yes\n")
     await expect(log).to_contain_text("Proceed? yes\n")
-    await office.finish(run["id"], "failed")
+    await office.finish(run.id, "failed")
     await expect(page.locator(".head .badge")).to_have_text("Failed")
     await expect(page.locator("main")).to_contain_text("general error")
 
 
 async def test_the_question_before_killing_tells_what_the_run_does_now(desk_window, office):
     run = await office.run("by hand")
-    await desk_window.go(f"/runs/{run['id']}")
+    await desk_window.go(f"/runs/{run.id}")
     question = desk_window.page.get_by_role("dialog", name="Kill this run?")
     words = desk_window.page.locator("#kill p")
     await expect(words).to_contain_text("This run has not started yet.")
-    await office.launch(run["id"])
+    await office.launch(run.id)
     await expect(words).to_contain_text("sends SIGTERM to all processes")
     await desk_window.page.get_by_role("button", name="Kill", exact=True).click()
     await expect(question).to_be_visible()
-    await office.finish(run["id"])
+    await office.finish(run.id)
 
 
 async def test_nine_tabs_with_live_output_are_all_alive(desk_window, office):

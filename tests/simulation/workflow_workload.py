@@ -18,9 +18,10 @@ from croncord.features.backfills.service import BackfillService
 from croncord.features.notifications.operations import ChannelDefinition
 from croncord.features.notifications.service import NotificationService
 from croncord.features.webhooks.service import WebhookService
+from croncord.operations.runs import FlowPart, FlowView, RunKill, RunsQuery, RunView
 from croncord.service import Caller, Services
 from croncord.service.auth.users import NODES_TOKEN
-from croncord.service.runs.outcomes import with_outcome
+from croncord.service.runs.views import with_outcome
 from croncord.service.state_client import ReadNote, read_note
 
 USER = Caller(f"token:{NODES_TOKEN}", "admin", "127.0.0.1")
@@ -145,8 +146,8 @@ class Users:
             request, lambda it: it.jobs.run(USER, request.job, at=at, **options)
         )
         if run is not None:
-            request.run_id = run["id"]
-            await self._wait("wait", request, lambda it: _wait_result(it, run["id"]))
+            request.run_id = run.id
+            await self._wait("wait", request, lambda it: _wait_result(it, run.id))
 
     async def _backfill(self) -> None:
         """Backfill some days that no other backfill covers."""
@@ -174,38 +175,36 @@ class Users:
 
     async def _rerun(self) -> None:
         steps = await self._steps_of_a_workflow(self._rng.choice(["succeeded", "failed"]))
-        runs = [step["runs"][0] for step in steps if step["state"] in ("succeeded", "failed")]
-        if runs := [run for run in runs if run["state"] in ("succeeded", "failed")]:
+        runs = [step.runs[0] for step in steps if step.state in ("succeeded", "failed")]
+        if runs := [run for run in runs if run.state in ("succeeded", "failed")]:
             run = self._rng.choice(runs)
-            request = Request("rerun", run["job"], self._world.time, subject=run["id"])
+            request = Request("rerun", run.job, self._world.time, subject=run.id)
             # A rerun has no idempotency key, so it is not sent twice.
-            answer = await self._submit(
-                request, lambda it: it.reruns.rerun(USER, run["id"]), tries=1
-            )
-            request.run_id = answer["id"] if answer else ""
+            answer = await self._submit(request, lambda it: it.reruns.rerun(USER, run.id), tries=1)
+            request.run_id = answer.id if answer else ""
 
     async def _resume(self) -> None:
         for step in await self._steps_of_a_workflow("failed"):
-            for run_id in step["go_on_from"]:
-                request = Request("resume", step["job"], self._world.time, subject=run_id)
+            for run_id in step.go_on_from:
+                request = Request("resume", step.job, self._world.time, subject=run_id)
                 answer = await self._submit(
                     request, lambda it, run_id=run_id: it.reruns.resume(USER, run_id)
                 )
-                request.run_id = answer["id"] if answer else ""
+                request.run_id = answer.id if answer else ""
 
-    async def _steps_of_a_workflow(self, state: str) -> list[dict]:
+    async def _steps_of_a_workflow(self, state: str) -> list[FlowPart]:
         """Return the steps of a workflow run in which a run recently ended in that state."""
-        page = await self._retry(lambda it: it.runs.list(USER, state=state, limit=12))
-        runs = [run for run in page["items"] if run["job"][-1].isdigit()]
-        return (await self._workflow(self._rng.choice(runs)["id"]))["parts"] if runs else []
+        page = await self._retry(lambda it: it.runs.list(USER, RunsQuery(state=(state,), limit=12)))
+        runs = [run for run in page.items if run.job[-1].isdigit()]
+        return (await self._workflow(self._rng.choice(runs).id)).parts if runs else []
 
     async def _cancel(self) -> None:
         state = self._rng.choice(_ACTIVE)
-        page = await self._retry(lambda it: it.runs.list(USER, state=state, limit=10))
-        if page["items"]:
-            run = self._rng.choice(page["items"])
-            request = Request("cancel", run["job"], self._world.time, subject=run["id"])
-            await self._submit(request, lambda it: it.runs.kill(USER, run["id"]))
+        page = await self._retry(lambda it: it.runs.list(USER, RunsQuery(state=(state,), limit=10)))
+        if page.items:
+            run = self._rng.choice(page.items)
+            request = Request("cancel", run.job, self._world.time, subject=run.id)
+            await self._submit(request, lambda it: it.runs.kill(USER, RunKill(run=run.id)))
 
     async def _pause(self) -> None:
         name = "" if self._rng.random() < 0.3 else self._rng.choice(list(self._history.jobs))
@@ -270,12 +269,12 @@ class Users:
             await asyncio.sleep(_POLL_SECONDS)
             state, asked = await self._read(operation)
         self._record(of, request.run_id, state, asked, request)
-        while (await self._workflow(request.run_id))["state"] == "running":
+        while (await self._workflow(request.run_id)).state == "running":
             await asyncio.sleep(_POLL_SECONDS)
 
-    async def _workflow(self, run_id: str) -> dict:
+    async def _workflow(self, run_id: str) -> FlowView:
         view, asked = await self._read(lambda it: it.flows.get(USER, run_id))
-        state = "succeeded" if view["state"] == "succeeded" else view["outcome"]
+        state = "succeeded" if view.state == "succeeded" else view.outcome
         self._record("workflow", run_id, state, asked)
         return view
 
@@ -293,10 +292,10 @@ class Users:
         cursor = ""
         while cursor is not None:
             page, _ = await self._read(
-                lambda it, cursor=cursor: it.runs.list(USER, limit=500, cursor=cursor)
+                lambda it, cursor=cursor: it.runs.list(USER, RunsQuery(limit=500, cursor=cursor))
             )
-            self._history.runs |= {run["id"]: _run_record(run) for run in page["items"]}
-            cursor = page["next_cursor"]
+            self._history.runs |= {run.id: _run_record(run) for run in page.items}
+            cursor = page.next_cursor
         for workflow in dict.fromkeys(run.workflow for run in self._history.runs.values()):
             await self._workflow(workflow)
 
@@ -321,21 +320,21 @@ async def _reply(services: Services, job_id: str, started, of: str) -> str:
 async def _wait_result(services: Services, run_id: str) -> str:
     """Return the state that decides the exit code of `job run --wait`."""
     run = await services.runs.get(USER, run_id)
-    return str(with_outcome(run, services.flows.group(run_id))["outcome"]["state"])
+    return str(with_outcome(run, services.flows.group(run_id)).outcome.state)
 
 
-def _run_record(run: dict) -> RunRecord:
-    states = {run["state"], *(attempt["state"] for attempt in run["attempts"])}
+def _run_record(run: RunView) -> RunRecord:
+    states = {run.state, *(attempt.state for attempt in run.attempts)}
     return RunRecord(
-        id=run["id"],
-        job=run["job"],
-        workflow=run["flow"],
-        target=run["target"],
-        trigger=run["trigger"],
-        nominal_time=parse_time(run["nominal_time"]),
-        state=run["state"],
-        reason=run["reason"],
-        attempt=run["attempt"],
-        ended=run["finished_at"] and parse_time(run["finished_at"]),
-        was_lost="lost" in states or run["lost_at"] is not None,
+        id=run.id,
+        job=run.job,
+        workflow=run.flow,
+        target=run.target,
+        trigger=run.trigger,
+        nominal_time=parse_time(run.nominal_time),
+        state=run.state,
+        reason=run.reason,
+        attempt=run.attempt,
+        ended=run.finished_at and parse_time(run.finished_at),
+        was_lost="lost" in states or run.lost_at is not None,
     )

@@ -61,7 +61,7 @@ class PlannedOffice(Office):
         await self.clock.advance(1)
         run = await self.run(name, **fields)
         await self.schedule()
-        return run["id"]
+        return run.id
 
     def runs(self, name):
         """Return all runs of a job, oldest first."""
@@ -91,7 +91,7 @@ class PlannedOffice(Office):
 
     async def outcome(self, run_id):
         flow = await self.services.flows.get(ADMIN, run_id)
-        return flow["outcome"], flow["summary"]
+        return flow.outcome, flow.summary
 
     def notifications(self, name):
         notices = (delivery.notice for delivery in self.state.deliveries.values())

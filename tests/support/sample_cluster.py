@@ -12,6 +12,7 @@ from croncord.domain.runs.record import Messages
 from croncord.features.notifications.operations import ChannelDefinition, ChannelRef
 from croncord.features.notifications.service import NotificationService
 from croncord.features.secrets.service import SecretService
+from croncord.operations.runs import RunKill
 from croncord.protocol.ports import LogKey
 from croncord.service.runs.input_files import GivenFile
 from croncord.state.calendars import PutCalendar
@@ -69,7 +70,7 @@ async def fill(office):
         values = {"CUSTOMER": "4712", "PASSWORD": "geheim"}
         files = {"LIST": GivenFile("customers.csv", _pieces(b"4711\n"))}
         run = await office.services.jobs.run(OPERATOR, "restore", parameters=values, files=files)
-        office.run_ids[name] = run["id"]
+        office.run_ids[name] = run.id
 
 
 async def fill_corners(office):
@@ -91,11 +92,11 @@ async def fill_corners(office):
     )
     await office.finish(retried, attempt=2, messages=told, files=files)
     killed = await _launched(office, "flaky")
-    await services.runs.kill(ADMIN, killed)
+    await services.runs.kill(ADMIN, RunKill(run=killed))
     await office.finish(killed, "killed", signal=15, signalled_at=office.clock.now())
     dying = await _launched(office, "flaky")
-    await services.runs.kill(ADMIN, dying)
-    waiting = (await office.run("flaky"))["id"]
+    await services.runs.kill(ADMIN, RunKill(run=dying))
+    waiting = (await office.run("flaky")).id
     (job,) = [job for job in office.replica.state.jobs.values() if job.spec.name == "crm-sync"]
     hour = office.clock.now().replace(minute=0, second=0, microsecond=0)
     rows = [
@@ -172,5 +173,5 @@ async def _add_calendars(office):
 
 async def _launched(office, name):
     run = await office.run(name)
-    await office.launch(run["id"])
-    return run["id"]
+    await office.launch(run.id)
+    return run.id

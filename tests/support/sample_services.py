@@ -246,11 +246,11 @@ class Office:
     async def ran(self, name="backup", *output, state="succeeded"):
         """Run a job from start to end with that output; returns the run's id."""
         run = await self.run(name)
-        await self.launch(run["id"])
+        await self.launch(run.id)
         for data in output:
-            await self.write(run["id"], data)
-        await self.finish(run["id"], state)
-        return run["id"]
+            await self.write(run.id, data)
+        await self.finish(run.id, state)
+        return run.id
 
 
 __all__ = [

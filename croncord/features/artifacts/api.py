@@ -2,45 +2,34 @@
 
 from urllib.parse import quote
 
-import msgspec
 from aiohttp import web
 
-from croncord.operations import Json
-from croncord.protocol.artifacts import KeptFile, LeftOutFile, StoredFiles
-from croncord.web.api.endpoint import Call, Endpoint, ReadQuery, json_response
-from croncord.web.api.logs import Count, prefetch_first
+from croncord.features.artifacts.operations import (
+    DOWNLOAD_ARTIFACT,
+    LIST_ARTIFACTS,
+    FileList,
+    FileQuery,
+    FilesQuery,
+)
+from croncord.operations.runs import RunView
+from croncord.protocol.artifacts import StoredFiles
+from croncord.web.api.endpoint import Call, handles, json_response
+from croncord.web.api.logs import prefetch_first
 from croncord.web.stream import send_bytes
 
-FILES = "/api/v1/runs/{run}/files"
 
-
-class FilesQuery(ReadQuery, frozen=True, kw_only=True):
-    """Selects the attempt."""
-
-    attempt: Count | None = None
-
-
-class FileList(msgspec.Struct, frozen=True, kw_only=True):
-    """The artifacts of one attempt of a run.
-
-    `left_out` lists the first few files that were not stored.
-    """
-
-    items: tuple[KeptFile, ...]
-    left_out: tuple[LeftOutFile, ...]
-    """The run record has the total number of files that were not stored."""
-
-
+@handles(LIST_ARTIFACTS)
 async def list_files(call: Call[FilesQuery]) -> web.Response:
     stored, _ = await _find(call)
     listing = await stored.listing()
     return json_response(FileList(items=listing.files, left_out=listing.left_out))
 
 
-async def download(call: Call[FilesQuery]) -> web.StreamResponse:
+@handles(DOWNLOAD_ARTIFACT)
+async def download(call: Call[FileQuery]) -> web.StreamResponse:
     """Send a file as an attachment, so that a browser never renders it as a page of this site."""
     stored, run = await _find(call)
-    file, at = (await stored.listing()).find(call.part("path"))
+    file, at = (await stored.listing()).find(call.input.path)
     saved_as = quote(file.name.rpartition("/")[2], safe="")
     response = web.StreamResponse(
         headers={
@@ -54,39 +43,18 @@ async def download(call: Call[FilesQuery]) -> web.StreamResponse:
         await response.prepare(call.request)
         return response
     pieces = await prefetch_first(stored.contents(file, at))
-    attempt = run["attempt"] if call.query.attempt is None else call.query.attempt
+    attempt = run.attempt if call.input.attempt is None else call.input.attempt
     what = f"artifact {file.name} of attempt {attempt}" if attempt else f"input file {file.name}"
     await call.services.audit_events.record_download(call.caller, run, what)
     return await send_bytes(
         call.request,
         response,
         pieces,
-        check=lambda: call.services.runs.require_visible(call.caller, run["id"], run["job_id"]),
+        check=lambda: call.services.runs.require_visible(call.caller, run.id, run.job_id),
     )
 
 
-async def _find(call: Call[FilesQuery]) -> tuple[StoredFiles, Json]:
+async def _find(call: Call[FilesQuery] | Call[FileQuery]) -> tuple[StoredFiles, RunView]:
     return await call.services.runs.files(
-        call.caller, call.part("run"), attempt=call.query.attempt, stale=bool(call.query.stale)
+        call.caller, call.input.run, attempt=call.input.attempt, stale=bool(call.input.stale)
     )
-
-
-ENDPOINTS = (
-    Endpoint(
-        method="GET",
-        path=FILES,
-        handler=list_files,
-        summary="List a run's artifacts",
-        query=FilesQuery,
-        answer=FileList,
-    ),
-    Endpoint(
-        method="GET",
-        path=FILES + "/{path}",
-        handler=download,
-        summary="Download an artifact. The path can contain slashes",
-        query=FilesQuery,
-        answer=bytes,
-        media=("application/octet-stream",),
-    ),
-)

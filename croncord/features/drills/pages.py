@@ -1,7 +1,7 @@
 """The failover drill page: transfer leadership or freeze a node, then check every run."""
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from datetime import datetime, timedelta
 from typing import Any, NamedTuple
 from urllib.parse import urlencode
@@ -15,6 +15,7 @@ from croncord.features.drills.operations import NodeFreeze
 from croncord.features.drills.service import DrillService
 from croncord.operations import Input, ReadInput
 from croncord.operations.health_checks import voters_in
+from croncord.operations.runs import RunsQuery, RunView
 from croncord.web import auth
 from croncord.web.format import instant
 from croncord.web.forms import form_of
@@ -31,7 +32,7 @@ _BY_SCHEDULE = frozenset({"schedule", "catch_up", "every_node"})
 class DrillResult(NamedTuple):
     """Outcome of the runs scheduled during the drill's minute."""
 
-    rows: list[dict[str, Any]]
+    rows: list[RunView]
     launched: int
     waiting: int
     not_run: int
@@ -76,9 +77,12 @@ class DrillPage:
         }
         if start is not None:
             page = await services.runs.list(
-                caller, since=start - _BEFORE, until=start + WINDOW, limit=_ROWS_MAX, stale=True
+                caller,
+                RunsQuery(
+                    since=start - _BEFORE, until=start + WINDOW, limit=_ROWS_MAX, stale="allow"
+                ),
             )
-            context["account"] = account(page["items"], is_partial=bool(page["next_cursor"]))
+            context["account"] = account(page.items, is_partial=bool(page.next_cursor))
             context["is_over"] = services.clock.now() >= start + WINDOW
             context["until"] = start + WINDOW
         return await self._frame.page(request, "drill.html", context)
@@ -110,14 +114,12 @@ class DrillPage:
         return address("/cluster/drill", {}, since=utc_now_text(services.clock.now()), **where)
 
 
-def account(rows: Iterable[Mapping[str, Any]], *, is_partial: bool) -> DrillResult:
+def account(rows: Iterable[RunView], *, is_partial: bool) -> DrillResult:
     """Summarize the scheduled runs among the run records."""
-    shown = [dict(row) for row in rows if row["trigger"] in _BY_SCHEDULE]
-    states = Counter(row["state"] for row in shown)
-    ticks = Counter(
-        (row["job_id"], row["nominal_time"], row["target"], row["shard_index"]) for row in shown
-    )
-    late = [row["lateness_ms"] for row in shown if row["lateness_ms"] is not None]
+    shown = [row for row in rows if row.trigger in _BY_SCHEDULE]
+    states = Counter(row.state for row in shown)
+    ticks = Counter((row.job_id, row.nominal_time, row.target, row.shard_index) for row in shown)
+    late = [row.lateness_ms for row in shown if row.lateness_ms is not None]
     not_run = states["skipped"] + states["missed"]
     return DrillResult(
         rows=shown,

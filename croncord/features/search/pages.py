@@ -11,8 +11,8 @@ from typing import Any, NamedTuple
 from aiohttp import web
 
 from croncord.errors import CronCordError, Invalid, NotFound
-from croncord.features.search.service import SearchService
-from croncord.operations import Json
+from croncord.features.search.operations import Hit, SearchQuery
+from croncord.features.search.service import Result, SearchService, Summary
 from croncord.service.auth.rbac import Caller
 from croncord.text.ansi import plain_text
 from croncord.web import auth
@@ -30,7 +30,7 @@ _STREAMS = ("stdout", "stderr")
 class Scope(NamedTuple):
     """A link that changes the search scope and keeps the other search options."""
 
-    words: str
+    label: str
     href: str
     is_chosen: bool
 
@@ -91,11 +91,10 @@ class LogSearch:
 
     def _search(
         self, caller: Caller, query: Mapping[str, str], zone: str
-    ) -> AsyncGenerator[Json, None]:
+    ) -> AsyncGenerator[Result, None]:
         stream = query.get("stream", "")
-        return self._frame.services.get(SearchService).search(
-            caller,
-            pattern=query.get("q", ""),
+        wanted = SearchQuery(
+            q=query.get("q", ""),
             regex=bool(query.get("regex")),
             job=query.get("job", "").strip(),
             node=query.get("node", ""),
@@ -106,6 +105,7 @@ class LogSearch:
             limit=SIZE,
             cursor=query.get("cursor", ""),
         )
+        return self._frame.services.get(SearchService).search(caller, wanted)
 
     async def _scopes(self, caller: Caller, query: Mapping[str, str]) -> list[Scope]:
         """Return the scopes that apply to the query: this run, its job, and all jobs."""
@@ -113,7 +113,7 @@ class LogSearch:
         scopes = [("All jobs", {"job": "", "run": ""})]
         if run:
             try:
-                job = str((await self._frame.services.runs.get(caller, run, stale=True))["job"])
+                job = (await self._frame.services.runs.get(caller, run, stale=True)).job
             except NotFound:
                 job = ""  # the search itself reports the missing run
         if job:
@@ -122,60 +122,61 @@ class LogSearch:
             scopes.insert(0, ("This run", {"job": "", "run": run}))
         kept = {name: value for name, value in query.items() if name != "cursor"}
         return [
-            Scope(words, address("/logs", {**kept, **where}), is_chosen=number == 0)
-            for number, (words, where) in enumerate(scopes)
+            Scope(label, address("/logs", {**kept, **where}), is_chosen=number == 0)
+            for number, (label, where) in enumerate(scopes)
         ]
 
     async def _parts(
         self,
         request: web.Request,
-        first: Json,
-        hits: AsyncGenerator[Json, None],
+        first: Result,
+        hits: AsyncGenerator[Result, None],
         *,
         before: str,
         after: str,
     ) -> AsyncGenerator[bytes, None]:
         """Yield the page: head, one block per attempt with matches, summary, tail."""
         yield before.encode()
-        block: list[Json] = [first]
-        found = "run" in first
+        block = [first] if isinstance(first, Hit) else []
+        summary = first if isinstance(first, Summary) else None
         search_error: CronCordError | None = None
         try:
             async with aclosing(hits):
                 async for hit in hits:
-                    if _output(hit) != _output(block[0]):
+                    if isinstance(hit, Summary):
+                        summary = hit
+                        continue
+                    if (hit.run, hit.attempt) != (block[0].run, block[0].attempt):
                         yield self._block(request, block)
                         block = []
                     block.append(hit)
         except CronCordError as error:
             search_error = error  # shown after the partial results
-        if search_error is not None and "run" in block[0]:
+        if block:
             yield self._block(request, block)
-        next_cursor = block[0].get("next_cursor") if search_error is None else None
+        cursor = summary and summary.next_cursor
         end = {
-            "found": search_error is None and found,
-            "summary": block[0] if search_error is None else None,
-            "trouble": search_error,
-            "onward": address("/logs", dict(request.query), cursor=next_cursor)
-            if next_cursor
-            else "",
+            "found": bool(block),
+            "summary": summary,
+            "search_error": search_error,
+            "onward": address("/logs", dict(request.query), cursor=cursor) if cursor else "",
         }
         yield self._render(request, "logs_end.html", end)
         yield after.encode()
 
-    def _block(self, request: web.Request, hits: list[Json]) -> bytes:
+    def _block(self, request: web.Request, hits: list[Hit]) -> bytes:
         stream = request.query.get("stream", "")
-        where = {"attempt": hits[0]["attempt"], "stream": stream if stream in _STREAMS else ""}
-        path = f"/runs/{hits[0]['run']}"
+        where = {"attempt": str(hits[0].attempt), "stream": stream if stream in _STREAMS else ""}
+        path = f"/runs/{hits[0].run}"
         wanted = "" if request.query.get("regex") else request.query["q"]
         lines: dict[int, Line] = {}
         for hit in hits:
             lines |= {line.number: line for line in _around(hit) if line.number not in lines}
         for hit in hits:
-            lines[hit["line"]] = Line(
-                hit["line"],
-                f"{address(path, where, at=hit['offset'])}#output",
-                _parts_of(plain_text(hit["text"].encode()), wanted),
+            lines[hit.line] = Line(
+                hit.line,
+                f"{address(path, where, at=hit.offset)}#output",
+                _parts_of(plain_text(hit.text.encode()), wanted),
             )
         shown = [lines[number] for number in sorted(lines)]
         return self._render(request, "logs_hits.html", {"lines": shown, "run": hits[0]})
@@ -189,10 +190,10 @@ def _problems(error: CronCordError | None) -> dict[str, str]:
     return {each.field: each.message for each in error.errors} if isinstance(error, Invalid) else {}
 
 
-def _around(hit: Json) -> list[Line]:
+def _around(hit: Hit) -> list[Line]:
     """Return a match's line with its context lines."""
-    first = hit["line"] - len(hit["before"])
-    texts = [*hit["before"], hit["text"], *hit["after"]]
+    first = hit.line - len(hit.before)
+    texts = [*hit.before, hit.text, *hit.after]
     return [
         Line(first + index, "", [plain_text(text.encode())]) for index, text in enumerate(texts)
     ]
@@ -205,10 +206,6 @@ def _parts_of(text: str, wanted: str) -> list[str]:
     for piece in pieces[1:]:
         parts += (wanted, piece)
     return parts
-
-
-def _output(hit: Json) -> tuple[Any, Any]:
-    return hit.get("run"), hit.get("attempt")
 
 
 PAGES = (LogSearch,)

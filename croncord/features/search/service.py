@@ -4,9 +4,8 @@ import asyncio
 import re
 from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager
-from datetime import datetime
 from functools import partial
-from typing import Final, Literal
+from typing import Final
 
 import msgspec
 
@@ -14,7 +13,7 @@ from croncord.clock.pacing import checkpoint
 from croncord.domain.runs.log_replicas import keepers
 from croncord.domain.runs.record import Run
 from croncord.errors import CronCordError, FieldError, Invalid
-from croncord.operations import Json
+from croncord.features.search.operations import Hit, SearchQuery
 from croncord.protocol.ports import LogKey, LogSearchRequest, RunFilter, SearchAnswer, SearchHit
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
@@ -31,6 +30,18 @@ BATCHES_AT_ONCE: Final = 4
 PAGE_SECONDS: Final = 20.0
 """A page ends after this time and returns a cursor to continue from."""
 _CURSOR = re.compile(r"([0-9a-v]{24})\.(\d{1,5})\.(\d{1,15})")
+
+
+class Summary(msgspec.Struct, frozen=True, kw_only=True):
+    """The last result of a search: the fields of `Found` besides the hits."""
+
+    next_cursor: str | None
+    runs_searched: int
+    runs_not_searched: int
+    nodes_not_answering: list[str]
+
+
+Result = Hit | Summary
 
 
 class _Cursor(msgspec.Struct, frozen=True):
@@ -70,39 +81,21 @@ class SearchService:
         self._patterns = services.patterns
         self._slots = Slots("log searches", BATCHES_AT_ONCE)
 
-    async def search(
-        self,
-        caller: Caller,
-        *,
-        pattern: str,
-        regex: bool = False,
-        job: str = "",
-        node: str = "",
-        run: str = "",
-        stream: Literal["", "stdout", "stderr"] = "",
-        since: datetime | None = None,
-        until: datetime | None = None,
-        limit: int = 100,
-        cursor: str = "",
-        stale: bool = False,
-    ) -> AsyncGenerator[Json, None]:
-        """Yield hits, newest run first, then a summary: `{next_cursor, runs_searched, …}`.
-
-        `node` filters by the executing node. Raises Invalid for an invalid pattern or cursor.
-        """
+    async def search(self, caller: Caller, query: SearchQuery) -> AsyncGenerator[Result, None]:
+        """Yield hits, newest run first, then a summary. Raises Invalid for a bad pattern or cursor."""
         caller.require("viewer")
-        check_limit(limit)
-        _check_length(pattern)
-        if regex and (error := await self._patterns.search_error(caller, pattern)):
+        check_limit(query.limit)
+        _check_length(query.q)
+        if query.regex and (error := await self._patterns.search_error(caller, query.q)):
             raise Invalid([FieldError("q", error)])
-        position = _parse_cursor(cursor)
-        state = await self._state_client.read(stale=stale)
-        where = RunFilter(node=node, since=since, until=until)
-        order = LogSearchRequest((), pattern, regex, stream, limit)
+        position = _parse_cursor(query.cursor)
+        state = await self._state_client.read(stale=bool(query.stale))
+        where = RunFilter(node=query.node, since=query.since, until=query.until)
+        order = LogSearchRequest((), query.q, query.regex, query.stream, query.limit)
         slot = partial(self._slots.hold, caller.name)
         search = _Search(self, state, order, slot)
-        if run:
-            outputs = _attempt_logs([self._runs.row(state, caller, run)], position)
+        if query.run:
+            outputs = _attempt_logs([self._runs.row(state, caller, query.run)], position)
             async for hit in search.through(outputs, position):
                 yield hit
             yield search.summary()
@@ -111,7 +104,7 @@ class SearchService:
         give_up_at = self._state_client.clock.monotonic() + PAGE_SECONDS
         async with slot():
             await checkpoint()
-            scan = RunScan(state, self._ledger, caller, where, job=job, before=before)
+            scan = RunScan(state, self._ledger, caller, where, job=query.job, before=before)
         while True:
             async with slot():
                 await checkpoint()  # skipping runs without logs never yields to the event loop
@@ -160,7 +153,7 @@ class _Search:
     ) -> None:
         self._service = service
         self._slot = slot
-        self._agreed = state
+        self._state = state
         self._order = order
         self._remaining = order.limit
         self._unreachable: set[str] = {node.name for node in state.nodes.values() if not node.up}
@@ -172,20 +165,20 @@ class _Search:
     def is_full(self) -> bool:
         return self._remaining == 0
 
-    def summary(self) -> Json:
-        return {
-            "next_cursor": None if self.end is None else str(self.end),
-            "runs_searched": self._searched,
-            "runs_not_searched": self._unsearched,
-            "nodes_not_answering": sorted(self._unreachable),
-        }
+    def summary(self) -> Summary:
+        return Summary(
+            next_cursor=None if self.end is None else str(self.end),
+            runs_searched=self._searched,
+            runs_not_searched=self._unsearched,
+            nodes_not_answering=sorted(self._unreachable),
+        )
 
     async def through(
         self, outputs: Iterator[tuple[Run, LogKey, Sequence[str]]], position: _Cursor | None
-    ) -> AsyncGenerator[Json, None]:
+    ) -> AsyncGenerator[Hit, None]:
         """Search these logs and yield the hits in order."""
         targets = [
-            _SearchTarget(run, key, self._service.holders(self._agreed, key, replicas))
+            _SearchTarget(run, key, self._service.holders(self._state, key, replicas))
             for run, key, replicas in outputs
         ]
         if not targets:
@@ -197,18 +190,18 @@ class _Search:
         for hit in hits[: self._remaining]:
             run = targets[rank[hit.key]].run
             self.end = _Cursor(hit.key.run_id, hit.key.attempt, hit.offset)
-            yield {
-                "run": run.id,
-                "job": run.job,
-                "attempt": hit.key.attempt,
-                "node": run.node,
-                "nominal_time": run.nominal_time,
-                "offset": hit.offset,
-                "line": hit.line,
-                "text": hit.text,
-                "before": list(hit.before),
-                "after": list(hit.after),
-            }
+            yield Hit(
+                run=run.id,
+                job=run.job,
+                attempt=hit.key.attempt,
+                node=run.node,
+                nominal_time=run.nominal_time,
+                offset=hit.offset,
+                line=hit.line,
+                text=hit.text,
+                before=list(hit.before),
+                after=list(hit.after),
+            )
         self._remaining -= min(self._remaining, len(hits))
         if self._remaining:
             self.end = None

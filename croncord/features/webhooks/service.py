@@ -194,7 +194,7 @@ class WebhookService:
             )
         finally:
             caller_check.reset(token)
-        return Started(run["id"], _proof(address, run["id"]))
+        return Started(run.id, _proof(address, run.id))
 
     async def start_for_event(
         self,

@@ -1,9 +1,9 @@
 """Layout of the workflow graph: top to bottom, narrow enough for a phone. Pure functions."""
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
-Part = Mapping[str, Any]
+from croncord.operations.runs import FlowPart
 
 BOX_WIDTH, BOX_HEIGHT = 120, 44
 _GAP, _DROP, _PASSING = 10, 28, 12
@@ -18,8 +18,8 @@ class Box(NamedTuple):
 
     x: int
     y: int
-    words: str
-    part: Part
+    label: str
+    part: FlowPart
 
 
 class Picture(NamedTuple):
@@ -52,7 +52,7 @@ class _Place(NamedTuple):
         return BOX_WIDTH if self.is_box else _PASSING
 
 
-def flow_picture(parts: Sequence[Part]) -> Picture | None:
+def flow_picture(parts: Sequence[FlowPart]) -> Picture | None:
     """Lay out steps given in topological order. Return None for one step or too many."""
     if not 1 < len(parts) <= PARTS_MAX:
         return None
@@ -65,7 +65,7 @@ def flow_picture(parts: Sequence[Part]) -> Picture | None:
         for place in row:
             middles[place.key] = x + place.width // 2
             x += place.width + _GAP
-    by_name = {part["job"]: part for part in parts}
+    by_name = {part.job: part for part in parts}
     boxes, lines = [], []
     for number, row in enumerate(rows):
         y = number * (BOX_HEIGHT + _DROP)
@@ -77,23 +77,23 @@ def flow_picture(parts: Sequence[Part]) -> Picture | None:
                 lines.append(f"M{start} {y - _DROP}C{start} {bend} {middle} {bend} {middle} {y}")
             if place.is_box:
                 name = place.key[0]
-                words = (
+                label = (
                     name if len(name) <= _LABEL_CHARACTERS else name[: _LABEL_CHARACTERS - 1] + "…"
                 )
-                boxes.append(Box(middle - BOX_WIDTH // 2, y, words, by_name[name]))
+                boxes.append(Box(middle - BOX_WIDTH // 2, y, label, by_name[name]))
             else:
                 lines.append(f"M{middle} {y}v{BOX_HEIGHT}")
     height = len(rows) * (BOX_HEIGHT + _DROP) - _DROP
     return Picture(width, height, tuple(boxes), tuple(lines))
 
 
-def _rows(parts: Sequence[Part]) -> list[list[_Place]]:
+def _rows(parts: Sequence[FlowPart]) -> list[list[_Place]]:
     """Put each step below its deepest upstream step. Edges get a slot in each row they cross."""
     rows: list[list[_Place]] = []
     above: dict[str, set[str]] = {}
     depth: dict[str, int] = {}
     for part in parts:
-        name, after = part["job"], part["after"]
+        name, after = part.job, part.after
         far = set[str]().union(*(above[each] for each in after))
         above[name] = far | {*after}
         depth[name] = max((depth[each] + 1 for each in after), default=0)

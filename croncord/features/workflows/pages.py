@@ -22,7 +22,7 @@ class FlowPage:
     async def show(self, request: web.Request) -> web.Response:
         caller = auth.caller(request)
         flow = await self._frame.services.flows.get(caller, request.match_info["flow"])
-        context = {"flow": flow, "picture": flow_picture(flow["parts"])}
+        context = {"flow": flow, "picture": flow_picture(flow.parts)}
         return await self._frame.page(request, "flow.html", context)
 
     async def retry_step(self, request: web.Request) -> web.Response:
@@ -30,7 +30,7 @@ class FlowPage:
         caller = auth.caller(request)
         run = await self._frame.services.reruns.resume(caller, request.match_info["run"])
         return see_other(
-            f"/flows/{run['id']}", f"Retrying {run['job']}. Its downstream jobs will run next."
+            f"/flows/{run.id}", f"Retrying {run.job}. Its downstream jobs will run next."
         )
 
 

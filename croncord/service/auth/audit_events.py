@@ -11,7 +11,7 @@ from collections import OrderedDict, deque
 from typing import Final
 
 from croncord.errors import CronCordError
-from croncord.operations import Json
+from croncord.operations.runs import RunView
 from croncord.service.auth.rbac import Caller
 from croncord.service.state_client import StateClient
 from croncord.state.audit import RecordEvent
@@ -75,13 +75,13 @@ class AuditEvents:
         self._waiting.append((request_id, event))
         self._has_waiting.set()
 
-    async def record_download(self, caller: Caller, run: Json, what: str) -> None:
+    async def record_download(self, caller: Caller, run: RunView, what: str) -> None:
         await self.record(
             caller,
             "run.download",
-            f"run:{run['id']}",
-            f"of job {run['job']}: {what}",
-            job_id=run["job_id"],
+            f"run:{run.id}",
+            f"of job {run.job}: {what}",
+            job_id=run.job_id,
             once_in_seconds=DOWNLOAD_REPEAT_SECONDS,
         )
 

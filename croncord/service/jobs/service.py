@@ -21,6 +21,7 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import GivenSecret, run_id
 from croncord.errors import Conflict, FieldError, Invalid, NotFound, VersionChanged
 from croncord.operations import Json
+from croncord.operations.runs import RunView
 from croncord.protocol.ports import Vault
 from croncord.protocol.vitals import NodeReport
 from croncord.schedule.instants import instant_in
@@ -324,7 +325,7 @@ class JobService:
         fire_dependents: bool = True,
         address_id: str = "",
         at: str = "",
-    ) -> Json:
+    ) -> RunView:
         """Start a manual run, now or `at` a later time, and return it.
 
         `parameters` maps names to text, numbers or booleans, and `files` holds the file parameters.

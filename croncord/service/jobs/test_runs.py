@@ -10,6 +10,7 @@ from croncord.domain.runs.lifecycle import Trigger
 from croncord.domain.runs.record import run_id
 from croncord.errors import Conflict
 from croncord.operations import Json
+from croncord.operations.runs import RunView
 from croncord.service.auth.approval_permissions import require_test_run
 from croncord.service.auth.job_permissions import require_definition
 from croncord.service.auth.rbac import Caller
@@ -39,7 +40,7 @@ class TrialService:
         self._state_client = state_client
         self._runs = runs
 
-    async def start(self, caller: Caller, fields: Json) -> Json:
+    async def start(self, caller: Caller, fields: Json) -> RunView:
         """Run a definition once on a matching node and return the run.
 
         Name and schedule are optional. If `id`, or else the name, identifies an existing job, the

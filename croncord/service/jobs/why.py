@@ -20,7 +20,8 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job, redact_run, redact_text
 from croncord.service.jobs.next_run import explain_job_status, next_json
 from croncord.service.lookup import find_job
-from croncord.service.schemas import iso, run_json
+from croncord.service.runs.views import run_view
+from croncord.service.schemas import iso
 from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
 
@@ -253,7 +254,7 @@ def _result_json(
         "reason": reason,
         "summary": _summary(explanation, runs),
         "sentences": [step_json(sentence) for sentence in explanation],
-        "runs": [run_json(run) for run in runs],
+        "runs": [run_view(run) for run in runs],
     }
 
 

@@ -3,11 +3,12 @@
 from croncord.domain.auth.credentials import Scope
 from croncord.domain.runs.record import Run
 from croncord.errors import Conflict, Forbidden
-from croncord.operations import Json
+from croncord.operations.runs import APPROVE_RUN, REJECT_RUN, RunRef, RunRejection, RunView
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_job_id
+from croncord.service.implements import implements
 from croncord.service.runs.service import RunService
-from croncord.service.schemas import Rows, run_json
+from croncord.service.runs.views import run_view
 from croncord.service.state_client import StateClient
 from croncord.state.runs.approval_rules import is_own_request
 from croncord.state.runs.approvals import DecideApproval
@@ -20,7 +21,7 @@ class ApprovalService:
         self._state_client = state_client
         self._runs = runs
 
-    def waiting(self, caller: Caller) -> Rows:
+    def waiting(self, caller: Caller) -> list[RunView]:
         """Return the runs that await approval, oldest first. Reads the local state."""
         state = self._state_client.state
         found = [
@@ -28,7 +29,7 @@ class ApprovalService:
             for run in state.open_runs.values()
             if run.awaits_approval and sees_job_id(state, caller, run.job_id)
         ]
-        return [run_json(run) for run in sorted(found, key=lambda run: run.id)]
+        return [run_view(run) for run in sorted(found, key=lambda run: run.id)]
 
     def may_approve(self, caller: Caller, run_id: str) -> bool:
         """Whether the run awaits approval and the caller can approve it."""
@@ -41,17 +42,18 @@ class ApprovalService:
             and not is_own_request(self._state_client.state, run, caller.name)
         )
 
-    async def approve(self, caller: Caller, run_id: str) -> Json:
+    @implements(APPROVE_RUN)
+    async def approve(self, caller: Caller, request: RunRef) -> RunView:
         """Approve a run that another user requested. Idempotent."""
-        return await self._decide(caller, run_id, is_approved=True)
+        return await self._decide(caller, request.run, is_approved=True)
 
-    async def refuse(self, caller: Caller, run_id: str, note: str = "") -> Json:
-        """Reject a run that awaits approval; `note` is the reason."""
-        return await self._decide(caller, run_id, is_approved=False, note=note)
+    @implements(REJECT_RUN)
+    async def reject(self, caller: Caller, request: RunRejection) -> RunView:
+        return await self._decide(caller, request.run, is_approved=False, note=request.body.note)
 
     async def _decide(
         self, caller: Caller, run_id: str, *, is_approved: bool, note: str = ""
-    ) -> Json:
+    ) -> RunView:
         # The scope `run` can cancel a run, so it can also reject one.
         act: Scope = "approve" if is_approved or not caller.may_some_job("run") else "run"
         run = self._runs.row(await self._state_client.read(), caller, run_id, act)
@@ -71,7 +73,7 @@ class ApprovalService:
                 at=at, by=caller.name, run_id=run.id, is_approved=is_approved, note=note
             )
         )
-        return run_json(decided)
+        return run_view(decided)
 
     def _tags(self, run: Run) -> tuple[str, ...]:
         job = self._state_client.state.jobs.get(run.job_id)

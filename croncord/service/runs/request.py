@@ -9,7 +9,7 @@ from croncord.domain.jobs.parameters import as_text, read_value
 from croncord.domain.model import Job, JobSpec, Parameter
 from croncord.domain.runs.record import PARAMETER_SEAL, GivenFiles, Run
 from croncord.errors import CronCordError, StoreError
-from croncord.operations import Json
+from croncord.operations.runs import RunView
 from croncord.protocol.ports import Vault
 from croncord.schedule.instants import instant_in
 from croncord.service.auth.rbac import Caller
@@ -88,7 +88,7 @@ class RepeatedRuns:
 
     async def first_run(
         self, caller: Caller, job: Job, key: str, request: RunRequest, files: Files
-    ) -> Json:
+    ) -> RunView:
         """Return the run of a known key. Raises Invalid if the request differs from the first one.
 
         The request is not validated again: its time may have passed, or the job may have changed.

@@ -21,7 +21,7 @@ from croncord.domain.runs.record import (
 )
 from croncord.domain.runs.record import run_id as id_of_run
 from croncord.errors import Conflict, Invalid, NotFound
-from croncord.operations import Json
+from croncord.operations.runs import RunView
 from croncord.protocol.ports import Ledger, Vault
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_run
@@ -67,7 +67,7 @@ class RerunService:
         environment: dict[str, str] | None = None,
         parameters: Mapping[str, Any] | None = None,
         files: Files | None = None,
-    ) -> Json:
+    ) -> RunView:
         """Resume a workflow run from a step that did not succeed.
 
         A second call for the same run returns the first result. `environment` replaces the run's
@@ -94,14 +94,14 @@ class RerunService:
         inputs = self._inputs(caller, job, run, new_id, _Changes(environment, parameters, files))
         async with inputs as (values, given):
             started = await self._repeat(caller, run, values, given, has_uploads=bool(files))
-        if not values.environment.items() <= started["environment"].items():
+        if not values.environment.items() <= started.environment.items():
             raise Conflict(
-                f"this run was already retried with other values, as run {started['id']}",
+                f"this run was already retried with other values, as run {started.id}",
                 hint="Retry or rerun that run instead.",
             )
         return started
 
-    async def rerun(self, caller: Caller, run_id: str) -> Json:
+    async def rerun(self, caller: Caller, run_id: str) -> RunView:
         """Run a run's job again with the same inputs, in the same workflow run.
 
         Where the run cannot be superseded, start a new workflow run with its parameters instead.
@@ -178,7 +178,7 @@ class RerunService:
         *,
         rerun_id: str = "",
         has_uploads: bool = False,
-    ) -> Json:
+    ) -> RunView:
         state = self._state_client.state
         inherited, ends = NOTHING_INHERITED, None
         if state.level >= 4:

@@ -7,18 +7,26 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime
 from enum import StrEnum
 from functools import partial
-from typing import Literal
 
 import msgspec
 
 from croncord.clock.pacing import paced
 from croncord.domain.auth.credentials import Scope
-from croncord.domain.runs.lifecycle import OPEN_STATES, Reason, RunState, Trigger
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.log_replicas import confirmed, keepers
 from croncord.domain.runs.record import Attempt, LogInfo, Run
 from croncord.domain.runs.summary import RunSummary, summary_of
 from croncord.errors import Conflict, CronCordError, FieldError, Invalid, NotFound
-from croncord.operations import Json
+from croncord.operations.runs import (
+    KILL_RUN,
+    LIST_RUNS,
+    RESOLVE_RUN,
+    RunKill,
+    RunPage,
+    RunResolution,
+    RunsQuery,
+    RunView,
+)
 from croncord.protocol.artifacts import StoredFiles
 from croncord.protocol.peers import Peers
 from croncord.protocol.ports import Absence, Ledger, LogKey, LogStatus, RunFilter, RunLogs
@@ -27,13 +35,14 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_run, redact_text
 from croncord.service.auth.visibility import sees_all, sees_job_id, visible_job_ids
 from croncord.service.filters import Values, combinations, values_of
+from croncord.service.implements import implements
 from croncord.service.lookup import is_own_test_run, open_runs_of
 from croncord.service.paging import check_limit
 from croncord.service.runs.history import job_ids_of, list_order, page_in_event_order, run_page
 from croncord.service.runs.input_files import stored_files
 from croncord.service.runs.pending_reason import waits_for
-from croncord.service.runs.skipped_series import Series, Which, series_json, shorten
-from croncord.service.schemas import run_json
+from croncord.service.runs.skipped_series import Series, Which, series_view, shorten
+from croncord.service.runs.views import run_view
 from croncord.service.state_client import StateClient
 from croncord.state.cluster.worker_orders import members_of
 from croncord.state.runs.kills import RequestKill
@@ -43,7 +52,6 @@ from croncord.state.state import ClusterState
 COPIES_SECONDS = 1.0
 KILL_GRACE_SECONDS_MAX = 3600
 Holders = list[str]
-Skipped = Literal["all", "none", "series", "unpaused"]
 _CURSOR = re.compile(r"[0-9a-v]{24}0?")
 
 
@@ -69,41 +77,22 @@ class RunService:
 
     # Reading
 
-    async def list(
-        self,
-        caller: Caller,
-        *,
-        job: str = "",
-        state: Values = "",
-        reason: Values = "",
-        node: Values = "",
-        trigger: Values = "",
-        since: datetime | None = None,
-        until: datetime | None = None,
-        skipped: Skipped = "all",
-        limit: int = 100,
-        cursor: str = "",
-        stale: bool = False,
-    ) -> Json:
-        """Return a page of runs, newest scheduled time first: `{items, next_cursor, skipped}`.
-
-        `since` (inclusive) and `until` (exclusive) apply to the scheduled time. `skipped` controls
-        skipped runs: `all` lists them, `none` omits them, and `series` summarizes long series.
-        `unpaused` is like `series`, but omits those of paused jobs unless `reason` is set.
-        """
+    @implements(LIST_RUNS)
+    async def list(self, caller: Caller, query: RunsQuery) -> RunPage:
+        job, skipped, limit, cursor = query.job, query.skipped, query.limit, query.cursor
         caller.require("viewer")
         check_limit(limit)
-        _check_choice("state", state, RunState)
-        _check_choice("reason", reason, Reason)
-        _check_choice("trigger", trigger, Trigger)
+        _check_choice("state", query.state, RunState)
+        _check_choice("reason", query.reason, Reason)
+        _check_choice("trigger", query.trigger, Trigger)
         if cursor and not _CURSOR.fullmatch(cursor):
             raise Invalid([FieldError("cursor", "is not a valid cursor for this list")])
-        cluster_state = await self._state_client.read(stale=stale)
+        cluster_state = await self._state_client.read(stale=bool(query.stale))
         # In lifecycle order, so that a run that advances between two reads is not missed.
-        states = [it for it in RunState if it in values_of(state)]
+        states = [it for it in RunState if it in values_of(query.state)]
         filters = [
-            RunFilter(state=s, reason=r, node=n, trigger=t, since=since, until=until)
-            for s, r, n, t in combinations(states, reason, node, trigger)
+            RunFilter(state=s, reason=r, node=n, trigger=t, since=query.since, until=query.until)
+            for s, r, n, t in combinations(states, query.reason, query.node, query.trigger)
         ]
 
         async def page(which: Which, most: int, before: str, **period: datetime) -> Sequence[Run]:
@@ -124,7 +113,7 @@ class RunService:
             return sorted(found.values(), key=lambda run: run.id, reverse=True)[:most]
 
         series: list[Series] = []
-        if skipped in {"series", "unpaused"} and not state:
+        if skipped in {"series", "unpaused"} and not query.state:
             shown, series, next_cursor = await shorten(page, limit=limit, before=cursor)
         else:
             read = partial(page, "others" if skipped == "none" else "all")
@@ -139,13 +128,13 @@ class RunService:
             next_cursor = shown[-1].id if len(rows) > limit else None
         shown.sort(key=list_order, reverse=True)
         reported = self._progress()
-        return {
-            "items": [run_json(_with_progress(run, reported)) async for run in paced(shown)],
-            "next_cursor": next_cursor,
-            "skipped": [series_json(each) for each in series],
-        }
+        return RunPage(
+            items=[run_view(_with_progress(run, reported)) async for run in paced(shown)],
+            next_cursor=next_cursor,
+            skipped=[series_view(each) for each in series],
+        )
 
-    async def get(self, caller: Caller, run_id: str, *, stale: bool = False) -> Json:
+    async def get(self, caller: Caller, run_id: str, *, stale: bool = False) -> RunView:
         """Return a run, with the nodes that report having its logs."""
         state = await self._state_client.read(stale=stale)
         run = self._find(state, caller, run_id)
@@ -173,7 +162,7 @@ class RunService:
         durable = [status.durable_bytes for status in held.values()]
         safe = confirmed(durable, len(run.replicas)) if run.replicas else 0
         reported = _with_progress(run, self._progress())
-        return run_json(
+        return run_view(
             reported,
             copies=whole,
             earlier_copies=earlier,
@@ -185,17 +174,17 @@ class RunService:
 
     async def log(
         self, caller: Caller, run_id: str, *, attempt: int | None = None, stale: bool = False
-    ) -> tuple[LogKey, Holders, Json]:
+    ) -> tuple[LogKey, Holders, RunView]:
         """Return the key of an attempt's logs, the nodes that should have them, and the run."""
         run = self._find(await self._state_client.read(stale=stale), caller, run_id)
         if attempt in (None, run.attempt):
             holders = self._holders(run.id, run.replicas)
-            return LogKey(run.id, run.attempt), holders, run_json(run)
+            return LogKey(run.id, run.attempt), holders, run_view(run)
         for earlier in run.attempts:
             if earlier.number == attempt:
                 key = LogKey(run.id, earlier.number)
                 holders = self._holders(run.id, earlier.replicas)
-                return key, holders, run_json(run, log=earlier.log)
+                return key, holders, run_view(run, log=earlier.log)
         message = (
             f"attempt not found: the run has {run.attempt} attempt{'s' if run.attempt > 1 else ''}"
         )
@@ -203,7 +192,7 @@ class RunService:
 
     async def files(
         self, caller: Caller, run_id: str, *, attempt: int | None = None, stale: bool = False
-    ) -> tuple[StoredFiles, Json]:
+    ) -> tuple[StoredFiles, RunView]:
         """Return the artifacts of an attempt (default: the last), and the run.
 
         Attempt 0 returns the input files.
@@ -212,7 +201,7 @@ class RunService:
             run = self._find(await self._state_client.read(stale=stale), caller, run_id)
             if run.given is None:
                 raise NotFound("the run has no input files")
-            return stored_files(self._logs, run.given), run_json(run)
+            return stored_files(self._logs, run.given), run_view(run)
         key, holders, reported = await self.log(caller, run_id, attempt=attempt, stale=stale)
         run = self._find(self._state_client.state, caller, run_id)
         ended = next((each for each in run.attempts if each.number == key.attempt), run)
@@ -268,38 +257,39 @@ class RunService:
             return False
         return (state.run(run_id) or self._ledger.get(run_id)) is not None
 
-    def started(self, caller: Caller, value: Run | str) -> Json:
+    def started(self, caller: Caller, value: Run | str) -> RunView:
         """Return the run from a TriggerRun result: a run record, or the ID of an older run."""
         if isinstance(value, Run):
-            return run_json(value)
-        return run_json(self._find(self._state_client.state, caller, value))
+            return run_view(value)
+        return run_view(self._find(self._state_client.state, caller, value))
 
     # Changing
 
-    async def kill(self, caller: Caller, run_id: str, *, grace_seconds: int | None = None) -> Json:
+    @implements(KILL_RUN)
+    async def kill(self, caller: Caller, request: RunKill) -> RunView:
         """Request that a run be killed. Idempotent. Raises Conflict if it has finished."""
         caller.require_some_job("run")
+        grace_seconds = request.body.grace_seconds
         if grace_seconds is not None and not 0 <= grace_seconds <= KILL_GRACE_SECONDS_MAX:
             message = f"must be an integer from 0 to {KILL_GRACE_SECONDS_MAX}"
             raise Invalid([FieldError("grace_seconds", message)])
-        run = self._find(await self._state_client.read(), caller, run_id, "run")
+        run = self._find(await self._state_client.read(), caller, request.run, "run")
         changed: Run = await self._state_client.propose(
             lambda at: RequestKill(
                 at=at, by=caller.name, run_id=run.id, grace_seconds=grace_seconds
             )
         )
-        return run_json(changed)
+        return run_view(changed)
 
-    async def resolve(
-        self, caller: Caller, run_id: str, *, state: Literal["succeeded", "failed"], note: str = ""
-    ) -> Json:
+    @implements(RESOLVE_RUN)
+    async def resolve(self, caller: Caller, request: RunResolution) -> RunView:
         """Manually set the result of a lost run."""
-        run = self._find(await self._state_client.read(), caller, run_id, "run")
+        run = self._find(await self._state_client.read(), caller, request.run, "run")
         if run.state is not RunState.LOST or run.node is None:
             raise Conflict(
                 f"the run's state is {run.state}, not lost", hint="Only lost runs can be resolved."
             )
-        node = run.node
+        node, note = run.node, request.body.note
         finished: tuple[str, ...] = await self._state_client.propose(
             lambda at: FinishRuns(
                 at=at,
@@ -309,7 +299,7 @@ class RunService:
                     RunResult(
                         run_id=run.id,
                         attempt=run.attempt,
-                        state=RunState(state),
+                        state=RunState(request.body.state),
                         started_at=run.started_at,
                         finished_at=run.finished_at or at,
                         log=run.log,
@@ -324,7 +314,7 @@ class RunService:
             raise Conflict(
                 "cannot resolve the run: it is too old, or its result has already been recorded"
             )
-        return run_json(self._find(self._state_client.state, caller, run.id))
+        return run_view(self._find(self._state_client.state, caller, run.id))
 
     # Lookup
 
@@ -430,11 +420,6 @@ def _no_run(run_id: str) -> NotFound:
         f"run {run_id[:64]!r} not found",
         hint="The run may be older than the run history retention period.",
     )
-
-
-def open_log(run: Json, key: LogKey) -> bool:
-    """Whether the attempt's logs can still grow."""
-    return bool(run["attempt"] == key.attempt and run["state"] in OPEN_STATES)
 
 
 def _with_progress(run: Run, reported: Mapping[str, float]) -> Run:

@@ -6,11 +6,9 @@ from typing import Final, Literal, Protocol
 
 import msgspec
 
-from croncord.domain.fields import write_fields
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
-from croncord.operations import Json
 from croncord.operations.runs import SeriesView
 
 LONG: Final = 4
@@ -30,10 +28,10 @@ class Series(msgspec.Struct, frozen=True, kw_only=True):
     is_more: bool
 
 
-def series_json(series: Series) -> Json:
+def series_view(series: Series) -> SeriesView:
     ticks = series.ticks
     jobs, reasons = {run.job for run in ticks}, {run.reason for run in ticks}
-    view = SeriesView(
+    return SeriesView(
         after=series.after,
         count=len(ticks),
         is_more=series.is_more,
@@ -42,8 +40,6 @@ def series_json(series: Series) -> Json:
         job=ticks[0].job if len(jobs) == 1 else None,
         reason=ticks[0].reason if len(reasons) == 1 else None,
     )
-    fields: Json = write_fields(view)
-    return fields
 
 
 Which = Literal["all", "skipped", "others"]

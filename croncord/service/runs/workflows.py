@@ -5,6 +5,8 @@ from datetime import datetime
 from statistics import median
 from typing import Final
 
+import msgspec
+
 from croncord.clock.pacing import checkpoint, paced
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Job
@@ -20,7 +22,7 @@ from croncord.domain.runs.outcome import (
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.summary import RunSummary, summary_of
 from croncord.errors import NotFound
-from croncord.operations import Json
+from croncord.operations.runs import FlowPart, FlowView, RunView
 from croncord.protocol.ports import Ledger, RunFilter
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
@@ -28,7 +30,7 @@ from croncord.service.auth.redaction import redact_job, redact_run, redact_text
 from croncord.service.auth.visibility import sees_all, sees_job_id, visible_job_ids
 from croncord.service.runs.pending_reason import waits_for
 from croncord.service.runs.service import RunService
-from croncord.service.schemas import run_json
+from croncord.service.runs.views import run_view
 from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
 
@@ -57,7 +59,7 @@ class FlowService:
         self._runs = runs
         self._node_reports = node_reports
 
-    async def get(self, caller: Caller, run_id: str, *, stale: bool = False) -> Json:
+    async def get(self, caller: Caller, run_id: str, *, stale: bool = False) -> FlowView:
         """Return the workflow run that a run belongs to.
 
         The state is that of all steps; the steps are those that the caller may see.
@@ -87,20 +89,21 @@ class FlowService:
         parts = []
         async for step in paced(shown.steps):
             runs = by_job.get(step.job_id, [])
-            shown_runs = [run_json(run) async for run in paced(runs)]
-            part = _part(step, jobs.get(step.job_id), shown_runs, names)
+            shown_runs = [run_view(run) async for run in paced(runs)]
+            part = _part(step, jobs.get(step.job_id), shown_runs, names, usual.get(step.job_id))
             if waiting := next((run for run in runs if run.state is RunState.PENDING), None):
-                part["text"] = self._waits(self._state_client.state, caller, waiting)
-            parts.append(part | {"usual_ms": usual.get(step.job_id)})
-        return {
-            "flow": requested.flow_id,
-            "state": "failed" if whole.state == "incomplete" else whole.state,
-            "outcome": whole.state,
-            "summary": whole.text_for(shown.steps),
-            "nominal_time": iso_utc(requested.nominal_time),
-            "parts": parts,
-            "is_more": len(rows) > ROWS_MAX,
-        }
+                text = self._waits(self._state_client.state, caller, waiting)
+                part = msgspec.structs.replace(part, text=text)
+            parts.append(part)
+        return FlowView(
+            flow=requested.flow_id,
+            state="failed" if whole.state == "incomplete" else whole.state,
+            outcome=whole.state,
+            summary=whole.text_for(shown.steps),
+            nominal_time=iso_utc(requested.nominal_time),
+            parts=parts,
+            is_more=len(rows) > ROWS_MAX,
+        )
 
     def group(self, run_id: str) -> GroupOutcome:
         """Return the outcome of a run's job in its workflow run, on all nodes. Checks no permission."""
@@ -200,7 +203,13 @@ def _restricted(whole: WorkflowOutcome, visible: WorkflowOutcome) -> WorkflowOut
     return WorkflowOutcome(tuple(steps))
 
 
-def _part(step: StepOutcome, job: Job | None, runs: list[Json], names: Collection[str]) -> Json:
+def _part(
+    step: StepOutcome,
+    job: Job | None,
+    runs: list[RunView],
+    names: Collection[str],
+    usual_ms: int | None,
+) -> FlowPart:
     """Return a step of the view; `names` are the jobs of all steps."""
     group = step.group
     if group is None:
@@ -208,18 +217,19 @@ def _part(step: StepOutcome, job: Job | None, runs: list[Json], names: Collectio
     else:
         state = str(group.state)
     after = [] if job is None else [entry.job for entry in job.spec.after if entry.job in names]
-    return {
-        "job": step.job,
-        "job_id": step.job_id,
-        "state": state,
-        "summary": group.text if group is not None and len(group.runs) > 1 else "",
-        "is_needed": step.result != "not_needed",
-        "after": list(dict.fromkeys(after)),
-        "after_mode": "any" if job is None else job.spec.after_mode,
-        "text": step.text,
-        "runs": runs,
-        "go_on_from": [run.id for run in group.runs if _has_stopped(run)] if group else [],
-    }
+    return FlowPart(
+        job=step.job,
+        job_id=step.job_id,
+        state=state,
+        summary=group.text if group is not None and len(group.runs) > 1 else "",
+        is_needed=step.result != "not_needed",
+        after=list(dict.fromkeys(after)),
+        after_mode="any" if job is None else job.spec.after_mode,
+        text=step.text,
+        usual_ms=usual_ms,
+        runs=runs,
+        go_on_from=[run.id for run in group.runs if _has_stopped(run)] if group else [],
+    )
 
 
 def _has_stopped(run: Run) -> bool:

@@ -10,16 +10,19 @@ from collections.abc import AsyncIterator
 import msgspec
 from aiohttp import web
 
+from croncord.operations import Input
+from croncord.operations.runs import STREAM_EVENTS
 from croncord.service import Caller, Services
 from croncord.service.events import Event as Change
-from croncord.web.api.endpoint import Call, Endpoint, NoQuery
+from croncord.web.api.endpoint import Call, handles
 from croncord.web.stream import Event, send_events
 
 WAITING_MAX = 1000
 """Number of queued events at which a slow client is disconnected."""
 
 
-async def events(call: Call[NoQuery]) -> web.StreamResponse:
+@handles(STREAM_EVENTS)
+async def events(call: Call[Input]) -> web.StreamResponse:
     return await send_events(call.request, _events(call.services, call.caller))
 
 
@@ -48,15 +51,3 @@ async def _events(services: Services, caller: Caller) -> AsyncIterator[Event]:
             yield Event(text, str(change["kind"]), str(change["index"]))
     finally:
         stop()
-
-
-ENDPOINTS = (
-    Endpoint(
-        method="GET",
-        path="/api/v1/events",
-        handler=events,
-        summary="Stream job, run, node and cluster changes as server-sent events",
-        answer=bytes,
-        media=("text/event-stream",),
-    ),
-)

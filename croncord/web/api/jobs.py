@@ -11,7 +11,7 @@ from croncord.domain.model import SCRIPT_BYTES_MAX, JobSpec, Value
 from croncord.errors import NotFound, VersionChanged
 from croncord.operations import Json
 from croncord.operations.runs import RunView, RunWithOutcome
-from croncord.service.runs.outcomes import with_outcome
+from croncord.service.runs.views import with_outcome
 from croncord.web.api.answers import JobAnswer, JobPage, JobVersions, Report
 from croncord.web.api.body import read_bytes
 from croncord.web.api.conditions import ANY, tags_in
@@ -98,7 +98,7 @@ async def validate(call: Call[NoQuery]) -> web.Response:
 
 async def try_job(call: Call[NoQuery]) -> web.Response:
     run = await call.services.trials.start(call.caller, await call.fields())
-    return json_response(run, status=202, headers={"Location": f"/api/v1/runs/{run['id']}"})
+    return json_response(run, status=202, headers={"Location": f"/api/v1/runs/{run.id}"})
 
 
 async def get(call: Call[ReadQuery]) -> web.Response:
@@ -163,10 +163,10 @@ async def run(call: Call[WaitQuery]) -> web.Response:
         fire_dependents=wanted.fire_dependents,
         at=wanted.at,
     )
-    headers = {"Location": f"/api/v1/runs/{started['id']}"}
+    headers = {"Location": f"/api/v1/runs/{started.id}"}
     if call.query.wait:
-        await wait_for_end(call, started["id"], call.query.wait)
-    group = call.services.flows.group(started["id"])
+        await wait_for_end(call, started.id, call.query.wait)
+    group = call.services.flows.group(started.id)
     if call.query.wait:
         started = await call.services.runs.get(call.caller, group.run.id)
     status = 200 if call.query.wait and not group.is_open else 202

@@ -3,44 +3,29 @@
 import base64
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
-from typing import Annotated, Literal
 
 import msgspec
 from aiohttp import web
 
 from croncord.errors import FieldError, Invalid, Malformed
-from croncord.operations import Json
+from croncord.operations.runs import GET_LOG, LogQuery
 from croncord.protocol.ports import LogChunk
-from croncord.web.api.endpoint import Call, Endpoint, ReadQuery
+from croncord.web.api.endpoint import Call, handles
 from croncord.web.log_reader import Output, count_lines, without_first_lines
 from croncord.web.stream import Event, send_bytes, send_events
 
-Count = Annotated[int, msgspec.Meta(ge=0, le=2**53)]
 _DIGITS_MAX = 16
 
 
-class LogQuery(ReadQuery, frozen=True, kw_only=True):
-    """Selects the attempt, the stream and the range of the logs."""
-
-    stream: Literal["", "stdout", "stderr"] = ""
-    offset: Count = 0
-    """Number of bytes to skip. For an event stream, the ID of the last event received."""
-    limit: Count | None = None
-    tail: Count | None = None
-    """Return only this many lines from the end."""
-    attempt: Count | None = None
-    follow: bool = False
-    """Keep streaming until the run ends."""
-
-
+@handles(GET_LOG)
 async def log(call: Call[LogQuery]) -> web.StreamResponse:
-    query = call.query
+    query = call.input
     if query.tail is not None and query.offset:
         raise Invalid([FieldError("tail", "cannot be combined with offset")])
     output = await Output.find(
         call.services,
         call.caller,
-        call.part("run"),
+        call.input.run,
         attempt=query.attempt,
         stream=query.stream or None,
         stale=bool(query.stale),
@@ -54,7 +39,7 @@ async def log(call: Call[LogQuery]) -> web.StreamResponse:
 
 
 async def _raw(call: Call[LogQuery], output: Output) -> web.StreamResponse:
-    query = call.query
+    query = call.input
     response = web.StreamResponse(
         headers={
             "Content-Type": "text/plain; charset=utf-8",
@@ -115,15 +100,15 @@ async def prefetch_first(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
 
 
 async def _events(call: Call[LogQuery], output: Output) -> web.StreamResponse:
-    start = call.query.offset
+    start = call.input.offset
     seen = call.request.headers.get("Last-Event-ID")
     if seen:
         if not seen.isascii() or not seen.isdigit() or len(seen) > _DIGITS_MAX:
             raise Malformed(f"Last-Event-ID: {seen[:64]!r} is not a valid event ID for this stream")
         start = int(seen)
-    elif call.query.tail is not None:
-        start = await output.tail_offset(call.query.tail)
-    events = _output_events(output, start, follow=call.query.follow)
+    elif call.input.tail is not None:
+        start = await output.tail_offset(call.input.tail)
+    events = _output_events(output, start, follow=call.input.follow)
     return await send_events(call.request, events, check=output.check)
 
 
@@ -134,31 +119,17 @@ async def _output_events(output: Output, offset: int, *, follow: bool) -> AsyncI
             yield Event(msgspec.json.encode(_chunk(chunk)).decode(), "output", str(offset))
     end = {
         "complete": output.is_complete,
-        "state": output.run["state"],
+        "state": output.run.state,
         "attempt": output.key.attempt,
         "offset": offset,
     }
     yield Event(msgspec.json.encode(end).decode(), "end", str(offset))
 
 
-def _chunk(chunk: LogChunk) -> Json:
+def _chunk(chunk: LogChunk) -> dict[str, str | int]:
     """Convert a chunk to event data: text, or Base64 if the chunk is not valid UTF-8."""
-    event: Json = {"stream": chunk.stream, "ms": chunk.milliseconds}
+    event: dict[str, str | int] = {"stream": chunk.stream, "ms": chunk.milliseconds}
     try:
         return event | {"text": chunk.data.decode()}
     except UnicodeDecodeError:
         return event | {"base64": base64.b64encode(chunk.data).decode()}
-
-
-ENDPOINTS = (
-    Endpoint(
-        method="GET",
-        path="/api/v1/runs/{run}/log",
-        handler=log,
-        summary="Get a run's logs as raw bytes or as server-sent events. A HEAD request returns "
-        "the size",
-        query=LogQuery,
-        answer=bytes,
-        media=("text/plain", "text/event-stream"),
-    ),
-)

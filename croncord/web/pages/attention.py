@@ -8,11 +8,11 @@ from croncord.domain.model import join_names
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.outcome import StepOutcome, WorkflowOutcome
 from croncord.errors import NotFound
-from croncord.operations import Json
 from croncord.operations.cluster import TroubledJob
+from croncord.operations.runs import RunView
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_job_id
-from croncord.service.schemas import run_json
+from croncord.service.runs.views import run_view
 from croncord.service.services import Services
 
 _SHOWN = 10
@@ -31,7 +31,7 @@ class Attention(NamedTuple):
     """One job that needs attention."""
 
     job: TroubledJob
-    run: Json | None
+    run: RunView | None
     """None if retention has deleted the record."""
     failures: Mapping[str, Any] | None
     """The job's failed runs in the last 24 hours: `count` and `since`."""
@@ -47,7 +47,7 @@ async def attention(
     outcomes: dict[str, WorkflowOutcome] = {}
     async for job in paced(services.cluster.failing_jobs.of(caller)[:_SHOWN]):
         try:
-            run = run_json(services.runs.row(services.replica.state, caller, job.run))
+            run = run_view(services.runs.row(services.replica.state, caller, job.run))
         except NotFound:
             found.append(Attention(job, None, None, None, may_start=False))
             continue
@@ -58,20 +58,20 @@ async def attention(
 
 
 def _workflow(
-    services: Services, caller: Caller, run: Json, outcomes: dict[str, WorkflowOutcome]
+    services: Services, caller: Caller, run: RunView, outcomes: dict[str, WorkflowOutcome]
 ) -> Workflow | None:
     """Return the run's workflow. `outcomes` caches the workflow runs, by id."""
     state = services.replica.state
-    job = state.jobs.get(run["job_id"])
-    if not (run["upstream"] or (job and state.jobs_after(job.name))):
+    job = state.jobs.get(run.job_id)
+    if not (run.upstream or (job and state.jobs_after(job.name))):
         return None
-    if run["flow"] not in outcomes:
-        outcomes[run["flow"]] = services.flows.workflow(run["id"])
-    steps = outcomes[run["flow"]].steps
+    if run.flow not in outcomes:
+        outcomes[run.flow] = services.flows.workflow(run.id)
+    steps = outcomes[run.flow].steps
     seen = [step for step in steps if sees_job_id(state, caller, step.job_id)]
     if len(seen) < 2:
         return None
-    blocked = (step.job for step in seen if step.job_id != run["job_id"] and _is_blocked(step))
+    blocked = (step.job for step in seen if step.job_id != run.job_id and _is_blocked(step))
     return Workflow(seen[0].job, join_names(blocked))
 
 

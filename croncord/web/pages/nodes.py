@@ -11,9 +11,7 @@ from multidict import MultiDict
 
 from croncord.errors import Invalid, Malformed
 from croncord.operations import Input
-from croncord.operations.join_tokens import (
-    JoinTokenRef,
-)
+from croncord.operations.join_tokens import JoinTokenRef
 from croncord.operations.nodes import (
     AcceptedLabels,
     CurrentRole,
@@ -23,6 +21,7 @@ from croncord.operations.nodes import (
     NodeState,
     NodeView,
 )
+from croncord.operations.runs import RunsQuery
 from croncord.service.cluster.node_filter import NodeFilter
 from croncord.service.filters import values_of
 from croncord.text.parsing import pairs_text, parse_pairs
@@ -90,14 +89,14 @@ class NodePages:
         groups = _groups(found, by, query) if by else []
         page = sliced(groups or found, query, NODES_SIZE)
         running = await self._frame.services.runs.list(
-            caller, state="running", limit=_RUNNING_SHOWN, stale=True
+            caller, RunsQuery(state=("running",), limit=_RUNNING_SHOWN, stale="allow")
         )
         tokens = []
         if caller.may("admin"):
             tokens = (await self._frame.services.join_tokens.unexpired(caller, Input())).items
         context |= {
             "join_tokens": [token for token in tokens if token.uses_left != 0],
-            "running": running["items"],
+            "running": running.items,
             "nodes": [] if groups else page["items"],
             "groups": page["items"] if groups else [],
             "group_by": by,

@@ -13,9 +13,8 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.operations import ReadInput
 from croncord.operations.health_checks import voters_in
-from croncord.operations.nodes import (
-    NodeView,
-)
+from croncord.operations.nodes import NodeView
+from croncord.operations.runs import RunsQuery
 from croncord.protocol.ports import RunFilter
 from croncord.schedule import zone_info
 from croncord.service.alert_routing import reports_failures
@@ -48,7 +47,7 @@ class Overview:
         caller = auth.caller(request)
         services = self._frame.services
         now = services.clock.now()
-        running = await services.runs.list(caller, state="running", limit=_RUNNING)
+        running = await services.runs.list(caller, RunsQuery(state=("running",), limit=_RUNNING))
         active = services.runs.active_counts(caller)
         failures: list[Run] = []
         async for state in paced(TROUBLES):
@@ -62,7 +61,7 @@ class Overview:
         newest = await services.jobs.list(caller, sort="-last_run", limit=_LOOKED_AT, stale=True)
         latest = [job for job in newest["items"] if _has_run(job)][:_LATEST]
         failed = by_job(failures)
-        shown = [run["job_id"] for run in running["items"]]
+        shown = [run.job_id for run in running.items]
         shown += [job["id"] for job in latest]
         recent = await services.runs.recent(caller, dict.fromkeys(shown), _STRIP)
         await checkpoint()
@@ -81,12 +80,12 @@ class Overview:
             "cluster": cluster,
             "fullest": fullest_disk(cluster.nodes),
             "quorum": Quorum(len(voters) or 1, answering),
-            "running": running["items"],
+            "running": running.items,
             "running_total": active[RunState.RUNNING],
             "usual": {job_id: usual(rows) for job_id, rows in recent.items()},
             "queued": active[RunState.PENDING],
             "approvals": [
-                (run, services.approvals.may_approve(caller, run["id"]))
+                (run, services.approvals.may_approve(caller, run.id))
                 for run in services.approvals.waiting(caller)
             ],
             "troubles": await attention(services, caller, failed),

@@ -47,7 +47,7 @@ def test_the_old_run_commands_print_the_same(croncord, node):
     async def play():
         office = node.office
         await office.job("backup")
-        run = (await office.run())["id"]
+        run = (await office.run()).id
         await office.launch(run)
         await office.finish(run, files=await leave(office.logs, LogKey(run, 1), {"a.csv": b"a\n"}))
         return run

@@ -31,7 +31,7 @@ async def test_a_run_is_asked_for_again_once(office, proposals):
     office.meanwhile = office.replica.barrier
     repeatable.set(RepeatableRequest("somebody's key"))
     run = await office.services.jobs.run(OPERATOR, "load")
-    assert list(office.replica.state.open_runs) == [run["id"]]
+    assert list(office.replica.state.open_runs) == [run.id]
     # Under one id, so that who repeats the request gets the same run.
     same_id = office.replica.applied_variant(RepeatableRequest("somebody's key").next_id())
     assert same_id is not None

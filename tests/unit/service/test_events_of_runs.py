@@ -2,6 +2,7 @@ import msgspec
 from sample_services import VIEWER
 
 from croncord.node.peers.node_reports import NodeReports
+from croncord.operations.runs import RunsQuery
 from croncord.protocol.vitals import Vitals
 
 
@@ -46,7 +47,7 @@ async def test_progress_of_a_running_run_is_told_and_shown_as_its_node_reports_i
     book = NodeReports(office.clock)
     book.on_progress(office.services.publish_progress)
     await office.job()
-    run = (await office.run())["id"]
+    run = (await office.run()).id
     await office.launch(run, node="n2")
     events = []
     office.services.watch(events.append)
@@ -56,9 +57,9 @@ async def test_progress_of_a_running_run_is_told_and_shown_as_its_node_reports_i
     told = [(e["kind"], e["id"], e["percent"]) for e in events]
     assert told == [("progress", run, 10), ("progress", run, 40)]
     shown = await office.services.runs.get(VIEWER, run)
-    assert shown["messages"]["progress"] == 40
-    (listed,) = (await office.services.runs.list(VIEWER))["items"]
-    assert listed["messages"]["progress"] == 40
+    assert shown.messages.progress == 40
+    (listed,) = (await office.services.runs.list(VIEWER, RunsQuery())).items
+    assert listed.messages.progress == 40
 
     # A follower learns it from the leader's table.
     events.clear()
@@ -71,4 +72,4 @@ async def test_the_progress_of_a_run_that_has_ended_is_that_of_its_result(office
     await office.job()
     run = await office.ran()
     office.node_reports = NodeReports(office.clock).record(vitals(office, **{run: 40}))
-    assert (await office.services.runs.get(VIEWER, run))["messages"]["progress"] is None
+    assert (await office.services.runs.get(VIEWER, run)).messages.progress is None

@@ -13,6 +13,7 @@ from croncord.domain.jobs.validation import read_job
 from croncord.domain.model import Parameter
 from croncord.errors import Invalid, NotReady
 from croncord.features.imports.operations import ImportWish, JobImport
+from croncord.features.search.operations import SearchQuery
 from croncord.service import Caller
 
 MARK = "from-a-user"
@@ -76,7 +77,7 @@ async def test_daemon_compiles_no_pattern_of_a_user(office, compiled):
     await jobs.run(ADMIN, "job", parameters={"P0": f"{MARK}2"})
     await office.services.trials.start(ADMIN, job_with(f"{MARK}6"))
     assert (await import_job(office, job_with(f"{MARK}7"), dry_run=False)).done
-    assert [it async for it in office.search.search(VIEWER, pattern=MARK, regex=True)]
+    assert [it async for it in office.search.search(VIEWER, SearchQuery(q=MARK, regex=True))]
     assert compiled == []
     read_job(job_with(MARK))  # as the command line does
     assert compiled == [MARK]
@@ -117,7 +118,7 @@ async def test_stored_job_with_slow_patterns_can_be_run_edited_and_restored(offi
     parameters = msgspec.convert(slow_job()["parameters"], tuple[Parameter, ...])
     spec = msgspec.structs.replace(stored.spec, parameters=parameters)
     state.put_job(msgspec.structs.replace(stored, spec=spec))
-    assert (await jobs.run(OPERATOR, "job"))["state"] == "pending"
+    assert (await jobs.run(OPERATOR, "job")).state == "pending"
     edited = await jobs.patch(OPERATOR, "job", {"schedule": "@daily"})
     assert (await jobs.validate(VIEWER, edited))["valid"]
     await jobs.patch(OPERATOR, "job", {"parameters": []})

@@ -18,6 +18,7 @@ from croncord.domain.notifications.text import headline
 from croncord.errors import Conflict, Invalid
 from croncord.features.notifications.operations import ChannelDefinition, NotificationQuery
 from croncord.features.webhooks.operations import JobWebhooks
+from croncord.operations.runs import RunRef
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries
 from croncord.state.runs import starting
 
@@ -137,7 +138,7 @@ async def test_pending_approvals_are_limited_for_each_requester(office, monkeypa
     with pytest.raises(Conflict, match=r"user:bob already has .* waiting for approval"):
         await jobs.run(OPERATOR, "guarded")
     await jobs.run(ADMIN, "guarded")
-    await office.services.approvals.approve(ADMIN, first["id"])
+    await office.services.approvals.approve(ADMIN, RunRef(run=first.id))
     await jobs.run(OPERATOR, "guarded")
     office.replica.state.level = 3
     await jobs.run(OPERATOR, "guarded")

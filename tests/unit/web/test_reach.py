@@ -200,7 +200,7 @@ async def test_events_tell_of_jobs_in_reach_only(two_teams):
     office = two_teams.office
     await office.services.jobs.pause(await admin(two_teams), HIDDEN)
     run = await office.run(HIDDEN)
-    office.services.publish_progress({run["id"]: 50.0})
+    office.services.publish_progress({run.id: 50.0})
     await office.services.jobs.delete(await admin(two_teams), HIDDEN)
     await office.services.jobs.pause(await admin(two_teams), "ours")
     await office.services.jobs.delete(await admin(two_teams), "ours")

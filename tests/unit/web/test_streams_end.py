@@ -61,7 +61,7 @@ async def retag(door, _caller):
 async def test_output_that_is_followed_ends_with_the_right_to_read_it(door, ends, accept):
     office, grants = door.office, [{"role": "viewer", "tags": ["team-c"]}]
     await office.job(tags=["team-c"])
-    run = (await office.run())["id"]
+    run = (await office.run()).id
     await office.launch(run)
     await office.write(run, b"first\n")
     headers, _ = await door.cookie("viewer")

@@ -7,6 +7,7 @@ from urllib.parse import unquote
 from aiohttp import web
 
 from croncord.domain.jobs.field_table import with_default_fields
+from croncord.operations.runs import RunsQuery
 from croncord.service.alert_routing import recipients
 from croncord.service.lookup import find_job
 from croncord.web import auth, charts, format  # noqa: A004  # the module's name says it best
@@ -57,7 +58,7 @@ class JobPage:
         runs = (await self._frame.services.runs.recent(caller, [job["id"]], _STRIP))[job["id"]]
         rows = await history(self._frame.services, caller, job["id"], runs, _STRIP)
         newest = await self._frame.services.runs.list(
-            caller, job=job["id"], skipped="series", limit=_SHOWN, stale=True
+            caller, RunsQuery(job=job["id"], skipped="series", limit=_SHOWN, stale="allow")
         )
         zone = self._frame.choices(request).zone_for(job["timezone"])
 
@@ -74,8 +75,8 @@ class JobPage:
                 _cell(row, title(row), places - 1 - index, page) for index, row in enumerate(rows)
             ],
             "strip_width": places * charts.STEP - charts.GAP,
-            "shown": newest["items"],
-            "skipped": newest["skipped"],
+            "shown": newest.items,
+            "skipped": newest.skipped,
             "more": len(runs) > _SHOWN,
             "durations": durations(rows, title=title, places=places),
             "recipients": recipients(state, find_job(state, caller, job["id"])),

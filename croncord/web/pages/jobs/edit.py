@@ -18,6 +18,7 @@ from croncord.errors import (
     TooLarge,
     VersionChanged,
 )
+from croncord.operations.runs import RunView
 from croncord.schedule import zone_names
 from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.check import field_errors
@@ -151,7 +152,7 @@ class JobEditor:
                 return see_other(page, _saved(job, typed) + more)
             run = await self._frame.services.jobs.run(caller, job["id"])
             return see_other(
-                f"/runs/{run['id']}",
+                f"/runs/{run.id}",
                 f"Job {job['name']} saved. This page shows its first run.{more}",
             )
         return see_other(job_path(job["name"], job["id"]), _saved(job, typed))
@@ -306,7 +307,7 @@ class JobEditor:
         ref: str = "",
         form_error: FormError | None = None,
         verdict: dict[str, Any] | None = None,
-        trial: dict[str, Any] | None = None,
+        trial: RunView | None = None,
     ) -> web.Response:
         errors = errors_by_field(typed.problems)
         nodes = await self._frame.services.cluster.nodes(stale=True)

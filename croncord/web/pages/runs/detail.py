@@ -1,12 +1,14 @@
 """The run page: timeline, result, live logs and actions."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from aiohttp import web
 
 from croncord.domain.runs.lifecycle import OPEN_STATES
 from croncord.errors import CronCordError, Invalid, NotFound
+from croncord.operations.runs import FilesView, RefuseBody, RunKill, RunRef, RunRejection, RunView
+from croncord.protocol.artifacts import Listing
 from croncord.web import auth
 from croncord.web.app_keys import is_refresh
 from croncord.web.format import duration, instant, person, seconds_between, sentence
@@ -18,9 +20,6 @@ from croncord.web.pages.runs.log_stream import requested_attempt
 from croncord.web.pages.runs.log_window import parse_window_query, read_window
 from croncord.web.query import address, job_path
 
-_SCHEDULER_TIMES = frozenset({"decided_at", "assigned_at", "claimed_at"})
-"""Shown only in the collapsed scheduler details."""
-
 
 class Step(NamedTuple):
     """A past or expected event in the run's timeline."""
@@ -30,6 +29,14 @@ class Step(NamedTuple):
     """None if the event has not happened yet."""
     remark: str
     tone: str
+
+
+class Artifacts(NamedTuple):
+    """The artifacts of an attempt, or the error that prevents listing them."""
+
+    summary: FilesView
+    listing: Listing | None
+    error: str = ""
 
 
 class RunPage:
@@ -44,7 +51,7 @@ class RunPage:
             web.post("/runs/{run}/kill", self.kill),
             web.post("/runs/{run}/rerun", self.rerun),
             web.post("/runs/{run}/approve", self.approve),
-            web.post("/runs/{run}/refuse", self.refuse),
+            web.post("/runs/{run}/refuse", self.reject),
         ]
 
     async def show(self, request: web.Request) -> web.Response:
@@ -54,29 +61,27 @@ class RunPage:
         run = await services.runs.get(caller, request.match_info["run"])
         # After the read above, the local state is current, so skip another request to the leader.
         output = await Output.find(
-            services, caller, run["id"], attempt=requested_attempt(request), stale=True
+            services, caller, run.id, attempt=requested_attempt(request), stale=True
         )
         attempt = output.key.attempt
         wanted = parse_window_query(dict(request.query))
         job = await self._job(request, run)
-        is_open = run["state"] in OPEN_STATES
+        is_open = run.state in OPEN_STATES
         window = await read_window(output, wanted, is_brief=is_refresh(request))
-        progress = window.progress if window.progress is not None else run["messages"]["progress"]
-        recent = (
-            await services.runs.recent(caller, [run["job_id"]]) if run["state"] == "running" else {}
-        )
+        progress = window.progress if window.progress is not None else run.messages.progress
+        recent = await services.runs.recent(caller, [run.job_id]) if run.state == "running" else {}
         context = {
             "run": run,
-            "group": services.flows.group(run["id"]),
-            "has_flow": services.flows.is_in_workflow(caller, run["id"]),
-            "usual": usual(recent.get(run["job_id"], [])),
+            "group": services.flows.group(run.id),
+            "has_flow": services.flows.is_in_workflow(caller, run.id),
+            "usual": usual(recent.get(run.job_id, [])),
             "progress": None if progress is None else round(progress),
             "job": job,
             "job_zone": self._frame.choices(request).zone_for(job["timezone"] if job else None),
             "is_open": is_open,
-            "may_approve": services.approvals.may_approve(caller, run["id"]),
+            "may_approve": services.approvals.may_approve(caller, run.id),
             "is_live": output.is_open,
-            "may_live": is_open or (run["state"], run["reason"]) == ("lost", "node_down"),
+            "may_live": is_open or (run.state, run.reason) == ("lost", "node_down"),
             "attempt": attempt,
             "steps": list(steps(run)),
             "scheduler_steps": list(steps(run, with_scheduler=True)),
@@ -84,25 +89,28 @@ class RunPage:
             "window": window,
             "files": await self._files(request, run, attempt),
             "wanted": wanted,
-            "attempt_query": attempt if attempt != run["attempt"] else None,
+            "attempt_query": attempt if attempt != run.attempt else None,
         }
         return await self._frame.page(request, "run.html", context)
 
     async def kill(self, request: web.Request) -> web.Response:
         """Request a kill. Repeating the request is harmless."""
-        run = await self._frame.services.runs.kill(auth.caller(request), request.match_info["run"])
-        return see_other(f"/runs/{run['id']}")
+        run = await self._frame.services.runs.kill(
+            auth.caller(request), RunKill(run=request.match_info["run"])
+        )
+        return see_other(f"/runs/{run.id}")
 
     async def approve(self, request: web.Request) -> web.Response:
         approvals = self._frame.services.approvals
-        run = await approvals.approve(auth.caller(request), request.match_info["run"])
-        return see_other(f"/runs/{run['id']}", "Run approved.")
+        run = await approvals.approve(auth.caller(request), RunRef(run=request.match_info["run"]))
+        return see_other(f"/runs/{run.id}", "Run approved.")
 
-    async def refuse(self, request: web.Request) -> web.Response:
+    async def reject(self, request: web.Request) -> web.Response:
         approvals, form = self._frame.services.approvals, await form_of(request)
-        note = str(form.get("note", "")).strip()
-        run = await approvals.refuse(auth.caller(request), request.match_info["run"], note)
-        return see_other(f"/runs/{run['id']}", "Run rejected.")
+        body = RefuseBody(note=str(form.get("note", "")).strip())
+        rejection = RunRejection(run=request.match_info["run"], body=body)
+        run = await approvals.reject(auth.caller(request), rejection)
+        return see_other(f"/runs/{run.id}", "Run rejected.")
 
     async def rerun(self, request: web.Request) -> web.Response:
         """Rerun the job, or open the run form if the old parameters are no longer valid."""
@@ -111,101 +119,84 @@ class RunPage:
             run = await self._frame.services.reruns.rerun(caller, request.match_info["run"])
         except Invalid as error:
             old = await runs.get(caller, request.match_info["run"])
-            form = f"{job_path(old['job'], old['job_id'])}/run"
-            return see_other(address(form, {}, run=old["id"]), sentence(error.message))
-        return see_other(f"/runs/{run['id']}", "New run created.")
+            form = f"{job_path(old.job, old.job_id)}/run"
+            return see_other(address(form, {}, run=old.id), sentence(error.message))
+        return see_other(f"/runs/{run.id}", "New run created.")
 
-    async def _files(
-        self, request: web.Request, run: Mapping[str, Any], attempt: int
-    ) -> dict[str, Any] | None:
+    async def _files(self, request: web.Request, run: RunView, attempt: int) -> Artifacts | None:
         """Return an attempt's artifacts, or None if it has none."""
-        ended = next((each for each in run["attempts"] if each["number"] == attempt), run)
-        if not (ended["files"]["count"] or ended["files"]["left_out"]):
+        ended = next((each for each in run.attempts if each.number == attempt), run)
+        if not (ended.files.count or ended.files.left_out):
             return None
         stored, _ = await self._frame.services.runs.files(
-            auth.caller(request), run["id"], attempt=attempt, stale=True
+            auth.caller(request), run.id, attempt=attempt, stale=True
         )
         try:
-            return {"told": ended["files"], "listing": await stored.listing(), "trouble": ""}
+            return Artifacts(ended.files, await stored.listing())
         except CronCordError as error:
-            return {"told": ended["files"], "trouble": error.message}
+            return Artifacts(ended.files, None, error.message)
 
-    async def _job(self, request: web.Request, run: Mapping[str, Any]) -> dict[str, Any] | None:
+    async def _job(self, request: web.Request, run: RunView) -> dict[str, Any] | None:
         """Return the run's job, or None if it was deleted."""
         try:
-            return await self._frame.services.jobs.get(
-                auth.caller(request), run["job_id"], stale=True
-            )
+            return await self._frame.services.jobs.get(auth.caller(request), run.job_id, stale=True)
         except NotFound:
             return None
 
 
-def steps(run: Mapping[str, Any], *, with_scheduler: bool = False) -> Iterator[Step]:
+def steps(run: RunView, *, with_scheduler: bool = False) -> Iterator[Step]:
     """Yield the events of a run's timeline, each with the time since the previous one."""
-    is_open = run["state"] in OPEN_STATES
-    past = [("Scheduled", run["due_at"])]
-    past += [
-        (word, run[name])
-        for word, name in (
-            ("Created", "decided_at"),
-            ("Assigned", "assigned_at"),
-            ("Claimed", "claimed_at"),
-            ("Started", "started_at"),
-            ("Marked as lost", "lost_at"),
-            ("Node reconnected", "reconnected_at"),
-        )
-        if run[name] and (with_scheduler or name not in _SCHEDULER_TIMES)
-    ]
-    if (
-        run["state"] == "running"
-        and run["claimed_at"]
-        and not (run["started_at"] or with_scheduler)
-    ):
-        past.append(("Started", run["claimed_at"]))  # the exact start is recorded later
+    is_open = run.state in OPEN_STATES
+    times = {
+        "Scheduled": run.due_at,
+        "Created": with_scheduler and run.decided_at,
+        "Assigned": with_scheduler and run.assigned_at,
+        "Claimed": with_scheduler and run.claimed_at,
+        "Started": run.started_at,
+        "Marked as lost": run.lost_at,
+        "Node reconnected": run.reconnected_at,
+    }
+    past = [(word, at) for word, at in times.items() if at]
+    if run.state == "running" and run.claimed_at and not (run.started_at or with_scheduler):
+        past.append(("Started", run.claimed_at))  # the exact start is recorded later
     past.sort(key=lambda step: step[1])
     before = None
     for word, at in past:
         remark = "" if before is None else _since(before, at)
-        if word == "Assigned" and run["node"]:
-            remark = f"to {run['node']}, {remark}".removesuffix(", ")
+        if word == "Assigned" and run.node:
+            remark = f"to {run.node}, {remark}".removesuffix(", ")
         yield Step(word, at, remark, "mute" if word == "Scheduled" else "run" if is_open else "ok")
         before = at
-    if run["finished_at"]:
-        tone = "ok" if run["state"] == "succeeded" else "bad" if _is_bad(run) else "warn"
-        yield Step("Finished", run["finished_at"], _since(before, run["finished_at"]), tone)
+    if run.finished_at:
+        tone = "ok" if run.state == "succeeded" else "bad" if _is_bad(run) else "warn"
+        yield Step("Finished", run.finished_at, _since(before, run.finished_at), tone)
     elif is_open:
-        is_running = run["state"] == "running"
+        is_running = run.state == "running"
         yield Step(
             "Running" if is_running else "Not started", None, "", "run" if is_running else "mute"
         )
 
 
-def kill_steps(run: Mapping[str, Any]) -> Iterator[Step]:
+def kill_steps(run: RunView) -> Iterator[Step]:
     """Yield the progress of a kill: requested, signal sent, stop confirmed."""
-    kill = run["kill"]
+    kill = run.kill
     if not kill:
         return
-    by = f"by {person(kill['by'])}" if kill["by"] else kill["reason"].replace("_", " ")
-    yield Step("Kill requested", kill["requested_at"], by, "warn")
-    grace = kill["grace_seconds"]
-    if kill["signalled_at"]:
-        left = "" if kill["confirmed_at"] else f"SIGKILL follows after {grace} s"
-        yield Step("SIGTERM sent", kill["signalled_at"], left, "warn")
-    elif run["state"] == "lost" or not run["finished_at"]:
-        where = run["node"] or "the cluster"
+    by = f"by {person(kill.by)}" if kill.by else kill.reason.replace("_", " ")
+    yield Step("Kill requested", kill.requested_at, by, "warn")
+    grace = kill.grace_seconds
+    if kill.signalled_at:
+        left = "" if kill.confirmed_at else f"SIGKILL follows after {grace} s"
+        yield Step("SIGTERM sent", kill.signalled_at, left, "warn")
+    elif run.state == "lost" or not run.finished_at:
+        where = run.node or "the cluster"
         yield Step("SIGTERM", None, f"will be sent as soon as {where} responds", "mute")
-    if kill["confirmed_at"]:
-        left = kill["survivors"]
-        words = (
-            f"PIDs still running: {', '.join(map(str, left))}" if left else "no processes remain"
-        )
-        yield Step(
-            "Stopped" if not left else "Not stopped",
-            kill["confirmed_at"],
-            words,
-            "bad" if left else "ok",
-        )
-    elif run["state"] == "lost" or not run["finished_at"]:
+    if kill.confirmed_at and kill.survivors:
+        pids = ", ".join(map(str, kill.survivors))
+        yield Step("Not stopped", kill.confirmed_at, f"PIDs still running: {pids}", "bad")
+    elif kill.confirmed_at:
+        yield Step("Stopped", kill.confirmed_at, "no processes remain", "ok")
+    elif run.state == "lost" or not run.finished_at:
         yield Step("Stopping", None, "waiting for the node to confirm", "mute")
 
 
@@ -214,5 +205,5 @@ def _since(before: str | None, at: str) -> str:
     return "" if passed is None or instant(before) is None else f"+{duration(passed)}"
 
 
-def _is_bad(run: Mapping[str, Any]) -> bool:
-    return run["state"] in {"failed", "timed_out", "lost"}
+def _is_bad(run: RunView) -> bool:
+    return run.state in {"failed", "timed_out", "lost"}

@@ -4,11 +4,12 @@ from collections.abc import Mapping
 from typing import Any
 
 from aiohttp import web
+from msgspec.structs import asdict
 
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.errors import Invalid
+from croncord.operations.runs import RunPage, RunsQuery, Skipped
 from croncord.service.filters import values_of
-from croncord.service.runs.service import Skipped
 from croncord.web import auth
 from croncord.web.format import TRIGGERS, look, reason_words
 from croncord.web.pages.frame import LIST_FILTERS, Frame
@@ -16,7 +17,7 @@ from croncord.web.pages.paging import SIZE, shown
 from croncord.web.pages.url_times import moment
 from croncord.web.query import RUN_FILTERS
 
-_WORDS: dict[str, dict[str, str]] = {
+_LABELS: dict[str, dict[str, str]] = {
     "state": {state: look(state).word for state in RunState},
     "reason": {reason: reason_words(reason) for reason in Reason},
     "trigger": {trigger: TRIGGERS[trigger] for trigger in Trigger},
@@ -42,11 +43,10 @@ class RunList:
         caller = auth.caller(request)
         filters: dict[str, Any] = {name: request.query.get(name, "") for name in ("job", "skipped")}
         filters |= {name: values_of(request.query.getall(name, ())) for name in RUN_FILTERS}
-        answer: dict[str, Any] = {"items": [], "next_cursor": None, "skipped": []}
+        page = RunPage(items=[], next_cursor=None, skipped=[])
         problem, zone = "", self._frame.choices(request).zone
         try:
-            answer = await self._frame.services.runs.list(
-                caller,
+            query = RunsQuery(
                 job=filters["job"],
                 state=filters["state"],
                 reason=filters["reason"],
@@ -58,22 +58,23 @@ class RunList:
                 limit=SIZE,
                 cursor=request.query.get("cursor", ""),
             )
+            page = await self._frame.services.runs.list(caller, query)
         except Invalid as error:
             problem = error.message
         nodes = await self._frame.services.cluster.nodes(stale=True)
         context = {
-            "runs": answer["items"],
-            "skipped": answer["skipped"],
+            "runs": page.items,
+            "skipped": page.skipped,
             "filters": filters,
             "filtered": any(filters.values()) or "since" in request.query,
             "problem": problem,
-            "words_for": _WORDS,
+            "labels": _LABELS,
             "states": list(RunState),
             "reasons": list(Reason),
             "triggers": list(Trigger),
             "nodes": [node.name for node in nodes],
             "filter_links": await self._frame.slot(request, LIST_FILTERS, "runs"),
-            "pages": shown("/runs", request.query, answer),
+            "pages": shown("/runs", request.query, asdict(page)),
         }
         return await self._frame.page(request, "runs.html", context)
 

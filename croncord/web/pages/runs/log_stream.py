@@ -78,10 +78,10 @@ async def _events(
 def _ended(output: Output) -> str:
     """Describe the attempt's result."""
     run = output.run
-    if output.is_open or run["attempt"] != output.key.attempt:
+    if output.is_open or run.attempt != output.key.attempt:
         return "Finished"
-    exit_code = run["exit_code"]
-    return look(run["state"]).word + (f", exit {exit_code}" if exit_code else "")
+    exit_code = run.exit_code
+    return look(run.state).word + (f", exit {exit_code}" if exit_code else "")
 
 
 def _lines(reader: OutputLines, lines: list[Line]) -> Event:

@@ -93,7 +93,7 @@ async def read_window(output: Output, wanted: WindowQuery, *, is_brief: bool = F
     reader, trouble, is_end = OutputLines(), "", True
     progress = None
     try:
-        is_large = int(output.run["log"]["bytes"]) > COUNTED_BYTES_MAX
+        is_large = output.run.log.bytes > COUNTED_BYTES_MAX
         if is_brief or (is_large and not wanted.first):
             tail = _BRIEF_LINES if is_brief else WINDOW_LINES
             reader = OutputLines(str(await output.tail_offset(tail)))

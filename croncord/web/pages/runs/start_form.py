@@ -42,7 +42,7 @@ class RunWithPage:
         caller.require_job("run", job["tags"])
         given, part = dict(query), query.get("continue", "")
         if earlier := part or query.get("run", ""):
-            given = (await self._frame.services.runs.get(caller, earlier))["environment"] | given
+            given = (await self._frame.services.runs.get(caller, earlier)).environment | given
         values = {name: given.get(name, value) for name, value in _environment(job).items()}
         parameter_values = {
             it["name"]: given.get(it["name"], it["default"]) for it in _declared_parameters(job)
@@ -109,7 +109,7 @@ class RunWithPage:
                 like=like,
                 error=error,
             )
-        return see_other(f"/runs/{run['id']}")
+        return see_other(f"/runs/{run.id}")
 
     async def _retry_step(
         self,
@@ -122,7 +122,7 @@ class RunWithPage:
     ) -> web.Response:
         """Retry a workflow from a step."""
         services = self._frame.services
-        earlier = (await services.runs.get(caller, part))["environment"]
+        earlier = (await services.runs.get(caller, part)).environment
         run = await services.reruns.resume(
             caller,
             part,
@@ -131,7 +131,7 @@ class RunWithPage:
             files=files,
         )
         return see_other(
-            f"/flows/{run['id']}", f"Retrying {run['job']}. Its downstream jobs will run next."
+            f"/flows/{run.id}", f"Retrying {run.job}. Its downstream jobs will run next."
         )
 
     async def _form(
@@ -154,8 +154,8 @@ class RunWithPage:
         kept_secrets: list[str] = []
         if part or like:
             earlier = await services.runs.get(auth.caller(request), part or like, stale=True)
-            kept = earlier["given"]
-            kept_secrets = earlier["secrets"] if earlier["job_id"] == job["id"] else []
+            kept = earlier.given
+            kept_secrets = earlier.secrets if earlier.job_id == job["id"] else []
         is_submitted = request.method == "POST"
         valid, invalid = read_values(job, parameter_values)
         nodes = await services.cluster.nodes(stale=True)

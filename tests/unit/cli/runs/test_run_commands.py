@@ -159,7 +159,7 @@ def test_output_comes_back_byte_for_byte(printed, node):
 @pytest.mark.usefixtures("job")
 def test_one_stream_can_be_read_alone(printed, node):
     async def both(office):
-        run = (await office.run("backup"))["id"]
+        run = (await office.run("backup")).id
         await office.launch(run)
         await office.write(run, b"out\n")
         await office.write(run, b"err\n", stream=STDERR)

@@ -67,15 +67,15 @@ async def taken(path, *, output=True, secret=False, worker=False, channel=False)
     done = await office.ran("backup", b"one\n", b"two\n")
     await office.ran("report", b"failed\n", state="failed")
     running = await office.run("report")
-    await office.launch(running["id"])
-    await office.write(running["id"], b"half\n")
+    await office.launch(running.id)
+    await office.write(running.id, b"half\n")
     order = BackupOrder(ledger=output, output=output)
     pieces = [piece async for piece in await office.backup.begin(ADMIN, order)]
     state = office.replica.state
     await office.close()
     file = path / "b.backup"
     file.write_bytes(b"".join(pieces))
-    return file, state, done, running["id"]
+    return file, state, done, running.id
 
 
 async def test_a_backup_can_hold_a_job_whose_versions_exceed_the_size_limit_of_a_frame(here):

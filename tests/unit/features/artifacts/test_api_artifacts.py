@@ -24,7 +24,7 @@ PAGE = b"<script>alert(1)</script>"
 async def run(office):
     """A run that left files, each with its name in it."""
     await office.job("backup", tags=["team-a"])
-    run = (await office.run())["id"]
+    run = (await office.run()).id
     await office.launch(run)
     left = {name: name.encode() for name in NAMES} | {"page.html": PAGE, "long": b"x" * 200_000}
     files = await leave(office.logs, LogKey(run, 1), left | {"too big": b"x" * 900_000})
@@ -89,7 +89,7 @@ async def test_a_run_that_left_nothing_has_an_empty_list(door, office):
 
 async def test_files_of_each_attempt_are_kept(door, office):
     await office.job("flaky", retries={"count": 1})
-    run = (await office.run("flaky"))["id"]
+    run = (await office.run("flaky")).id
     for attempt, state in ((1, "failed"), (2, "succeeded")):
         await office.launch(run)
         files = await leave(office.logs, LogKey(run, attempt), {"n": b"%d" % attempt})

@@ -11,7 +11,7 @@ def run(node):
     async def play():
         office = node.office
         await office.job("backup")
-        run = (await office.run())["id"]
+        run = (await office.run()).id
         await office.launch(run)
         files = await leave(office.logs, LogKey(run, 1), LEFT | {"huge": b"x" * 2_000_000})
         await office.finish(run, files=files)

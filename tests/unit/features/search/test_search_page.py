@@ -132,15 +132,15 @@ async def test_a_node_that_is_down_is_named(visitor, office):
 
 async def test_the_line_is_found_among_two_streams_that_end_anywhere(visitor, office):
     run = await office.run("backup")
-    await office.launch(run["id"])
+    await office.launch(run.id)
     for data, stream in (
         (b"out 1\nout ", STDOUT),
         (b"err 1 and a long word\nerr", STDERR),
         (b"2\n", STDOUT),
         (b" 2\nneedle here\n", STDERR),
     ):
-        await office.write(run["id"], data, stream=stream)
-    await office.finish(run["id"])
+        await office.write(run.id, data, stream=stream)
+    await office.finish(run.id)
     for query in ("", "&stream=stderr"):
         (href,) = links(await visitor.text(f"/logs?q=needle{query}"))
         page = await visitor.text(href.split("#")[0])

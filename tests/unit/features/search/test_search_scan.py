@@ -10,6 +10,7 @@ from waiting import eventually
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.runs.lifecycle import RunState
 from croncord.features.search import service as search
+from croncord.features.search.operations import SearchQuery
 from croncord.service import Caller
 
 TEAM = Caller("user:tim", "viewer", "127.0.0.1", grants=(Grant(role="viewer", tags=("team",)),))
@@ -29,9 +30,9 @@ async def add_silent_runs(office, *, finished, queued):
 
 
 async def page(office, caller=VIEWER, **options):
-    found = office.search.search(caller, pattern="needle", **options)
+    found = office.search.search(caller, SearchQuery(q="needle", **options))
     *hits, summary = [it async for it in found]
-    return [hit["run"] for hit in hits], summary["next_cursor"]
+    return [hit.run for hit in hits], summary.next_cursor
 
 
 async def test_active_runs_are_listed_once(office, monkeypatch):
@@ -61,7 +62,7 @@ async def test_cursor_continues_through_runs_without_logs(office, monkeypatch):
 
 async def test_run_that_finishes_during_the_search_is_found_once(office, monkeypatch):
     await office.job()
-    running = (await office.run())["id"]
+    running = (await office.run()).id
     await office.launch(running)
     await office.write(running, b"needle\n")
     await office.job("newest")
@@ -69,10 +70,10 @@ async def test_run_that_finishes_during_the_search_is_found_once(office, monkeyp
     await eventually(lambda: office.clock.now() > started, "a later millisecond")
     newest = await office.ran("newest", b"needle\n")
     monkeypatch.setattr(search, "ROWS_AT_ONCE", 1)
-    found = office.search.search(VIEWER, pattern="needle")
-    assert (await anext(found))["run"] == newest
+    found = office.search.search(VIEWER, SearchQuery(q="needle"))
+    assert (await anext(found)).run == newest
     await office.finish(running)
-    assert [it.get("run") async for it in found] == [running, None]
+    assert [getattr(it, "run", None) async for it in found] == [running, None]
 
 
 async def test_limited_viewer_finds_only_runs_of_own_jobs(office):
@@ -80,7 +81,7 @@ async def test_limited_viewer_finds_only_runs_of_own_jobs(office):
     await office.job("theirs")
     ours = await office.ran("ours", b"needle\n")
     await office.ran("theirs", b"needle\n")
-    running = (await office.run("theirs"))["id"]
+    running = (await office.run("theirs")).id
     await office.launch(running)
     await office.write(running, b"needle\n")
     await add_silent_runs(office, finished=250, queued=0)

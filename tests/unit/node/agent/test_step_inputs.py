@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import getpass
 import itertools
-import json
 import re
 from datetime import timedelta
 
@@ -27,7 +26,7 @@ from croncord.node.vault import SecretVault
 from croncord.protocol.ports import LogKey
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_run
-from croncord.service.schemas import run_json
+from croncord.service.runs.views import run_view
 from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.cluster.worker_orders import OrderTracker
 from croncord.state.jobs import PutJob
@@ -179,7 +178,7 @@ async def test_outputs_with_secrets_arrive_unchanged_and_stay_masked_along_the_w
     for run in runs:
         assert "/srv/***/dump.sql" in site.log(run)
         assert "shop" not in site.log(run) + repr(run)
-        assert "sealed" not in json.dumps(run_json(run))
+        assert b"sealed" not in msgspec.json.encode(run_view(run))
 
 
 @pytest.mark.parametrize(
@@ -287,7 +286,7 @@ async def test_a_step_names_rejected_outputs_and_omitted_artifacts_but_a_cleanup
     first = await site.run("export")
     cause = "the value is longer than 1024 characters"
     assert first.state is RunState.SUCCEEDED
-    assert run_json(first)["messages"]["rejected_outputs"] == {"rows": cause}
+    assert run_view(first).messages.rejected_outputs == {"rows": cause}
     missing = (
         f"upstream run run0 of export: the output rows was rejected: {cause}; artifacts were not "
         "stored (dump.sql: total artifact size would exceed 1024 bytes (limits.files_bytes))"

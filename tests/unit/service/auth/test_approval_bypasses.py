@@ -13,6 +13,7 @@ from croncord.errors import Conflict, Forbidden
 from croncord.features.backfills.service import BackfillService
 from croncord.features.heartbeats.service import Body
 from croncord.features.webhooks.service import WebhookService
+from croncord.operations.runs import RunKill, RunRef, RunRejection
 from croncord.service import Caller
 from croncord.service.auth.users import sha256
 from croncord.service.jobs.check import JobChanges
@@ -58,11 +59,11 @@ async def start(office, caller, name, **fields):
     await office.clock.advance(1)
     run = await office.services.jobs.run(caller, name, **fields)
     await office.schedule()
-    return run["id"]
+    return run.id
 
 
 async def approve(office, name, by=SECOND_ADMIN):
-    await office.services.approvals.approve(by, office.runs(name)[-1].id)
+    await office.services.approvals.approve(by, RunRef(run=office.runs(name)[-1].id))
     await office.schedule()
 
 
@@ -132,9 +133,9 @@ async def test_a_run_that_was_never_approved_is_skipped_and_starts_nothing(offic
     await office.job("join", after=after("gate", on="always"), after_mode="all")
     run = await start(office, ci, "gate")
     if ending == "cancel":
-        await office.services.runs.kill(ci, run)
+        await office.services.runs.kill(ci, RunKill(run=run))
     elif ending == "reject":
-        await office.services.approvals.refuse(SECOND_ADMIN, run)
+        await office.services.approvals.reject(SECOND_ADMIN, RunRejection(run=run))
     await office.wait(86400)
     assert states(office, "gate") == ["skipped"]
     assert not any(office.runs(name) for name in ("success", "failure", "always", "join"))
@@ -146,7 +147,7 @@ async def test_the_failure_handler_of_a_scheduled_run_waits_only_after_a_kill(of
     await office.job("rollback", approver="admin", after=after("work", on="failure"))
     await office.wait(600)
     if ending == "kill":
-        await office.services.runs.kill(ci, office.running("work")[0].id)
+        await office.services.runs.kill(ci, RunKill(run=office.running("work")[0].id))
     elif ending == "replacement":
         await start(office, ci, "work")
     await office.end("work", "failed" if ending == "failure" else "killed")

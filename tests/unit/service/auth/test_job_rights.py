@@ -10,6 +10,7 @@ from croncord.domain.auth.credentials import Grant
 from croncord.domain.jobs.eligibility import may_run
 from croncord.domain.model import JobRights, JoinToken
 from croncord.errors import Conflict, Forbidden, Invalid
+from croncord.operations.runs import RunKill
 from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.service import Caller
 from croncord.service.jobs.check import JobChanges
@@ -98,8 +99,8 @@ async def test_foreign_tag_inherits_no_secret_parameter(office, jobs):
     await office.job("exp", tags=["team-b"], parameters=parameters)
     await jobs.create(READER_OF_B, fields(tags=BOTH, after=[{"job": "exp"}], parameters=parameters))
     run = await office.run("exp", parameters={"PIN": "1234"})
-    await office.launch(run["id"])
-    await office.finish(run["id"])
+    await office.launch(run.id)
+    await office.finish(run.id)
     (step,) = office.replica.state.runs_of_job(saved(office).id)
     assert (step.secrets, step.inherited.withheld) == ((), ("PIN",))
 
@@ -117,7 +118,7 @@ async def starts_downstream(office, upstream="exp"):
     run_id = await office.ran(upstream)
     steps = office.replica.state.runs_of_job(saved(office).id)
     for step in steps:
-        await office.services.runs.kill(ADMIN, step.id)
+        await office.services.runs.kill(ADMIN, RunKill(run=step.id))
     return [step.upstream for step in steps] == [run_id]
 
 
@@ -244,7 +245,7 @@ async def test_nodes_check_a_user_that_the_grant_does_not_name(office, jobs):
     await jobs.create(operator("team-a"), wanted)
     trial = await office.services.trials.start(operator("team-a"), wanted)
     assert saved(office).rights.needs_own_user
-    assert office.replica.state.job_version(trial["job_id"], 1).rights.needs_own_user
+    assert office.replica.state.job_version(trial.job_id, 1).rights.needs_own_user
 
 
 async def test_operator_sets_no_code_variable_for_a_user_that_the_grant_does_not_name(jobs):

@@ -50,15 +50,15 @@ async def test_rerun_and_resume_follow_the_same_rule(office):
     reruns = office.services.reruns
     await office.job(environment={"BASH_ENV": "/etc/profile"})
     run = await office.run(environment={"BASH_ENV": "/tmp/debug"})  # noqa: S108  # never read
-    await office.launch(run["id"])
-    await office.finish(run["id"], "failed")
+    await office.launch(run.id)
+    await office.finish(run.id, "failed")
     for attempt in (
-        reruns.rerun(STARTER, run["id"]),
-        reruns.resume(STARTER, run["id"], environment={"BASH_ENV": CODE}),
+        reruns.rerun(STARTER, run.id),
+        reruns.resume(STARTER, run.id, environment={"BASH_ENV": CODE}),
     ):
         with pytest.raises(Forbidden, match="cannot set BASH_ENV"):
             await attempt
-    await reruns.resume(STARTER, run["id"], environment={})
+    await reruns.resume(STARTER, run.id, environment={})
 
 
 @pytest.mark.parametrize("name", ["PATH", "BASH_ENV", "LD_PRELOAD"])

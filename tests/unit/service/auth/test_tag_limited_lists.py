@@ -10,6 +10,7 @@ from sample_services import ADMIN
 
 from croncord.domain.auth.credentials import Grant
 from croncord.logs.store import Reading
+from croncord.operations.runs import RunsQuery
 from croncord.service import Caller
 from croncord.state.tables.table import Table
 
@@ -47,6 +48,13 @@ async def all_pages(read, caller, **options):
     return [item for page in pages for item in page["items"]], pages[0]
 
 
+async def all_runs(services, caller, **options):
+    pages = [await services.runs.list(caller, RunsQuery(**options))]
+    while cursor := pages[-1].next_cursor:
+        pages.append(await services.runs.list(caller, RunsQuery(cursor=cursor, **options)))
+    return [run for page in pages for run in page.items]
+
+
 @pytest.mark.parametrize("tag", ["wide", "narrow", "unused"])
 async def test_lists_equal_the_filtered_lists_of_an_admin(services, tag):
     for sort in ("name", "-name", "next_run", "-next_run", "last_run", "-last_run"):
@@ -58,18 +66,18 @@ async def test_lists_equal_the_filtered_lists_of_an_admin(services, tag):
             assert (jobs, page["total"], page["states"]) == (own, len(own), searched["states"])
     job_ids = {job["id"] for job in own}
     for options in ({}, {"state": ["failed", "missed"]}, {"skipped": "none"}):
-        everything, _ = await all_pages(services.runs.list, ADMIN, limit=1000, **options)
-        runs, _ = await all_pages(services.runs.list, viewer(tag), limit=7, **options)
-        expected = sorted(run["id"] for run in everything if run["job_id"] in job_ids)
-        assert sorted(run["id"] for run in runs) == expected
+        everything = await all_runs(services, ADMIN, limit=1000, **options)
+        runs = await all_runs(services, viewer(tag), limit=7, **options)
+        expected = sorted(run.id for run in everything if run.job_id in job_ids)
+        assert sorted(run.id for run in runs) == expected
 
 
 async def test_a_removed_tag_hides_a_job_and_its_runs_at_once(services):
     caller = viewer("wide")
-    run = (await services.runs.list(caller))["items"][0]
-    await services.jobs.patch(ADMIN, run["job"], {"tags": []})
-    assert run["job"] not in {it["job"] for it in (await services.runs.list(caller))["items"]}
-    assert run["job"] not in {it["name"] for it in (await services.jobs.list(caller))["items"]}
+    run = (await services.runs.list(caller, RunsQuery())).items[0]
+    await services.jobs.patch(ADMIN, run.job, {"tags": []})
+    assert run.job not in {it.job for it in (await services.runs.list(caller, RunsQuery())).items}
+    assert run.job not in {it["name"] for it in (await services.jobs.list(caller))["items"]}
 
 
 async def test_lists_do_not_visit_the_jobs_of_other_teams(services, monkeypatch):
@@ -77,6 +85,6 @@ async def test_lists_do_not_visit_the_jobs_of_other_teams(services, monkeypatch)
     for owner, name in ((Caller, "may_job"), (Table, "__getitem__"), (Reading, "below")):
         real = getattr(owner, name)
         monkeypatch.setattr(owner, name, lambda *args, real=real: visits.append(1) or real(*args))
-    await services.runs.list(viewer("narrow"), skipped="unpaused")
+    await services.runs.list(viewer("narrow"), RunsQuery(skipped="unpaused"))
     await services.jobs.list(viewer("narrow"))
     assert len(visits) < JOBS / 2

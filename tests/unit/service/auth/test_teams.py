@@ -8,6 +8,7 @@ from croncord.domain.auth.credentials import Grant
 from croncord.errors import Conflict, Forbidden, Invalid
 from croncord.features.audit.service import AuditService
 from croncord.operations import ReadInput
+from croncord.operations.runs import RunsQuery
 from croncord.service import Caller
 from croncord.state.runs.results import ConcludeRuns, Conclusion
 
@@ -65,21 +66,21 @@ async def test_a_name_that_is_taken_and_a_version_that_changed_are_told_as_ever(
 async def test_a_job_that_follows_a_hidden_one_does_not_name_it_and_goes_on_following_it(shared):
     services, state = shared.services, shared.replica.state
     await shared.ran(HIDDEN)
-    (run,) = (await services.runs.list(TEAM_A, job="report"))["items"]
+    (run,) = (await services.runs.list(TEAM_A, RunsQuery(job="report"))).items
     told = [
         await services.jobs.get(TEAM_A, "report"),
         await services.jobs.patch(TEAM_A, "report", {"after": [{"job": "grab"}]}),
         await services.jobs.restore(TEAM_A, "report", 1),
         await services.jobs.versions(TEAM_A, "report"),
-        await services.runs.get(TEAM_A, run["id"]),
+        await services.runs.get(TEAM_A, run.id),
         await services.why.explain(TEAM_A, "report"),
         run,
     ]
-    upstream = (await services.runs.list(ADMIN, job=HIDDEN))["items"][0]["id"]
+    upstream = (await services.runs.list(ADMIN, RunsQuery(job=HIDDEN))).items[0].id
     assert HIDDEN not in str(told)
     assert upstream not in str(told)
     assert [entry.job for entry in state.job_named("report").spec.after] == [HIDDEN]
-    assert (await services.runs.get(ADMIN, run["id"]))["upstream"] == upstream
+    assert (await services.runs.get(ADMIN, run.id)).upstream == upstream
 
 
 async def test_an_old_version_does_not_name_a_hidden_job_that_is_gone(shared):
@@ -97,9 +98,9 @@ async def test_a_lock_that_a_hidden_run_holds_is_told_without_that_run(office):
     await office.job(HIDDEN, tags=["team-b"], locks=["db"])
     await office.job("ours", tags=["team-a"], locks=["db"])
     await office.job("ours too", tags=["team-a"], locks=["db"])
-    holder = (await office.run(HIDDEN))["id"]
+    holder = (await office.run(HIDDEN)).id
     await office.launch(holder)
-    waits, skipped = (await office.run("ours"))["id"], (await office.run("ours too"))["id"]
+    waits, skipped = (await office.run("ours")).id, (await office.run("ours too")).id
     blocker = office.replica.state.lock_blocker(skipped, ["db"])
     assert holder in blocker
     conclusion = Conclusion(
@@ -110,9 +111,9 @@ async def test_a_lock_that_a_hidden_run_holds_is_told_without_that_run(office):
 
     async def told(caller):
         return [
-            (await services.runs.get(caller, waits))["waits_for"],
+            (await services.runs.get(caller, waits)).waits_for,
             (await services.why.explain(caller, "ours"))["now"][-1]["text"],
-            (await services.runs.get(caller, skipped))["detail"],
+            (await services.runs.get(caller, skipped)).detail,
             (await services.why.explain(caller, "ours too"))["summary"],
         ]
 

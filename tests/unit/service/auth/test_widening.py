@@ -91,15 +91,15 @@ async def test_who_may_start_a_job_sets_the_variables_that_it_names(office):
     await office.job(environment={"MONTH": "1"}, tags=["team-a"])
     jobs = office.services.jobs
     run = await jobs.run(STARTER, "backup", environment={"MONTH": "2"})
-    assert run["environment"] == {"MONTH": "2"}
+    assert run.environment == {"MONTH": "2"}
     for name in ("BASH_ENV", "BASH_FUNC_echo%%", "PYTHONPATH", "LD_PRELOAD", "month"):
         with pytest.raises(Forbidden, match=f"cannot set {name}"):
             await jobs.run(STARTER, "backup", environment={"MONTH": "2", name: "x"})
     edited = await jobs.run(TEAM_A, "backup", environment={"EXTRA": "x"})
-    assert edited["environment"] == {"EXTRA": "x"}
+    assert edited.environment == {"EXTRA": "x"}
     with pytest.raises(Forbidden, match="EXTRA"):
-        await office.services.reruns.rerun(STARTER, edited["id"])
-    assert (await office.services.reruns.rerun(STARTER, run["id"]))["environment"] == {"MONTH": "2"}
+        await office.services.reruns.rerun(STARTER, edited.id)
+    assert (await office.services.reruns.rerun(STARTER, run.id)).environment == {"MONTH": "2"}
 
 
 async def test_no_new_name_is_like_an_id_or_like_another_name(office):

@@ -55,7 +55,7 @@ async def test_the_digest_gives_no_secret_away(office):
 async def test_running_runs_are_counted_per_node(office):
     await office.job()
     run = await office.run()
-    await office.launch(run["id"], node="n2")
+    await office.launch(run.id, node="n2")
     assert (await office.services.cluster.node("n2")).running_runs == 1
     assert (await office.services.cluster.node("n1")).running_runs == 0
 
@@ -115,7 +115,7 @@ async def test_a_log_level_shows_until_its_time_is_over_or_it_is_changed_back(of
 
 async def test_a_busy_machine_is_not_removed(office):
     await office.job()
-    await office.launch((await office.run())["id"], node="n2")
+    await office.launch((await office.run()).id, node="n2")
     with pytest.raises(Conflict, match="has active runs"):
         await office.services.membership.remove(ADMIN, NodeRemoval(name="n2"))
 

@@ -156,5 +156,5 @@ async def test_a_limited_user_renames_a_job_that_has_hidden_dependents(office):
 async def test_a_run_that_waits_for_a_drained_node_says_so(office):
     await office.job(target={"nodes": ["n2"]})
     await office.do(DrainNode(at=office.clock.now(), name="n2", draining=True))
-    run = await office.services.runs.get(ADMIN, (await office.run())["id"])
-    assert "is waiting: n2 is drained (see `croncord node undrain`)" in run["waits_for"]
+    run = await office.services.runs.get(ADMIN, (await office.run()).id)
+    assert "is waiting: n2 is drained (see `croncord node undrain`)" in run.waits_for

@@ -217,11 +217,11 @@ async def test_a_change_of_timing_waits_until_what_was_due_is_decided(manual_off
 async def test_a_run_by_hand_waits_for_a_node_and_counts_as_open(office):
     await office.job()
     run = await office.services.jobs.run(OPERATOR, "backup", environment={"MONTH": "10"}, node="n2")
-    assert (run["state"], run["trigger"], run["by"]) == ("pending", "manual", "user:bob")
-    assert (run["environment"], run["target"]) == ({"MONTH": "10"}, "n2")
+    assert (run.state, run.trigger, run.by) == ("pending", "manual", "user:bob")
+    assert (run.environment, run.target) == ({"MONTH": "10"}, "n2")
     job = await office.services.jobs.get(VIEWER, "backup")
     assert (job["running"], job["state"]) == (1, "waiting")
-    await office.launch(run["id"])
+    await office.launch(run.id)
     assert (await office.services.jobs.get(VIEWER, "backup"))["state"] == "running"
 
 
@@ -229,13 +229,13 @@ async def test_the_same_idempotency_key_gives_the_first_run_even_when_it_has_lon
     await office.job()
     first = await office.services.jobs.run(ADMIN, "backup", idempotency_key="once")
     assert (await office.services.jobs.run(ADMIN, "backup", idempotency_key="once")) == first
-    await office.launch(first["id"])
-    await office.finish(first["id"])
+    await office.launch(first.id)
+    await office.finish(first.id)
     for _ in range(6):
         await office.ran()
     again = await office.services.jobs.run(ADMIN, "backup", idempotency_key="once")
-    assert (again["id"], again["state"]) == (first["id"], "succeeded")
-    assert len({(await office.run())["id"] for _ in range(3)}) == 3
+    assert (again.id, again.state) == (first.id, "succeeded")
+    assert len({(await office.run()).id for _ in range(3)}) == 3
 
 
 @pytest.mark.parametrize(
@@ -328,8 +328,8 @@ async def test_the_order_that_is_kept_is_that_of_a_list_sorted_when_asked(office
         await office.job(name, schedule=schedule, tags=["all"])
     for name in "cbfc":
         run = await office.run(name)
-        await office.launch(run["id"])
-        await office.finish(run["id"], "failed" if name == "b" else "succeeded")
+        await office.launch(run.id)
+        await office.finish(run.id, "failed" if name == "b" else "succeeded")
     await office.services.jobs.pause(ADMIN, "d")
     await office.services.jobs.patch(ADMIN, "a", {"name": "z", "schedule": "@yearly"})
     await office.services.jobs.delete(ADMIN, "f")
@@ -343,7 +343,7 @@ async def test_a_list_that_is_asked_for_again_shows_each_change(office):
     for name in ("a", "b", "c", "d"):
         await office.job(name, schedule="@manual")
     assert (await jobs.list(VIEWER))["states"] == {"waiting": 4}
-    runs = {name: (await office.run(name))["id"] for name in "abcd"}
+    runs = {name: (await office.run(name)).id for name in "abcd"}
     for name in "abc":
         await office.launch(runs[name])
     await office.finish(runs["a"], "failed")
@@ -445,8 +445,8 @@ async def test_validation_of_an_edit_does_not_trip_over_the_jobs_own_name(office
 async def test_validation_warns_of_runs_that_take_longer_than_there_is_between_ticks(office):
     job = await office.job(schedule="@daily")
     run = await office.run()
-    await office.launch(run["id"])
-    await office.finish(run["id"], took=timedelta(minutes=7))
+    await office.launch(run.id)
+    await office.finish(run.id, took=timedelta(minutes=7))
     for schedule, warned in (("*/5 * * * *", True), ("*/10 * * * *", False)):
         verdict = await office.services.jobs.validate(ADMIN, {**job, "schedule": schedule})
         said = (

@@ -7,6 +7,7 @@ from sample_services import ADMIN, OPERATOR, VIEWER
 
 from croncord.domain.auth.credentials import Grant
 from croncord.errors import Conflict, Forbidden, Invalid, NotFound
+from croncord.operations.runs import RunKill, RunsQuery
 from croncord.service import Caller
 from croncord.service.jobs import test_runs
 
@@ -20,7 +21,7 @@ OTHERS = Caller(
 
 async def start(office, caller=OPERATOR, **fields):
     run = await office.services.trials.start(caller, {"script": "false\n", **fields})
-    return run["id"]
+    return run.id
 
 
 async def test_nothing_follows_from_a_trial(office):
@@ -39,9 +40,9 @@ async def test_nothing_follows_from_a_trial(office):
     assert state.run(run) is None
     assert list(state.versions) == [job["id"], state.job_named("then").id]
     assert await office.services.jobs.get(ADMIN, "load") == before
-    assert (await office.services.runs.list(ADMIN, job="load"))["items"] == []
-    (row,) = (await office.services.runs.list(ADMIN))["items"]
-    told = (row["id"], row["job"], row["trigger"], row["state"], row["by"])
+    assert (await office.services.runs.list(ADMIN, RunsQuery(job="load"))).items == []
+    (row,) = (await office.services.runs.list(ADMIN, RunsQuery())).items
+    told = (row.id, row.job, row.trigger, row.state, row.by)
     assert told == (run, "load", "trial", "failed", "user:bob")
 
 
@@ -94,17 +95,17 @@ async def test_who_may_not_save_and_run_it_may_not_try_it(office, caller, fields
 async def test_who_is_limited_to_some_jobs_sees_and_ends_their_own_trials(office):
     run = await start(office, TEAM, tags=["web"])
     runs = office.services.runs
-    assert (await runs.get(TEAM, run))["trigger"] == "trial"
+    assert (await runs.get(TEAM, run)).trigger == "trial"
     assert runs.may_kill(TEAM, run)
     assert not runs.may_kill(OTHERS, run)
-    for ask in (runs.get, runs.kill):
+    for ask, given in ((runs.get, run), (runs.kill, RunKill(run=run))):
         with pytest.raises(NotFound):
-            await ask(OTHERS, run)
+            await ask(OTHERS, given)
     await office.launch(run)
-    runs.require_visible(TEAM, run, (await runs.get(TEAM, run))["job_id"])
-    assert (await runs.kill(TEAM, run))["kill"]["by"] == "user:zoe"
+    runs.require_visible(TEAM, run, (await runs.get(TEAM, run)).job_id)
+    assert (await runs.kill(TEAM, RunKill(run=run))).kill.by == "user:zoe"
     await office.finish(run, "killed", took=timedelta(seconds=1))
-    assert (await runs.get(TEAM, run))["state"] == "killed"
+    assert (await runs.get(TEAM, run)).state == "killed"
 
 
 async def test_only_so_many_are_tried_at_once(office, monkeypatch):
@@ -114,5 +115,5 @@ async def test_only_so_many_are_tried_at_once(office, monkeypatch):
     with pytest.raises(Conflict, match="too many test runs: 2 are already active"):
         await start(office)
     await office.services.trials.start(ADMIN, {"script": "true"})  # another caller's count
-    await office.services.runs.kill(OPERATOR, first)
+    await office.services.runs.kill(OPERATOR, RunKill(run=first))
     await start(office)

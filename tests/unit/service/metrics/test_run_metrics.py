@@ -26,8 +26,8 @@ async def test_ends_are_counted_by_state_reason_and_trigger(office):
     await office.ran(state="succeeded")
     await office.ran(state="failed")
     lost = await office.run()
-    await office.launch(lost["id"])
-    await office.lose(lost["id"])
+    await office.launch(lost.id)
+    await office.lose(lost.id)
     assert await counts(office, "croncord_runs_ended_total") == {
         ("succeeded",): 1,
         ("failed",): 1,

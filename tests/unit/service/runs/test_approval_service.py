@@ -5,6 +5,7 @@ from sample_services import ADMIN, OPERATOR, VIEWER
 
 from croncord.domain.auth.credentials import Grant
 from croncord.errors import Conflict, Forbidden, NotFound
+from croncord.operations.runs import RefuseBody, RunRef, RunRejection
 from croncord.protocol.ports import AuditFilter
 from croncord.service.auth.rbac import Caller
 
@@ -31,28 +32,30 @@ async def test_it_takes_another_one_with_the_role(office, approver, caller, refu
     await office.job(approver=approver)
     approvals = office.services.approvals
     run = await office.services.jobs.run(OPERATOR, "backup")
-    assert approvals.may_approve(caller, run["id"]) == (refused is None)
+    assert approvals.may_approve(caller, run.id) == (refused is None)
     if refused:
         with pytest.raises(refused):
-            await approvals.approve(caller, run["id"])
+            await approvals.approve(caller, RunRef(run=run.id))
     else:
-        assert [each["id"] for each in approvals.waiting(caller)] == [run["id"]]
-        assert (await approvals.approve(caller, run["id"]))["approval"]["by"] == caller.name
+        assert [each.id for each in approvals.waiting(caller)] == [run.id]
+        assert (await approvals.approve(caller, RunRef(run=run.id))).approval.by == caller.name
         assert not approvals.waiting(caller)
 
 
 async def test_a_run_says_whom_it_waits_for_and_a_repeated_one_waits_again(office):
     await office.job(approver="admin")
     run = await office.services.jobs.run(OPERATOR, "backup")
-    told = await office.services.runs.get(OPERATOR, run["id"])
-    assert "is waiting for an admin of the job other than user:bob, until" in told["waits_for"]
-    refused = await office.services.approvals.refuse(ADMIN, run["id"], "not today")
-    assert (refused["state"], refused["reason"], refused["detail"]) == (
+    told = await office.services.runs.get(OPERATOR, run.id)
+    assert "is waiting for an admin of the job other than user:bob, until" in told.waits_for
+    refused = await office.services.approvals.reject(
+        ADMIN, RunRejection(run=run.id, body=RefuseBody(note="not today"))
+    )
+    assert (refused.state, refused.reason, refused.detail) == (
         "skipped",
         "refused",
         "not today",
     )
-    again = await office.services.reruns.rerun(ADMIN, run["id"])
-    assert again["approval"]["asked_by"] == ADMIN.name
+    again = await office.services.reruns.rerun(ADMIN, run.id)
+    assert again.approval.asked_by == ADMIN.name
     entries = (await office.audit_service.page(ADMIN, AuditFilter()))["items"]
     assert [entry["action"] for entry in entries][:2] == ["job.run", "run.refuse"]

@@ -79,7 +79,7 @@ class Delayed(Trial):
 
     async def prepare(self):
         await self.office.add_user("ada", "admin")
-        self.run_id = (await self.office.run("job", at=DUE.isoformat()))["id"]
+        self.run_id = (await self.office.run("job", at=DUE.isoformat())).id
 
     async def fire(self):
         await self.wait_until(DUE)

@@ -33,22 +33,22 @@ async def contents(office, run_id):
 async def test_a_run_and_its_repetitions_have_files_of_their_own(office, data):
     await office.job("load", parameters=ASKED)
     run = await office.services.jobs.run(OPERATOR, "load", files=report(*data))
-    assert (run["given"], run["environment"]) == ({"REPORT": "report.csv"}, {"NOTE": ""})
+    assert (run.given, run.environment) == ({"REPORT": "report.csv"}, {"NOTE": ""})
     wanted = {"REPORT/report.csv": b"".join(data)}
-    assert await contents(office, run["id"]) == wanted
+    assert await contents(office, run.id) == wanted
 
-    again = await office.services.reruns.rerun(OPERATOR, run["id"])
+    again = await office.services.reruns.rerun(OPERATOR, run.id)
     other = await office.services.jobs.run(
-        OPERATOR, "load", files=report(b"new", name="b"), like=run["id"]
+        OPERATOR, "load", files=report(b"new", name="b"), like=run.id
     )
-    await office.launch(again["id"])
-    await office.finish(again["id"], "failed")
-    on = await office.services.reruns.resume(OPERATOR, again["id"])
-    await office.logs.delete([LogKey(run["id"], 0).files])
-    assert await contents(office, again["id"]) == await contents(office, on["id"]) == wanted
-    assert await contents(office, other["id"]) == {"REPORT/b": b"new"}
+    await office.launch(again.id)
+    await office.finish(again.id, "failed")
+    on = await office.services.reruns.resume(OPERATOR, again.id)
+    await office.logs.delete([LogKey(run.id, 0).files])
+    assert await contents(office, again.id) == await contents(office, on.id) == wanted
+    assert await contents(office, other.id) == {"REPORT/b": b"new"}
     with pytest.raises(Conflict, match="are not available"):
-        await office.services.reruns.rerun(OPERATOR, run["id"])
+        await office.services.reruns.rerun(OPERATOR, run.id)
 
 
 @pytest.mark.parametrize(
@@ -72,7 +72,7 @@ async def test_a_required_file_has_to_come(office):
     with pytest.raises(Invalid, match="is required"):
         await office.services.jobs.run(OPERATOR, "load")
     run = await office.services.jobs.run(OPERATOR, "load", files=report(b"1"))
-    assert (await office.services.reruns.rerun(OPERATOR, run["id"]))["given"] == run["given"]
+    assert (await office.services.reruns.rerun(OPERATOR, run.id)).given == run.given
 
 
 async def test_nothing_stays_of_files_with_which_nothing_was_started(office, monkeypatch):
@@ -99,7 +99,7 @@ async def test_a_run_without_files_has_none(office):
     await office.job("load", parameters=ASKED)
     run = await office.services.jobs.run(ADMIN, "load")
     with pytest.raises(NotFound, match="has no input files"):
-        await contents(office, run["id"])
+        await contents(office, run.id)
 
 
 @pytest.mark.parametrize(

@@ -21,7 +21,7 @@ async def rerun(office, run_id):
     await office.wait(1)
     run = await office.services.reruns.rerun(ADMIN, run_id)
     await office.schedule()
-    return run["id"]
+    return run.id
 
 
 async def test_a_superseded_step_that_finishes_last_starts_nothing(office):
@@ -65,7 +65,7 @@ async def test_a_repeated_resume_request_gets_its_first_answer_after_an_upstream
     failed = await office.end("load", "failed")
     resumed = await office.services.reruns.resume(ADMIN, failed.id)
     await rerun(office, first)
-    assert (await office.services.reruns.resume(ADMIN, failed.id))["id"] == resumed["id"]
+    assert (await office.services.reruns.resume(ADMIN, failed.id)).id == resumed.id
 
 
 async def test_queued_runs_of_one_workflow_run_start_in_the_order_of_their_creation(office):

@@ -27,7 +27,7 @@ async def restore(office, **fields):
 def given(office, run):
     """Return the variables that the script of an open run finds, without CronCord's own."""
     state = office.replica.state
-    row = state.open_runs[run["id"]]
+    row = state.open_runs[run.id]
     found = attempt_environment(row, state.jobs[row.job_id], "n1", Inputs()) | given_secrets(
         row, VAULT
     )
@@ -40,8 +40,8 @@ async def test_a_job_is_started_with_values(office):
     run = await office.services.jobs.run(OPERATOR, "restore", parameters=values)
     usual = {"CUSTOMER": "acme-7", "REGION": "eu", "DRY": "true", "DAYS": "1.5"}
     assert given(office, run) == {**usual, "PASSWORD": HUSH}
-    assert (run["environment"], run["secrets"]) == (usual, ["PASSWORD"])
-    again = await office.services.reruns.rerun(OPERATOR, run["id"])
+    assert (run.environment, run.secrets) == (usual, ["PASSWORD"])
+    again = await office.services.reruns.rerun(OPERATOR, run.id)
     assert given(office, again) == given(office, run)
 
     told = await office.services.jobs.get(ADMIN, "restore")

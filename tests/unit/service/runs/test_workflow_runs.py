@@ -11,6 +11,7 @@ from croncord.domain.auth.credentials import Grant
 from croncord.domain.runs.lifecycle import Reason
 from croncord.errors import Conflict, Forbidden, Invalid
 from croncord.features.backfills.operations import BackfillCancel, BackfillQuery
+from croncord.operations.runs import RunRef, RunRejection, RunsQuery
 from croncord.service import Caller
 from croncord.service.runs.input_files import GivenFile
 from croncord.state.apply import apply
@@ -177,14 +178,14 @@ async def test_a_workflow_whose_join_cannot_start_is_incomplete(office):
     run = await office.start("left")
     await office.end("left")
     assert await office.outcome(run) == ("incomplete", "1 of 2 steps succeeded")
-    assert (await office.services.flows.get(ADMIN, run))["state"] == "failed"
+    assert (await office.services.flows.get(ADMIN, run)).state == "failed"
 
 
 async def test_a_workflow_whose_first_run_was_rejected_is_incomplete(office):
     await diamond(office)
     await office.services.jobs.patch(ADMIN, "start", {"approver": "operator"})
     run = await office.start("start")
-    await office.services.approvals.refuse(OPERATOR, run)
+    await office.services.approvals.reject(OPERATOR, RunRejection(run=run))
     assert await office.outcome(run) == ("incomplete", "0 of 4 steps succeeded")
 
 
@@ -217,7 +218,7 @@ async def test_a_limited_account_sees_the_true_status_without_hidden_names(offic
     await office.end("theirs", "failed")
     caller = Caller("user:tim", "viewer", "127.0.0.1", grants=(Grant(tags=("team",)),))
     flow = await office.services.flows.get(caller, run)
-    assert flow["state"] == "failed"
+    assert flow.state == "failed"
     assert "theirs" not in str(flow)
 
 
@@ -230,7 +231,7 @@ async def test_a_retried_step_and_its_alert_do_not_reveal_a_hidden_upstream_run(
     grants = (Grant(role="operator", tags=("team",)),)
     caller = Caller("user:tim", "operator", "127.0.0.1", grants=grants)
     retried = await office.services.reruns.resume(caller, office.runs("mine")[0].id)
-    assert hidden not in str([retried, await office.services.runs.list(caller)])
+    assert hidden not in str([retried, await office.services.runs.list(caller, RunsQuery())])
 
 
 async def test_a_later_success_of_a_step_does_not_hide_its_failure_for_another_node(office):
@@ -373,7 +374,7 @@ async def test_a_second_resume_with_other_values_is_refused(office):
     await office.end("work", "failed")
     first = await office.services.reruns.resume(ADMIN, run, parameters={"X": "a"})
     assert await office.services.reruns.resume(ADMIN, run, parameters={"X": "a"}) == first
-    with pytest.raises(Conflict, match=first["id"]):
+    with pytest.raises(Conflict, match=first.id):
         await office.services.reruns.resume(ADMIN, run, parameters={"X": "b"})
 
 
@@ -389,8 +390,10 @@ async def test_pages_of_a_jobs_runs_list_reruns_newest_first(office, limit):
         await office.end("work")
     listed, cursor = [], ""
     while cursor is not None:
-        page = await office.services.runs.list(ADMIN, job="work", limit=limit, cursor=cursor)
-        listed, cursor = [*listed, *(it["id"] for it in page["items"])], page["next_cursor"]
+        page = await office.services.runs.list(
+            ADMIN, RunsQuery(job="work", limit=limit, cursor=cursor)
+        )
+        listed, cursor = [*listed, *(it.id for it in page.items)], page.next_cursor
     assert listed == [run.id for run in reversed(office.runs("work"))]
 
 
@@ -528,8 +531,8 @@ async def test_the_user_who_started_a_workflow_cannot_approve_its_step(office):
     (deploy,) = office.runs("deploy")
     assert [it.kind for it in office.notifications("deploy")] == ["approval"]
     with pytest.raises(Forbidden):
-        await office.services.approvals.approve(ADMIN, deploy.id)
-    await office.services.approvals.approve(OPERATOR, deploy.id)
+        await office.services.approvals.approve(ADMIN, RunRef(run=deploy.id))
+    await office.services.approvals.approve(OPERATOR, RunRef(run=deploy.id))
     await office.schedule()
     await office.end("deploy")
     assert (await office.outcome(run))[0] == "succeeded"

@@ -31,8 +31,8 @@ async def end(office, name, state="succeeded", **fields):
 
 async def parts(office, run, caller=VIEWER):
     flow = await office.services.flows.get(caller, run)
-    told = {part["job"]: (part["state"], part["text"]) for part in flow["parts"]}
-    return flow["state"], told
+    told = {part.job: (part.state, part.text) for part in flow.parts}
+    return flow.state, told
 
 
 async def test_each_part_says_how_it_stands_and_what_it_waits_for(office):
@@ -54,11 +54,11 @@ async def test_each_part_says_how_it_stands_and_what_it_waits_for(office):
     assert state == "failed"
     assert told["join"] == ("skipped", "cannot start: left did not succeed")
     whole = await office.services.flows.get(VIEWER, flow)
-    assert whole["flow"] == flow
-    assert [run["messages"]["outputs"] for part in whole["parts"] for run in part["runs"]].count(
+    assert whole.flow == flow
+    assert [run.messages.outputs for part in whole.parts for run in part.runs].count(
         {"rows": "12"}
     ) == 1
-    assert [part["go_on_from"] for part in whole["parts"] if part["go_on_from"]] == [[left]]
+    assert [part.go_on_from for part in whole.parts if part.go_on_from] == [[left]]
 
 
 async def test_it_goes_on_from_the_part_that_failed_also_from_the_ledger_alone(office):
@@ -70,11 +70,11 @@ async def test_it_goes_on_from_the_part_that_failed_also_from_the_ledger_alone(o
         await office.ran("left")
     assert office.replica.state.run(failed) is None
     again = await office.services.reruns.resume(OPERATOR, failed)
-    assert again["flow"] == flow
-    assert (await office.services.reruns.resume(OPERATOR, failed))["id"] == again["id"]
+    assert again.flow == flow
+    assert (await office.services.reruns.resume(OPERATOR, failed)).id == again.id
     assert (await parts(office, flow))[1]["join"] == ("waiting", "waiting for left")
     with pytest.raises(Conflict, match="its state is pending"):
-        await office.services.reruns.resume(OPERATOR, again["id"])
+        await office.services.reruns.resume(OPERATOR, again.id)
     await end(office, "left")
     await end(office, "join")
     state, told = await parts(office, failed)
@@ -96,7 +96,7 @@ async def test_a_limited_caller_sees_their_parts_and_no_id_of_others(office):
     await end(office, "right")
     team = Caller("user:tim", "viewer", "127.0.0.1", grants=(Grant(role="viewer", tags=("seen",)),))
     told = await office.services.flows.get(team, left)
-    assert [part["job"] for part in told["parts"]] == ["left", "right", "join"]
+    assert [part.job for part in told.parts] == ["left", "right", "join"]
     assert flow not in str(told)
     with pytest.raises(NotFound):
         await office.services.flows.get(team, flow)
@@ -108,8 +108,8 @@ async def test_a_run_alone_is_no_flow_worth_a_link_and_usual_times_are_known_fro
     assert not office.services.flows.is_in_workflow(ADMIN, run)
     for count in range(3):
         flow = await office.services.flows.get(VIEWER, run)
-        assert (flow["parts"][0]["usual_ms"] is None) == (count < 2)
-        other = (await office.run("alone"))["id"]
+        assert (flow.parts[0].usual_ms is None) == (count < 2)
+        other = (await office.run("alone")).id
         await office.launch(other)
         await office.finish(other, took=timedelta(seconds=1))
     await office.job("next", after=[{"job": "alone"}])

@@ -34,7 +34,7 @@ async def test_a_stream_begins_with_hello_and_tells_what_happens(door):
     assert (kind, data["id"], data["change"]) == ("job", job["id"], "saved")
     run = await door.office.run()
     kind, data = await next_event(answer)
-    assert (kind, data["id"], data["state"]) == ("run", run["id"], "pending")
+    assert (kind, data["id"], data["state"]) == ("run", run.id, "pending")
     await door.office.services.cluster.drain(ADMIN, NodeRef(name="n2"))
     assert (await next_event(answer))[1]["name"] == "n2"
     answer.close()

@@ -2,6 +2,8 @@
 
 from sample_services import ADMIN
 
+from croncord.operations.runs import RunsQuery
+
 JSON = {"Content-Type": "application/json"}
 JOB = b"""{"name": "build", "script": "true", "retries": {"backoff": 1.50, "delay_seconds": 60},
     "parameters": [{"name": "PYTHON", "kind": "choice", "choices": [3.9, 3.10], "default": 3.10},
@@ -18,8 +20,8 @@ async def test_jobs_runs_and_webhooks_get_numbers_as_typed(door, office):
     for path in ("/api/v1/jobs/build/run", webhook):
         assert (await door.ask("POST", path, data=RUN, headers=JSON)).status == 202
     expected = {"PYTHON": "3.10", "VERSION": "1.10", "RATE": "0.00001", "STEP": "0.00001"}
-    runs = (await office.services.runs.list(ADMIN))["items"]
-    assert [run["environment"] for run in runs] == [expected, expected]
+    runs = (await office.services.runs.list(ADMIN, RunsQuery())).items
+    assert [run.environment for run in runs] == [expected, expected]
 
 
 async def test_a_patch_with_a_retry_count_keeps_the_other_retry_settings(door):

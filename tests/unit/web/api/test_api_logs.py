@@ -18,7 +18,7 @@ async def finished(door, *output, **fields):
 
 async def running(door):
     await door.office.job()
-    run_id = (await door.office.run())["id"]
+    run_id = (await door.office.run()).id
     await door.office.launch(run_id)
     return run_id, f"/api/v1/runs/{run_id}/log"
 
@@ -104,7 +104,7 @@ async def test_a_wrong_part_is_refused_with_its_field(door, query, field):
 
 async def test_a_run_that_never_started_has_an_empty_output(door):
     await door.office.job()
-    run_id = (await door.office.run())["id"]
+    run_id = (await door.office.run()).id
     path = f"/api/v1/runs/{run_id}/log"
     answer = await door.ask("GET", path)
     assert (answer.status, await answer.read()) == (200, b"")
@@ -115,7 +115,7 @@ async def test_a_run_that_never_started_has_an_empty_output(door):
 
 async def test_output_that_nobody_has_any_more_is_not_found(door):
     await door.office.job()
-    run_id = (await door.office.run())["id"]
+    run_id = (await door.office.run()).id
     await door.office.launch(run_id)
     await door.office.write(run_id, b"gone\n")
     await door.office.finish(run_id)
@@ -132,7 +132,7 @@ async def _caller(door, run_id):
 
 async def test_an_earlier_attempt_keeps_its_output(door):
     await door.office.job(retries={"count": 1, "delay_seconds": 0})
-    run_id = (await door.office.run())["id"]
+    run_id = (await door.office.run()).id
     for attempt, state in ((1, "failed"), (2, "succeeded")):
         await door.office.launch(run_id)
         await door.office.write(run_id, b"attempt %d\n" % attempt, attempt=attempt)
@@ -146,7 +146,7 @@ async def test_an_earlier_attempt_keeps_its_output(door):
 
 async def test_a_reader_can_stay_until_the_end(door):
     await door.office.job()
-    run_id = (await door.office.run())["id"]
+    run_id = (await door.office.run()).id
     answer = await door.ask("GET", f"/api/v1/runs/{run_id}/log?follow=true")
     assert answer.headers["Croncord-Log-Complete"] == "false"
     await door.office.launch(run_id)
@@ -170,7 +170,7 @@ async def test_a_follower_of_the_tail_gets_the_last_lines_and_all_that_comes(doo
 
 async def test_following_one_attempt_ends_with_it(door):
     await door.office.job(retries={"count": 1, "delay_seconds": 0})
-    run_id = (await door.office.run())["id"]
+    run_id = (await door.office.run()).id
     await door.office.launch(run_id)
     answer = await door.ask("GET", f"/api/v1/runs/{run_id}/log?follow=true")
     await door.office.write(run_id, b"first\n")

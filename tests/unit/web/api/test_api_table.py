@@ -136,7 +136,7 @@ async def address(door, endpoint):
         )
     if endpoint.path.endswith(("/approve", "/refuse")):
         await services.jobs.patch(ADMIN, "backup", {"approver": "operator"})
-    run = (await door.office.run())["id"]
+    run = (await door.office.run()).id
     if endpoint.path.endswith(("/resolve", "/continue")):
         await door.office.launch(run)
         await door.office.lose(run)

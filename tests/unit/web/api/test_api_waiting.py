@@ -50,7 +50,7 @@ async def test_who_waited_in_vain_is_told_so_and_looks_again(door):
 
 async def test_a_run_that_ended_is_told_at_once(door):
     await door.office.job()
-    run = (await door.office.run())["id"]
+    run = (await door.office.run()).id
     await end(door.office, run)
     async with asyncio.timeout(HANG_SECONDS):
         answer = await door.ask("GET", f"/api/v1/runs/{run}", params=FOREVER)

@@ -84,7 +84,7 @@ async def test_a_retry_survives_its_start_time(door, state, monkeypatch):
     later = state.open_runs[first].nominal_time + timedelta(seconds=1)
     monkeypatch.setattr(door.office.clock, "now", lambda: later)
     again = await door.office.run("deploy", idempotency_key="77-1", **FIRST)
-    assert again["id"] == first
+    assert again.id == first
 
 
 def upload(**files):

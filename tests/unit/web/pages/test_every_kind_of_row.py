@@ -11,6 +11,7 @@ from sample_services import ADMIN
 from croncord.cli.runs.commands import print_runs, summary
 from croncord.domain.runs.lifecycle import OPEN_STATES, Reason, RunState, Trigger
 from croncord.domain.runs.record import Attempt, Kill, LogInfo, Run, run_id
+from croncord.operations.runs import RunsQuery
 
 FINAL = sorted(set(RunState) - OPEN_STATES)
 TRIGGERS = list(Trigger)
@@ -85,7 +86,7 @@ async def test_no_row_breaks_a_page(visitor, state, fill, capsys):
     for path in ("jobs", "jobs/nightly%20backup", "runs", runs[0][1:], "cluster", "nodes"):
         await visitor.text(f"/api/v1/{path}")
     await visitor.text("/metrics")
-    shown = (await office.services.runs.list(ADMIN, job=job["id"]))["items"]
+    shown = (await office.services.runs.list(ADMIN, RunsQuery(job=job["id"]))).items
     print_runs(shown, as_json=False)
     printed = capsys.readouterr().out
     assert all(row.id in printed for row in rows)

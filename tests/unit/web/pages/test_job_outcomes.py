@@ -110,7 +110,7 @@ async def test_a_job_succeeds_when_its_retry_does_whatever_the_ids(door):
         retry = await door.office.services.reruns.resume(ADMIN, failed)
         await finish(door.office, *active(door.office))
         runs = await door.get(f"/api/v1/runs?job={job['name']}")
-        assert [run["id"] for run in runs["items"]] == [retry["id"], failed]
+        assert [run["id"] for run in runs["items"]] == [retry.id, failed]
     assert (await door.get("/api/v1/jobs"))["states"] == {"succeeded": 8}
     assert (await door.get("/api/v1/cluster"))["troubled_jobs"] == []
 
@@ -192,7 +192,7 @@ async def test_a_dropped_request_needs_attention_until_the_job_succeeds(visitor)
     office = visitor.office
     await office.job("deploy")
     run = await office.run("deploy")
-    skip = Conclusion(run_id=run["id"], attempt=1, state=RunState.SKIPPED, reason=Reason.OVERLAP)
+    skip = Conclusion(run_id=run.id, attempt=1, state=RunState.SKIPPED, reason=Reason.OVERLAP)
     term = office.replica.state.term
     await office.do(ConcludeRuns(at=office.clock.now(), term=term, conclusions=(skip,)))
     await visitor.sign_in()

@@ -353,7 +353,7 @@ async def test_the_approval_card_shows_every_value_in_full_and_quoted(visitor):
     values = {"NOTE": f'rent"\nAMOUNT="10{" " * 600}\u202e', "AMOUNT": "99999"}
     run = await visitor.office.run("pay", environment=values)
     await visitor.sign_in("operator")
-    card = (await visitor.text(f"/runs/{run['id']}")).split('id="approval-title"')[1]
+    card = (await visitor.text(f"/runs/{run.id}")).split('id="approval-title"')[1]
     card = html.unescape(card.partition("</section>")[0])
     assert f'>NOTE="rent\\"\\nAMOUNT=\\"10{" " * 600}\\u202e"<' in card
     assert '>AMOUNT="99999"<' in card
@@ -361,7 +361,7 @@ async def test_the_approval_card_shows_every_value_in_full_and_quoted(visitor):
 
 async def test_a_second_person_approves_a_run_on_its_page(visitor):
     await visitor.office.job("load", approver="operator")
-    runs = [(await visitor.office.run("load"))["id"] for _ in range(2)]
+    runs = [(await visitor.office.run("load")).id for _ in range(2)]
     await visitor.sign_in("operator")
     assert (await visitor.text("/")).count("Waiting for your approval") == 2
     page = await visitor.text(f"/runs/{runs[0]}")

@@ -75,7 +75,7 @@ async def next_change(stream):
 @pytest.mark.parametrize("path", ["/", "/jobs", "/runs", "/nodes", "/cluster", "/jobs/backup"])
 async def test_users_with_equal_rights_share_one_rendering(office, sign_in, rendered, path):
     await office.job()
-    await office.launch((await office.run())["id"])
+    await office.launch((await office.run()).id)
     browsers = [await sign_in(f"person-{number}") for number in range(5)]
     pages = await asyncio.gather(*(browser.refresh(path) for browser in browsers * 4))
     assert rendered.total() == 1
@@ -97,7 +97,7 @@ async def test_a_shared_page_has_the_live_regions_of_the_users_own_page(office, 
 async def test_teams_roles_and_preferences_get_their_own_renderings(office, sign_in):
     for team in ("red", "blue"):
         await office.job(f"job-of-{team}", tags=[team])
-        await office.launch((await office.run(f"job-of-{team}"))["id"])
+        await office.launch((await office.run(f"job-of-{team}")).id)
     admin, red = await sign_in("ada", "admin"), await sign_in("bo", team="red")
     blue, viewer = await sign_in("cy", team="blue"), await sign_in("di", "viewer", team="red")
     pages = [await browser.refresh("/runs") for browser in (admin, red, blue, viewer)]
@@ -191,6 +191,6 @@ async def test_many_changes_become_one_batch_and_a_slow_follower_misses_nothing(
 async def test_pages_of_one_job_name_it_for_the_script(office, sign_in):
     job, run = await office.job(), await office.run()
     browser = await sign_in("ada")
-    for path in ("/jobs/backup", f"/runs/{run['id']}", f"/flows/{run['id']}"):
+    for path in ("/jobs/backup", f"/runs/{run.id}", f"/flows/{run.id}"):
         assert f'data-live-jobs="{job["id"]}"' in await browser.text(path)
     assert "data-live-jobs" not in await browser.text("/")

@@ -70,7 +70,7 @@ async def test_an_odd_address_shows_the_end(visitor, query):
 
 
 async def test_a_live_run_shows_its_progress_and_its_stream_goes_on_with_the_next_number(visitor):
-    run = (await visitor.office.run())["id"]
+    run = (await visitor.office.run()).id
     await visitor.office.launch(run)
     await visitor.office.write(run, b"start\n::progress 40\nworking\n")
     page = await visitor.text(f"/runs/{run}")
@@ -87,7 +87,7 @@ async def test_a_live_run_shows_its_progress_and_its_stream_goes_on_with_the_nex
 
 
 async def test_a_part_in_the_middle_is_not_mixed_with_what_comes_live(visitor):
-    run = (await visitor.office.run())["id"]
+    run = (await visitor.office.run()).id
     await visitor.office.launch(run)
     await visitor.office.write(run, b"x\n" * 5000)
     page = await visitor.text(f"/runs/{run}?first=1")

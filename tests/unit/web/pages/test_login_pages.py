@@ -7,6 +7,8 @@ from page_visitor import check_html
 from sample_services import ADMIN, ADMIN_TOKEN, PASSWORD
 from yarl import URL
 
+from croncord.operations.runs import RunsQuery
+
 FRAME_BUTTONS = {
     *("System", "Light", "Dark", "Job", "Local", "UTC", "On", "Off", "Sign out", "Search"),
     *("Find", "Show shortcuts", "Show updated list", "Close"),
@@ -136,15 +138,15 @@ async def test_a_change_without_the_csrf_token_is_refused(visitor):
     answer = await visitor.post("/jobs/backup/run")
     assert answer.status == 403
     check_html(await answer.text())
-    assert (await visitor.office.services.runs.list(ADMIN))["items"] == []
+    assert (await visitor.office.services.runs.list(ADMIN, RunsQuery())).items == []
 
 
 async def test_a_viewer_sees_no_button_that_would_be_refused(visitor):
     await visitor.office.job()
     run = await visitor.office.run()
-    await visitor.office.launch(run["id"])
+    await visitor.office.launch(run.id)
     await visitor.sign_in("viewer")
-    for path in ("/", "/jobs", "/jobs/backup", f"/runs/{run['id']}", "/nodes", "/cluster"):
+    for path in ("/", "/jobs", "/jobs/backup", f"/runs/{run.id}", "/nodes", "/cluster"):
         html = await visitor.text(path)
         buttons = set(re.findall(r"<button[^>]*>(?:<svg.*?</svg>)?([A-Za-z ]+)</button>", html))
         assert buttons <= FRAME_BUTTONS, path

@@ -42,20 +42,20 @@ async def test_what_runs_longer_than_usual_is_marked():
         for _ in range(3):
             await office.ran("etl")
         run = await office.run("etl")
-        await office.launch(run["id"])
+        await office.launch(run.id)
         async with visiting(office) as visitor:
             await visitor.sign_in()
             assert "slow" not in card(await visitor.text("/"), "Running now")
             await office.clock.advance(90)
             words = "went on for over 90 s; 10 of the last 12 took 1 s"
-            found = UnusualRun(run_id=run["id"], text=words)
+            found = UnusualRun(run_id=run.id, text=words)
             at, term = office.clock.now(), office.replica.state.term
             await office.do(RaiseAlarms(at=at, by="node:n1", term=term, unusual=(found,)))
             shown = card(await visitor.text("/"), "Running now")
             assert words in shown
             assert "slow 1 min 30 s" in shown
             assert f"unusual: {words}" in await visitor.text("/runs")
-            assert "typically 0 ms" in await visitor.text(f"/runs/{run['id']}")
+            assert "typically 0 ms" in await visitor.text(f"/runs/{run.id}")
         await office.close()
 
 

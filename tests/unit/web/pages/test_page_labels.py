@@ -63,9 +63,9 @@ async def test_the_run_page_collapses_scheduler_details(visitor):
 async def test_the_summary_of_a_running_run_shows_when_it_started(visitor):
     await visitor.office.job()
     run = await visitor.office.run()
-    await visitor.office.launch(run["id"])
+    await visitor.office.launch(run.id)
     await visitor.sign_in()
-    summary = (await visitor.text(f"/runs/{run['id']}")).partition("Scheduler details")[0]
+    summary = (await visitor.text(f"/runs/{run.id}")).partition("Scheduler details")[0]
     assert re.findall("<b>(.*?)</b>", summary) == ["Scheduled", "Started", "Running"]
 
 
@@ -73,9 +73,9 @@ async def test_a_queued_run_is_cancelled_and_a_running_one_is_killed(visitor):
     await visitor.office.job()
     run = await visitor.office.run()
     await visitor.sign_in()
-    assert "Cancel this run?" in await visitor.text(f"/runs/{run['id']}")
-    await visitor.office.launch(run["id"])
-    assert "Kill this run?" in await visitor.text(f"/runs/{run['id']}")
+    assert "Cancel this run?" in await visitor.text(f"/runs/{run.id}")
+    await visitor.office.launch(run.id)
+    assert "Kill this run?" in await visitor.text(f"/runs/{run.id}")
 
 
 async def test_the_overview_states_the_fault_tolerance_once(visitor):

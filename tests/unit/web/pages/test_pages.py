@@ -19,12 +19,12 @@ async def test_every_page_is_sound_html_without_anything_inline(visitor, path):
 async def test_a_runs_output_is_in_the_page_escaped_and_coloured(visitor):
     await visitor.office.job()
     run = await visitor.office.run()
-    await visitor.office.launch(run["id"])
-    await visitor.office.write(run["id"], b"\x1b[32mok\x1b[0m <script>alert(1)</script>\n")
-    await visitor.office.write(run["id"], b"oh \xff\x00 no\n", stream=STDERR)
-    await visitor.office.finish(run["id"], "failed")
+    await visitor.office.launch(run.id)
+    await visitor.office.write(run.id, b"\x1b[32mok\x1b[0m <script>alert(1)</script>\n")
+    await visitor.office.write(run.id, b"oh \xff\x00 no\n", stream=STDERR)
+    await visitor.office.finish(run.id, "failed")
     await visitor.sign_in()
-    page = await visitor.text(f"/runs/{run['id']}")
+    page = await visitor.text(f"/runs/{run.id}")
     check_html(page)
     assert '<span class="f2">ok</span> &lt;script&gt;alert(1)&lt;/script&gt;' in page
     assert re.search('<span class="e"><a [^>]*>2</a>oh \ufffd\u2400 no\n</span>', page)
@@ -51,22 +51,22 @@ async def test_a_long_output_shows_its_end_and_on_demand_its_beginning(visitor):
 async def test_live_output_comes_as_events_that_can_be_resumed(visitor):
     await visitor.office.job()
     run = await visitor.office.run()
-    await visitor.office.launch(run["id"])
-    await visitor.office.write(run["id"], b"one\ntwo\nthr")
+    await visitor.office.launch(run.id)
+    await visitor.office.write(run.id, b"one\ntwo\nthr")
     await visitor.sign_in()
-    page = await visitor.text(f"/runs/{run['id']}")
+    page = await visitor.text(f"/runs/{run.id}")
     place = re.search(r'data-place="([^"]+)"', page)[1]
     assert re.search(r"1</a>one\n<a [^>]*>2</a>two\n", page)
-    stream = await visitor.get(f"/runs/{run['id']}/output?from={place}")
+    stream = await visitor.get(f"/runs/{run.id}/output?from={place}")
     assert stream.content_type == "text/event-stream"
-    await visitor.office.write(run["id"], b"ee\nfour\n")
-    await visitor.office.finish(run["id"])
+    await visitor.office.write(run.id, b"ee\nfour\n")
+    await visitor.office.finish(run.id)
     text = (await stream.content.read()).decode()
     assert text.count("3</a>three\\n") == 1
     assert "one\\n" not in text
     assert "event: end" in text
     last = re.findall(r"^id: (\S+)$", text, re.MULTILINE)[-1]
-    again = await visitor.get(f"/runs/{run['id']}/output", headers={"Last-Event-ID": last})
+    again = await visitor.get(f"/runs/{run.id}/output", headers={"Last-Event-ID": last})
     assert "event: lines" not in (await again.content.read()).decode()
 
 

@@ -24,7 +24,7 @@ async def test_a_job_is_started_with_other_values(visitor):
     typed = {"environment.REGION": "us", "environment.NOTE": "one\r\ntwo"}
     answer = await visitor.post(form, **typed, node="n1")
     run = (answer.headers["Location"]).removeprefix("/runs/")
-    assert (await visitor.office.services.runs.get(ADMIN, run))["environment"] == {"REGION": "us"}
+    assert (await visitor.office.services.runs.get(ADMIN, run)).environment == {"REGION": "us"}
     again = f"{form}?run={run}"
     assert again in await visitor.text(f"/runs/{run}")
     assert "us</textarea>" in await visitor.text(again)
@@ -124,7 +124,7 @@ async def test_running_again_with_other_values_reuses_secrets_of_the_same_job_on
     office = visitor.office
     for name in ("restore", "other"):
         await office.job(name, parameters=[{"name": "KEY", "kind": "secret", "required": True}])
-    first = (await office.run("restore", parameters={"KEY": "hush-hush"}))["id"]
+    first = (await office.run("restore", parameters={"KEY": "hush-hush"})).id
     hint = "Leave empty to reuse the previous value."
     assert hint in await visitor.text(f"/jobs/restore/run?run={first}")
     answer = await visitor.post("/jobs/restore/run", {"run": first, "secret.KEY": ""})

@@ -12,6 +12,7 @@ from sample_services import ADMIN
 from croncord.cli.runs.commands import find_runs, print_runs
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run, run_id
+from croncord.operations.runs import RunKill, RunsQuery
 
 
 @pytest.fixture
@@ -84,9 +85,9 @@ async def test_ticks_of_paused_jobs_are_listed_to_who_asks_for_them(visitor):
 )
 async def test_the_api_lists_them_as_it_is_asked_to(office, how, items, series):
     await history(office, "rsssssssr")
-    answer = await office.services.runs.list(ADMIN, skipped=how)
-    assert len(answer["items"]) == items
-    assert [each["count"] for each in answer["skipped"]] == series
+    answer = await office.services.runs.list(ADMIN, RunsQuery(skipped=how))
+    assert len(answer.items) == items
+    assert [each.count for each in answer.skipped] == series
 
 
 class Node:
@@ -96,7 +97,9 @@ class Node:
         self._office = office
 
     async def pages(self, _path, query, *, at_most):
-        yield await self._office.services.runs.list(ADMIN, skipped=query["skipped"], limit=at_most)
+        yield await self._office.services.runs.list(
+            ADMIN, RunsQuery(skipped=query["skipped"], limit=at_most)
+        )
 
 
 async def test_the_command_line_prints_a_series_as_a_line(office, capsys):
@@ -117,17 +120,15 @@ async def test_what_runs_can_be_killed_wherever_it_is_shown(visitor, path):
     office = visitor.office
     await office.job("long", schedule="@manual")
     run = await office.run("long")
-    await office.launch(run["id"])
-    path = path.format(at=run["nominal_time"], run=run["id"])
+    await office.launch(run.id)
+    path = path.format(at=run.nominal_time, run=run.id)
     html = await visitor.text(path)
     check_html(html)
-    assert (
-        f'popovertarget="kill-{run["id"]}" aria-haspopup="dialog" aria-label="Kill: long"' in html
-    )
-    assert f'action="/runs/{run["id"]}/kill"' in html.partition(f'id="kill-{run["id"]}"')[2]
+    assert f'popovertarget="kill-{run.id}" aria-haspopup="dialog" aria-label="Kill: long"' in html
+    assert f'action="/runs/{run.id}/kill"' in html.partition(f'id="kill-{run.id}"')[2]
     made = await office.services.people.create_token(ADMIN, {"name": "t", "role": "viewer"})
     looking = {"Authorization": f"Bearer {made['token']}"}
     assert "kill-" not in await (await visitor.get(path, headers=looking)).text()
     if path != "/jobs":  # its short rows do not say whether somebody asked
-        await office.services.runs.kill(ADMIN, run["id"])
+        await office.services.runs.kill(ADMIN, RunKill(run=run.id))
         assert "kill-" not in await visitor.text(path)

@@ -1,0 +1,70 @@
+"""The API operation for log search."""
+
+from datetime import datetime
+from typing import Annotated, Final, Literal
+
+import msgspec
+
+from croncord.operations import Operation, ReadInput, View
+
+NDJSON: Final = "application/x-ndjson"
+
+
+class SearchQuery(ReadInput, frozen=True, kw_only=True):
+    q: str = ""
+    """Text to find, or a regular expression if `regex` is set."""
+    regex: bool = False
+    job: str = ""
+    """Name or ID."""
+    run: str = ""
+    node: str = ""
+    """The node that executed the run."""
+    stream: Literal["", "stdout", "stderr"] = ""
+    since: datetime | None = None
+    """Scheduled time, inclusive."""
+    until: datetime | None = None
+    """Scheduled time, exclusive."""
+    limit: int = 100
+    cursor: str = ""
+
+
+class Hit(View, frozen=True, kw_only=True):
+    """A log line that matches a search, with up to two lines of context before and after it."""
+
+    run: str
+    job: str
+    attempt: int
+    node: str | None
+    nominal_time: Annotated[datetime, msgspec.Meta(tz=True)]
+    offset: int
+    """Byte offset of the line, as used by `GET …/log?offset=`."""
+    line: int
+    text: str
+    """The first 500 bytes of the line."""
+    before: list[str]
+    """Up to two preceding lines, oldest first, each truncated to 160 bytes."""
+    after: list[str]
+    """Up to two following lines, truncated in the same way."""
+
+
+class Found(View, frozen=True, kw_only=True):
+    """Log search results, newest run first.
+
+    `runs_not_searched` counts the logs that were skipped because all copies are unreachable or
+    damaged.
+    """
+
+    items: list[Hit]
+    next_cursor: str | None
+    runs_searched: int
+    runs_not_searched: int
+    nodes_not_answering: list[str]
+
+
+SEARCH_LOGS = Operation(
+    "GET /api/v1/logs/search",
+    SearchQuery,
+    Found,
+    "Search the logs of many runs, newest run first",
+    media=(NDJSON,),
+)

@@ -1,0 +1,87 @@
+"""Conversion of run records to their API views."""
+
+from collections.abc import Mapping, Sequence
+from types import MappingProxyType
+
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.runs.outcome import GroupOutcome
+from croncord.domain.runs.record import LogInfo, Run
+from croncord.domain.runs.summary import ms_between
+from croncord.operations.runs import (
+    ApprovalView,
+    AttemptView,
+    FilesView,
+    KillView,
+    LogView,
+    Messages,
+    NodeRun,
+    OutcomeView,
+    RunView,
+    RunWithOutcome,
+)
+
+
+def run_view(
+    run: Run,
+    *,
+    copies: list[str] | None = None,
+    earlier_copies: Sequence[list[str] | None] | None = None,
+    absences: Mapping[int, str] = MappingProxyType({}),
+    log: LogInfo | None = None,
+    confirmed_bytes: int | None = None,
+    waits_for: str = "",
+) -> RunView:
+    """Return the view of a run.
+
+    `log` overrides the run record's log metadata while the log is still growing. `copies` lists the
+    nodes with the last attempt's log, and `earlier_copies` does so for each earlier attempt.
+    `absences` maps attempt numbers to the reason why a log is unavailable.
+    """
+    wheres = earlier_copies or [None] * len(run.attempts)
+    return RunView.of(
+        run,
+        secrets=[secret.name for secret in run.secrets],
+        given=run.given.names if run.given else {},
+        approval=ApprovalView.of(run.approval) if run.approval else None,
+        attempts=[
+            AttemptView.of(
+                attempt,
+                duration_ms=ms_between(attempt.started_at, attempt.finished_at),
+                log=LogView.of(
+                    attempt.log,
+                    copies=where,
+                    unavailable=absences.get(attempt.number),
+                    confirmed_bytes=None,
+                ),
+                files=FilesView.of(attempt.files),
+            )
+            for attempt, where in zip(run.attempts, wheres, strict=True)
+        ],
+        lost_at=iso_utc(run.reconnected.lost_at) if run.reconnected else None,
+        reconnected_at=iso_utc(run.reconnected.at) if run.reconnected else None,
+        flow=run.flow_id,
+        is_later=run.is_later and run.is_open,
+        lateness_ms=ms_between(run.due_at, run.started_at),
+        duration_ms=ms_between(run.started_at, run.finished_at),
+        log=LogView.of(
+            log or run.log,
+            copies=copies,
+            unavailable=absences.get(run.attempt),
+            confirmed_bytes=confirmed_bytes,
+        ),
+        files=FilesView.of(run.files),
+        messages=Messages.of(run.messages),
+        kill=KillView.of(run.kill) if run.kill else None,
+        waits_for=waits_for,
+    )
+
+
+def with_outcome(run: RunView, group: GroupOutcome) -> RunWithOutcome:
+    runs = sorted(group.runs, key=lambda it: it.shard_index)
+    view = OutcomeView(
+        state=group.status,
+        summary=group.text,
+        run=group.run.id,
+        runs=[NodeRun.of(it, node=it.node or it.target or None) for it in runs],
+    )
+    return RunWithOutcome.of(run, outcome=view)
