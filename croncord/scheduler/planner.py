@@ -55,7 +55,7 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
         return Plan(commands=(command,), wake_at=facts.now)
     silent = _silent(state, facts, limits)
     commands: list[Command] = list(_mark_nodes(state, facts, silent))
-    placer = _placer(state, facts, silent)
+    placer = Placer(state, facts, silent)
     locks = LockQueue(state)
     deferrals = Deferrals(state, facts, placer)
     commands += deferrals.commands()  # first: an assignment of a run that it skips has no effect
@@ -120,7 +120,7 @@ def assign_along(
     is_for_each_node = spec.target.every_node and not request.node
     if may_overlap or is_for_each_node or spec.locks or spec.approver != "none":
         return ()
-    placer = _placer(state, facts, _silent(state, facts, limits))
+    placer = Placer(state, facts, _silent(state, facts, limits))
     placed = placer.place(job, request.run_id, target=request.node)
     if not isinstance(placed, Placed):
         return ()
@@ -143,19 +143,6 @@ def _silent(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -
         name
         for name, seconds in facts.silent_seconds.items()
         if seconds > limits.node_timeout_seconds and name != facts.leader
-    )
-
-
-def _placer(state: ClusterState, facts: PlannerInput, silent: frozenset[str]) -> Placer:
-    return Placer(
-        state,
-        leader=facts.leader,
-        silent=silent,
-        offsets_ms=facts.offsets_ms,
-        pressed=frozenset(facts.pressed),
-        quiet=facts.quiet,
-        holding_cpu=facts.holding_cpu,
-        members_of_workers=facts.members_of_workers,
     )
 
 

@@ -207,24 +207,24 @@ class _Ticking:
 
     def _decide_every_node(self, tick: datetime) -> Iterator[Decision]:
         placer = self._placer
-        present = [it for it in placer.matching(self._job).values() if not placer.is_leaving(it)]
-        nodes = [it.name for it in [it for it in present if not self._has_stalled(it)] or present]
+        present = [it for it in placer.matching(self._job) if not placer.is_leaving(it)]
+        nodes = [it for it in present if not self._has_stalled(it)] or present
         if not nodes:
             detail = placer.exclusions(self._job)
             yield self._final(
                 tick, RunState.MISSED, Reason.NO_TARGET, Trigger.EVERY_NODE, detail=detail
             )
-        for index, name in enumerate(nodes):
+        for index, node in enumerate(nodes):
             shard = (index, len(nodes))
-            if self._placer.is_up(name):
-                yield self._launch(tick, Trigger.EVERY_NODE, target=name, shard=shard)
+            if placer.is_up(node, self._job):
+                yield self._launch(tick, Trigger.EVERY_NODE, target=node.name, shard=shard)
             else:
                 yield self._final(
                     tick,
                     RunState.MISSED,
                     Reason.NODE_DOWN,
                     Trigger.EVERY_NODE,
-                    target=name,
+                    target=node.name,
                     shard=shard,
                 )
 

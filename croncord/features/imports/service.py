@@ -46,7 +46,7 @@ from croncord.service.concurrency_limit import Slots
 from croncord.service.idempotency import handling_repetition
 from croncord.service.implements import implements
 from croncord.service.jobs.check import JobChanges
-from croncord.service.jobs.matching_nodes import eligible_nodes, placement
+from croncord.service.jobs.matching_nodes import placement
 from croncord.text.files import normalize_newlines
 
 JOBS_MAX: Final = 500
@@ -136,7 +136,7 @@ class ImportService:
 
     def _note_unmatched(self, item: _Item) -> None:
         state = self._state_client.state
-        if item.spec and not eligible_nodes(state, item.spec, None):
+        if item.spec and not placement(state, item.spec).matching:
             item.notes = [*item.notes, unmatched_warning(item.spec.target)]
 
     def _complete(self, item: _Item, request: ImportWish) -> None:

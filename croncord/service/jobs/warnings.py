@@ -15,11 +15,11 @@ from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.explanation import span
 from croncord.domain.runs.lifecycle import RunState
 from croncord.protocol.vitals import NodeReport
+from croncord.scheduler.admission import Admission, check_availability, check_limits
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees
-from croncord.service.jobs.matching_nodes import eligible_nodes, excluded_nodes
+from croncord.service.jobs.matching_nodes import eligible_nodes, requirements
 from croncord.service.lookup import may_use_secret
-from croncord.service.runs.pending_reason import without_cpu_limits
 from croncord.state.jobs import TIMING_FIELDS, timing
 from croncord.state.state import ClusterState
 
@@ -108,16 +108,16 @@ class JobWarnings:
             )
 
     def _nodes(self, spec: JobSpec, old: Job | None) -> Iterator[str]:
-        nodes = eligible_nodes(self._state, spec, old)
-        if not nodes and (excluded := excluded_nodes(self._state, spec, old)):
+        admission = Admission.from_reports(self._state, self._node_reports)
+        needs = requirements(spec, old)
+        nodes = eligible_nodes(admission, needs)
+        if not nodes and (excluded := admission.exclusions(needs)):
             yield f"No node currently accepts this job, so its runs would be missed: {excluded}."
         elif not nodes:
             yield "No node currently matches the job's target, so its runs would be missed."
-        elif not any(node.up and not node.draining for node in nodes):
+        elif all(check_availability(node, needs, admission) for node in nodes):
             yield "All matching nodes are currently down or draining."
-        elif spec.limits.cpu_percent is not None and without_cpu_limits(
-            self._node_reports
-        ).issuperset(node.name for node in nodes):
+        elif all(check_limits(node, needs, admission) for node in nodes):
             yield (
                 "No matching node can currently enforce limits.cpu_percent, so runs would "
                 "not start. Run `croncord node show` to see what a node is missing."

@@ -5,8 +5,6 @@ from datetime import datetime, timedelta
 from itertools import islice
 from typing import Final
 
-import msgspec
-
 from croncord.domain.jobs.eligibility import is_leaving
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Job
@@ -15,11 +13,11 @@ from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run
 from croncord.operations.cluster import StrandedRun
 from croncord.protocol.vitals import NodeReport
+from croncord.scheduler.admission import Admission, Blocked, Requirements
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_job_id
-from croncord.service.runs.pending_reason import drained_nodes, held_up, no_node, refusing_nodes
+from croncord.service.runs.pending_reason import held_up, node_details
 from croncord.service.state_client import StateClient
-from croncord.state.cluster.reservations import tags_of
 from croncord.state.state import ClusterState
 
 AFTER: Final = timedelta(seconds=60)
@@ -45,6 +43,8 @@ def _stranded(
         return
     since = state_client.now() - AFTER
     late = [run for run in state.open_runs.values() if _is_late(run, since)]
+    if not late:
+        return
     reasons = _Reasons(state, leader, node_reports)
     for run in sorted(late, key=lambda run: run.due_at):
         is_visible = caller is None or sees_job_id(state, caller, run.job_id)
@@ -78,10 +78,8 @@ class _Reasons:
         self, state: ClusterState, leader: str, node_reports: Sequence[NodeReport]
     ) -> None:
         self._state = state
-        self._leader = leader
-        self._node_reports = node_reports
+        self._admission = Admission.from_reports(state, node_reports, leader)
         self._by_version: dict[tuple[str, int, str], str] = {}
-        self._by_needs: dict[bytes, Reason | None] = {}
 
     def of(self, run: Run) -> str:
         """Return why a late run does not start; empty if it only waits for other runs to end."""
@@ -99,15 +97,8 @@ class _Reasons:
         return self._by_version[key]
 
     def _without_node(self, run: Run, job: Job) -> str:
-        state, spec = self._state, job.spec
-        needs = msgspec.msgpack.encode(
-            (run.target, spec.target, tags_of(state, job), spec.limits.cpu_percent)
-        )
-        if needs not in self._by_needs:
-            self._by_needs[needs] = no_node(state, run, job, self._leader, self._node_reports)
-        reason = self._by_needs[needs]
-        if reason is Reason.NODE_DOWN and (drained := drained_nodes(state, run, job)):
-            return drained
-        if reason is Reason.NO_TARGET and (refusing := refusing_nodes(state, run, job)):
-            return refusing
-        return "" if reason is None or reason is Reason.NO_CAPACITY else REASONS[reason](spec)
+        needs = Requirements.of(self._state, job, run.target)
+        found = self._admission.candidates(needs)
+        if not isinstance(found, Blocked) or found.reason is Reason.NO_CAPACITY:
+            return ""
+        return node_details(self._admission, needs, found.reason) or REASONS[found.reason](job.spec)

@@ -4,23 +4,16 @@ from collections.abc import Sequence
 from datetime import datetime
 
 from croncord.domain.calendars import closed_by
-from croncord.domain.jobs.eligibility import accepts, exclusions
-from croncord.domain.model import Job, Node, join_names
+from croncord.domain.model import Job, join_names
 from croncord.domain.runs.explanation import REASONS, RULES, Step, approver, when
 from croncord.domain.runs.gates import pause_when_due
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.outcome import event_order
-from croncord.domain.runs.placement import matches
 from croncord.domain.runs.record import Run
 from croncord.protocol.vitals import NodeReport
-from croncord.state.cluster.reservations import tags_of
+from croncord.scheduler.admission import Admission, Blocked, Requirements
 from croncord.state.runs.concurrency import active_in_backfill, overlapping_active_runs
 from croncord.state.state import ClusterState
-
-
-def without_cpu_limits(node_reports: Sequence[NodeReport]) -> frozenset[str]:
-    """Return the nodes that report that they cannot enforce `limits.cpu_percent`."""
-    return frozenset(each.vitals.name for each in node_reports if not each.vitals.holds_cpu)
 
 
 def waits_for(
@@ -96,78 +89,39 @@ def _turn(state: ClusterState, run: Run, job: Job) -> Step | None:
     return _step(run, text, rule=f"overlap {job.spec.overlap}")
 
 
-def no_node(
-    state: ClusterState, run: Run, job: Job, leader: str, node_reports: Sequence[NodeReport]
-) -> Reason | None:
-    """Return why there is no node for a run now; None when there is one."""
-    members = _eligible(state, run, job)
-    if not members:
-        return Reason.NO_TARGET
-    if job.spec.limits.cpu_percent is not None:
-        without_cpu = without_cpu_limits(node_reports)
-        members = [node for node in members if node.name not in without_cpu]
-        if not members:
-            return Reason.LIMIT_UNSUPPORTED
-    up = [node for node in members if node.up and not node.draining]
-    if not up:
-        return Reason.NODE_DOWN
-    pressed = _pressed(node_reports)
-    up = [node for node in up if node.name not in pressed]
-    preferred = [node for node in up if node.name != leader] or up  # the leader is the last resort
-    return (
-        None if any(state.has_room(node.name, run.id) for node in preferred) else Reason.NO_CAPACITY
-    )
-
-
-def _candidates(state: ClusterState, run: Run) -> list[Node]:
-    if run.target:
-        return [node] if (node := state.nodes.get(run.target)) else []
-    return list(state.nodes.values())
-
-
-def _eligible(state: ClusterState, run: Run, job: Job) -> list[Node]:
-    target, tags = job.spec.target, tags_of(state, job)
-    return [it for it in _candidates(state, run) if matches(target, it) and accepts(it, tags)]
-
-
-def refusing_nodes(state: ClusterState, run: Run, job: Job) -> str:
-    """Name the matching nodes that do not accept a run without an eligible node; empty for none."""
-    return exclusions(job.spec.target, tags_of(state, job), _candidates(state, run))
-
-
-def _pressed(node_reports: Sequence[NodeReport]) -> dict[str, str]:
-    """Return the nodes under resource pressure, which take no new runs, and the cause."""
-    return {each.vitals.name: each.vitals.pressure for each in node_reports if each.vitals.pressure}
-
-
 def _node(
     state: ClusterState, run: Run, leader: str, node_reports: Sequence[NodeReport]
 ) -> Step | None:
     job = state.job_version(run.job_id, run.job_version)
-    if job is None or (reason := no_node(state, run, job, leader, node_reports)) is None:
+    if job is None:
         return None
-    if reason is Reason.NO_TARGET and (refusing := refusing_nodes(state, run, job)):
-        return _step(run, f"is waiting for a node that accepts the job: {refusing}", rule="target")
-    eligible = {node.name for node in _eligible(state, run, job)}
-    pressed = {name: short for name, short in _pressed(node_reports).items() if name in eligible}
-    if reason is Reason.NO_CAPACITY and pressed:
-        shortages = ", ".join(f"{name} is {short}" for name, short in sorted(pressed.items()))
-        return _step(run, f"is waiting for a node with free resources: {shortages}")
-    if reason is Reason.NODE_DOWN and (drained := drained_nodes(state, run, job)):
-        return _step(run, f"is waiting: {drained}", rule="drain")
-    return _step(run, f"is waiting: {REASONS[reason](job.spec)}", rule=RULES.get(reason))
+    admission = Admission.from_reports(state, node_reports, leader)
+    needs = Requirements.of(state, job, run.target)
+    if not isinstance(blocked := admission.admit(needs), Blocked):
+        return None
+    reason = blocked.reason
+    details = node_details(admission, needs, reason)
+    if not details:
+        return _step(run, f"is waiting: {REASONS[reason](job.spec)}", rule=RULES.get(reason))
+    if reason is Reason.NO_TARGET:
+        return _step(run, f"is waiting for a node that accepts the job: {details}", rule="target")
+    if reason is Reason.NODE_DOWN:
+        return _step(run, f"is waiting: {details}", rule="drain")
+    return _step(run, f"is waiting for a node with free resources: {details}")
 
 
-def drained_nodes(state: ClusterState, run: Run, job: Job) -> str:
-    """Name the drained nodes on which a run without an available node could start; empty for none."""
-    names = [node.name for node in _eligible(state, run, job) if node.draining]
-    if not names:
-        return ""
-    verb = "is" if len(names) == 1 else "are"
-    return (
-        f"{join_names(names)} {verb} drained (see `croncord node undrain`), and no other matching "
-        "node is available"
-    )
+def node_details(admission: Admission, needs: Requirements, reason: Reason) -> str:
+    """Name the nodes that reject a run for this reason; empty if there is only the reason."""
+    if reason is Reason.NO_TARGET:
+        return admission.exclusions(needs)
+    details = admission.details(needs, reason)
+    if reason is Reason.NODE_DOWN and details:
+        verb = "is" if len(details) == 1 else "are"
+        return (
+            f"{join_names(details)} {verb} drained (see `croncord node undrain`), and no other "
+            "matching node is available"
+        )
+    return ", ".join(f"{name} is {cause}" for name, cause in details.items())
 
 
 def _step(run: Run, text: str, *, node: str | None = None, rule: str | None = None) -> Step:

@@ -1,0 +1,214 @@
+"""Admission rules: whether a node can take a run. Pure.
+
+The planner acts on these rules. `croncord why`, the health check and the job pages print them.
+"""
+
+from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
+from typing import Final, Self
+
+import msgspec
+
+from croncord.domain.jobs.eligibility import accepts, exclusions
+from croncord.domain.model import Job, JobSpec, Node
+from croncord.domain.runs.lifecycle import Reason
+from croncord.domain.runs.placement import matches
+from croncord.protocol.vitals import NodeReport
+from croncord.state.cluster.reservations import tags_of
+from croncord.state.state import ClusterState
+
+
+class Blocked(msgspec.Struct, frozen=True):
+    """A rule's refusal. `details` completes the sentence "The node is ..."."""
+
+    reason: Reason
+    details: str = ""
+
+
+class Requirements(msgspec.Struct, frozen=True):
+    """What a run requires of a node."""
+
+    spec: JobSpec
+    tags: Collection[str]
+    """The tags that open reserved nodes to the job."""
+    node: str = ""
+    """The only node that may take the run; empty for any."""
+
+    @classmethod
+    def of(cls, state: ClusterState, job: Job, node: str = "") -> Self:
+        return cls(job.spec, tags_of(state, job), node)
+
+
+class Conditions(msgspec.Struct, frozen=True, kw_only=True):
+    """What the caller knows about the nodes, by name. The leader knows more than other members."""
+
+    down: Container[str]
+    without_cpu_limits: Container[str]
+    pressure: Mapping[str, str]
+    """The nodes under resource pressure, and the cause."""
+    leader: str = ""
+    quiet: Container[str] = frozenset()
+    """The nodes that may be down."""
+
+
+_NO_TARGET: Final = Blocked(Reason.NO_TARGET)
+_NO_CAPACITY: Final = Blocked(Reason.NO_CAPACITY)
+
+
+def check_target(node: Node, needs: Requirements, _nodes: "Admission") -> Blocked | None:
+    return None if matches(needs.spec.target, node) and accepts(node, needs.tags) else _NO_TARGET
+
+
+def check_limits(node: Node, needs: Requirements, nodes: "Admission") -> Blocked | None:
+    if needs.spec.limits.cpu_percent is not None and node.name in nodes.known.without_cpu_limits:
+        return Blocked(Reason.LIMIT_UNSUPPORTED)
+    return None
+
+
+def check_availability(node: Node, _needs: Requirements, nodes: "Admission") -> Blocked | None:
+    if node.draining:
+        return Blocked(Reason.NODE_DOWN, "drained")
+    return Blocked(Reason.NODE_DOWN) if node.name in nodes.known.down else None
+
+
+def check_pressure(node: Node, _needs: Requirements, nodes: "Admission") -> Blocked | None:
+    cause = nodes.known.pressure.get(node.name)
+    return None if cause is None else Blocked(Reason.NO_CAPACITY, cause)
+
+
+def check_capacity(node: Node, _needs: Requirements, nodes: "Admission") -> Blocked | None:
+    """Apply `max_runs` and the label limits. `ClusterState.has_room` checks again on commit."""
+    if node.max_runs and nodes.loads[node.name] >= node.max_runs:
+        return _NO_CAPACITY
+    slots = nodes.label_slots
+    if slots and any(slots.get(label, 1) <= 0 for label in _labels(node)):
+        return _NO_CAPACITY
+    return None
+
+
+Rule = Callable[[Node, Requirements, "Admission"], Blocked | None]
+
+RULES: Final[Sequence[Rule]] = (
+    check_target,
+    check_limits,
+    check_availability,
+    check_pressure,
+    check_capacity,
+)
+"""A run's reason for waiting is that of the rule that rejects its last candidate.
+
+Only the last rule may depend on the load. The results of the others are cached by `Admission._key`.
+"""
+
+
+class Admission:
+    """Applies the rules to one state, counting the runs that the caller assigns meanwhile."""
+
+    def __init__(self, state: ClusterState, known: Conditions) -> None:
+        self.known = known
+        self.reserved_tags = frozenset(
+            tag for node in state.nodes.values() for tag in node.only_for
+        )
+        self.loads = dict.fromkeys(state.nodes, 0)
+        self.label_slots = dict(state.label_limits.items())
+        """How many more runs each label with a concurrency limit allows."""
+        self._state = state
+        self._eligible: dict[tuple[object, ...], list[Node]] = {}
+        self._candidates: dict[tuple[object, ...], list[Node] | Blocked] = {}
+        for node in filter(None, map(state.nodes.get, state.nodes_with_runs())):
+            self.add_load(node, state.load_of(node.name))
+
+    @classmethod
+    def from_reports(
+        cls, state: ClusterState, reports: Sequence[NodeReport] = (), leader: str = ""
+    ) -> Self:
+        """Use what any member knows. A node without a report passes the rules that need one."""
+        vitals = [report.vitals for report in reports]
+        known = Conditions(
+            down={node.name for node in state.nodes.values() if not node.up},
+            without_cpu_limits={it.name for it in vitals if not it.holds_cpu},
+            pressure={it.name: it.pressure for it in vitals if it.pressure},
+            leader=leader,
+        )
+        return cls(state, known)
+
+    def add_load(self, node: Node, runs: int = 1) -> None:
+        self.loads[node.name] += runs
+        for label in _labels(node) if self.label_slots else ():
+            if label in self.label_slots:
+                self.label_slots[label] -= runs
+
+    def eligible(self, needs: Requirements) -> list[Node]:
+        """Return the nodes that pass the first rule, up or not, in name order."""
+        key = self._key(needs)
+        if key not in self._eligible:
+            found = (it for it in self._nodes(needs) if not check_target(it, needs, self))
+            self._eligible[key] = sorted(found, key=lambda node: node.name)
+        return self._eligible[key]
+
+    def admit(self, needs: Requirements, avoid: str = "") -> list[Node] | Blocked:
+        """Return the nodes that can take the run now, in name order."""
+        found = self.candidates(needs, avoid)
+        return found if isinstance(found, Blocked) else self._filter(found, needs, RULES[-1:])
+
+    def candidates(self, needs: Requirements, avoid: str = "") -> list[Node] | Blocked:
+        """Return the nodes on which the run waits for capacity.
+
+        Quiet nodes, the leader and `avoid` are candidates only if there is no other.
+        """
+        if needs.node:
+            return self._filter(self._nodes(needs), needs, RULES[:-1])
+        key = (avoid, *self._key(needs))
+        if key not in self._candidates:
+            found = self._filter(self.eligible(needs), needs, RULES[1:-1])
+            self._candidates[key] = (
+                found if isinstance(found, Blocked) else self._preferred(found, avoid)
+            )
+        return self._candidates[key]
+
+    def refusals(self, node: Node, needs: Requirements) -> list[Blocked]:
+        """Return the result of every rule that rejects the node."""
+        return [blocked for rule in RULES if (blocked := rule(node, needs, self))]
+
+    def details(self, needs: Requirements, reason: Reason) -> dict[str, str]:
+        """Return, by name, the details of the eligible nodes that are rejected for this reason."""
+        return {
+            node.name: blocked.details
+            for node in self.eligible(needs)
+            for blocked in self.refusals(node, needs)
+            if blocked.reason is reason and blocked.details
+        }
+
+    def exclusions(self, needs: Requirements) -> str:
+        """Name the nodes that match the target but do not accept the job; empty if none do."""
+        return exclusions(needs.spec.target, needs.tags, self._nodes(needs))
+
+    def _nodes(self, needs: Requirements) -> list[Node]:
+        if needs.node:
+            return [node] if (node := self._state.nodes.get(needs.node)) else []
+        return list(self._state.nodes.values())
+
+    def _key(self, needs: Requirements) -> tuple[object, ...]:
+        """Return all that the rules read of the requirements."""
+        target, has_cpu_limit = needs.spec.target, needs.spec.limits.cpu_percent is not None
+        tags = self.reserved_tags.intersection(needs.tags)
+        return needs.node, has_cpu_limit, tags, target.nodes, *target.labels.items()
+
+    def _filter(
+        self, nodes: list[Node], needs: Requirements, rules: Iterable[Rule]
+    ) -> list[Node] | Blocked:
+        blocked: Blocked | None = None
+        for rule in rules:
+            nodes = [node for node in nodes if not (blocked := rule(node, needs, self))]
+            if not nodes:
+                return Blocked(blocked.reason) if blocked else _NO_TARGET
+        return nodes
+
+    def _preferred(self, nodes: list[Node], avoid: str) -> list[Node]:
+        leader, quiet = self.known.leader, self.known.quiet
+        nodes = [it for it in nodes if it.name == leader or it.name not in quiet] or nodes
+        nodes = [it for it in nodes if it.name != leader] or nodes
+        return [it for it in nodes if it.name != avoid] or nodes
+
+
+def _labels(node: Node) -> list[str]:
+    return [f"{key}={value}" for key, value in node.labels.items()]
