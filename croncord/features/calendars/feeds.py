@@ -20,10 +20,11 @@ from croncord.net.addresses import is_secure_url
 from croncord.net.http_client import CallError, call, read_body, redacted_url, url_error
 from croncord.service import Services
 from croncord.state.calendars import READ_AGAIN, RecordCalendar
+from croncord.state.leader_task import LeaderTask
+from croncord.state.port import ReplicaStatus
 
 log = logging.getLogger(__name__)
 
-LOOK_SECONDS: Final = 10.0
 ANSWER_SECONDS: Final = 20.0
 _ERROR_PAGE: Final = re.compile(
     r"/(error(fe)?|log[io]n|sign-?in|authorize)(\.\w+)?(/|$)", re.IGNORECASE
@@ -31,10 +32,14 @@ _ERROR_PAGE: Final = re.compile(
 """Matches the paths of error and sign-in pages, such as Outlook's /owa/auth/errorfe.aspx."""
 
 
-class CalendarFeeds:
+class CalendarFeeds(LeaderTask):
     """Fetches and refreshes calendar feeds."""
 
+    interval_seconds = 10.0
+    needs_quorum = True
+
     def __init__(self, services: Services) -> None:
+        super().__init__(services.replica, services.clock)
         self._state_client = services.state_client
         self._by = f"node:{services.name}"
         self._vault = services.vault
@@ -62,24 +67,11 @@ class CalendarFeeds:
             next_at=now + READ_AGAIN,
         )
 
-    async def run(self) -> None:
-        """Refresh the due feeds while this node is the leader, until cancelled."""
-        while True:
-            try:
-                await self._refresh_due()
-            except CronCordError as error:
-                # No quorum, or the calendar has changed. The next check finds what is still due.
-                log.warning(
-                    "could not save a refreshed calendar: %s", error, extra={"action": "calendar"}
-                )
-            await self._state_client.clock.sleep(LOOK_SECONDS)
+    def log_failure(self, error: CronCordError) -> None:
+        log.warning("could not save a refreshed calendar: %s", error, extra={"action": "calendar"})
 
-    async def _refresh_due(self) -> None:
-        replica = self._state_client.replica
-        status = replica.status()
-        if status.role != "leader" or not status.has_quorum:
-            return
-        for calendar in [*replica.state.calendars.values()]:
+    async def step(self, status: ReplicaStatus) -> None:
+        for calendar in [*self._replica.state.calendars.values()]:
             if calendar.source is not None and _is_due(calendar.source, self._state_client.now()):
                 await self._refresh(calendar, calendar.source, status.term)
 

@@ -7,37 +7,36 @@ import logging
 from collections.abc import Awaitable, Callable
 
 from croncord.clock import Clock
+from croncord.errors import CronCordError
 from croncord.features.notifications.channels.webhook import DeliveryError
-from croncord.state.port import Replica
+from croncord.state.leader_task import LeaderTask
+from croncord.state.port import Replica, ReplicaStatus
 from croncord.state.state import ClusterState
 
 log = logging.getLogger(__name__)
 
-LOOK_SECONDS = 1.0
 
-
-class Heartbeat:
-    """Runs on every node, but sends heartbeats only on the leader."""
+class Heartbeat(LeaderTask):
+    interval_seconds = 1.0
+    needs_quorum = True
 
     def __init__(
         self, *, replica: Replica, clock: Clock, beat: Callable[[ClusterState], Awaitable[None]]
     ) -> None:
-        self._replica = replica
-        self._clock = clock
+        super().__init__(replica, clock)
         self._beat = beat
         self._next_at = 0.0
         self._last_error = ""
 
-    async def run(self) -> None:
-        """Send heartbeats until cancelled."""
-        while True:
-            state, status = self._replica.state, self._replica.status()
-            settings = state.notify_rule.heartbeat
-            leads = status.role == "leader" and status.has_quorum
-            if settings.shown and leads and self._clock.monotonic() >= self._next_at:
-                self._next_at = self._clock.monotonic() + settings.every_seconds
-                await self._call(state)
-            await self._clock.sleep(LOOK_SECONDS)
+    def log_failure(self, error: CronCordError) -> None:
+        log.warning("the cluster heartbeat is failing: %s", error, extra={"action": "heartbeat"})
+
+    async def step(self, _status: ReplicaStatus) -> None:
+        state = self._replica.state
+        settings = state.notify_rule.heartbeat
+        if settings.shown and self._clock.monotonic() >= self._next_at:
+            self._next_at = self._clock.monotonic() + settings.every_seconds
+            await self._call(state)
 
     async def _call(self, state: ClusterState) -> None:
         """Send one heartbeat without retrying, and log only if the error status changes."""

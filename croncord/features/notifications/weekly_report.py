@@ -21,14 +21,14 @@ from croncord.errors import CronCordError
 from croncord.protocol.ports import Ledger, RunFilter
 from croncord.schedule.zones import zone_info
 from croncord.state.failing_jobs import failure_of
+from croncord.state.leader_task import LeaderTask
 from croncord.state.notifications.deliveries import SendReport
-from croncord.state.port import Replica
+from croncord.state.port import Replica, ReplicaStatus
 from croncord.state.state import ClusterState
 
 log = logging.getLogger(__name__)
 
 WEEK: Final = timedelta(days=7)
-LOOK_SECONDS: Final = 30.0
 ROWS_MAX: Final = 500_000
 """At most this many runs are counted per week, newest first."""
 _PAGE: Final = 300
@@ -140,28 +140,21 @@ def _count(number: int, what: str) -> str:
     return f"{number:,} {what}{'' if number == 1 else 's'}"
 
 
-class WeeklyReport:
-    """Runs on every node, but sends the report only on the leader."""
+class WeeklyReport(LeaderTask):
+    interval_seconds = 30.0
 
     def __init__(self, *, name: str, replica: Replica, clock: Clock, ledger: Ledger) -> None:
+        super().__init__(replica, clock)
         self._by = f"node:{name}"
-        self._replica = replica
-        self._clock = clock
         self._ledger = ledger
 
-    async def run(self) -> None:
-        """Check for a due report periodically until cancelled."""
-        while True:
-            try:
-                await self.look()
-            except CronCordError as error:
-                log.warning("the weekly report is postponed: %s", error)
-            await self._clock.sleep(LOOK_SECONDS)
+    def log_failure(self, error: CronCordError) -> None:
+        log.warning("the weekly report is postponed: %s", error)
 
-    async def look(self) -> None:
+    async def step(self, status: ReplicaStatus) -> None:
         """Send the report that is due, if any."""
-        status, rule = self._replica.status(), self._replica.state.notify_rule
-        if status.role != "leader" or not rule.report.channels or rule.reported_at is None:
+        rule = self._replica.state.notify_rule
+        if not rule.report.channels or rule.reported_at is None:
             return
         due = last_due(rule.report, self._clock.now())
         if due <= rule.reported_at:

@@ -10,11 +10,12 @@ from croncord.operations import View
 from croncord.protocol.ports import Vault
 from croncord.service.auth.rbac import Caller
 from croncord.service.state_client import StateClient
+from croncord.state.leader_task import LeaderTask
+from croncord.state.port import ReplicaStatus
 from croncord.state.secrets import Reseal, Resealed, SealedValue, sealed_values
 
 log = logging.getLogger(__name__)
 
-CHECK_SECONDS = 1.0
 _BATCH_BYTES = 256 * 1024
 """Approximate size of one commit."""
 
@@ -60,24 +61,31 @@ async def reseal(state_client: StateClient, vault: Vault | None, caller: Caller)
     )
 
 
-async def keep_worker_keys_current(state_client: StateClient, vault: Vault) -> None:
-    """On the leader, re-encrypt worker keys after the cluster secret has changed; cancel to stop.
+class WorkerKeyRotation(LeaderTask):
+    """Re-encrypts worker keys after the cluster secret has changed.
 
     A cluster without job secrets has no other reason to run `secret reseal` during a rotation.
     """
-    while True:
-        status = state_client.replica.status()
+
+    interval_seconds = 1.0
+
+    def __init__(self, state_client: StateClient, vault: Vault) -> None:
+        super().__init__(state_client.replica, state_client.clock)
+        self._state_client = state_client
+        self._vault = vault
+
+    def log_failure(self, error: CronCordError) -> None:
+        log.warning("could not re-encrypt the worker keys yet: %s", error.message)
+
+    async def step(self, status: ReplicaStatus) -> None:
+        vault = self._vault
         outdated = [
             SealedValue(seal_name(worker.name, key.id), key.sealed, key.key_id)
-            for worker in (state_client.state.workers.values() if status.role == "leader" else ())
+            for worker in self._replica.state.workers.values()
             for key in worker.all_keys().values()
             if key.key_id != vault.key_id and vault.opens(key.key_id)
         ]
-        try:
-            await _reseal_values(state_client, vault, f"node:{status.name}", outdated)
-        except CronCordError as error:
-            log.warning("could not re-encrypt the worker keys yet: %s", error.message)
-        await state_client.clock.sleep(CHECK_SECONDS)
+        await _reseal_values(self._state_client, vault, f"node:{status.name}", outdated)
 
 
 async def _reseal_values(

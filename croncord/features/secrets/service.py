@@ -13,7 +13,7 @@ from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.validation import environment_errors
 from croncord.domain.model import Value
 from croncord.errors import FieldError, Invalid, NotReady
-from croncord.features.secrets.key_rotation import ResealReport, keep_worker_keys_current, reseal
+from croncord.features.secrets.key_rotation import ResealReport, reseal
 from croncord.operations import Json, Time, View
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
@@ -113,11 +113,6 @@ class SecretService:
     async def reseal(self, caller: Caller) -> ResealReport:
         """Re-encrypt all values with this node's current cluster secret. Raises NotReady."""
         return await reseal(self._state_client, self._vault, caller)
-
-    async def keep_worker_keys_current(self) -> None:
-        """Re-encrypt worker keys whenever the cluster secret has changed; cancel to stop."""
-        assert self._vault is not None, "every daemon has a vault"
-        await keep_worker_keys_current(self._state_client, self._vault)
 
     async def _views(self, caller: Caller, *secrets: Secret) -> Rows:
         if not secrets:

@@ -25,10 +25,10 @@ from croncord.errors import Conflict, CronCordError, NotFound
 from croncord.logs.output.local import LocalLogs
 from croncord.protocol.peers import Peers
 from croncord.protocol.ports import LogKey, LogStatus
-from croncord.state.port import Replica
+from croncord.state.leader_task import LeaderTask
+from croncord.state.port import Replica, ReplicaStatus
 from croncord.state.runs.logs import CloseLogs, LogClosure
 
-LOOK_SECONDS: Final = 1.0
 PATIENCE_SECONDS: Final = 60.0
 """How long the leader waits for a quorum of copies."""
 AT_ONCE: Final = 100
@@ -37,8 +37,10 @@ AT_ONCE: Final = 100
 _log = logging.getLogger(__name__)
 
 
-class OutputCloser:
-    """Closes the logs of lost attempts. Runs on every node but acts only on the leader."""
+class OutputCloser(LeaderTask):
+    """Closes the logs of lost attempts."""
+
+    interval_seconds = 1.0
 
     def __init__(
         self,
@@ -51,31 +53,23 @@ class OutputCloser:
         address_of: Callable[[str], str | None] = lambda _: None,
         patience_seconds: float = PATIENCE_SECONDS,
     ) -> None:
+        super().__init__(replica, clock)
         self._name = name
-        self._replica = replica
         self._local = local
-        self._clock = clock
         self._peers = peers
         self._address_of = address_of
         self._patience_seconds = patience_seconds
         self._since: dict[LogKey, float] = {}
         """Monotonic time at which each log was first found unclosed."""
 
-    async def run(self) -> None:
-        """Poll until cancelled."""
-        while True:
-            try:
-                await self.close()
-            except CronCordError as error:
-                # The next round retries.
-                _log.info("could not close the logs of lost runs yet: %s", error)
-            await self._clock.sleep(LOOK_SECONDS)
+    def log_failure(self, error: CronCordError) -> None:
+        _log.info("could not close the logs of lost runs yet: %s", error)
 
-    async def close(self) -> None:
+    def stand_by(self) -> None:
+        self._since.clear()
+
+    async def step(self, _status: ReplicaStatus) -> None:
         """Commit every log that can be recovered now. Raises NoLeader or OutcomeUnknown."""
-        if self._replica.status().role != "leader":
-            self._since.clear()
-            return
         found = [
             (LogKey(run.id, number), replicas)
             for run, number, replicas in self._replica.state.unclosed_outputs()

@@ -11,7 +11,8 @@ from croncord.domain.runs.lifecycle import Reason
 from croncord.protocol.vitals import NodeReport
 from croncord.scheduler.admission import RULES, Admission, Blocked, Conditions, Requirements
 from croncord.scheduler.placement import Placed, Placer
-from croncord.state.commands import DrainNode, PutNode, SetLabelLimits
+from croncord.state.cluster.nodes import DrainNode, PutNode
+from croncord.state.cluster.settings import SetLabelLimits
 
 CPU_LIMIT = Limits(cpu_percent=50)
 

@@ -24,14 +24,14 @@ from croncord.domain.runs.record import Run
 from croncord.errors import CronCordError
 from croncord.protocol.ports import Ledger, RunFilter
 from croncord.state.command import Command
+from croncord.state.leader_task import LeaderTask
 from croncord.state.notifications.alarms import RaiseAlarms
 from croncord.state.notifications.alerts import UnusualRun
-from croncord.state.port import Replica
+from croncord.state.port import Replica, ReplicaStatus
 from croncord.state.state import Outcome
 
 log = logging.getLogger(__name__)
 
-LOOK_SECONDS: Final = 10.0
 _KEPT_FOR: Final = timedelta(minutes=1)
 """How long finished runs are remembered, so that a new leader can check them again."""
 _PAGE: Final = 100
@@ -41,13 +41,12 @@ _AROUND: Final = timedelta(hours=1)
 _LONGER: Final = 1.1
 
 
-class UnusualRuns:
-    """Runs on every node, but checks runs only on the leader."""
+class UnusualRuns(LeaderTask):
+    interval_seconds = 10.0
 
     def __init__(self, *, name: str, replica: Replica, clock: Clock, ledger: Ledger) -> None:
+        super().__init__(replica, clock)
         self._by = f"node:{name}"
-        self._replica = replica
-        self._clock = clock
         self._ledger = ledger
         self._ended: list[Run] = []
         self._seen: dict[str, float] = {}
@@ -55,19 +54,19 @@ class UnusualRuns:
         replica.subscribe(self._on_applied)
 
     async def run(self) -> None:
-        """Check periodically until cancelled."""
-        while True:
-            await self._clock.sleep(LOOK_SECONDS)
-            try:
-                await self.look()
-            except CronCordError as error:
-                log.warning("could not record unusual runs: %s", error)
+        await self._clock.sleep(self.interval_seconds)
+        await super().run()
 
-    async def look(self) -> None:
-        """Find unusual runs and commit them."""
-        now, status = self._clock.now(), self._replica.status()
-        self._ended = [run for run in self._ended if now - _ended_at(run) < _KEPT_FOR]
-        if status.role != "leader" or self._replica.state.level < 2:
+    def log_failure(self, error: CronCordError) -> None:
+        log.warning("could not record unusual runs: %s", error)
+
+    def stand_by(self) -> None:
+        self._forget_old(self._clock.now())
+
+    async def step(self, status: ReplicaStatus) -> None:
+        now = self._clock.now()
+        self._forget_old(now)
+        if self._replica.state.level < 2:
             return
         ended, self._ended = self._ended, []
         found = []
@@ -83,6 +82,9 @@ class UnusualRuns:
         except CronCordError:
             self._ended += ended
             raise
+
+    def _forget_old(self, now: datetime) -> None:
+        self._ended = [run for run in self._ended if now - _ended_at(run) < _KEPT_FOR]
 
     def _on_applied(self, _index: int, command: Command, outcome: Outcome) -> None:
         if not isinstance(command, RaiseAlarms):

@@ -41,7 +41,7 @@ async def look_later(office, monkeypatch, hours=1):
     then = office.calendar_feeds._state_client.now() + timedelta(hours=hours)
     client = office.calendar_feeds._state_client
     monkeypatch.setattr(client, "now", lambda: then)
-    await office.calendar_feeds._refresh_due()
+    await office.calendar_feeds.run_once()
 
 
 async def test_a_calendar_is_read_from_its_address_again_each_hour(office, server, monkeypatch):

@@ -100,14 +100,14 @@ async def test_each_report_is_sent_once_and_none_of_the_time_before_it_was_wishe
         await stage.do(PutChannel(at=NOON, channel=mail))
         wish = NotifySettings(report=ReportPlan(channels=("mail",)))
         await stage.do(SetNotifySettings(at=NOON, settings=wish))
-        await report.look()
+        await report.run_once()
         assert stage.sink.taken == []
         for _ in range(2):
             await stage.clock.advance(7 * 86400)
             now = stage.clock.now()
             ledger.rows = [row("job", now - timedelta(days=8, minutes=n)) for n in range(700)]
             for _ in range(2):
-                await asyncio.gather(report.look(), stage.passes(2))
+                await asyncio.gather(report.run_once(), stage.passes(2))
         assert stage.sink.kinds() == ["report", "report"]
         texts = [it.notice.detail for it in stage.state.delivered.values()]
         assert all("of 1 job, none failed" in text for text in texts)

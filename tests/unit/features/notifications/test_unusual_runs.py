@@ -34,7 +34,7 @@ class Nights:
             run = await self.stage.starts(name)
             await self.stage.clock.advance(each * 60)
             await self.stage.ends(run, "succeeded")
-            await self.unusual.look()
+            await self.unusual.run_once()
             await self.stage.clock.advance(DAY - each * 60)
         return self.stage.state.run(run).unusual
 
@@ -66,11 +66,11 @@ async def test_a_run_that_goes_on_is_told_while_it_does(nights):
     run = await nights.stage.starts("job")
     for _ in range(60):
         await nights.stage.clock.advance(60)
-        await nights.unusual.look()
+        await nights.unusual.run_once()
     said = nights.stage.state.open_runs[run].unusual
     assert said == "ran for over 21 min; 10 of the last 12 took 10 min"
     await nights.stage.ends(run, "succeeded")
-    await nights.unusual.look()
+    await nights.unusual.run_once()
     assert nights.stage.state.run(run).unusual == said
     assert len(nights.told()) == 1
 
@@ -102,6 +102,6 @@ async def test_another_leader_tells_what_the_last_one_could_not(nights, monkeypa
         patched.setattr(nights.seat, "propose", propose, raising=False)
         with pytest.raises(NoLeader):
             await nights.pass_days(1)
-    await next_leader.look()
-    await nights.unusual.look()
+    await next_leader.run_once()
+    await nights.unusual.run_once()
     assert len(nights.told()) == 1

@@ -19,7 +19,7 @@ from croncord.domain.notifications.model import (
 )
 from croncord.errors import Forbidden
 from croncord.features.notifications.operations import ChannelDefinition
-from croncord.features.secrets.key_rotation import keep_worker_keys_current, reseal
+from croncord.features.secrets.key_rotation import WorkerKeyRotation, reseal
 from croncord.features.secrets.service import SecretService
 from croncord.node.vault import SecretVault
 from croncord.state.calendars import PutCalendar
@@ -115,7 +115,7 @@ async def test_the_leader_re_encrypts_worker_keys_by_itself(office):
     state = office.replica.state
     (before,) = sealed_values(state)
     vault = SecretVault(NEW, accepted=(sample_workers.OFFICE_SECRET,))
-    task = asyncio.create_task(keep_worker_keys_current(state_client(office), vault))
+    task = asyncio.create_task(WorkerKeyRotation(state_client(office), vault).run())
     await eventually(lambda: state.workers["w1"].current.key_id == vault.key_id)
     task.cancel()
     with suppress(asyncio.CancelledError):

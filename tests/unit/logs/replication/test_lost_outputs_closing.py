@@ -168,7 +168,7 @@ async def test_when_the_writer_is_gone_the_others_agree_on_what_they_have(tmp_pa
         await it.until_held(len(output), it.one, it.two)
         await it.stop(it.writer)
         await it.lose()
-        await it.one.closer.close()
+        await it.one.closer.run_once()
         assert it.log.recovered == "quorum"
         assert it.log.sha256 == sha256(output)
         assert not it.log.complete
@@ -186,7 +186,7 @@ async def test_the_longest_copy_counts_and_the_other_one_is_brought_to_it(tmp_pa
         await it.stop(it.writer)
         await it.start(it.two)
         await it.lose()
-        await it.two.closer.close()
+        await it.two.closer.run_once()
         assert it.log.bytes == it.one.store.status(it.key).info.bytes
         await it.until_whole(it.one, it.two)
         assert (await text(it.two.store, it.key)).endswith(b"only one of them has this\n")
@@ -197,7 +197,7 @@ async def test_a_writer_that_was_only_cut_off_cannot_make_a_closed_output_longer
         at = await it.write(LINES)
         await it.until_held(at, it.one, it.two)
         await it.lose()
-        await it.one.closer.close()
+        await it.one.closer.run_once()
         agreed = it.log
         await it.write(out("I am still here\n"), at)
         await it.until_whole(it.one, it.two)
@@ -236,10 +236,10 @@ async def test_with_too_few_copies_the_leader_waits_and_then_takes_what_there_is
         await it.stop(it.writer)
         await it.stop(it.two)
         await it.lose()
-        await it.one.closer.close()
+        await it.one.closer.run_once()
         assert it.log.sha256 == ""
         it.one.closer._patience_seconds = 0
-        await it.one.closer.close()
+        await it.one.closer.run_once()
         assert it.log.recovered == "partial"
         await it.until_whole(it.one)
 
@@ -255,7 +255,7 @@ async def test_a_writer_that_comes_back_with_more_offers_it_and_all_have_it_then
         await it.stop(it.writer)
         await it.start(it.one, it.two)
         await it.lose()
-        await it.one.closer.close()
+        await it.one.closer.run_once()
         assert it.log.sha256 == sha256(LINES)
         await it.until_whole(it.one, it.two)
         await it.start(it.writer)
@@ -277,7 +277,7 @@ async def test_a_writer_whose_disk_lost_the_end_gets_it_from_the_others(tmp_path
             await node.store.local.begin(it.key)
             await node.store.local.append(it.key, at, LINES[at:], may_drop=False)
         await it.lose()
-        await it.one.closer.close()
+        await it.one.closer.run_once()
         assert it.log.sha256 == sha256(LINES)
         await it.start(it.writer)
         await it.writer.returning.settle()
@@ -291,7 +291,7 @@ async def test_a_writer_that_comes_back_with_something_else_takes_what_was_agree
         await it.until_held(len(INLINE), it.one, it.two)
         await it.stop(it.writer)
         await it.lose()
-        await it.one.closer.close()
+        await it.one.closer.run_once()
         agreed = it.log
         await it.writer.start()
         await it.writer.store.delete([it.key])
@@ -308,7 +308,7 @@ async def test_what_a_writer_printed_after_another_attempt_took_over_is_cut_off(
         await it.write(LINES)
         await it.until_held(len(LINES), it.one, it.two)
         await it.lose()
-        await it.one.closer.close()
+        await it.one.closer.run_once()
         await it.write(out("too late\n"), len(LINES))
         await it.writer.store.close(it.key)
         agreed = it.log
