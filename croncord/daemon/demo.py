@@ -21,10 +21,7 @@ from croncord.client.http import Client
 from croncord.errors import CronCordError, NotReady
 from croncord.net.addresses import HTTP_PORT
 from croncord.node.process.cleanup import end_runs
-from croncord.operations.nodes import (
-    LIST_NODES,
-    NodesQuery,
-)
+from croncord.operations.nodes import LIST_NODES, NodesQuery
 
 NODES_MAX = 7
 START_SECONDS = 60.0

@@ -7,9 +7,7 @@ from typing import Final
 from croncord.cli import format as fmt
 from croncord.cli.output import echo, paint
 from croncord.domain.health import Health, HealthCheck
-from croncord.operations.cluster import (
-    ClusterView,
-)
+from croncord.operations.cluster import ClusterView
 from croncord.operations.health_checks import judge
 
 _MARKS: Final = {"ok": ("ok  ", "green"), "warning": ("warn", "yellow"), "bad": ("BAD ", "red")}

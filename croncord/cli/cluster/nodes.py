@@ -14,9 +14,7 @@ from croncord.cli.parser import Nouns, SingleValue, add_noun, add_verb, duration
 from croncord.client.http import Client
 from croncord.errors import CronCordError, NotFound
 from croncord.operations import ReadInput
-from croncord.operations.cluster import (
-    GET_CLUSTER,
-)
+from croncord.operations.cluster import GET_CLUSTER
 from croncord.operations.nodes import (
     GET_NODE,
     LIST_NODE_SECRETS,

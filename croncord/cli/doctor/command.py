@@ -23,9 +23,7 @@ from croncord.domain.health import HealthCheck
 from croncord.errors import CronCordError
 from croncord.net.proxies import Proxy, bypass_hint
 from croncord.operations import ReadInput
-from croncord.operations.cluster import (
-    GET_CLUSTER,
-)
+from croncord.operations.cluster import GET_CLUSTER
 from croncord.text.os_errors import os_error_text
 
 _CONNECT_SECONDS: Final = 3

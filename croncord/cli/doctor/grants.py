@@ -8,11 +8,7 @@ from croncord.client.wire import path_of
 from croncord.domain.auth.credentials import ANY_USER
 from croncord.domain.health import HealthCheck
 from croncord.errors import CronCordError
-from croncord.operations.nodes import (
-    LIST_NODES,
-    NodesQuery,
-    NodeView,
-)
+from croncord.operations.nodes import LIST_NODES, NodesQuery, NodeView
 
 Row = Mapping[str, Any]
 

@@ -1,12 +1,14 @@
 """The jobs under "Needs attention" on the overview, each with the workflow that it blocks."""
 
-from collections.abc import Mapping
-from typing import Any, NamedTuple
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
 
 from croncord.clock.pacing import paced
+from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import join_names
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.outcome import StepOutcome, WorkflowOutcome
+from croncord.domain.runs.record import Run
 from croncord.errors import NotFound
 from croncord.operations.cluster import TroubledJob
 from croncord.operations.runs import RunView
@@ -27,20 +29,38 @@ class Workflow(NamedTuple):
     """The names of the steps that have yet to run, or empty."""
 
 
+class Failures(NamedTuple):
+    """A job's failed runs in the last 24 hours."""
+
+    latest: Run
+    runs: int
+    since: str
+
+
+def failures_by_job(failed: Iterable[Run]) -> dict[str, Failures]:
+    """Group failed runs by job ID, newest first."""
+    groups: dict[str, list[Run]] = {}
+    for run in sorted(failed, key=lambda run: (run.nominal_time, run.decided_at), reverse=True):
+        groups.setdefault(run.job_id, []).append(run)
+    return {
+        job_id: Failures(runs[0], len(runs), iso_utc(runs[-1].nominal_time))
+        for job_id, runs in groups.items()
+    }
+
+
 class Attention(NamedTuple):
     """One job that needs attention."""
 
     job: TroubledJob
     run: RunView | None
     """None if retention has deleted the record."""
-    failures: Mapping[str, Any] | None
-    """The job's failed runs in the last 24 hours: `count` and `since`."""
+    failures: Failures | None
     workflow: Workflow | None
     may_start: bool
 
 
 async def attention(
-    services: Services, caller: Caller, failures: Mapping[str, Mapping[str, Any]]
+    services: Services, caller: Caller, failures: Mapping[str, Failures]
 ) -> list[Attention]:
     """Return the newest jobs that need attention. `failures` is keyed by job ID."""
     found = []

@@ -8,10 +8,7 @@ from aiohttp import web
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.operations import Input, ReadInput
 from croncord.operations.health_checks import CLOCK_WARNING_MS, voters_in
-from croncord.operations.join_tokens import (
-    JoinTokenAnswer,
-    JoinTokenCreation,
-)
+from croncord.operations.join_tokens import JoinTokenAnswer, JoinTokenCreation
 from croncord.service.auth.rbac import Caller
 from croncord.tls.node_certificate import WARN_SECONDS
 from croncord.web import auth

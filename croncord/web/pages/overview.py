@@ -8,7 +8,6 @@ from aiohttp import web
 
 from croncord.clock.pacing import checkpoint, paced
 from croncord.domain.jobs.result import TROUBLES
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.operations import ReadInput
@@ -22,7 +21,7 @@ from croncord.service.jobs.attention import FAILURE_WINDOW
 from croncord.web import auth
 from croncord.web.charts import Quorum, stacks
 from croncord.web.format import instant, stamp
-from croncord.web.pages.attention import attention
+from croncord.web.pages.attention import attention, failures_by_job
 from croncord.web.pages.first_steps import first_steps
 from croncord.web.pages.frame import Frame, utc_now_text
 from croncord.web.pages.jobs.durations import usual
@@ -60,7 +59,7 @@ class Overview:
         soonest = [*coming["seldom"], *(job for pace in coming["often"] for job in pace["jobs"])]
         newest = await services.jobs.list(caller, sort="-last_run", limit=_LOOKED_AT, stale=True)
         latest = [job for job in newest["items"] if _has_run(job)][:_LATEST]
-        failed = by_job(failures)
+        failed = failures_by_job(failures)
         shown = [run.job_id for run in running.items]
         shown += [job["id"] for job in latest]
         recent = await services.runs.recent(caller, dict.fromkeys(shown), _STRIP)
@@ -88,9 +87,9 @@ class Overview:
                 (run, services.approvals.may_approve(caller, run.id))
                 for run in services.approvals.waiting(caller)
             ],
-            "troubles": await attention(services, caller, failed),
-            "troubled_jobs": len(unhealthy),
-            "failed_runs": sum(it["count"] for it in failed.values()),
+            "failing": await attention(services, caller, failed),
+            "failing_total": len(unhealthy),
+            "failed_runs": sum(it.runs for it in failed.values()),
             "recovered": [it for job_id, it in failed.items() if job_id not in unhealthy],
             "next_job": min(soonest, key=lambda job: str(job["at"]), default=None),
             "coming": coming,
@@ -157,16 +156,6 @@ def now_at(past: Mapping[str, Any], now: datetime) -> float:
     since = instant(past["since"])
     assert since is not None
     return round((now - since).total_seconds() / 60 / float(past["step_minutes"]) * 10, 2)
-
-
-def by_job(failures: list[Run]) -> dict[str, dict[str, Any]]:
-    """Group failures by job ID, newest first, with each job's latest run and count."""
-    groups: dict[str, dict[str, Any]] = {}
-    for run in sorted(failures, key=lambda run: (run.nominal_time, run.decided_at), reverse=True):
-        group = groups.setdefault(run.job_id, {"run": run, "count": 0, "since": ""})
-        group["count"] += 1
-        group["since"] = iso_utc(run.nominal_time)
-    return groups
 
 
 def fullest_disk(nodes: list[NodeView]) -> tuple[float, str] | None:

@@ -19,10 +19,7 @@ from croncord.daemon.joining import Joiner, cluster_id_at
 from croncord.domain.feature_level import LEVEL
 from croncord.domain.fields import read_fields
 from croncord.errors import ConfigError, StartBlocked
-from croncord.operations.cluster import (
-    NodeKeyPolicy,
-    NodeKeyPolicyChange,
-)
+from croncord.operations.cluster import NodeKeyPolicy, NodeKeyPolicyChange
 from croncord.operations.join_tokens import JoinTokenCreation, NewJoinToken
 from croncord.protocol.join import JoinRequest
 from croncord.protocol.peer_status import PeerStatus
