@@ -5,6 +5,7 @@ import unicodedata
 from datetime import UTC, datetime
 from typing import Any
 
+from croncord.text.format import plural as plural  # noqa: PLC0414 - commands use `fmt.plural`
 from croncord.text.printable import printable as printable  # noqa: PLC0414  # part of this module's interface
 
 _STEPS = ((86400, "d"), (3600, "h"), (60, "min"), (1, "s"))
@@ -68,11 +69,6 @@ def size(count: int | None) -> str:
             return f"{count} B" if unit == "B" else f"{amount:.1f} {unit}"
         amount /= 1000
     return f"{amount:.1f} TB"
-
-
-def plural(count: int, noun: str) -> str:
-    """Return `1 job`, `2 jobs`."""
-    return f"{count} {noun}" if count == 1 else f"{count} {noun}s"
 
 
 def cell(value: Any) -> str:

@@ -15,6 +15,7 @@ import msgspec
 from croncord.domain.health import NAMES_SHOWN, Health, HealthCheck, Verdict, named
 from croncord.operations.cluster import ClusterFacts, Elsewhere
 from croncord.operations.nodes import NodeView
+from croncord.text.format import plural
 
 CLOCK_WARNING_MS = 500
 CLOCK_LIMIT_MS = 5000
@@ -61,7 +62,7 @@ def spare_now(cluster: ClusterFacts) -> int:
 def _summary(cluster: ClusterFacts, checks: Sequence[HealthCheck]) -> tuple[str, str]:
     nodes = [node for node in cluster.nodes if is_expected(node)]
     down = [node.name for node in nodes if node.state == "down"]
-    up = f"{len(nodes) - len(down)} of {_count(len(nodes), 'node')} up"
+    up = f"{len(nodes) - len(down)} of {plural(len(nodes), 'node')} up"
     if not has_leader(cluster):
         summary = next(check.message for check in checks if check.check == "quorum")
         return _without_a_leader(cluster, summary, up)
@@ -70,7 +71,7 @@ def _summary(cluster: ClusterFacts, checks: Sequence[HealthCheck]) -> tuple[str,
         return "Paused", f"{leads}; no scheduled runs start while the cluster is paused"
     spare = spare_now(cluster)
     tolerates = (
-        f"can tolerate {_count(spare, 'node failure')}"
+        f"can tolerate {plural(spare, 'node failure')}"
         if spare
         else "cannot tolerate a node failure"
     )
@@ -85,7 +86,7 @@ def _summary(cluster: ClusterFacts, checks: Sequence[HealthCheck]) -> tuple[str,
     more = f" (and {len(others)} more)" if others else ""
     jobs = len(cluster.troubled_jobs)
     if worst.check == "jobs":
-        title = f"{_count(jobs, 'job')} {'needs' if jobs == 1 else 'need'} attention"
+        title = f"{plural(jobs, 'job')} {'needs' if jobs == 1 else 'need'} attention"
     else:
         title = "Needs attention"
     return title, f"{worst.message}{more}; {leads}, {tolerates}"
@@ -101,10 +102,6 @@ def _without_a_leader(cluster: ClusterFacts, summary: str, up: str) -> tuple[str
 
 def _clock_time(instant: str) -> str:
     return f"{datetime.fromisoformat(instant):%Y-%m-%d %H:%M:%S} UTC"
-
-
-def _count(number: int, noun: str) -> str:
-    return f"{number} {noun}" if number == 1 else f"{number} {noun}s"
 
 
 # Checks
@@ -211,7 +208,7 @@ def _spare(cluster: ClusterFacts) -> HealthCheck:
             "the cluster has only one voter (voting node): if it fails, the cluster stops",
             advice,
         )
-    tolerate = f"{voters} voters tolerate {_count(spare, 'node failure')}"
+    tolerate = f"{voters} voters tolerate {plural(spare, 'node failure')}"
     if voters % 2 == 0:
         summary = f"{tolerate}; an even number of voters adds no fault tolerance"
         return HealthCheck(
@@ -298,7 +295,7 @@ def counted(nodes: Sequence[NodeView], field: Literal["version", "tzdata"]) -> s
     counts = Counter(str(getattr(node, field) or "-") for node in nodes)
     if len(counts) == 1:
         return next(iter(counts))
-    return ", ".join(f"{value} on {_count(n, 'node')}" for value, n in counts.most_common())
+    return ", ".join(f"{value} on {plural(n, 'node')}" for value, n in counts.most_common())
 
 
 def _disks(nodes: Sequence[NodeView]) -> list[HealthCheck]:
@@ -338,7 +335,7 @@ def _ticks(cluster: ClusterFacts) -> Iterator[HealthCheck]:
     if not late or not has_leader(cluster):
         return
     message = (
-        f"scheduled runs of {_count(len(late), 'job')} are overdue, the oldest since "
+        f"scheduled runs of {plural(len(late), 'job')} are overdue, the oldest since "
         f"{_clock_time(min(late))}"
     )
     advice = (

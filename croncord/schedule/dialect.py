@@ -13,6 +13,7 @@ from hashlib import blake2b
 from typing import NamedTuple
 
 from croncord.errors import ScheduleError
+from croncord.text.format import plural
 
 MONTH_NAMES = [
     "January",
@@ -104,7 +105,7 @@ _COUNT_HINT = "For example `30 2 * * *` runs at 02:30 every day."
 def _count(n: int) -> str:
     if n == 7:
         return "a year field is not supported; use start_at and end_at to limit when a job runs"
-    words = f"has {n} field" + ("" if n == 1 else "s") if n else "is empty"
+    words = f"has {plural(n, 'field')}" if n else "is empty"
     return (
         f"{words}; cron needs 5 (minute, hour, day of month, month, weekday), "
         "or 6 with seconds first"

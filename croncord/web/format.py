@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.schedule import zone_info
+from croncord.text.format import count as count  # noqa: PLC0414 - templates use `fmt.count`
 
 _MINUTE, _HOUR, _DAY = 60, 3600, 86400
 _LINE_SHOWN = 160
@@ -291,11 +292,6 @@ def byte_size(count: float | None) -> str:
         if count < 1000 or unit == "TB":
             return f"{count:.1f} {unit}" if count < 10 else f"{count:.0f} {unit}"
     raise AssertionError(count)
-
-
-def count(number: int, one: str, many: str = "") -> str:
-    """Format a number with its noun: `1 job`, `1,234 jobs`."""
-    return f"{number:,} {one if number == 1 else many or one + 's'}"
 
 
 def exit_words(exit_code: int | None, signal_number: int | None = None) -> str:

@@ -15,6 +15,7 @@ from typing import Final, Literal, NamedTuple, Protocol, TypeVar
 from croncord.domain.model import Job, join_names
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
+from croncord.text.format import plural
 
 Result = Literal["success", "failure", "skipped"]
 WorkflowState = Literal["running", "succeeded", "failed", "incomplete"]
@@ -261,7 +262,7 @@ class WorkflowOutcome(NamedTuple):
         """For example "2 of 5 steps succeeded". Names no job."""
         needed = [step for step in self.steps if step.result != "not_needed"]
         done = sum(step.result == "success" for step in needed)
-        text = f"{done} of {len(needed)} step{'' if len(needed) == 1 else 's'} succeeded"
+        text = f"{done} of {plural(len(needed), 'step')} succeeded"
         spare = len(self.steps) - len(needed)
         return f"{text}, {spare} not needed" if spare else text
 

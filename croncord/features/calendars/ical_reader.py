@@ -1,21 +1,20 @@
 """Parses calendar files in a subprocess, so that no file can block the daemon."""
 
-import asyncio
 import os
 import sys
-from asyncio.subprocess import PIPE
 from datetime import datetime
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
+from croncord.clock.bounded_process import run_bounded
 from croncord.domain.model import Period
 from croncord.errors import FieldError, Invalid
 from croncord.features.calendars.ical_files import Answer, Request
 from croncord.service.concurrency_limit import Slots
 
-PATIENCE_SECONDS: Final = 60.0
+TIMEOUT_SECONDS: Final = 60.0
 _WORKER = str(Path(__file__).with_name("ical_worker.py"))
 
 
@@ -35,22 +34,13 @@ class CalendarReader:
         """
         request = Request(data=data, timezone=timezone, now=now)
         async with self._slots.hold(caller):
-            process = await asyncio.create_subprocess_exec(
-                *(sys.executable, "-P", "-W", "ignore", "-X", "utf8", _WORKER),
-                stdin=PIPE,
-                stdout=PIPE,
-                cwd="/",
+            output, _ = await run_bounded(
+                (sys.executable, "-P", "-W", "ignore", "-X", "utf8", _WORKER),
+                msgspec.msgpack.encode(request),
+                TIMEOUT_SECONDS,
                 env={"PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
+                stderr=None,
             )
-            try:
-                async with asyncio.timeout(PATIENCE_SECONDS):
-                    output, _ = await process.communicate(msgspec.msgpack.encode(request))
-            except TimeoutError:
-                output = b""
-            finally:
-                if process.returncode is None:
-                    process.kill()
-                    await process.wait()
         if not output:
             raise Invalid(
                 [FieldError("text", "parsing the calendar file exceeded the time or memory limit")]

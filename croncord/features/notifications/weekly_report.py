@@ -25,6 +25,7 @@ from croncord.state.leader_task import LeaderTask
 from croncord.state.notifications.deliveries import SendReport
 from croncord.state.port import Replica, ReplicaStatus
 from croncord.state.state import ClusterState
+from croncord.text.format import count
 
 log = logging.getLogger(__name__)
 
@@ -80,9 +81,9 @@ def words(week: Week, before: Week, until: datetime, failing: Sequence[str] = ()
     """Return the report: a summary line, then details by job. `failing` is from `not_recovered`."""
     runs = sum(tally.runs for tally in week.values())
     failed = sum(tally.failed for tally in week.values())
-    counted = f"{_count(runs, 'run')} of {_count(len(week), 'job')}, {failed or 'none'} failed"
+    counted = f"{count(runs, 'run')} of {count(len(week), 'job')}, {failed or 'none'} failed"
     if failing:
-        counted += f", {_count(len(failing), 'job')} not recovered"
+        counted += f", {count(len(failing), 'job')} not recovered"
     lines = [f"weekly report up to {_time(until)}: {counted}"]
     lines += _section("Not recovered", failing)
     lines += _section("Failed", _failures(week))
@@ -106,7 +107,7 @@ def _failures(week: Week) -> Iterator[str]:
         if (last := tally.last_failure) is not None:
             how = f"exit code {last.exit_code}" if last.exit_code else str(last.state)
             at = _time(last.nominal_time)
-            yield f"{name}: {tally.failed} of {_count(tally.runs, 'run')}, last {at} ({how})"
+            yield f"{name}: {tally.failed} of {count(tally.runs, 'run')}, last {at} ({how})"
 
 
 def _longer(week: Week, before: Week) -> Iterator[str]:
@@ -120,7 +121,7 @@ def _longer(week: Week, before: Week) -> Iterator[str]:
 
 def _ran(tally: Tally) -> str:
     took = f", {span(round(tally.usual_seconds, 1))} each" if tally.succeeded else ""
-    return f"{_count(tally.runs, 'run')}{took}"
+    return f"{count(tally.runs, 'run')}{took}"
 
 
 def _section(title: str, found: Iterable[str]) -> list[str]:
@@ -134,10 +135,6 @@ def _section(title: str, found: Iterable[str]) -> list[str]:
 
 def _time(instant: datetime) -> str:
     return f"{instant:%Y-%m-%d %H:%M} UTC"
-
-
-def _count(number: int, what: str) -> str:
-    return f"{number:,} {what}{'' if number == 1 else 's'}"
 
 
 class WeeklyReport(LeaderTask):

@@ -12,6 +12,8 @@ import sys
 from collections.abc import Sequence
 from typing import Final
 
+from croncord.clock.bounded_process import run_bounded
+
 CHECK_SECONDS: Final = 2.0
 FINDINGS_MAX: Final = 20
 _CONCURRENCY_MAX: Final = 2
@@ -43,10 +45,16 @@ class SyntaxChecker:
         if command is None:
             return []
         async with self._slots:
-            stderr_data = await _read(command, script.encode(errors="replace"))
+            _, stderr = await run_bounded(
+                command,
+                script.encode(errors="replace"),
+                CHECK_SECONDS,
+                env={"LC_ALL": "C.UTF-8"},
+                stderr=asyncio.subprocess.PIPE,
+            )
         return [
             (int(line), message.decode(errors="replace").strip())
-            for line, message in _SHELL_ERROR.findall(stderr_data)[:FINDINGS_MAX]
+            for line, message in _SHELL_ERROR.findall(stderr)[:FINDINGS_MAX]
         ]
 
 
@@ -55,25 +63,3 @@ def _command(language: str) -> list[str] | None:
         return [sys.executable, "-I", "-S", "-c", _PYTHON_CHECK]
     shell = shutil.which(language, path="/bin:/usr/bin") if language in {"bash", "sh"} else None
     return None if shell is None else [shell, "-n"]
-
-
-async def _read(command: Sequence[str], script: bytes) -> bytes:
-    """Run the command with the script on stdin, and return its stderr."""
-    process = await asyncio.create_subprocess_exec(
-        *command,
-        stdin=asyncio.subprocess.PIPE,
-        stdout=asyncio.subprocess.DEVNULL,
-        stderr=asyncio.subprocess.PIPE,
-        env={"LC_ALL": "C.UTF-8"},
-        cwd="/",
-    )
-    try:
-        async with asyncio.timeout(CHECK_SECONDS):
-            _, stderr_data = await process.communicate(script)
-    except TimeoutError:
-        return b""
-    finally:
-        if process.returncode is None:
-            process.kill()
-            await process.wait()
-    return stderr_data

@@ -5,6 +5,7 @@ from croncord.domain.model import Job, JobSpec, Node
 from croncord.scheduler.admission import Admission, Requirements
 from croncord.service.schemas import PlacementView
 from croncord.state.state import ClusterState
+from croncord.text.format import plural
 
 
 def requirements(spec: JobSpec, saved: Job | None) -> Requirements:
@@ -24,7 +25,7 @@ def placement(state: ClusterState, spec: JobSpec, saved: Job | None = None) -> P
     members = eligible_nodes(admission, needs)
     free = [node.name for node in members if not admission.refusals(node, needs)]
     total = len(state.nodes)
-    text = f"{len(members)} of {total} node{'' if total == 1 else 's'} "
+    text = f"{len(members)} of {plural(total, 'node')} "
     text += "matches" if 1 in (len(members), total) else "match"
     if len(free) < len(members):
         text += f", {len(free)} available for new runs"
