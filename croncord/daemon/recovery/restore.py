@@ -6,9 +6,11 @@ run from the backup is started; see `Restoring`.
 
 import argparse
 import asyncio
+import json
 import os
 import secrets
 import shlex
+from collections.abc import Iterable
 from datetime import datetime
 from functools import partial
 from pathlib import Path
@@ -24,7 +26,6 @@ from croncord.clock import SystemClock, to_milliseconds
 from croncord.config.settings import Settings, load_settings, read_secret
 from croncord.daemon.auto_tls import store_ca
 from croncord.daemon.data_dir import RESTORING, DataDir
-from croncord.daemon.recovery.rejoining import join_token_commands, own_settings
 from croncord.daemon.recovery.unpack import Unpacking, check_backup, clean, open_backup, used_parts
 from croncord.daemon.setup.ownership import checked_place_of, service_user
 from croncord.daemon.setup.stopped_node import CONFIG_HELP, config_file, editing
@@ -386,3 +387,40 @@ def _print_other_nodes(settings: Settings, done: dict[str, Any]) -> None:
             "Each prints the command to run on the node's host. Add --replace-data to `croncord join` on a host "
             "that still has its old data."
         )
+
+
+def join_token_commands(nodes: Iterable[Node]) -> list[str]:
+    """Return one shell line per node, members first. Identical ephemeral workers share one."""
+    ordered = sorted(nodes, key=lambda node: (node.role == "worker", node.name))
+    return list(dict.fromkeys(map(_command, ordered)))
+
+
+def _command(node: Node) -> str:
+    words = ["croncord", "cluster", "join-token"]
+    if node.ephemeral_seconds:
+        words += ["--reusable", "--ephemeral", f"{node.ephemeral_seconds}s"]
+    else:
+        words += ["--name", node.name]
+    if node.role != "auto":
+        words += ["--role", node.role]
+    if node.role == "worker":
+        for label in _labels(node):
+            words += ["--label", label]
+    for tag in node.only_for:
+        words += ["--only-for", tag]
+    settings = own_settings(node)
+    return shlex.join(words) + (f"  # settings: {settings}" if settings else "")
+
+
+def own_settings(node: Node) -> str:
+    """Return the node's settings that a join token cannot provide, in TOML notation."""
+    settings = {
+        "label": _labels(node) if node.role != "worker" else [],
+        "max_runs": node.max_runs,
+    }
+    found = [f"{name} = {json.dumps(value)}" for name, value in settings.items() if value]
+    return "; ".join(found if node.runs_jobs else [*found, "run_jobs = false"])
+
+
+def _labels(node: Node) -> list[str]:
+    return [f"{key}={value}" for key, value in sorted(node.labels.items())]

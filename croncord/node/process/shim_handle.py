@@ -5,13 +5,13 @@ import contextlib
 import logging
 import os
 import signal
+import socket
 import time
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Final
 
 from croncord.node.process import orphaned_attempt
-from croncord.node.process.shim_link import ShimLink, connect
 from croncord.node.shim import rundir
 from croncord.node.shim.kill import Process, boot_id, look, send
 from croncord.protocol.ports import LogKey
@@ -22,6 +22,69 @@ _EXIT_SECONDS = 0.2
 
 ANSWER_SECONDS: Final = 5.0
 """Timeout for a shim to confirm that it sent the first signal."""
+
+
+class ShimLink(asyncio.Protocol):
+    """A connection to a shim. The protocol is described in `croncord.node.shim.control_socket`."""
+
+    def __init__(self) -> None:
+        self.news = asyncio.Event()
+        """Set when the spool may have new data, or the connection is lost."""
+        self.signalled = asyncio.Event()
+        """Set when the first signal was sent, or the connection is lost."""
+        self.is_lost = False
+        self._transport: asyncio.BaseTransport | None = None
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = transport
+
+    def data_received(self, data: bytes) -> None:
+        self.news.set()
+        if b"t" in data:
+            self.signalled.set()
+
+    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002  asyncio calls it so
+        self.is_lost = True
+        self.news.set()
+        self.signalled.set()
+
+    def ask_for_news(self) -> None:
+        """Request that `news` be set when the shim next writes to the spool."""
+        self.news.clear()
+        self._send(b"r\n")
+
+    def ask_to_kill(self, grace_seconds: int) -> None:
+        """Request a kill of the process tree. `signalled` is set once it has started."""
+        self._send(b"k %d\n" % grace_seconds)
+
+    def close(self) -> None:
+        if self._transport is not None:
+            self._transport.close()
+
+    def _send(self, line: bytes) -> None:
+        if isinstance(self._transport, asyncio.WriteTransport) and not self.is_lost:
+            self._transport.write(line)
+        elif self.is_lost:  # the shim can no longer set the event
+            self.news.set()
+
+
+async def connect(directory: Path) -> ShimLink | None:
+    """Connect to the shim of a run directory, or return None if it is not listening."""
+    client = socket.socket(socket.AF_UNIX)
+    try:
+        # A socket path is limited to 107 bytes. The path through /proc is always short.
+        handle = os.open(directory, os.O_PATH | os.O_DIRECTORY)
+        try:
+            client.setblocking(False)
+            client.connect(f"/proc/self/fd/{handle}/{rundir.CONTROL}")
+        finally:
+            os.close(handle)
+    except (FileNotFoundError, ConnectionError, BlockingIOError):
+        client.close()
+        return None
+    loop = asyncio.get_running_loop()
+    _, link = await loop.create_unix_connection(ShimLink, sock=client)
+    return link
 
 
 class ShimHandle:

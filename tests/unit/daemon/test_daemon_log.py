@@ -8,7 +8,7 @@ import os
 import pytest
 
 from croncord.daemon import daemon_log
-from croncord.daemon.repeated_warnings import SIMILAR_MAX, WINDOWS_MAX, LimitedHandler
+from croncord.daemon.daemon_log import SIMILAR_MAX, WINDOWS_MAX, LimitedHandler
 
 
 @pytest.fixture

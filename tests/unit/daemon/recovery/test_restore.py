@@ -19,7 +19,7 @@ from croncord.__main__ import main
 from croncord.cli.cluster import commands as cluster
 from croncord.cli.parser import Parser
 from croncord.daemon.data_dir import DataDir
-from croncord.daemon.recovery.rejoining import join_token_commands
+from croncord.daemon.recovery.restore import join_token_commands
 from croncord.daemon.recovery.unpack import check_backup
 from croncord.daemon.setup import stopped_node
 from croncord.domain.audit.entry import AuditFilter

@@ -4,7 +4,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from croncord.daemon.recovery.survivors import check_majority_is_lost, look_for
+from croncord.daemon.recovery.recover import check_majority_is_lost, look_for
 from croncord.errors import Conflict
 
 
