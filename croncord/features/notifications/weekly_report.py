@@ -77,7 +77,7 @@ def last_due(report: ReportPlan, now: datetime) -> datetime:
     return (due if due <= now else due - WEEK).astimezone(UTC)
 
 
-def words(week: Week, before: Week, until: datetime, failing: Sequence[str] = ()) -> str:
+def report_text(week: Week, before: Week, until: datetime, failing: Sequence[str] = ()) -> str:
     """Return the report: a summary line, then details by job. `failing` is from `not_recovered`."""
     runs = sum(tally.runs for tally in week.values())
     failed = sum(tally.failed for tally in week.values())
@@ -157,7 +157,7 @@ class WeeklyReport(LeaderTask):
         if due <= rule.reported_at:
             return
         week, before = await self._week(due), await self._week(due - WEEK)
-        text = words(week, before, due, not_recovered(self._replica.state, due - WEEK))
+        text = report_text(week, before, due, not_recovered(self._replica.state, due - WEEK))
         now = self._clock.now()
         await self._replica.propose(
             SendReport(at=now, by=self._by, term=status.term, due=due, text=text)

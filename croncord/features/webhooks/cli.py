@@ -9,10 +9,8 @@ from croncord.cli.calling import connected
 from croncord.cli.output import Column, echo, note, print_json, print_table
 from croncord.cli.parser import Nouns, add_noun, add_old_name, add_verb
 from croncord.client.http import Client
-from croncord.client.typed import Reply
 from croncord.errors import NotFound
 from croncord.features.webhooks import operations as ops
-from croncord.operations import Json
 
 _TYPES = {"generic": "webhook", "github": "GitHub webhook", "gitlab": "GitLab webhook"}
 
@@ -101,7 +99,7 @@ async def create_webhook(client: Client, args: argparse.Namespace) -> None:
     if args.json:
         print_json(reply.json)
         return
-    created = Reply[ops.NewJobAddressAnswer](_with_sender(reply.json), reply.kind).value
+    created = reply.value
     echo(created.url)
     if created.secret:
         echo(created.secret)
@@ -133,17 +131,7 @@ async def list_webhooks(client: Client, args: argparse.Namespace) -> None:
         Column("LAST USED", lambda it: fmt.relative(it.used_at, now).replace("-", "never")),
         Column("PROBLEM", lambda it: fmt.cell(it.problem or _throttling(it, now))),
     ]
-    print_table(columns, _webhooks_in(reply), "The job has no webhooks or ping URLs.")
-
-
-def _webhooks_in(reply: Reply[ops.JobAddressList]) -> list[ops.JobAddressView]:
-    items = [_with_sender(it) for it in reply.json["items"]]
-    return Reply[ops.JobAddressList]({"items": items}, reply.kind).value.items
-
-
-def _with_sender(fields: Json) -> Json:
-    """Add the field that older nodes omit, and that has no empty value."""
-    return {"sender": "generic"} | fields
+    print_table(columns, reply.value.items, "The job has no webhooks or ping URLs.")
 
 
 def _throttling(webhook: ops.JobAddressView, now: datetime) -> str:
@@ -166,7 +154,7 @@ def _options(webhook: ops.JobAddressView) -> str:
 
 
 async def revoke_webhook(client: Client, args: argparse.Namespace) -> None:
-    items = _webhooks_in(await client.call(ops.LIST_WEBHOOKS, ops.JobWebhooks(job=args.job)))
+    items = (await client.call(ops.LIST_WEBHOOKS, ops.JobWebhooks(job=args.job))).value.items
     found = next((it for it in items if args.webhook in (it.name, it.id)), None)
     if found is None:
         raise NotFound(

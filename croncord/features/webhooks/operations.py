@@ -1,6 +1,6 @@
 """API operations that manage webhooks and ping URLs, and the webhook URLs themselves."""
 
-from typing import Literal
+from typing import Annotated, Literal
 
 import msgspec
 
@@ -38,7 +38,7 @@ class JobAddressView(View, frozen=True, kw_only=True):
     created_at: Time
     created_by: str
     purpose: AddressPurpose
-    sender: Sender
+    sender: Annotated[Sender, msgspec.Meta(extra={"if_missing": "generic"})]
     events: list[str]
     branches: list[str]
     respect_pauses: bool

@@ -99,7 +99,7 @@ def _once(word: str, rest: str, timezone: str) -> Kept:
     try:
         at = datetime.fromisoformat(moment)
         if at.tzinfo is None:
-            raise ValueError  # noqa: TRY301 - told below like any other wrong time
+            raise ValueError  # noqa: TRY301 - reported below like any other invalid time
     except ValueError:
         raise Refused(f"{word} {rest}: {moment!r} is not a timestamp with a UTC offset") from None
     timestamp = at.astimezone(UTC).isoformat().replace("+00:00", "Z")

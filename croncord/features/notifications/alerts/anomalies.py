@@ -71,8 +71,8 @@ class UnusualRuns(LeaderTask):
         ended, self._ended = self._ended, []
         found = []
         for run in (*ended, *self._long_runs(now)):
-            if words := self._unusual(run, now):
-                found.append(UnusualRun(run_id=run.id, text=words))
+            if text := self._unusual(run, now):
+                found.append(UnusualRun(run_id=run.id, text=text))
             await self._clock.sleep(0)
         if not found:
             return

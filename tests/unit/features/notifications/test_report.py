@@ -10,7 +10,7 @@ from notifier_cluster import open_stage
 from croncord.domain.notifications.model import Channel, NotifySettings, ReportPlan
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run, run_id
-from croncord.features.notifications.weekly_report import Tally, WeeklyReport, last_due, words
+from croncord.features.notifications.weekly_report import Tally, WeeklyReport, last_due, report_text
 from croncord.state.notifications.channels import PutChannel, SetNotifySettings
 
 
@@ -73,7 +73,7 @@ def test_a_report_says_what_failed_and_what_took_longer():
         week["backup"].add(row("backup", at, "failed" if number == 1 else "succeeded"))
         before["backup"].add(row("backup", at))
     week["mail"].add(row("mail", NOON, "missed"))
-    report = words(week, before, NOON).splitlines()
+    report = report_text(week, before, NOON).splitlines()
     assert report[0].endswith(": 7 runs of 3 jobs, 2 failed")
     assert [line.strip() for line in report[2:] if line] == [
         "Failed",
@@ -86,7 +86,7 @@ def test_a_report_says_what_failed_and_what_took_longer():
         "load: 3 runs, 10 min each",
         "mail: 1 run",
     ]
-    assert words({}, {}, NOON).endswith(": 0 runs of 0 jobs, none failed")
+    assert report_text({}, {}, NOON).endswith(": 0 runs of 0 jobs, none failed")
 
 
 async def test_each_report_is_sent_once_and_none_of_the_time_before_it_was_wished():

@@ -36,14 +36,14 @@ async def test_variables_are_fixed_in_imported_jobs_and_jobs_with_parameters(off
 
 async def test_webhook_of_an_admin_sets_parameters_only(office):
     job = await office.job(environment={"BASH_ENV": "/etc/profile"}, parameters=[{"name": "V"}])
-    addresses = office.addresses
+    webhooks = office.webhooks
     await office.add_user("ada", "admin")
-    url = (await addresses.create(ADMIN, "backup", {"name": "ci"}, ""))["url"]
-    webhook = await addresses.webhook(job["id"], url.rpartition("/")[2], "")
+    url = (await webhooks.create(ADMIN, "backup", {"name": "ci"}, "")).url
+    webhook = await webhooks.webhook(job["id"], url.rpartition("/")[2], "")
     rest = {"parameters": {}, "files": {}, "idempotency_key": ""}
     with pytest.raises(Forbidden, match="cannot set BASH_ENV"):
-        await addresses.start(webhook, "", environment={"BASH_ENV": CODE}, **rest)
-    await addresses.start(webhook, "", environment={"V": "1"}, **rest)
+        await webhooks.start(webhook, "", environment={"BASH_ENV": CODE}, **rest)
+    await webhooks.start(webhook, "", environment={"V": "1"}, **rest)
 
 
 async def test_rerun_and_resume_follow_the_same_rule(office):
