@@ -155,8 +155,11 @@ class Admission:
 
         Quiet nodes, the leader and `avoid` are candidates only if there is no other.
         """
-        if needs.node:
-            return self._filter(self._nodes(needs), needs, RULES[:-1])
+        if needs.node and (node := self._state.nodes.get(needs.node)):
+            for rule in RULES[:-1]:  # faster than `_filter`, for jobs that run on every node
+                if blocked := rule(node, needs, self):
+                    return Blocked(blocked.reason)
+            return [node]
         key = (avoid, *self._key(needs))
         if key not in self._candidates:
             found = self._filter(self.eligible(needs), needs, RULES[1:-1])

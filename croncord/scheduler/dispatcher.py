@@ -17,9 +17,8 @@ from croncord.clock.cluster import ClusterClock
 from croncord.domain.feature_level import needed_level
 from croncord.errors import CronCordError, NoLeader
 from croncord.node.peers.node_reports import NodeReports
-from croncord.scheduler.early_claims import early_claims
 from croncord.scheduler.node_waits import NodeWaits
-from croncord.scheduler.planner import assign_along, plan
+from croncord.scheduler.planner import assign_along, early_claims, plan
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
 from croncord.state.cluster.clock import RescheduleJobs
 from croncord.state.cluster.feature_level import NeedsUpgrade

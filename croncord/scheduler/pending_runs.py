@@ -11,13 +11,13 @@ from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
 from croncord.errors import ScheduleError
 from croncord.scheduler.ephemeral import Departures
-from croncord.scheduler.gating import skip_cause
 from croncord.scheduler.lock_queue import LockQueue
 from croncord.scheduler.misfire import Lateness, waits_for_its_turn, was_caught_up
 from croncord.scheduler.node_waits import NodeWaitClock, NodeWaits
 from croncord.scheduler.placement import Placed, Placer
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
 from croncord.scheduler.queue_scan import QueueScan
+from croncord.scheduler.ticks import skip_cause
 from croncord.state.cluster.worker_orders import was_given_to_worker
 from croncord.state.command import Command
 from croncord.state.runs.concurrency import (
@@ -63,7 +63,7 @@ def _newest_queued(runs: list[Run]) -> str:
     return newest.id if newest else ""
 
 
-class Waiting:
+class PendingRuns:
     """Plans the queued runs and the runs assigned to unreachable nodes."""
 
     def __init__(
@@ -74,7 +74,7 @@ class Waiting:
         *,
         placer: Placer,
         locks: LockQueue,
-        silent: frozenset[str],
+        unreachable: frozenset[str],
     ) -> None:
         self._state = state
         self._facts = facts
@@ -83,7 +83,7 @@ class Waiting:
         self._locks = locks
         self._backfills = BackfillTurns(state)
         self._departures = Departures(state, placer)
-        self._silent = silent
+        self._unreachable = unreachable
         self._lateness = Lateness(now=facts.now, after=timedelta(seconds=limits.late_after_seconds))
         self._started: set[str] = set()
         self._dequeued: dict[tuple[str, str], list[Run]] = {}
@@ -109,7 +109,7 @@ class Waiting:
     def commands(self) -> list[Command]:
         """Return the commands to propose, and set `wake_at`."""
         for name in self._state.nodes_with_runs():
-            if name in self._silent or name not in self._state.nodes:
+            if name in self._unreachable or name not in self._state.nodes:
                 self._rescue(name)
             else:
                 self._give_up_unclaimed(name)

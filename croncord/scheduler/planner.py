@@ -2,21 +2,24 @@
 
 `croncord.scheduler.dispatcher` reads the clock, proposes the commands and sleeps. Ticks are decided
 in `croncord.scheduler.ticks` and queued runs in `croncord.scheduler.pending_runs`. This module
-marks nodes up and down.
+marks nodes up and down, and adds assignments and claims to commands that are about to be committed.
 """
 
+from collections import defaultdict
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 from typing import Final
 
 import msgspec
 
+from croncord.domain.model import Job
+from croncord.domain.runs.deferral import is_scheduled
 from croncord.scheduler.deferral import Deferrals
 from croncord.scheduler.ephemeral import deregistrations
 from croncord.scheduler.lock_queue import LockQueue
 from croncord.scheduler.misfire import Lateness
 from croncord.scheduler.node_waits import NodeWaits
-from croncord.scheduler.pending_runs import Waiting
+from croncord.scheduler.pending_runs import PendingRuns
 from croncord.scheduler.placement import Placed, Placer
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
 from croncord.scheduler.rescheduling import reschedule
@@ -27,9 +30,6 @@ from croncord.state.runs.claims import Claim, ClaimRuns
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.runs.scheduling import Assignment, AssignRuns, DecideTicks
 from croncord.state.state import ClusterState
-
-__all__ = ["Plan", "PlannerInput", "PlannerTimeouts", "assign_along", "plan"]
-
 
 BURST_RUNS: Final = 80
 """Up to this many runs can be committed, claimed and prepared within the normal horizon."""
@@ -53,21 +53,21 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
     """Decide everything that can be decided now."""
     if facts.knows_time and (command := reschedule(state, facts, limits.batch)):
         return Plan(commands=(command,), wake_at=facts.now)
-    silent = _silent(state, facts, limits)
-    commands: list[Command] = list(_mark_nodes(state, facts, silent))
-    placer = Placer(state, facts, silent)
+    unreachable = _unreachable(state, facts, limits)
+    commands: list[Command] = list(_mark_nodes(state, facts, unreachable))
+    placer = Placer(state, facts, unreachable)
     locks = LockQueue(state)
     deferrals = Deferrals(state, facts, placer)
     commands += deferrals.commands()  # first: an assignment of a run that it skips has no effect
-    waiting = Waiting(state, facts, limits, placer=placer, locks=locks, silent=silent)
-    commands += waiting.commands()
+    pending = PendingRuns(state, facts, limits, placer=placer, locks=locks, unreachable=unreachable)
+    commands += pending.commands()
     lateness = Lateness(
         now=facts.now,
         after=timedelta(seconds=limits.late_after_seconds),
         led_since=facts.led_since,
         passed_over=facts.passed_over,
     )
-    wakes = [facts.now + timedelta(seconds=limits.idle_seconds), waiting.wake_at, deferrals.wake_at]
+    wakes = [facts.now + timedelta(seconds=limits.idle_seconds), pending.wake_at, deferrals.wake_at]
     failures: dict[str, str] = {}
     if facts.knows_time:
         due = decide_due(
@@ -90,7 +90,7 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
         commands=tuple(commands),
         wake_at=wake_at,
         failures=failures,
-        node_waits=waiting.node_waits,
+        node_waits=pending.node_waits,
     )
 
 
@@ -120,22 +120,24 @@ def assign_along(
     is_for_each_node = spec.target.every_node and not request.node
     if may_overlap or is_for_each_node or spec.locks or spec.approver != "none":
         return ()
-    placer = Placer(state, facts, _silent(state, facts, limits))
+    placer = Placer(state, facts, _unreachable(state, facts, limits))
     placed = placer.place(job, request.run_id, target=request.node)
     if not isinstance(placed, Placed):
         return ()
     node, run_id = placed.node, request.run_id
-    given = Assignment(run_id=run_id, attempt=1, node=node, replicas=placed.replicas)
-    order = AssignRuns(at=facts.now, by=facts.by, term=facts.term, assignments=(given,))
+    assignment = Assignment(run_id=run_id, attempt=1, node=node, replicas=placed.replicas)
+    assign = AssignRuns(at=facts.now, by=facts.by, term=facts.term, assignments=(assignment,))
     # A lost run may still be running. Only its node knows, and would wait for it.
     is_sure = spec.overlap == "allow" or all(run.job_id != job.id for run in state.lost.values())
     if state.level < 3 or node not in facts.answering or not is_sure:
-        return (order,)
+        return (assign,)
     claims = (Claim(run_id=run_id, attempt=1),)
-    return order, ClaimRuns(at=facts.now, by=facts.by, node=node, claims=claims)
+    return assign, ClaimRuns(at=facts.now, by=facts.by, node=node, claims=claims)
 
 
-def _silent(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> frozenset[str]:
+def _unreachable(
+    state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts
+) -> frozenset[str]:
     """Return the nodes that are down. An ephemeral worker stays down until this leader hears from it."""
     quiet = (node for name in facts.quiet if (node := state.nodes.get(name)) is not None)
     still_down = frozenset(node.name for node in quiet if node.ephemeral_seconds and not node.up)
@@ -147,11 +149,54 @@ def _silent(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -
 
 
 def _mark_nodes(
-    state: ClusterState, facts: PlannerInput, silent: frozenset[str]
+    state: ClusterState, facts: PlannerInput, unreachable: frozenset[str]
 ) -> Iterator[MarkNodes]:
-    down = tuple(n.name for n in state.nodes.values() if n.up and n.name in silent)
+    down = tuple(n.name for n in state.nodes.values() if n.up and n.name in unreachable)
     up = tuple(
-        n.name for n in state.nodes.values() if not n.up and not n.joining and n.name not in silent
+        n.name
+        for n in state.nodes.values()
+        if not n.up and not n.joining and n.name not in unreachable
     )
     if down or up:
         yield MarkNodes(at=facts.now, by=facts.by, term=facts.term, up=up, down=down)
+
+
+def early_claims(state: ClusterState, command: Command, facts: PlannerInput) -> list[ClaimRuns]:
+    """Return claims for the due runs that a command assigns to nodes that just responded.
+
+    A node's own claim takes two more round trips to the leader. Between distant nodes, a job that
+    runs every second cannot afford them.
+    """
+    claims: dict[str, list[Claim]] = defaultdict(list)
+    for job, run_id, node in _due_assignments(state, command) if state.level >= 4 else ():
+        if node in facts.answering and not _may_still_run(state, job, node):
+            claims[node].append(Claim(run_id=run_id, attempt=1))
+    return [
+        ClaimRuns(at=command.at, by=command.by, node=node, claims=tuple(of_node))
+        for node, of_node in claims.items()
+    ]
+
+
+def _due_assignments(state: ClusterState, command: Command) -> Iterator[tuple[Job, str, str]]:
+    """Yield the job, run id and node of each first attempt of a scheduled run that is due."""
+    if isinstance(command, DecideTicks):
+        for batch in command.jobs:
+            job = state.jobs.get(batch.job_id)
+            for decision in batch.decisions:
+                if job and decision.node and decision.due_at <= command.at:
+                    yield job, decision.run_id, decision.node
+    elif isinstance(command, AssignRuns):
+        for assignment in command.assignments:
+            run = state.open_runs.get(assignment.run_id)
+            if run is None or not run.is_queued or run.attempt > 1 or run.due_at > command.at:
+                continue
+            if is_scheduled(run) and (job := state.jobs.get(run.job_id)):
+                yield job, run.id, assignment.node
+
+
+def _may_still_run(state: ClusterState, job: Job, node: str) -> bool:
+    """Whether the node has a lost run that the new one may have to wait for. Only the node knows."""
+    return any(
+        run.node == node and (run.job_id == job.id or bool(run.locks and job.spec.locks))
+        for run in state.lost.values()
+    )

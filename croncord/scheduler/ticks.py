@@ -20,13 +20,12 @@ from croncord.domain.jobs.scheduled_times import (
 )
 from croncord.domain.model import Job, Node
 from croncord.domain.runs.deferral import Skip, is_scheduled
-from croncord.domain.runs.gates import GATES, Source, gates_of
+from croncord.domain.runs.gates import GATES, Gates, Source, gates_of, outside_dates, stopping_pause
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
 from croncord.errors import ScheduleError
 from croncord.scheduler.deferral import DEFERRED_MAX, Deferrals
-from croncord.scheduler.gating import skip_cause
 from croncord.scheduler.lock_queue import LockQueue
 from croncord.scheduler.misfire import (
     Lateness,
@@ -89,8 +88,8 @@ def decide_due(
                 wakes.append(job.next_due)
                 continue
         try:
-            ticking = _Ticking(state, placer, locks, deferrals, job=job, lateness=lateness)
-            decided.append(ticking.decide(until))
+            ticks = _JobTicks(state, placer, locks, deferrals, job=job, lateness=lateness)
+            decided.append(ticks.decide(until))
         except ScheduleError as error:  # for instance a time zone that only other nodes know
             failures[job.id] = error.message
     if left_out is not None and (decided or left_out > now + horizon):
@@ -104,7 +103,7 @@ def decide_due(
     )
 
 
-class _Ticking:
+class _JobTicks:
     """Decides the ticks of one job in order, counting the runs that it creates."""
 
     def __init__(
@@ -406,3 +405,22 @@ class _Ticking:
 def _is_paced(run: Run, lateness: Lateness) -> bool:
     """Whether this is a rate-limited catch-up run that is not due yet and blocks no other run."""
     return was_caught_up(run, lateness) and run.attempt == 1 and run.due_at > lateness.now
+
+
+def skip_cause(
+    state: ClusterState, job: Job, gates: Gates, at: datetime
+) -> tuple[Reason, str] | None:
+    """Return the reason and the detail if a run with these rules may not start at that time.
+
+    Calendars need time zone data, which can differ between nodes, so the leader evaluates them.
+    """
+    if pause := stopping_pause(gates, job, is_cluster_paused=state.paused):
+        return pause, ""
+    if gates.calendar == "ignored":
+        return None
+    # The schedule itself yields no time outside of the dates.
+    if gates.calendar == "start_time" and (cause := outside_dates(job, at)):
+        return Reason.OUTSIDE_DATES, cause
+    if calendar := closed_by(state.calendars_of(job), at):
+        return Reason.CALENDAR, f"the calendar {calendar}"
+    return None

@@ -137,7 +137,7 @@ def lock_by_job_name(patch: Patch) -> None:
 @bug("unexplained")
 def next_from_now_after_failover(patch: Patch) -> None:
     """A new leader schedules from now on; what was due before is forgotten."""
-    decide = ticks._Ticking.decide
+    decide = ticks._JobTicks.decide
 
     def forgetful(self, until):
         made = decide(self, until)
@@ -145,7 +145,7 @@ def next_from_now_after_failover(patch: Patch) -> None:
         kept = tuple(each for each in made.decisions if each.nominal_time > newest)
         return msgspec.structs.replace(made, decisions=kept or made.decisions[-1:])
 
-    patch(ticks._Ticking, "decide", forgetful)
+    patch(ticks._JobTicks, "decide", forgetful)
 
 
 @bug("no-recovery", "ledger-lie")
@@ -199,7 +199,7 @@ def restore_that_merges(patch: Patch) -> None:
 @bug("double", "overlap")
 def reassign_of_a_claimed_run(patch: Patch) -> None:
     """A silent node's runs go elsewhere, also those it has claimed."""
-    rescue = pending_runs.Waiting._rescue
+    rescue = pending_runs.PendingRuns._rescue
 
     def eager(self, name) -> None:
         rescue(self, name)
@@ -214,7 +214,7 @@ def reassign_of_a_claimed_run(patch: Patch) -> None:
                 state.put_run(msgspec.structs.replace(run, state=RunState.PENDING))
         return apply.apply(state, command)
 
-    patch(pending_runs.Waiting, "_rescue", eager)
+    patch(pending_runs.PendingRuns, "_rescue", eager)
     handle(patch, AssignRuns, lenient)
 
 
@@ -289,7 +289,7 @@ def run_ids_by_chance(patch: Patch) -> None:
 @bug("unexplained")
 def ticks_beyond_the_batch_are_dropped(patch: Patch) -> None:
     """When more is due than fits in one decision, the rest is forgotten."""
-    decide = ticks._Ticking.decide
+    decide = ticks._JobTicks.decide
 
     def hurried(self, until):
         made = decide(self, until)
@@ -300,7 +300,7 @@ def ticks_beyond_the_batch_are_dropped(patch: Patch) -> None:
         return made
 
     patch(ticks, "TICKS_PER_JOB", 2)
-    patch(ticks._Ticking, "decide", hurried)
+    patch(ticks._JobTicks, "decide", hurried)
 
 
 @bug("late")
@@ -335,7 +335,7 @@ def any_active_run_is_an_overlap(patch: Patch) -> None:
 @bug("overlap")
 def overlap_is_not_looked_at(patch: Patch) -> None:
     """A tick starts whatever still runs."""
-    patch(ticks._Ticking, "_overlap", lambda *_arguments, **_named: True)
+    patch(ticks._JobTicks, "_overlap", lambda *_arguments, **_named: True)
     patch(scheduling, "blocking_run", lambda *_arguments: "")
     for place in (agent, pending_runs):  # what looks again when a silent node is back
         patch(place, "running_beside", lambda *_arguments: "")

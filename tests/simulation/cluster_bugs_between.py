@@ -84,8 +84,8 @@ def a_late_truth_starts_dependents_again(patch: Patch) -> None:
 @bug("calendar")
 def calendars_are_not_asked_after_an_outage(patch: Patch) -> None:
     """What is caught up runs whatever its calendars say."""
-    patch(ticks._Ticking, "_is_open", lambda _self, _tick: True)
-    decide = ticks._Ticking._decide_tick
+    patch(ticks._JobTicks, "_is_open", lambda _self, _tick: True)
+    decide = ticks._JobTicks._decide_tick
 
     def hasty(self, tick, launched):
         job = self._job
@@ -94,7 +94,7 @@ def calendars_are_not_asked_after_an_outage(patch: Patch) -> None:
         yield from decide(self, tick, launched)
         self._job = job
 
-    patch(ticks._Ticking, "_decide_tick", hasty)
+    patch(ticks._JobTicks, "_decide_tick", hasty)
 
 
 @bug("backfill", "room")

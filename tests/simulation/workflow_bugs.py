@@ -44,7 +44,7 @@ def backfill_steps_are_skipped_as_overlap(patch) -> None:
 
 def held_lock_skips_scheduled_run(patch) -> None:
     """Of two jobs with the same lock and schedule, the same one is skipped every time."""
-    patch(ticks._Ticking, "_has_lock_waiter", lambda *_arguments, **_named: True)
+    patch(ticks._JobTicks, "_has_lock_waiter", lambda *_arguments, **_named: True)
     _without_alert(patch, lambda run: run.reason is Reason.LOCK_HELD)
 
 

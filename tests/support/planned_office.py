@@ -12,7 +12,8 @@ from croncord.features.notifications.alerts.sla import Deadlines
 from croncord.features.notifications.notifier import alarms
 from croncord.features.notifications.operations import ChannelDefinition
 from croncord.protocol.ports import LogKey, RunFilter
-from croncord.scheduler.planner import PlannerInput, PlannerTimeouts, plan
+from croncord.scheduler.planner import plan
+from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
 from croncord.state.runs.claims import Claim, ClaimRuns
 
 

@@ -8,7 +8,7 @@ from croncord.domain.model import Retries, Target
 from croncord.domain.runs.lifecycle import RunState
 from croncord.protocol.vitals import RunningScripts
 from croncord.scheduler.deferral import DEFERRED_MAX
-from croncord.scheduler.early_claims import early_claims
+from croncord.scheduler.planner import early_claims
 from croncord.state.runs.results import FinishRuns, RunResult
 from croncord.state.snapshot import decode_state, encode_state
 

@@ -11,7 +11,7 @@ from croncord.domain.runs.gates import queues
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.scheduler import planner
 from croncord.scheduler.node_waits import NodeWaits
-from croncord.scheduler.pending_runs import Waiting
+from croncord.scheduler.pending_runs import PendingRuns
 from croncord.scheduler.planner_input import PlannerTimeouts
 from croncord.state.apply import apply
 from croncord.state.calendars import PutCalendar
@@ -29,7 +29,7 @@ JOBS = "abcdef"
 STEPS = 120
 
 
-class FullScan(Waiting):
+class FullScan(PendingRuns):
     """Reads all open runs, and remembers for each run since when it has found no node."""
 
     def __init__(self, *arguments, since_before, since, **named):
@@ -94,7 +94,7 @@ class History(Cluster):
         with self.monkeypatch.context() as patch:
             patch.setattr(
                 planner,
-                "Waiting",
+                "PendingRuns",
                 lambda *them, **named: FullScan(
                     *them, since_before=before, since=self.since, **named
                 ),
