@@ -20,6 +20,7 @@ from decisions import state_of, tell
 
 from croncord.clock import SystemClock
 from croncord.config.security_policy import SecurityPolicy
+from croncord.operations.jobs import JobsQuery
 from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.service import JobService
 from croncord.service.patterns import PatternChecker
@@ -62,10 +63,10 @@ async def page_times(state: ClusterState, where: dict[str, Any], pages: int) -> 
     times, cursor = [], ""
     for _ in range(pages):
         begun = time.process_time()
-        answer = await jobs.list(READER, cursor=cursor, **where)
+        answer = await jobs.list(READER, JobsQuery(cursor=cursor, **where))
         msgspec.json.encode(answer)
         times.append(1000 * (time.process_time() - begun))
-        cursor = answer["next_cursor"] or ""
+        cursor = answer.next_cursor or ""
     await replica.stop()
     return times
 

@@ -5,6 +5,7 @@ import unicodedata
 from datetime import UTC, datetime
 from typing import Any
 
+from croncord.operations.job_definition import JobDefinition
 from croncord.text.format import plural as plural  # noqa: PLC0414 - commands use `fmt.plural`
 from croncord.text.printable import printable as printable  # noqa: PLC0414  # part of this module's interface
 
@@ -87,10 +88,10 @@ def cell(value: Any) -> str:
 _CONDITIONS = {"success": "succeeds", "failure": "fails", "always": "finishes"}
 
 
-def upstream(job: dict[str, Any]) -> str:
+def upstream(job: JobDefinition) -> str:
     """Describe a job's dependencies: `extract succeeds or cleanup fails`; empty for none."""
-    named = (f"{it['job']} {_CONDITIONS[it['on']]}" for it in job["after"])
-    return printable((" and " if job.get("after_mode") == "all" else " or ").join(named))
+    named = (f"{it.job} {_CONDITIONS[it.on]}" for it in job.after)
+    return printable((" and " if job.after_mode == "all" else " or ").join(named))
 
 
 def width(text: str) -> int:

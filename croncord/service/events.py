@@ -7,7 +7,7 @@ from croncord.domain.model import Calendar, Job, Node
 from croncord.domain.runs.record import Run
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_all, sees_job_id, sees_tags
-from croncord.service.schemas import job_state
+from croncord.service.jobs.views import job_state
 from croncord.state.calendars import DeleteCalendar
 from croncord.state.cluster.join_tokens import AdmitNode
 from croncord.state.cluster.nodes import MarkNodes, PutNode

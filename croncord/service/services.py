@@ -140,6 +140,7 @@ class Services:
             policy=policy,
             vault=vault,
         )
+        self.job_checks = self.jobs.checks
         self.trials = TrialService(state_client, self.runs, patterns)
         self.why = WhyService(state_client, ledger, node_reports)
         self.metrics = MetricsService(state_client, self.cluster, ledger, name)

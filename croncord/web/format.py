@@ -5,13 +5,13 @@ Times include their time zone abbreviation. The only default zone is UTC.
 
 import re
 import signal
-from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from types import MappingProxyType
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.operations.jobs import JobAnswer
 from croncord.schedule import zone_info
 from croncord.text.format import count as count  # noqa: PLC0414 - templates use `fmt.count`
 
@@ -138,11 +138,11 @@ def look(state: str) -> Look:
     return LOOKS.get(state) or Look(state.replace("_", " ").capitalize(), "info", "mute")
 
 
-def job_state(job: Mapping[str, Any]) -> str:
+def job_state(job: JobAnswer) -> str:
     """Return the state to show for a job. The API's `waiting` means queued or never run."""
-    if job["state"] != "waiting":
-        return str(job["state"])
-    return "pending" if job["running"] else "not_run"
+    if job.state != "waiting":
+        return job.state
+    return "pending" if job.running else "not_run"
 
 
 def extent(state: str, summary: str) -> str:

@@ -9,10 +9,11 @@ query parameters, so links and bookmarks preserve the state of a page.
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
-from typing import Any, NamedTuple
+from typing import NamedTuple
 from urllib.parse import quote, urlencode
 
 from croncord.errors import FieldError, Invalid
+from croncord.operations.jobs import JobsQuery
 
 Pairs = Iterable[tuple[str, str]]
 
@@ -43,13 +44,24 @@ class JobSearch(NamedTuple):
     def values(self, name: str) -> list[str]:
         return [value for its_name, value in self.filters if its_name == name]
 
-    def arguments(self) -> dict[str, Any]:
-        """Return the search as arguments of `JobService.list`. Raises Invalid."""
+    def query(
+        self, *, limit: int, sort: str = "name", cursor: str = "", stale: bool = False
+    ) -> JobsQuery:
+        """Return the search as the input of the job list. Raises Invalid."""
         answers = {_BOOLEANS.get(value.lower()) for value in self.values("paused")}
         if None in answers or len(answers) > 1:
             raise Invalid([FieldError("paused", "must be either yes or no")])
-        lists = {name: self.values(name) for name in ("tag", "state", "node")}
-        return {"q": self.q, "paused": next(iter(answers), None), **lists}
+        return JobsQuery(
+            q=self.q,
+            tag=tuple(self.values("tag")),
+            state=tuple(self.values("state")),
+            node=tuple(self.values("node")),
+            paused=next(iter(answers), None),
+            sort=sort,
+            limit=limit,
+            cursor=cursor,
+            stale="allow" if stale else "",
+        )
 
     def text(self) -> str:
         """Format the search for the search box."""

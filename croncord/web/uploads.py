@@ -2,7 +2,6 @@
 
 from aiohttp import web
 
-from croncord.domain.jobs.field_table import value_of
 from croncord.service import Caller
 from croncord.web.app_keys import SERVICES
 from croncord.web.forms import NO_FILES_LIMIT, has_input_files, limit_form
@@ -20,6 +19,6 @@ async def check_upload(request: web.Request, caller: Caller) -> None:
     services, path = request.app[SERVICES], request.match_info
     ref = path.get("job") or (await services.runs.get(caller, path["run"])).job_id
     job = await services.jobs.get(caller, ref)
-    caller.require_job("run", job["tags"])
-    if all(it["kind"] != "file" for it in value_of(job, "parameters")):
+    caller.require_job("run", job.tags)
+    if all(it.kind != "file" for it in job.parameters):
         limit_form(request, NO_FILES_LIMIT)

@@ -5,6 +5,7 @@ from browser_window import expect
 from sample_services import ADMIN, PASSWORD
 
 from croncord.domain.auth.credentials import Grant
+from croncord.operations.jobs import JobsQuery
 from croncord.operations.runs import RunsQuery
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
@@ -34,7 +35,7 @@ async def test_a_change_is_reviewed_taken_back_and_saved_with_nothing_typed_agai
     await button(page, "Review changes").click()
     await button(page, "Save").click()
     await expect(page.locator(".note")).to_contain_text("Saved as version 2.")
-    assert (await office.services.jobs.get(ADMIN, name))["script"] == "echo two\n"
+    assert (await office.services.jobs.get(ADMIN, name)).script == "echo two\n"
 
 
 async def test_ticked_jobs_stay_ticked_while_the_list_lives_and_are_paused_together(
@@ -53,7 +54,7 @@ async def test_ticked_jobs_stay_ticked_while_the_list_lives_and_are_paused_toget
     await page.get_by_role("button", name="Pause…").click()
     await button(page, "Pause 1 job").click()
     await expect(page.get_by_role("heading", level=1)).to_have_text("1 job was paused")
-    assert (await office.services.jobs.get(ADMIN, "bulk one"))["paused"]
+    assert (await office.services.jobs.get(ADMIN, "bulk one")).paused
     assert (await office.services.runs.list(ADMIN, RunsQuery(job="bulk one"))).items == []
 
 
@@ -79,8 +80,10 @@ async def test_all_that_a_filter_finds_on_any_page_are_paused_but_those_that_are
     await expect(heading).to_have_text("62 jobs were paused, 3 failed")
     refused = page.get_by_role("row", name="fleet 02")
     await expect(refused).to_contain_text("requires the operator role")
-    found = await office.services.jobs.list(ADMIN, tag="fleet", state="paused", limit=100)
-    assert {job["name"] for job in found["items"]} == {f"fleet {n:02d}" for n in range(3, 65)}
+    found = await office.services.jobs.list(
+        ADMIN, JobsQuery(tag=("fleet",), state=("paused",), limit=100)
+    )
+    assert {job.name for job in found.items} == {f"fleet {n:02d}" for n in range(3, 65)}
 
 
 @pytest.mark.parametrize("desk_window", [NO_SCRIPTS], indirect=True)

@@ -230,7 +230,7 @@ async def test_after_back_a_job_is_not_saved_over_a_version_that_came_meanwhile(
     await desk_tab.holds("Description", "mine")
     await desk_tab.click("Save")
     await desk_tab.see("Version 2 was saved after you opened this form")
-    assert (await office.services.jobs.get(ADMIN, name))["description"] == "theirs"
+    assert (await office.services.jobs.get(ADMIN, name)).description == "theirs"
 
 
 async def test_a_filter_follows_the_typing_and_is_there_after_back(desk_tab):
@@ -292,7 +292,7 @@ async def test_a_windows_script_is_dropped_on_the_box_and_saved_with_plain_line_
     await button(page, "Save").click()
     await expect(page.get_by_role("heading", level=1)).to_have_text("dropped")
     job = await office.services.jobs.get(ADMIN, "dropped")
-    assert job["script"] == "#!/bin/sh\necho dropped\n"
+    assert job.script == "#!/bin/sh\necho dropped\n"
 
 
 async def test_a_new_job_with_dependencies_gets_warnings_and_loses_the_default_schedule(desk_tab):

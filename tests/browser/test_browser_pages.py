@@ -74,7 +74,7 @@ async def test_the_page_of_a_job_refreshes_only_for_that_job(desk_window, office
     batches = office.services.live.follow(ADMIN)
     await anext(batches)
     other = await office.job("unrelated")
-    while other["id"] not in ((batch := await anext(batches)).jobs or ()):
+    while other.id not in ((batch := await anext(batches)).jobs or ()):
         pass
     await batches.aclose()
     async with page.expect_request(is_refresh):

@@ -18,6 +18,7 @@ from croncord.features.backfills.service import BackfillService
 from croncord.features.notifications.operations import ChannelDefinition
 from croncord.features.notifications.service import NotificationService
 from croncord.features.webhooks.service import WebhookService
+from croncord.operations.jobs import JobsQuery
 from croncord.operations.runs import FlowPart, FlowView, RunKill, RunsQuery, RunView
 from croncord.service import Caller, Services
 from croncord.service.auth.users import NODES_TOKEN
@@ -281,7 +282,7 @@ class Users:
     async def watch_jobs(self) -> None:
         """Record the state of all jobs until canceled."""
         while True:
-            page, asked = await self._read(lambda it: it.jobs.list(USER))
+            page, asked = await self._read(lambda it: it.jobs.list(USER, JobsQuery()))
             for job in page["items"]:
                 if job["last_run"] is not None:
                     self._record("job", job["last_run"]["id"], job["state"], asked)

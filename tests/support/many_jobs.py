@@ -7,6 +7,7 @@ from sample_services import ADMIN
 
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import LogInfo, Run, run_id
+from croncord.operations.jobs import JobsQuery
 
 LONG = "what copies the invoices of shop %05d to the vault"
 """Fifty characters."""
@@ -41,7 +42,7 @@ async def crowd(office, count, *, strips):
             state.close_run(rows[-1])
     office.ledger.put(rows)
     await office.ledger.flush()
-    return (await office.services.jobs.list(ADMIN))["total"]
+    return (await office.services.jobs.list(ADMIN, JobsQuery())).total
 
 
 def row(job, nominal, state, reason):

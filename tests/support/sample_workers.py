@@ -76,4 +76,4 @@ async def send_secret(office, name, secret):
     """Start a run with that secret on a worker."""
     await office.secrets.put(ADMIN, secret, {"value": "long enough"})
     job = await office.job(f"job {len(office.replica.state.jobs)}", secrets=[secret])
-    await office.launch((await office.run(job["name"])).id, node=name)
+    await office.launch((await office.run(job.name)).id, node=name)

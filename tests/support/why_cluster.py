@@ -3,6 +3,7 @@
 from builders import Cluster, at
 from manual_clock import ManualClock
 
+from croncord.operations.jobs import WhyQuery
 from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.why import WhyService
 from croncord.service.state_client import StateClient
@@ -80,15 +81,15 @@ class Inquiry(Cluster):
         """Ask about a time: text, or an instant."""
         state_client = StateClient(self.replica, ManualClock(self.now))
         text = at if isinstance(at, str) else at.isoformat()
-        return await WhyService(state_client, self.ledger).explain(EVE, job, text)
+        return await WhyService(state_client, self.ledger).explain(EVE, WhyQuery(job=job, at=text))
 
 
 def text_of(told):
-    return " ".join(sentence["text"] for sentence in told["sentences"])
+    return " ".join(sentence.text for sentence in told.sentences)
 
 
 def rules_of(told):
-    return {sentence["rule"] for sentence in told["sentences"]}
+    return {sentence.rule for sentence in told.sentences}
 
 
 def launched(**fields):

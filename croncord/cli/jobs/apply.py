@@ -3,7 +3,7 @@
 import argparse
 import difflib
 import shlex
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -13,7 +13,12 @@ from croncord.cli import format as fmt
 from croncord.cli.auth.permissions import may_edit
 from croncord.cli.calling import connected
 from croncord.cli.jobs.batch_save import Saving
-from croncord.cli.jobs.checks import Verdict, check_changes, note_warnings
+from croncord.cli.jobs.checks import (
+    Verdict,
+    check_changes,
+    get_job,
+    note_warnings,
+)
 from croncord.cli.jobs.files import names_left_out, read_jobs, write_jobs
 from croncord.cli.output import ask, can_ask, echo, note, paint, print_bytes, print_json
 from croncord.cli.parser import SingleValue, Verbs, add_verb, existing_path
@@ -23,6 +28,7 @@ from croncord.domain.fields import write_fields
 from croncord.domain.jobs.schema import file_schema, job_schema
 from croncord.errors import Forbidden, Invalid
 from croncord.jobfiles.plan import JobChange, in_saving_order, likely_renames, plan
+from croncord.operations import jobs as ops
 
 _MARKS = {
     "create": ("+", "green"),
@@ -97,14 +103,20 @@ async def export_jobs(client: Client, args: argparse.Namespace) -> None:
 
 
 async def _named_jobs(client: Client, names: Sequence[str]) -> list[dict[str, Any]]:
-    return [await client.get(path_of("jobs", name)) for name in names]
+    return [(await get_job(client, name)).json for name in names]
+
+
+async def _listed_jobs(client: Client, *, scripts: bool = False) -> list[dict[str, Any]]:
+    """Return the jobs as the node sent them, so that unknown fields are not silently dropped."""
+    reply = await client.call_all(ops.LIST_JOBS, ops.JobsQuery(scripts=scripts))
+    return list(reply.json)
 
 
 async def _all_jobs(client: Client) -> list[dict[str, Any]]:
     try:
-        return await client.items(path_of("jobs"), {"scripts": "true"})
+        return await _listed_jobs(client, scripts=True)
     except Invalid:  # nodes of earlier releases do not list scripts
-        listed = await client.items(path_of("jobs"))
+        listed = await _listed_jobs(client)
         return await _named_jobs(client, [job["name"] for job in listed])
 
 
@@ -113,7 +125,7 @@ async def apply_jobs(client: Client, args: argparse.Namespace) -> int:
     files = read_jobs(args.file)
     if files.left_out:
         note(f"Skipped (not .toml, .json or .yaml files): {_names(files.left_out)}")
-    current = {job["name"]: job for job in await client.items(path_of("jobs"))}
+    current = {job["name"]: job for job in await _listed_jobs(client)}
     changes = plan(files.jobs, current, prune=args.prune)
     if any(c.kind == "delete" for c in changes):
         me = await client.get(path_of("me"))
@@ -235,12 +247,13 @@ def _confirm_deletion(jobs: int) -> bool:
     return not jobs or not can_ask() or ask(f"Delete {fmt.plural(jobs, 'job')}?")
 
 
-def _step(client: Client, change: JobChange) -> Any:
-    path = path_of("jobs", change.name)
+def _step(client: Client, change: JobChange) -> Callable[[], Awaitable[object]]:
     if change.spec is None:
-        return lambda: client.delete(path, if_match=change.version)
-    fields = write_fields(change.spec)
-    return lambda: client.put(path, fields, if_match=change.version)
+        return lambda: client.call(
+            ops.DELETE_JOB, ops.JobDeletion(job=change.name), if_match=change.version
+        )
+    update = ops.JobUpdate(job=change.name, body=write_fields(change.spec))
+    return lambda: client.call(ops.PUT_JOB, update, if_match=change.version)
 
 
 def _count(changes: Sequence[JobChange]) -> str:
@@ -258,8 +271,8 @@ async def print_change(client: Client, change: JobChange) -> None:
     echo(paint(f"{mark} {change.kind} {fmt.cell(change.name)}", colour))
     for d in change.differences:
         if d.field == "script" and change.spec is not None:
-            job = await client.get(path_of("jobs", change.name))
-            _print_script_diff(job["script"], change.spec.script)
+            job = (await get_job(client, change.name)).value
+            _print_script_diff(job.script, change.spec.script)
         else:
             echo(f"    {d.field}: {_shown(d.before)} → {_shown(d.after)}")
 

@@ -1,15 +1,16 @@
 """Server-side validation of jobs: warnings, and errors that saving would cause."""
 
 from collections.abc import Iterable, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from croncord.cli import format as fmt
-from croncord.cli.output import note, paint
+from croncord.cli.output import note, paint, print_json
 from croncord.client.http import Client
-from croncord.client.wire import path_of
+from croncord.client.typed import Reply
 from croncord.domain.fields import write_fields
 from croncord.domain.model import JobSpec
 from croncord.errors import CronCordError, NotFound, TooLarge
+from croncord.operations import jobs as ops
 
 
 class Verdict(NamedTuple):
@@ -32,31 +33,35 @@ async def check_changes(
     # Scripts were validated when they were read, and could make the request too large. The node
     # needs those of the jobs that admins approve, because only admins can change them.
     jobs = [write_fields(it) | ({} if it.approver == "admin" else {"script": ":"}) for it in save]
-    body = {"save": jobs, "delete": list(delete), "unchanged": list(unchanged)}
+    body = ops.JobChanges(save=tuple(jobs), delete=tuple(delete), unchanged=tuple(unchanged))
     try:
-        report = await client.post(f"{path_of('jobs')}:check", body, repeatable=True)
+        report = (await client.call(ops.CHECK_JOBS, ops.ChangesCheck(body=body))).value
     except (NotFound, TooLarge) as error:
         cause = "the node runs an older release" if isinstance(error, NotFound) else error.message
         note(f"note: the jobs were not checked against the cluster: {cause}")
         return {}
-    if not report["complete"]:
+    if not report.complete:
         note("note: permissions, secrets and channels were not checked: you cannot edit jobs")
     return {
-        item["job"]: Verdict(item["error"] or "", item["status"], item["warnings"])
-        for item in report["items"]
+        item.job: Verdict(item.error or "", item.status, item.warnings) for item in report.items
     }
 
 
-async def with_warnings(client: Client, answer: dict[str, Any], job_id: str) -> dict[str, Any]:
-    """Return a response about a job with the job's `warnings` added, if there are any.
-
-    Errors are ignored: older nodes have no warnings, and a saved change must not look failed.
-    """
+async def warnings_of(client: Client, job_id: str) -> list[str]:
+    """Ignore errors: older nodes have no warnings, and a saved change must not look failed."""
     try:
-        warnings = (await client.get(path_of("jobs", job_id, "warnings")))["warnings"]
+        return (await client.call(ops.LIST_JOB_WARNINGS, ops.JobQuery(job=job_id))).value.warnings
     except CronCordError:
-        return answer
-    return {**answer, "warnings": warnings} if warnings else answer
+        return []
+
+
+def print_with_warnings(reply: Reply[object], warnings: list[str]) -> None:
+    """Print a response as JSON, with `warnings` added if there are any."""
+    print_json(reply.json | ({"warnings": warnings} if warnings else {}))
+
+
+async def get_job(client: Client, ref: str) -> Reply[ops.JobAnswer]:
+    return await client.call(ops.GET_JOB, ops.JobQuery(job=ref))
 
 
 def note_warnings(warnings: Iterable[str], job: str = "") -> None:

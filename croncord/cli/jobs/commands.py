@@ -4,26 +4,28 @@ import argparse
 from datetime import UTC, datetime
 from typing import Any
 
+import msgspec
+
 from croncord.cli import format as fmt
-from croncord.cli.calling import connected
+from croncord.cli.calling import add_operation, connected, print_reply
 from croncord.cli.jobs import apply, edit, versions
 from croncord.cli.jobs import run as job_run
-from croncord.cli.jobs.checks import note_warnings, with_warnings
+from croncord.cli.jobs.checks import get_job, note_warnings, print_with_warnings, warnings_of
 from croncord.cli.jobs.options import add_field_options, fields_of
 from croncord.cli.output import (
     Column,
     echo,
     print_bytes,
     print_fields,
-    print_json,
     print_table,
     state_colour,
 )
 from croncord.cli.parser import Nouns, Verbs, add_noun, add_verb, at_least_one
 from croncord.cli.runs.commands import add_run_filters, find_runs, print_runs
 from croncord.client.http import Client
-from croncord.client.wire import path_of
 from croncord.domain.jobs.field_table import unusual
+from croncord.operations import jobs as ops
+from croncord.operations.job_definition import JobNotify, JobParameter, JobTarget
 
 
 def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
@@ -89,15 +91,14 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
     create.add_argument("name", metavar="NAME", help="job name")
     add_field_options(create, new=True)
     edit.add_verb_edit(verbs)
-    delete = add_verb(
+    delete = add_operation(
         verbs,
         "delete",
-        connected(delete_job),
+        ops.DELETE_JOB,
+        "Deleted {job}.",
         "delete a job; its run history is retained",
         example="croncord job delete backup --kill",
-        prints_data=False,
     )
-    delete.add_argument("job", metavar="NAME", help="job name")
     delete.add_argument("--kill", action="store_true", help="also kill the job's active runs")
     for name, about in (
         ("pause", "its scheduled runs are skipped until you resume it"),
@@ -129,67 +130,70 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
 
 
 async def list_jobs(client: Client, args: argparse.Namespace) -> None:
-    query = {name: getattr(args, name) for name in ("tag", "state", "node", "sort")}
-    query["q"] = " ".join(args.q)
-    jobs = await client.items(path_of("jobs"), query, at_most=args.limit)
-    if args.json:
-        print_json(jobs)
-        return
-    now = datetime.now(UTC)
-    columns: list[Column[Any]] = [
-        Column("NAME", lambda j: fmt.cell(j["name"])),
-        Column("SCHEDULE", _schedule),
-        Column("TIME ZONE", lambda j: fmt.cell(j["timezone"])),
-        Column("STATE", lambda j: fmt.cell(j["state"]), colour=state_colour),
-        Column("NEXT RUN", lambda j: fmt.relative(j.get("next_run"), now)),
-        Column("LAST RUN", lambda j: _last_run(j, now)),
-        Column("TAGS", lambda j: fmt.cell(j.get("tags"))),
-    ]
-    print_table(
-        columns, jobs, "No jobs match." if any(query.values()) else "There are no jobs yet."
+    query = ops.JobsQuery(
+        q=" ".join(args.q),
+        tag=tuple(args.tag or ()),
+        state=tuple(args.state or ()),
+        node=tuple(args.node or ()),
+        sort=args.sort or "name",
     )
+    is_filtered = any((query.q, query.tag, query.state, query.node, args.sort))
+    now = datetime.now(UTC)
+    columns: list[Column[ops.JobAnswer]] = [
+        Column("NAME", lambda j: fmt.cell(j.name)),
+        Column("SCHEDULE", _schedule),
+        Column("TIME ZONE", lambda j: fmt.cell(j.timezone)),
+        Column("STATE", lambda j: fmt.cell(j.state), colour=state_colour),
+        Column("NEXT RUN", lambda j: fmt.relative(j.next_run, now)),
+        Column("LAST RUN", lambda j: _last_run(j, now)),
+        Column("TAGS", lambda j: fmt.cell(j.tags)),
+    ]
+    empty = "No jobs match." if is_filtered else "There are no jobs yet."
+    reply = await client.call_all(ops.LIST_JOBS, query, at_most=args.limit)
+    print_reply(args, reply, lambda jobs: print_table(columns, jobs, empty))
 
 
-def _schedule(job: dict[str, Any]) -> str:
-    schedule = fmt.cell(job["schedule"])
-    if not job["target"].get("on_boot"):
+def _schedule(job: ops.JobAnswer) -> str:
+    schedule = fmt.cell(job.schedule)
+    if not job.target.on_boot:
         return schedule
     return "at boot" if schedule == "@manual" else f"{schedule}, at boot"
 
 
-def _last_run(job: dict[str, Any], now: datetime) -> str:
-    run = job.get("last_run")
+def _last_run(job: ops.JobAnswer, now: datetime) -> str:
+    run = job.last_run
     if not run:
         return "-"
-    when = fmt.relative(run.get("finished_at") or run["nominal_time"], now)
-    return f"{run.get('summary') or str(run['state']).replace('_', ' ')} {when}"
+    when = fmt.relative(run.finished_at or run.nominal_time, now)
+    return f"{run.summary or run.state.replace('_', ' ')} {when}"
 
 
 async def show_job(client: Client, args: argparse.Namespace) -> None:
-    job = await client.get(path_of("jobs", args.job))
+    reply = await get_job(client, args.job)
+    job = reply.value
     if args.script and not args.json:
-        print_bytes(job["script"].encode())
+        print_bytes(job.script.encode())
         return
-    job = await with_warnings(client, job, job["id"])
+    warnings = await warnings_of(client, job.id)
     if args.json:
-        print_json(job)
+        print_with_warnings(reply, warnings)
     else:
         echo(_summary(job, datetime.now(UTC)))
         print_fields(_facts(job, datetime.now(UTC)))
-        note_warnings(job.get("warnings", ()))
+        note_warnings(warnings)
 
 
-def _summary(job: dict[str, Any], now: datetime) -> str:
-    name = fmt.cell(job["name"])
-    if job.get("paused"):
+def _summary(job: ops.JobAnswer, now: datetime) -> str:
+    name = fmt.cell(job.name)
+    if job.paused:
         return f"{name} is paused."
-    if job.get("running"):
-        return f"{name} has {fmt.plural(job['running'], 'active run')}."
-    if job.get("next_run"):
-        return f"{name} runs next {fmt.relative(job['next_run'], now)}."
-    if job["target"].get("on_boot"):
+    if job.running:
+        return f"{name} has {fmt.plural(job.running, 'active run')}."
+    if job.next_run:
+        return f"{name} runs next {fmt.relative(job.next_run, now)}."
+    if job.target.on_boot:
         return f"{name} runs when its host boots."
-    if job["after"]:
+    if job.after:
         return f"{name} runs after {fmt.upstream(job)}."
     return f"{name} has no upcoming scheduled run."
 
@@ -204,101 +208,92 @@ _SHOWN = frozenset(
 """Fields that have their own line in `_facts`. Others are shown only if not at their default."""
 
 
-def _facts(job: dict[str, Any], now: datetime) -> list[tuple[str, str]]:
-    target, retries = job["target"], job["retries"]
-    script = job["script"].encode()
+def _facts(job: ops.JobAnswer, now: datetime) -> list[tuple[str, str]]:
+    target, retries = job.target, job.retries
+    script = job.script.encode()
     return [
-        ("id", job["id"]),
-        ("description", fmt.cell(job["description"])),
-        ("owner", fmt.cell(job["owner"])),
-        ("tags", fmt.cell(job["tags"])),
-        ("schedule", fmt.cell(job["schedule"])),
-        *((("runs after", fmt.upstream(job)),) if job["after"] else ()),
-        ("time zone", f"{job['timezone']}, DST policy: {job['dst']}"),
-        ("start at", fmt.absolute(job.get("start_at"), now)),
-        ("end at", fmt.absolute(job.get("end_at"), now)),
-        ("next run", fmt.absolute(job.get("next_run"), now)),
+        ("id", job.id),
+        ("description", fmt.cell(job.description)),
+        ("owner", fmt.cell(job.owner)),
+        ("tags", fmt.cell(job.tags)),
+        ("schedule", fmt.cell(job.schedule)),
+        *((("runs after", fmt.upstream(job)),) if job.after else ()),
+        ("time zone", f"{job.timezone}, DST policy: {job.dst}"),
+        ("start at", fmt.absolute(job.start_at, now)),
+        ("end at", fmt.absolute(job.end_at, now)),
+        ("next run", fmt.absolute(job.next_run, now)),
         ("last run", _last_run(job, now)),
         ("nodes", _describe_target(target)),
-        ("concurrency policy", job["overlap"]),
+        ("concurrency policy", job.overlap),
         (
             "misfire policy",
-            f"{job['misfire']['policy']} within {fmt.span(job['misfire']['window_seconds'])}",
+            f"{job.misfire.policy} within {fmt.span(job.misfire.window_seconds)}",
         ),
-        ("delivery guarantee", job["delivery"]),
-        ("timeout", fmt.span(job["timeout_seconds"]) if job.get("timeout_seconds") else "-"),
-        ("retries", fmt.cell(retries["count"] or None)),
+        ("delivery guarantee", job.delivery),
+        ("timeout", fmt.span(job.timeout_seconds) if job.timeout_seconds else "-"),
+        ("retries", fmt.cell(retries.count or None)),
         ("missed-run alert", _describe_missed_run_alert(job)),
-        ("notifications", _describe_notifications(job["notify"])),
-        ("user", fmt.cell(job["user"])),
-        ("working directory", fmt.cell(job["working_directory"])),
-        ("environment", fmt.cell(job["environment"])),
-        *(
-            (("parameters", _describe_parameters(parameters)),)
-            if (parameters := job.get("parameters"))
-            else ()
-        ),
+        ("notifications", _describe_notifications(job.notify)),
+        ("user", fmt.cell(job.user)),
+        ("working directory", fmt.cell(job.working_directory)),
+        ("environment", fmt.cell(job.environment)),
+        *((("parameters", _describe_parameters(job.parameters)),) if job.parameters else ()),
         ("script", f"{fmt.size(len(script))}; print it with `croncord job show NAME --script`"),
-        *((title.lower(), fmt.cell(value)) for title, value in unusual(job, but=_SHOWN)),
-        ("version", f"{job['version']}, by {fmt.cell(job['updated_by'])}"),
-        ("updated", fmt.absolute(job["updated_at"], now)),
+        *(
+            (title.lower(), fmt.cell(value))
+            for title, value in unusual(msgspec.to_builtins(job), but=_SHOWN)
+        ),
+        ("version", f"{job.version}, by {fmt.cell(job.updated_by)}"),
+        ("updated", fmt.absolute(job.updated_at, now)),
     ]
 
 
-def _describe_missed_run_alert(job: dict[str, Any]) -> str:
-    seconds = job["expect_within_seconds"]
+def _describe_missed_run_alert(job: ops.JobAnswer) -> str:
+    seconds = job.expect_within_seconds
     return f"if no run succeeds for {fmt.span(seconds)}" if seconds else "-"
 
 
-def _describe_notifications(notify: dict[str, Any]) -> str:
-    if notify["muted"]:
+def _describe_notifications(notify: JobNotify) -> str:
+    if notify.muted:
         return "muted"
-    kinds = fmt.printable(", ".join(notify["on"])) or "default events"
-    channels = fmt.printable(", ".join(notify["channels"])) or "default channels"
+    kinds = fmt.printable(", ".join(notify.on)) or "default events"
+    channels = fmt.printable(", ".join(notify.channels)) or "default channels"
     return f"{kinds}; to {channels}"
 
 
-def _describe_parameters(parameters: list[dict[str, Any]]) -> str:
+def _describe_parameters(parameters: list[JobParameter]) -> str:
     """Format the parameters, such as `CUSTOMER (required), REGION=eu`."""
     return fmt.cell(
         ", ".join(
-            f"{it['name']}={it['default']}"
-            if it["default"]
-            else it["name"] + " (required)" * it["required"]
+            f"{it.name}={it.default}" if it.default else it.name + " (required)" * it.required
             for it in parameters
         )
     )
 
 
-def _describe_target(target: dict[str, Any]) -> str:
-    wanted = [fmt.cell(target[k]) for k in ("nodes", "labels") if target[k]]
+def _describe_target(target: JobTarget) -> str:
+    wanted = [fmt.cell(it) for it in (target.nodes, target.labels) if it]
     among = " with ".join(wanted) or "any"
-    return (
-        f"every matching node: {among}"
-        if target["every_node"]
-        else f"{among}, {target['strategy']}"
-    )
+    return f"every matching node: {among}" if target.every_node else f"{among}, {target.strategy}"
 
 
 async def create_job(client: Client, args: argparse.Namespace) -> None:
     fields = {"name": args.name, **fields_of(args)}
-    job = await client.post(path_of("jobs"), fields)
+    job = await client.call(ops.CREATE_JOB, ops.JobFields(body=fields))
     await edit.print_saved(client, job, "Created", as_json=args.json)
 
 
-async def delete_job(client: Client, args: argparse.Namespace) -> None:
-    await client.delete(path_of("jobs", args.job), {"kill": "true" if args.kill else None})
-    echo(f"Deleted {fmt.cell(args.job)}.")
-
-
 async def pause_or_resume(client: Client, args: argparse.Namespace) -> None:
-    job = await client.post(path_of("jobs", args.job, args.verb), repeatable=True)
-    await edit.print_saved(client, job, "Paused" if job["paused"] else "Resumed", as_json=args.json)
+    operation = ops.PAUSE_JOB if args.verb == "pause" else ops.RESUME_JOB
+    job = await client.call(operation, ops.JobRef(job=args.job))
+    await edit.print_saved(
+        client, job, "Paused" if job.value.paused else "Resumed", as_json=args.json
+    )
 
 
 async def show_history(client: Client, args: argparse.Namespace) -> None:
     """Print the runs of a job. A deleted job can be specified by ID."""
     runs = await find_runs(client, args)
     if not runs:
-        await client.get(path_of("jobs", args.job))
+        await get_job(client, args.job)
     print_runs(runs, as_json=args.json)

@@ -18,17 +18,18 @@ from croncord.cli.jobs.changes import (
     describe_changes,
     list_changes,
 )
-from croncord.cli.jobs.checks import note_warnings, with_warnings
+from croncord.cli.jobs.checks import get_job, note_warnings, print_with_warnings, warnings_of
 from croncord.cli.jobs.options import add_field_options, fields_of
-from croncord.cli.output import ask, can_ask, echo, note, print_json
+from croncord.cli.output import ask, can_ask, echo, note
 from croncord.cli.parser import Verbs, add_verb
 from croncord.client.http import Client
-from croncord.client.wire import path_of
+from croncord.client.typed import Reply
 from croncord.domain.fields import write_fields
 from croncord.domain.jobs.validation import READ_ONLY, read_job
 from croncord.errors import ConfigError, CronCordError
 from croncord.jobfiles import toml_writer
 from croncord.jobfiles.formats import parse
+from croncord.operations import jobs as ops
 from croncord.text.files import read_text
 
 
@@ -103,13 +104,15 @@ async def edit_job(client: Client, args: argparse.Namespace) -> None:
     fields, changes = fields_of(args), list_changes(args)
     if args.new_name is not None:
         fields["name"] = args.new_name
-    job = await client.get(path_of("jobs", args.job))
-    for remark in apply_list_changes(fields, job, changes):
+    job = await get_job(client, args.job)
+    for remark in apply_list_changes(fields, job.json, changes):
         note(remark)
+    changed: Reply[ops.JobAnswer] | None
     if fields:
         # The new lists were computed from this version, so a concurrent edit must not be overwritten.
-        version = job["version"] if changes else None
-        changed = await client.patch(path_of("jobs", args.job), fields, if_match=version)
+        version = job.value.version if changes else None
+        update = ops.JobUpdate(job=args.job, body=fields)
+        changed = await client.call(ops.PATCH_JOB, update, if_match=version)
     else:
         changed = await _edit_in_editor(client, job)
     if changed is None:
@@ -117,41 +120,46 @@ async def edit_job(client: Client, args: argparse.Namespace) -> None:
         return
     await print_saved(client, changed, "Updated", as_json=args.json)
     if not args.json:
-        for line in list(describe_changes(job, changed)) or ["no field changed"]:
+        for line in list(describe_changes(job.json, changed.json)) or ["no field changed"]:
             echo(f"  {line}")
 
 
-async def print_saved(client: Client, job: dict[str, Any], done: str, *, as_json: bool) -> None:
+async def print_saved(
+    client: Client, reply: Reply[ops.JobAnswer], done: str, *, as_json: bool
+) -> None:
     """Print that a job was saved, when it runs next, and its warnings."""
-    job = await with_warnings(client, job, job["id"])
-    note_warnings(job.get("warnings", ()))
+    job = reply.value
+    warnings = await warnings_of(client, job.id)
+    note_warnings(warnings)
     if as_json:
-        print_json(job)
+        print_with_warnings(reply, warnings)
         return
-    due = job.get("next_run")
-    if due:
+    if due := job.next_run:
         then = f"Next run: {fmt.absolute(due, datetime.now(UTC))}."
-    elif job.get("paused"):
-        then = f"No scheduled runs start until you run `croncord job resume {job['name']}`."
-    elif job["target"].get("on_boot"):
+    elif job.paused:
+        then = f"No scheduled runs start until you run `croncord job resume {job.name}`."
+    elif job.target.on_boot:
         then = "It runs when its host boots."
-    elif job["after"]:
+    elif job.after:
         then = f"It runs after {fmt.upstream(job)}."
     else:
         then = "It has no upcoming scheduled run."
-    echo(f"{done} {fmt.cell(job['name'])}. {then}")
+    echo(f"{done} {fmt.cell(job.name)}. {then}")
 
 
-async def _edit_in_editor(client: Client, job: dict[str, Any]) -> dict[str, Any] | None:
+async def _edit_in_editor(
+    client: Client, reply: Reply[ops.JobAnswer]
+) -> Reply[ops.JobAnswer] | None:
     """Open the editor until the job is accepted or the user quits. None if nothing changed."""
-    editable = {k: v for k, v in job.items() if k not in READ_ONLY}
+    job = reply.value
+    editable = {k: v for k, v in reply.json.items() if k not in READ_ONLY}
     draft = Draft(_HEADER + toml_writer.table(write_fields(read_job(editable))), suffix=".toml")
     while True:
         try:
             text = draft.edit()
             # Address the job by ID, so that its name can change too.
-            changed = text and await client.put(
-                path_of("jobs", job["id"]), _read(text), if_match=job["version"]
+            changed = text and await client.call(
+                ops.PUT_JOB, ops.JobUpdate(job=job.id, body=_read(text)), if_match=job.version
             )
         except CronCordError as e:
             if not can_ask():

@@ -8,7 +8,7 @@ from typing import Any
 
 from croncord.cli import format as fmt
 from croncord.cli.calling import connected
-from croncord.cli.jobs.checks import note_warnings, with_warnings
+from croncord.cli.jobs.checks import get_job, note_warnings, print_with_warnings, warnings_of
 from croncord.cli.jobs.files import is_job_file, read_jobs
 from croncord.cli.jobs.options import read_script
 from croncord.cli.output import echo, note, print_json
@@ -22,6 +22,7 @@ from croncord.client.wire import path_of
 from croncord.domain.fields import write_fields
 from croncord.errors import ConfigError
 from croncord.features.workflows.cli import report_workflow
+from croncord.operations import jobs as ops
 
 
 def add_verb_why(verbs: Verbs[Any]) -> None:
@@ -47,29 +48,30 @@ def add_verb_why(verbs: Verbs[Any]) -> None:
 
 async def show_why(client: Client, args: argparse.Namespace) -> None:
     """Print the timeline of a scheduled run, the job's current status and its next run."""
-    explanation = await client.get(path_of("jobs", args.job, "why"), {"at": args.at})
-    explanation = await with_warnings(client, explanation, explanation["job_id"])
+    reply = await client.call(ops.EXPLAIN_JOB, ops.WhyQuery(job=args.job, at=args.at))
+    explanation = reply.value
+    warnings = await warnings_of(client, explanation.job_id)
     if args.json:
-        print_json(explanation)
+        print_with_warnings(reply, warnings)
         return
-    echo(fmt.printable(explanation["summary"]))
-    for heading, sentences in (("Timeline", explanation["sentences"]), ("Now", explanation["now"])):
+    echo(fmt.printable(explanation.summary))
+    for heading, sentences in (("Timeline", explanation.sentences), ("Now", explanation.now)):
         echo()
         echo(f"{heading}:")
         for sentence in sentences:
             echo(f"  {_line(sentence)}")
     echo()
-    echo(f"Next: {fmt.printable(explanation['next']['text'])}")
-    note_warnings(explanation.get("warnings", ()))
+    echo(f"Next: {fmt.printable(explanation.next.text)}")
+    note_warnings(warnings)
 
 
-def _line(sentence: dict[str, Any]) -> str:
-    at = sentence["at"]
+def _line(sentence: ops.Sentence) -> str:
+    at = sentence.at
     clock = f"{at[:10]} {at[11:23]}" if at else " " * 23
-    notes = [sentence["node"]] if sentence["node"] else []
-    notes += [f"term {sentence['term']}"] if sentence["term"] else []
-    notes += [f"rule: {sentence['rule']}"] if sentence["rule"] else []
-    text = fmt.printable(sentence["text"])
+    notes = [sentence.node] if sentence.node else []
+    notes += [f"term {sentence.term}"] if sentence.term else []
+    notes += [f"rule: {sentence.rule}"] if sentence.rule else []
+    text = fmt.printable(sentence.text)
     return f"{clock}  {text}" + (f"  [{fmt.printable(', '.join(notes))}]" if notes else "")
 
 
@@ -222,7 +224,7 @@ async def try_job(client: Client, args: argparse.Namespace) -> int:
 async def _test_definition(client: Client, args: argparse.Namespace) -> dict[str, Any]:
     """Return the job definition for a test run. Raises Invalid and ConfigError."""
     if not is_job_file(args.file):
-        job = await client.get(path_of("jobs", args.job)) if args.job else {}
+        job = (await get_job(client, args.job)).json if args.job else {}
         return {**job, "script": read_script(args.file)}
     if args.job:
         raise ConfigError("--job works only with a script, not with a job file", hint="Omit --job.")

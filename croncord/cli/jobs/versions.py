@@ -10,8 +10,8 @@ from croncord.cli.jobs.edit import print_saved
 from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import Verbs, add_verb, at_least_one
 from croncord.client.http import Client
-from croncord.client.wire import path_of
 from croncord.errors import NotFound
+from croncord.operations import jobs as ops
 
 
 def add_verbs_versions_and_restore(verbs: Verbs[Any]) -> None:
@@ -43,46 +43,48 @@ def add_verbs_versions_and_restore(verbs: Verbs[Any]) -> None:
 
 async def show_versions(client: Client, args: argparse.Namespace) -> None:
     """Print the stored versions, newest first, or the changes in one version."""
-    items = (await client.get(path_of("jobs", args.job, "versions")))["items"]
+    reply = await client.call(ops.LIST_VERSIONS, ops.JobRef(job=args.job))
+    items = reply.value.items
     if args.version is not None:
-        found = next((item for item in items if item["version"] == args.version), None)
+        found = next((item for item in items if item.version == args.version), None)
         if found is None:
-            hint = f"Available versions: {', '.join(str(item['version']) for item in items)}."
+            hint = f"Available versions: {', '.join(str(item.version) for item in items)}."
             raise NotFound(f"version {args.version} not found", hint=hint)
         if args.json:
-            print_json(found)
+            print_json(reply.json["items"][items.index(found)])
         else:
             _print_changes(found, is_oldest=found is items[-1])
     elif args.json:
-        print_json(items)
+        print_json(reply.json["items"])
     else:
         now = datetime.now(UTC)
-        columns: list[Column[Any]] = [
-            Column("VERSION", lambda v: str(v["version"]), align="right"),
-            Column("SAVED", lambda v: fmt.relative(v["updated_at"], now)),
-            Column("BY", lambda v: fmt.cell(v["updated_by"])),
-            Column("CHANGED FIELDS", lambda v: fmt.cell(v["changed"])),
+        columns: list[Column[ops.JobVersion]] = [
+            Column("VERSION", lambda v: str(v.version), align="right"),
+            Column("SAVED", lambda v: fmt.relative(v.updated_at, now)),
+            Column("BY", lambda v: fmt.cell(v.updated_by)),
+            Column("CHANGED FIELDS", lambda v: fmt.cell(v.changed)),
         ]
         print_table(columns, items, "No versions are stored.")
 
 
-def _print_changes(version: dict[str, Any], *, is_oldest: bool) -> None:
-    by = fmt.cell(version["updated_by"])
-    echo(f"Version {version['version']}, saved {version['updated_at']} by {by}.")
-    if not version["diff"]:
+def _print_changes(version: ops.JobVersion, *, is_oldest: bool) -> None:
+    by = fmt.cell(version.updated_by)
+    echo(f"Version {version.version}, saved {version.updated_at} by {by}.")
+    if not version.diff:
         echo("This is the oldest stored version." if is_oldest else "Nothing was changed.")
-    for change in version["diff"]:
+    for change in version.diff:
         echo()
-        echo(f"{change['field']}:")
-        if change["lines"] is not None:
-            for line in change["lines"]:
+        echo(f"{change.field}:")
+        if change.lines is not None:
+            for line in change.lines:
                 echo(f"  {fmt.printable(line)}")
         else:
-            echo(f"  - {fmt.cell(change['before'])}")
-            echo(f"  + {fmt.cell(change['after'])}")
+            echo(f"  - {fmt.cell(change.before)}")
+            echo(f"  + {fmt.cell(change.after)}")
 
 
 async def restore_version(client: Client, args: argparse.Namespace) -> None:
-    path = path_of("jobs", args.job, "versions", str(args.version), "restore")
-    job = await client.post(path, repeatable=True)
+    job = await client.call(
+        ops.RESTORE_VERSION, ops.VersionRef(job=args.job, version=str(args.version))
+    )
     await print_saved(client, job, f"Restored version {args.version} of", as_json=args.json)

@@ -358,11 +358,6 @@ def value_of(job: Mapping[str, Any], name: str) -> Any:
     raise KeyError(name)
 
 
-def with_default_fields(job: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a job in its API form, with defaults for the omitted newer fields."""
-    return {**_DEFAULTS, **job}
-
-
 def section(name: str) -> list[JobField]:
     """Return the fields of a form card, in order."""
     return [field for field in FIELDS if field.section == name]

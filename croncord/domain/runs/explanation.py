@@ -9,7 +9,6 @@ from types import MappingProxyType
 
 import msgspec
 
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Attempt, Run
@@ -374,8 +373,3 @@ RULES: MappingProxyType[Reason, str] = MappingProxyType(
         Reason.CLOCK_SET_BACK: "clock",
     }
 )
-
-
-def step_json(timeline: Step) -> dict[str, object]:
-    fields: dict[str, object] = msgspec.structs.asdict(timeline)
-    return fields | {"at": None if timeline.at is None else iso_utc(timeline.at)}

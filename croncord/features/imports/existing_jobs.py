@@ -10,8 +10,8 @@ from croncord.features.imports.crontab.origin import may_come_from
 from croncord.operations import Json
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job
+from croncord.service.jobs.views import spec_json
 from croncord.service.lookup import seen_jobs
-from croncord.service.schemas import spec_json
 from croncord.state.state import ClusterState
 
 

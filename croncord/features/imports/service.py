@@ -38,6 +38,7 @@ from croncord.features.imports.sources import read_cronicle, read_dkron
 from croncord.features.imports.unmatched_targets import unmatched_warning
 from croncord.jobfiles.formats import TextKind, jobs_in, kind_of, parse
 from croncord.jobfiles.plan import Difference, plan
+from croncord.operations.jobs import ChangesCheck, JobChanges
 from croncord.schedule import zone_info
 from croncord.schedule.explain import explain_all
 from croncord.service import Services
@@ -45,7 +46,6 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.concurrency_limit import Slots
 from croncord.service.idempotency import handling_repetition
 from croncord.service.implements import implements
-from croncord.service.jobs.check import JobChanges
 from croncord.service.jobs.matching_nodes import placement
 from croncord.text.files import normalize_newlines
 
@@ -166,7 +166,7 @@ class ImportService:
             save=tuple([write_fields(item.spec) async for item in paced(saved)]),
             delete=tuple(item.name for item in deleted),
         )
-        report = await self._jobs.checks.changes(caller, changes)
+        report = await self._jobs.checks.changes(caller, ChangesCheck(body=changes))
         for item, checked in zip((*saved, *deleted), report.items, strict=True):
             item.refusal = item.refusal or checked.error or ""
             if with_warnings:

@@ -51,7 +51,7 @@ class WebhooksPage:
         await self._webhooks.revoke(
             caller, ops.WebhookRef(job=ref, address=request.match_info["address"])
         )
-        page = f"{job_path(job['name'], job['id'])}/addresses"
+        page = f"{job_path(job.name, job.id)}/addresses"
         return see_other(page, "URL revoked. It no longer works.")
 
     async def _page(

@@ -1,14 +1,17 @@
 """Validation of job definitions before saving: errors, warnings and a schedule preview."""
 
 from collections.abc import Awaitable, Callable, Collection, Sequence
-from typing import Any
+
+from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
 from croncord.domain.jobs.parameters import preset_values
 from croncord.domain.jobs.schedule_preview import iso_utc
-from croncord.domain.model import Job, JobSpec, Value
+from croncord.domain.model import Job, JobSpec
 from croncord.errors import Conflict, CronCordError, FieldError, Forbidden, Invalid, NotFound
-from croncord.operations import Json, View
+from croncord.operations import Json
+from croncord.operations import jobs as ops
+from croncord.operations.jobs import ChangesReport, CheckedChange, JobChanges
 from croncord.protocol.vitals import NodeReport
 from croncord.schedule import clock_change_notes, reading_notes
 from croncord.schedule.explain import explain
@@ -18,6 +21,7 @@ from croncord.service.auth.redaction import redact_job
 from croncord.service.auth.variable_permissions import settable_variables
 from croncord.service.auth.visibility import sees
 from croncord.service.concurrency_limit import Slots
+from croncord.service.implements import implements
 from croncord.service.jobs.dry_run import JobDraft
 from croncord.service.jobs.edits import tick_changes
 from croncord.service.jobs.matching_nodes import placement
@@ -39,40 +43,6 @@ SyntaxCheck = Callable[[str, str], Awaitable[Sequence[tuple[int, str]]]]
 it."""
 
 
-class JobChanges(Value, frozen=True, kw_only=True):
-    """Changes to check. The jobs in `save` are saved by name, in order; then `delete` is applied.
-
-    `unchanged` names more jobs for which to report warnings.
-    """
-
-    save: tuple[dict[str, Any], ...] = ()
-    delete: tuple[str, ...] = ()
-    unchanged: tuple[str, ...] = ()
-
-
-class CheckedChange(View, frozen=True, kw_only=True):
-    """The result for one job. `error` and the HTTP `status` are null if the change is accepted.
-
-    `warnings` are those that apply after all changes.
-    """
-
-    job: str
-    error: str | None
-    status: int | None
-    warnings: list[str]
-
-
-class ChangesReport(View, frozen=True, kw_only=True):
-    """The result of checking changes, in the order `save`, `delete`, `unchanged`.
-
-    `complete` is false if you cannot edit any job. Then permissions, secrets and channels are not
-    checked.
-    """
-
-    complete: bool
-    items: list[CheckedChange]
-
-
 class JobCheck:
     """Validates job definitions."""
 
@@ -90,11 +60,11 @@ class JobCheck:
         self._patterns = patterns
         self._change_slots = Slots("job checks", 2)
 
-    async def warnings(self, caller: Caller, ref: str, *, stale: bool = False) -> list[str]:
-        """Return the warnings that currently apply to a saved job."""
-        state = await self._state_client.read(stale=stale)
-        job = redact_job(state, caller, find_job(state, caller, ref))
-        return await self._warner(caller).of(job.spec, job)
+    @implements(ops.LIST_JOB_WARNINGS)
+    async def warnings(self, caller: Caller, query: ops.JobQuery) -> ops.JobWarningList:
+        state = await self._state_client.read(stale=bool(query.stale))
+        job = redact_job(state, caller, find_job(state, caller, query.job))
+        return ops.JobWarningList(warnings=await self._warner(caller).of(job.spec, job))
 
     def has_hidden_upstream(self, caller: Caller, job_id: str) -> bool:
         """Whether the job depends on a job that the caller cannot see. Reads the local state."""
@@ -108,12 +78,12 @@ class JobCheck:
         job = state.jobs.get(job_id)
         return settable_variables(state, caller, job.spec) if job is not None else ()
 
-    async def changes(self, caller: Caller, changes: JobChanges) -> ChangesReport:
-        """Check changes as if they were made one after another, without making them."""
+    @implements(ops.CHECK_JOBS)
+    async def changes(self, caller: Caller, check: ops.ChangesCheck) -> ChangesReport:
         caller.require("viewer")
         async with self._change_slots.hold(caller.name):
             await self._state_client.read()
-            return await self._changes(caller, changes)
+            return await self._changes(caller, check.body)
 
     async def _changes(self, caller: Caller, changes: JobChanges) -> ChangesReport:
         draft = JobDraft(self._state_client, self._patterns, caller)
@@ -154,13 +124,16 @@ class JobCheck:
         state, now = self._state_client.state, self._state_client.now()
         return JobWarnings(state, caller, now, self._node_reports(), draft=draft)
 
-    async def report(self, caller: Caller, fields: Json, state: ClusterState) -> Json:
+    @implements(ops.VALIDATE_JOB)
+    async def validate(self, caller: Caller, definition: ops.JobFields) -> ops.Report:
         """Validate a definition and return its errors, warnings and preview.
 
         `ticks` lists the scheduled times that saving would add or remove within a day, compared
         with the job of the same ID, or else the same name. Parts that do not depend on an invalid
         field are still reported.
         """
+        caller.require("viewer")
+        fields, state = definition.body, await self._state_client.read()
         name = fields.get("name")
         taken = state.job_named(name) if isinstance(name, str) else None
         old = state.jobs.get(str(fields.get("id"))) or taken
@@ -175,22 +148,19 @@ class JobCheck:
             errors += naming_errors(spec, old)
             errors += await self._patterns.value_errors(caller, preset_values(spec))
             errors = errors or await self._saving_errors(caller, spec, old)
-        result: Json = {
-            "valid": not errors,
-            "errors": [{"field": e.field, "message": e.message} for e in errors],
-            "warnings": [],
-            "next": [],
-            "description": "",
-            "notes": [],
-            "script": await self._script(caller, fields.get("script")),
-            "matching_nodes": [],
-            "placement": "",
-            "ticks": None,
-        }
-        if spec is not None:
-            invalid_fields = {e.field.partition(".")[0] for e in errors}
-            result |= await self._forecast(caller, spec, invalid_fields, old)
-        return result
+        report = ops.Report(
+            valid=not errors,
+            errors=[ops.WrongField.of(error) for error in errors],
+            warnings=[],
+            next=[],
+            description="",
+            notes=[],
+            script=await self._script(caller, fields.get("script")),
+            matching_nodes=[],
+            placement="",
+            ticks=None,
+        )
+        return report if spec is None else await self._with_forecast(report, caller, spec, old)
 
     async def _saving_errors(
         self, caller: Caller, spec: JobSpec, old: Job | None
@@ -220,15 +190,16 @@ class JobCheck:
             # Conflicts between fields appear only now. There is no preview in that case.
             return errors + list(error.errors), None
 
-    async def _forecast(
-        self, caller: Caller, spec: JobSpec, invalid_fields: set[str], old: Job | None
-    ) -> Json:
+    async def _with_forecast(
+        self, report: ops.Report, caller: Caller, spec: JobSpec, old: Job | None
+    ) -> ops.Report:
+        invalid_fields = {error.field.partition(".")[0] for error in report.errors}
         state, now = self._state_client.state, self._state_client.now()
         warner = self._warner(caller)
-        result: Json = {"warnings": await warner.of(spec, old, invalid_fields)}
+        report = replace(report, warnings=await warner.of(spec, old, invalid_fields))
         if invalid_fields.isdisjoint(TIMING_FIELDS):
-            result["ticks"] = tick_changes(spec, old, now)
-            result["next"] = [*map(iso_utc, await warner.allowed_times(spec, old, SHOWN_TIMES))]
+            ticks = tick_changes(spec, old, now)
+            times = [*map(iso_utc, await warner.allowed_times(spec, old, SHOWN_TIMES))]
             key = old.id if old is not None else ""
             notes = [
                 note
@@ -238,26 +209,28 @@ class JobCheck:
                     *clock_change_notes(expr, spec.timezone, now, spec.dst, hash_key=key),
                 )
             ]
-            result["description"] = "; ".join(explain(expr, key) for expr in spec.schedule)
-            result["notes"] = list(dict.fromkeys(notes))
+            report = replace(
+                report,
+                ticks=ticks,
+                next=times,
+                description="; ".join(explain(expr, key) for expr in spec.schedule),
+                notes=list(dict.fromkeys(notes)),
+            )
         if "target" not in invalid_fields:
             where = placement(state, spec, old)
-            result["matching_nodes"], result["placement"] = where.matching, where.text
-        return result
+            report = replace(report, matching_nodes=where.matching, placement=where.text)
+        return report
 
-    async def _script(self, caller: Caller, script: object) -> Json:
+    async def _script(self, caller: Caller, script: object) -> ops.ScriptReport:
         text = script if isinstance(script, str) else ""
         facts: ScriptFacts = script_facts(text)
         findings = list(facts.findings)
         if self._check_syntax is not None and facts.language and text.strip():
             async with self._syntax_slots.hold(caller.name):
                 findings += await self._check_syntax(text, facts.language)
-        return {
-            "interpreter": facts.interpreter,
-            "lines": facts.lines,
-            "line_ends": facts.line_ends,
-            "findings": [{"line": line, "message": message} for line, message in findings],
-        }
+        return ops.ScriptReport.of(
+            facts, findings=[ops.Finding(line=line, message=text) for line, text in findings]
+        )
 
 
 def field_errors(error: CronCordError, caller: Caller, tags: Sequence[str]) -> list[FieldError]:

@@ -9,8 +9,9 @@ from croncord.domain.fields import write_fields
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.scheduled_times import ticks_after
 from croncord.domain.model import Job, JobSpec
-from croncord.operations import Json, Time, View
-from croncord.service.schemas import Rows, spec_json
+from croncord.operations import Json
+from croncord.operations.jobs import FieldChange, JobVersion, TickChanges
+from croncord.service.jobs.views import job_definition, spec_json
 from croncord.state.jobs import timing
 
 _DAY = timedelta(days=1)
@@ -19,21 +20,7 @@ _SHOWN_MAX = 50
 _LINES_MAX = 1000
 
 
-class TickChanges(View, frozen=True, kw_only=True):
-    """Scheduled times that saving a job definition would add or remove, up to 24 hours ahead.
-
-    Each list contains at most 50 times.
-    """
-
-    until: Time
-    """End of the comparison: one day ahead, or earlier for very frequent jobs."""
-    added: list[Time]
-    removed: list[Time]
-    added_count: int
-    removed_count: int
-
-
-def tick_changes(spec: JobSpec, old: Job | None, now: datetime) -> Json:
+def tick_changes(spec: JobSpec, old: Job | None, now: datetime) -> TickChanges:
     """Compare a job's current scheduled times with those it would have if saved now."""
     job_id = old.id if old else ""
     kept = old is not None and timing(old.spec) == timing(spec)
@@ -46,15 +33,13 @@ def tick_changes(spec: JobSpec, old: Job | None, now: datetime) -> Json:
             until = min(until, ticks[-1])
     added = sorted(tick for tick in set(new_ticks) - set(old_ticks) if tick <= until)
     removed = sorted(tick for tick in set(old_ticks) - set(new_ticks) if tick <= until)
-    view = TickChanges(
+    return TickChanges(
         until=iso_utc(until),
         added=[iso_utc(tick) for tick in added[:_SHOWN_MAX]],
         removed=[iso_utc(tick) for tick in removed[:_SHOWN_MAX]],
         added_count=len(added),
         removed_count=len(removed),
     )
-    fields: Json = write_fields(view)
-    return fields
 
 
 def _ticks(spec: JobSpec, job_id: str, anchor: datetime, now: datetime) -> list[datetime]:
@@ -62,33 +47,26 @@ def _ticks(spec: JobSpec, job_id: str, anchor: datetime, now: datetime) -> list[
     return list(islice(ticks, _TICKS_MAX))
 
 
-def version_rows(kept: Sequence[Job]) -> Rows:
+def version_views(kept: Sequence[Job]) -> list[JobVersion]:
     """Return job versions, newest first, each with its diff from the previous version."""
-    versions: Rows = []
+    versions = []
     before: Json | None = None
     for job in kept:
-        definition = spec_json(job.spec)
-        complete = write_fields(job.spec) | definition  # `definition` omits unset newer fields
+        complete = write_fields(job.spec) | spec_json(job.spec)  # which omits unset newer fields
         diff = [] if before is None else _diff(before, complete)
+        changed = [change.field for change in diff]
         versions.append(
-            {
-                "version": job.version,
-                "updated_at": iso_utc(job.updated_at),
-                "updated_by": job.updated_by,
-                "changed": [change["field"] for change in diff],
-                "diff": diff,
-                "definition": definition,
-            }
+            JobVersion.of(job, changed=changed, diff=diff, definition=job_definition(job.spec))
         )
         before = complete
     return versions[::-1]
 
 
-def _diff(before: Json, after: Json) -> Rows:
+def _diff(before: Json, after: Json) -> list[FieldChange]:
     return [
-        {"field": name, "before": before[name], "after": value, "lines": None}
+        FieldChange(field=name, before=before[name], after=value, lines=None)
         if name != "script"
-        else {"field": name, "before": None, "after": None, "lines": _lines(before[name], value)}
+        else FieldChange(field=name, before=None, after=None, lines=_lines(before[name], value))
         for name, value in after.items()
         if before[name] != value
     ]

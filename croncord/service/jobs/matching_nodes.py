@@ -2,8 +2,8 @@
 
 from croncord.domain.jobs.eligibility import is_leaving
 from croncord.domain.model import Job, JobSpec, Node
+from croncord.operations.jobs import PlacementView
 from croncord.scheduler.admission import Admission, Requirements
-from croncord.service.schemas import PlacementView
 from croncord.state.state import ClusterState
 from croncord.text.format import plural
 

@@ -3,31 +3,22 @@
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 
-from croncord.domain.fields import write_fields
 from croncord.domain.model import Job
 from croncord.domain.runs.explanation import Step, actor, span, when
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
-from croncord.operations import Json, Time, View
+from croncord.operations.jobs import NextView
 from croncord.protocol.vitals import NodeReport
 from croncord.service.jobs.matching_nodes import placement
 from croncord.service.jobs.next_allowed_time import OpenTicks, next_manual_run
 from croncord.service.runs.pending_reason import waits_for
-from croncord.service.schemas import PlacementView, iso
+from croncord.service.schemas import iso
 from croncord.state.state import ClusterState
 
 _RUNS_SHOWN = 20
 
 
-class NextView(View, frozen=True, kw_only=True):
-    """When and where a job runs next."""
-
-    at: Time | None
-    placement: PlacementView
-    text: str
-
-
-def next_json(state: ClusterState, job: Job) -> Json:
+def next_view(state: ClusterState, job: Job) -> NextView:
     """Return the time and the candidate nodes of the job's next run."""
     where = placement(state, job.spec, job)
     due, manual_at = OpenTicks().next(state, job), next_manual_run(state, job)
@@ -47,8 +38,7 @@ def next_json(state: ClusterState, job: Job) -> Json:
         else:
             on = f"on one of {names} (selected by the {target.strategy} strategy)"
         text = f"The next run is scheduled for {when(due)}, {on}; {where.text}."
-    view: Json = write_fields(NextView(at=iso(due), placement=where, text=text))
-    return view
+    return NextView(at=iso(due), placement=where, text=text)
 
 
 def explain_job_status(

@@ -10,7 +10,7 @@ from croncord.domain.calendars import closed_by
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.scheduled_times import ticks_after
 from croncord.domain.model import Job
-from croncord.operations import Json
+from croncord.operations.timeline import AheadAnswer, Collision, PlannedJob
 from croncord.schedule.compile import is_spread
 from croncord.state.state import ClusterState
 
@@ -28,8 +28,8 @@ class PlannedRuns:
         self.hour = hour
         self._ticks: dict[Hashable, tuple[datetime, ...] | None] = {}
 
-    async def count(self, state: ClusterState, jobs: Iterable[Job], now: datetime) -> Json:
-        """Return `{since, minutes, often, collisions}`. `jobs` must not change meanwhile."""
+    async def count(self, state: ClusterState, jobs: Iterable[Job], now: datetime) -> AheadAnswer:
+        """Count the runs. `jobs` must not change meanwhile."""
         active = [job for job in jobs if not job.spec.paused]
         alike: dict[Hashable, list[int]] = {}
         async for position, job in paced(enumerate(active)):
@@ -50,21 +50,21 @@ class PlannedRuns:
                 minutes[minute] += len(group)
                 groups_at.setdefault(minute, []).append(number)
         collisions = []
-        listed: dict[int, Json] = {}
+        listed: dict[int, PlannedJob] = {}
         for times in await _busiest(minutes, groups_at, self._minute_of(now)):
             await checkpoint()
             positions = sorted(it for number in groups_at[times[0]] for it in groups[number])
             listed |= {it: _short(active[it]) async for it in paced({*positions} - listed.keys())}
             collisions.append(
-                {
-                    "at": iso_utc(self.hour + timedelta(minutes=times[0])),
-                    "times": len(times),
-                    "launches": len(positions),
-                    "jobs": [listed[position] for position in positions],
-                }
+                Collision(
+                    at=iso_utc(self.hour + timedelta(minutes=times[0])),
+                    times=len(times),
+                    launches=len(positions),
+                    jobs=[listed[position] for position in positions],
+                )
             )
         since = iso_utc(self.hour)
-        return {"since": since, "minutes": minutes, "often": often, "collisions": collisions}
+        return AheadAnswer(since=since, minutes=minutes, often=often, collisions=collisions)
 
     def _minute_of(self, at: datetime) -> int:
         return int((at - self.hour).total_seconds()) // 60
@@ -100,5 +100,5 @@ async def _busiest(
     return list(together.values())[:_COLLISIONS]
 
 
-def _short(job: Job) -> Json:
-    return {"id": job.id, "name": job.name, "schedule": list(job.spec.schedule)}
+def _short(job: Job) -> PlannedJob:
+    return PlannedJob(id=job.id, name=job.name, schedule=list(job.spec.schedule))

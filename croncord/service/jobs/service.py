@@ -8,6 +8,8 @@ from functools import partial
 from itertools import accumulate
 from typing import Any
 
+import msgspec
+
 from croncord.clock.pacing import checkpoint, paced
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.auth.credentials import Token
@@ -21,6 +23,8 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import GivenSecret, run_id
 from croncord.errors import Conflict, FieldError, Invalid, NotFound, VersionChanged
 from croncord.operations import Json
+from croncord.operations import jobs as ops
+from croncord.operations.jobs import JobAnswer
 from croncord.operations.runs import RunView
 from croncord.protocol.ports import Vault
 from croncord.protocol.vitals import NodeReport
@@ -29,15 +33,24 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job
 from croncord.service.auth.variable_permissions import require_variables
 from croncord.service.auth.visibility import sees
-from croncord.service.filters import Values, values_of
+from croncord.service.filters import values_of
 from croncord.service.idempotency import handling_repetition
+from croncord.service.implements import implements
 from croncord.service.jobs.check import JobCheck, SyntaxCheck
-from croncord.service.jobs.edits import version_rows
+from croncord.service.jobs.edits import version_views
 from croncord.service.jobs.filters import JobFilter
 from croncord.service.jobs.matching_nodes import placement
 from croncord.service.jobs.next_allowed_time import OpenTicks
 from croncord.service.jobs.saving import delete_job, save_job
 from croncord.service.jobs.sorting import SORTS, Entry, follow, is_kept, sort_key
+from croncord.service.jobs.views import (
+    ListedDefinitions,
+    count_states,
+    job_definition,
+    job_state,
+    job_view,
+    spec_json,
+)
 from croncord.service.lookup import find_job, job_ids_with_tags, jobs_of
 from croncord.service.paging import page, page_in_order
 from croncord.service.patterns import PatternChecker
@@ -45,14 +58,6 @@ from croncord.service.runs.input_files import Files, GivenFilesService
 from croncord.service.runs.parameters import run_values
 from croncord.service.runs.request import RepeatedRuns, RunRequest
 from croncord.service.runs.service import RunService
-from croncord.service.schemas import (
-    ListedSpecs,
-    Rows,
-    count_states,
-    facts_json,
-    job_state,
-    spec_json,
-)
 from croncord.service.state_client import StateClient, retry_on_leader_change
 from croncord.state.auth.accounts import find_account
 from croncord.state.jobs import PauseJob
@@ -104,47 +109,25 @@ class JobService:
         self.checks = JobCheck(state_client, check_syntax, node_reports, patterns)
         self._repeats = RepeatedRuns(state_client, runs, given_files, vault)
         self._open_ticks = OpenTicks()
-        self._listed = ListedSpecs()
+        self._listed = ListedDefinitions()
 
     # Reading
 
-    async def list(
-        self,
-        caller: Caller,
-        *,
-        q: str = "",
-        tag: Values = "",
-        state: Values = "",
-        node: Values = "",
-        paused: bool | None = None,
-        sort: str = "name",
-        limit: int = 100,
-        cursor: str = "",
-        with_scripts: bool = False,
-        stale: bool = False,
-    ) -> Json:
-        """Return a page of jobs: `{items, next_cursor, total, states}`.
-
-        All words of `q` must occur in the name, description, owner, tags, schedule, time zone or
-        start of the script. A job must have every `tag`, be allowed on every `node`, and be in any
-        `state`. `sort` may begin with `-`.
-
-        `states` counts, by state, the jobs that match all filters except `state`. A page
-        `with_scripts` ends early if the scripts are long.
-        """
+    @implements(ops.LIST_JOBS)
+    async def list(self, caller: Caller, query: ops.JobsQuery) -> ops.JobPage:
         caller.require("viewer")
-        wanted_states = values_of(state)
+        sort, cursor, wanted_states = query.sort, query.cursor, values_of(query.state)
         if unknown := [it for it in wanted_states if it not in JOB_STATES]:
             raise _not_one_of("state", unknown[0], JOB_STATES)
         key = sort.removeprefix("-")
         if key not in SORTS:
             raise _not_one_of("sort", sort, (*SORTS, *(f"-{name}" for name in SORTS)))
-        cluster_state = await self._state_client.read(stale=stale)
-        if unknown := [it for it in values_of(node) if it not in cluster_state.nodes]:
+        cluster_state = await self._state_client.read(stale=bool(query.stale))
+        if unknown := [it for it in values_of(query.node) if it not in cluster_state.nodes]:
             raise Invalid([FieldError("node", f"node {unknown[0][:128]!r} not found")])
-        nodes = [cluster_state.nodes[name] for name in values_of(node)]
-        job_ids = job_ids_with_tags(cluster_state, caller, values_of(tag))
-        wanted = JobFilter(q.lower().split(), nodes, paused)
+        nodes = [cluster_state.nodes[name] for name in values_of(query.node)]
+        job_ids = job_ids_with_tags(cluster_state, caller, values_of(query.tag))
+        wanted = JobFilter(query.q.lower().split(), nodes, query.paused)
         if is_kept(cluster_state, key, job_ids) and wanted.is_empty and not wanted_states:
             paging = partial(
                 page_in_order, partial(follow, cluster_state, sort, job_ids), cursor=cursor
@@ -157,15 +140,14 @@ class JobService:
             )
             paging = partial(page, entries, descending=sort.startswith("-"), cursor=cursor)
             total = len(entries)
-        shown, next_cursor = paging(limit=limit)
-        if with_scripts and (fitting := _within_script_limit(shown)) < len(shown):
+        shown, next_cursor = paging(limit=query.limit)
+        if query.scripts and (fitting := _within_script_limit(shown)) < len(shown):
             shown, next_cursor = paging(limit=fitting)
         items = [
-            self._list_item(caller, job, cluster_state)
-            | ({"script": job.spec.script} if with_scripts else {})
+            self._list_item(caller, job, cluster_state, script=query.scripts)
             async for job in paced(shown)
         ]
-        return {"items": items, "next_cursor": next_cursor, "total": total, "states": by_state}
+        return ops.JobPage(items=items, next_cursor=next_cursor, total=total, states=by_state)
 
     async def _search(
         self,
@@ -188,7 +170,7 @@ class JobService:
             await checkpoint()
         return entries, dict(by_state)
 
-    async def selected(self, caller: Caller, job_ids: Collection[str]) -> Rows:
+    async def selected(self, caller: Caller, job_ids: Collection[str]) -> Sequence[JobAnswer]:
         """Return the visible jobs among `job_ids` in the format of `list`, sorted by name."""
         caller.require("viewer")
         state = await self._state_client.read()
@@ -196,20 +178,26 @@ class JobService:
         jobs = sorted((it for it in found if it and sees(caller, it)), key=lambda job: job.name)
         return [self._list_item(caller, job, state) async for job in paced(jobs)]
 
-    def _list_item(self, caller: Caller, job: Job, state: ClusterState) -> Json:
-        facts = facts_json(job, state, next_run=self._open_ticks.next(state, job))
-        return self._listed.of(redact_job(state, caller, job)) | facts
+    def _list_item(
+        self, caller: Caller, job: Job, state: ClusterState, *, script: bool = False
+    ) -> JobAnswer:
+        definition = self._listed.of(redact_job(state, caller, job))
+        if script:
+            definition = msgspec.structs.replace(definition, script=job.spec.script)
+        return job_view(job, definition, state, next_run=self._open_ticks.next(state, job))
 
-    async def get(self, caller: Caller, ref: str, *, stale: bool = False) -> Json:
+    async def get(self, caller: Caller, ref: str, *, stale: bool = False) -> JobAnswer:
         """Return a job by name or id."""
         state = await self._state_client.read(stale=stale)
         return self._shown(caller, find_job(state, caller, ref), state)
 
-    async def versions(self, caller: Caller, ref: str) -> Rows:
-        """Return the retained versions, newest first, each with its diff."""
+    @implements(ops.LIST_VERSIONS)
+    async def versions(self, caller: Caller, ref: ops.JobRef) -> ops.JobVersions:
         state = await self._state_client.read()
-        kept = state.versions.get(find_job(state, caller, ref).id, ())
-        return version_rows([redact_job(state, caller, job) for job in kept])
+        kept = state.versions.get(find_job(state, caller, ref.job).id, ())
+        return ops.JobVersions(
+            items=version_views([redact_job(state, caller, job) for job in kept])
+        )
 
     def preview(
         self, expr: str, tz: str, *, after: datetime | None = None, n: int = 10, dst: str = "cron"
@@ -219,11 +207,6 @@ class JobService:
             raise Invalid([FieldError("n", f"must be an integer from 1 to {PREVIEW_MAX}")])
         return preview(expr, tz, after or self._state_client.now(), n, dst)
 
-    async def validate(self, caller: Caller, fields: Json) -> Json:
-        """Validate a definition without saving it."""
-        caller.require("viewer")
-        return await self.checks.report(caller, fields, await self._state_client.read())
-
     # Changing
 
     def calendars(self, caller: Caller) -> Sequence[Calendar]:
@@ -231,7 +214,7 @@ class JobService:
         caller.require("viewer")
         return [calendar for _, calendar in sorted(self._state_client.state.calendars.items())]
 
-    async def create(self, caller: Caller, fields: Json) -> Json:
+    async def create(self, caller: Caller, fields: Json) -> JobAnswer:
         """Create a job. Raises Invalid, and Conflict when the name is taken."""
         caller.require_some_job("edit")
         spec = await self._patterns.read_job(caller, fields)
@@ -239,7 +222,7 @@ class JobService:
 
     async def replace(
         self, caller: Caller, ref: str, fields: Json, *, if_match: int | None = None
-    ) -> Json:
+    ) -> JobAnswer:
         """Replace a job, or create it with the name `ref`. `if_match` 0 only creates."""
         old = find_job(await self._state_client.read(), caller, ref, "edit", missing_ok=True)
         if old is not None:
@@ -257,7 +240,7 @@ class JobService:
 
     async def patch(
         self, caller: Caller, ref: str, patch: Json, *, if_match: int | None = None
-    ) -> Json:
+    ) -> JobAnswer:
         """Apply a JSON merge patch (RFC 7396); null resets a field to its default."""
         caller.require_some_job("edit")
         if fixed := [name for name in patch if name in READ_ONLY]:
@@ -270,13 +253,13 @@ class JobService:
 
     async def set_script(
         self, caller: Caller, ref: str, data: bytes, *, if_match: int | None = None
-    ) -> Json:
+    ) -> JobAnswer:
         """Replace the script with the contents of a file."""
         return await self.patch(caller, ref, {"script": decode_script(data)}, if_match=if_match)
 
     async def restore(
         self, caller: Caller, ref: str, version: int, *, if_match: int | None = None
-    ) -> Json:
+    ) -> JobAnswer:
         """Save a retained version as the newest version, keeping the current pause state.
 
         Raises NotFound if that version is no longer retained.
@@ -303,11 +286,11 @@ class JobService:
         job = find_job(await self._state_client.read(), caller, ref, "edit")
         await delete_job(self._state_client, caller, job.id, kill=kill, expect_version=if_match)
 
-    async def pause(self, caller: Caller, ref: str) -> Json:
+    async def pause(self, caller: Caller, ref: str) -> JobAnswer:
         """Skip the job's scheduled runs until it is resumed."""
         return await self._set_paused(caller, ref, paused=True)
 
-    async def resume(self, caller: Caller, ref: str) -> Json:
+    async def resume(self, caller: Caller, ref: str) -> JobAnswer:
         return await self._set_paused(caller, ref, paused=False)
 
     @retry_on_leader_change
@@ -424,7 +407,7 @@ class JobService:
 
     async def _put(
         self, caller: Caller, job_id: str, spec: JobSpec, *, expect_version: int | None
-    ) -> Json:
+    ) -> JobAnswer:
         job = await save_job(
             self._state_client,
             self._patterns,
@@ -436,17 +419,17 @@ class JobService:
         )
         return self._shown(caller, job, self._state_client.state)
 
-    async def _set_paused(self, caller: Caller, ref: str, *, paused: bool) -> Json:
+    async def _set_paused(self, caller: Caller, ref: str, *, paused: bool) -> JobAnswer:
         job = find_job(await self._state_client.read(), caller, ref, "run")
         changed: Job = await self._state_client.propose(
             lambda at: PauseJob(at=at, by=caller.name, job_id=job.id, paused=paused)
         )
         return self._shown(caller, changed, self._state_client.state)
 
-    def _shown(self, caller: Caller, job: Job, state: ClusterState) -> Json:
+    def _shown(self, caller: Caller, job: Job, state: ClusterState) -> JobAnswer:
         next_run, where = self._open_ticks.next(state, job), placement(state, job.spec, job)
-        facts = facts_json(job, state, next_run=next_run, where=where)
-        return spec_json(redact_job(state, caller, job).spec) | facts
+        definition = job_definition(redact_job(state, caller, job).spec)
+        return job_view(job, definition, state, next_run=next_run, where=where)
 
 
 def _within_script_limit(jobs: Sequence[Job]) -> int:

@@ -14,10 +14,12 @@ from typing import Generic, TypeVar
 
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.jobs.schedule_preview import iso_utc
-from croncord.operations import Json
+from croncord.operations import Input
+from croncord.operations import timeline as ops
 from croncord.protocol.ports import Ledger
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_all, visible_job_ids
+from croncord.service.implements import implements
 from croncord.service.jobs.next_allowed_time import OpenTicks
 from croncord.service.jobs.planned_runs import PlannedRuns
 from croncord.service.jobs.upcoming import coming
@@ -67,6 +69,9 @@ class CachedValue(Generic[T]):
         self._fresh_seconds = min(max(least, 100 * (self._at - begun)), most)
 
 
+_Counts = tuple[CachedValue[ops.PastAnswer], CachedValue[ops.AheadAnswer]]
+
+
 class TimelineService:
     """Provides the counts for the timeline charts."""
 
@@ -74,34 +79,24 @@ class TimelineService:
         self._state_client = state_client
         self._ledger = ledger
         self._open_ticks = OpenTicks()
-        self._cache: OrderedDict[_CacheKey, tuple[CachedValue[Json], CachedValue[Json]]] = (
-            OrderedDict()
-        )
+        self._cache: OrderedDict[_CacheKey, _Counts] = OrderedDict()
         """LRU cache of counts, keyed by the caller's grants."""
         self._planned: PlannedRuns | None = None
 
-    async def past(self, caller: Caller) -> Json:
-        """Return the number of finished runs by state for the last 12 hours.
-
-        The result is `{since, step_minutes, steps, is_partial}`. Each step is `{at, states: {state:
-        count}}`. `is_partial` is always false.
-        """
+    @implements(ops.COUNT_PAST_RUNS)
+    async def past(self, caller: Caller, _: Input) -> ops.PastAnswer:
         caller.require("viewer")
         return await self._of(caller)[0].get()
 
-    async def ahead(self, caller: Caller) -> Json:
-        """Return the planned runs of the next 25 hours: `{since, minutes, often, collisions}`.
-
-        `minutes` counts runs per minute from `since`, which is a full hour. `often` jobs run more
-        than once a minute and are excluded. `collisions` are the busiest minutes, as `{at, times,
-        launches, jobs: [{id, name, schedule}]}`; a set of jobs that collides at several `times` is
-        listed once. Paused jobs and times blocked by calendars are not counted.
-        """
+    @implements(ops.COUNT_PLANNED_RUNS)
+    async def ahead(self, caller: Caller, _: Input) -> ops.AheadAnswer:
+        """Count 25 hours from the last full hour, without paused jobs and times blocked by calendars."""
         caller.require("viewer")
         return await self._of(caller)[1].get()
 
-    async def coming(self, caller: Caller) -> Json:
-        """Return the upcoming runs from this node's local state: `{seldom, often}`."""
+    @implements(ops.LIST_UPCOMING_RUNS)
+    async def coming(self, caller: Caller, _: Input) -> ops.Coming:
+        """Read from this node's local state."""
         caller.require("viewer")
         state, now = self._state_client.state, self._state_client.now()
         return await coming(state, caller, now, self._open_ticks)
@@ -111,7 +106,7 @@ class TimelineService:
         for _, ahead in self._cache.values():
             ahead.forget()
 
-    def _of(self, caller: Caller) -> tuple[CachedValue[Json], CachedValue[Json]]:
+    def _of(self, caller: Caller) -> _Counts:
         cache_key = () if sees_all(caller) else caller.grants
         if cache_key not in self._cache:
             self._cache[cache_key] = (
@@ -123,7 +118,7 @@ class TimelineService:
         self._cache.move_to_end(cache_key)
         return self._cache[cache_key]
 
-    async def _count_past(self, caller: Caller) -> Json:
+    async def _count_past(self, caller: Caller) -> ops.PastAnswer:
         step = timedelta(minutes=STEP_MINUTES)
         now = self._state_client.now()
         end = _floor(now, STEP_MINUTES) + step
@@ -132,17 +127,14 @@ class TimelineService:
         job_ids = visible_job_ids(self._state_client.state, caller)
         counts = await self._ledger.count_states(edges, job_ids)
         steps = [
-            {"at": iso_utc(since + index * step), "states": dict(count)}
+            ops.TimelineStep(at=iso_utc(since + index * step), states=dict(count))
             for index, count in enumerate(counts)
         ]
-        return {
-            "since": iso_utc(since),
-            "step_minutes": STEP_MINUTES,
-            "steps": steps,
-            "is_partial": False,
-        }
+        return ops.PastAnswer(
+            since=iso_utc(since), step_minutes=STEP_MINUTES, steps=steps, is_partial=False
+        )
 
-    async def _count_ahead(self, caller: Caller) -> Json:
+    async def _count_ahead(self, caller: Caller) -> ops.AheadAnswer:
         state, now = self._state_client.state, self._state_client.now()
         if self._planned is None or self._planned.hour != _floor(now, 60):
             self._planned = PlannedRuns(_floor(now, 60))

@@ -8,11 +8,10 @@ from operator import itemgetter
 import msgspec
 
 from croncord.clock.pacing import checkpoint
-from croncord.domain.fields import write_fields
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.scheduled_times import pace
 from croncord.domain.model import Job
-from croncord.operations import Json, Time, View
+from croncord.operations.timeline import Coming, NextJob, Pace
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees, visible_job_ids
 from croncord.service.jobs.next_allowed_time import OpenTicks
@@ -24,39 +23,9 @@ _SELDOM_MAX, _JOBS_PER_GROUP = 8, 3
 _BATCH = 50
 
 
-class NextJob(View, frozen=True, kw_only=True):
-    """A job and its next scheduled time."""
-
-    id: str
-    name: str
-    schedule: list[str]
-    timezone: str
-    at: Time
-
-
-class Pace(View, frozen=True, kw_only=True):
-    """A group of jobs that run at the same interval. `jobs` lists the next three to run."""
-
-    every_seconds: int
-    total: int
-    jobs: list[NextJob]
-
-
-class Coming(View, frozen=True, kw_only=True):
-    """Upcoming runs.
-
-    `often` groups the jobs that run at least hourly by interval. `seldom` lists up to eight other
-    upcoming runs.
-    """
-
-    seldom: list[NextJob]
-    """The next eight runs that are delayed manual runs or belong to jobs with an interval over an
-    hour. If there are fewer, frequent jobs that are due after the next hour fill the list."""
-    often: list[Pace]
-    """Frequent jobs that are due within the hour, shortest interval first."""
-
-
-async def coming(state: ClusterState, caller: Caller, now: datetime, open_ticks: OpenTicks) -> Json:
+async def coming(
+    state: ClusterState, caller: Caller, now: datetime, open_ticks: OpenTicks
+) -> Coming:
     """Return the next runs.
 
     Looks an hour ahead, and further until enough infrequent jobs are found, so the cost follows what
@@ -85,7 +54,7 @@ async def coming(state: ClusterState, caller: Caller, now: datetime, open_ticks:
                 found.append(_next_job(job, at))
     seldom = nsmallest(_SELDOM_MAX, [*seldom, *_delayed_manual_runs(state, caller)], key=_order)
     seldom += later[: _SELDOM_MAX - len(seldom)]
-    view = Coming(
+    return Coming(
         seldom=sorted(seldom, key=_order),
         often=[
             Pace(
@@ -99,8 +68,6 @@ async def coming(state: ClusterState, caller: Caller, now: datetime, open_ticks:
             for seconds, jobs in sorted(often.items())
         ],
     )
-    fields: Json = write_fields(view)
-    return fields
 
 
 def _delayed_manual_runs(state: ClusterState, caller: Caller) -> list[NextJob]:

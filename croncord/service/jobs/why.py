@@ -2,23 +2,26 @@
 
 from collections.abc import Callable, Iterable, Sequence
 from datetime import UTC, datetime, timedelta
+from typing import NamedTuple
 
 import msgspec
 
 from croncord.clock import to_milliseconds
+from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.scheduled_times import first_tick, job_schedule
 from croncord.domain.model import Job
-from croncord.domain.runs.explanation import RULES, Step, explain_run, step_json, when
+from croncord.domain.runs.explanation import RULES, Step, explain_run, when
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Run
 from croncord.errors import FieldError, Invalid
-from croncord.operations import Json
+from croncord.operations.jobs import EXPLAIN_JOB, Sentence, WhyAnswer, WhyQuery
 from croncord.protocol.ports import Ledger, RunFilter
 from croncord.protocol.vitals import NodeReport
 from croncord.schedule import ClockChange, clock_changes, zone_info
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job, redact_run, redact_text
-from croncord.service.jobs.next_run import explain_job_status, next_json
+from croncord.service.implements import implements
+from croncord.service.jobs.next_run import explain_job_status, next_view
 from croncord.service.lookup import find_job
 from croncord.service.runs.views import run_view
 from croncord.service.schemas import iso
@@ -104,15 +107,16 @@ class WhyService:
         self._ledger = ledger
         self._node_reports = node_reports
 
-    async def explain(self, caller: Caller, ref: str, at: str = "", *, stale: bool = False) -> Json:
+    @implements(EXPLAIN_JOB)
+    async def explain(self, caller: Caller, query: WhyQuery) -> WhyAnswer:
         """Explain the outcome of the scheduled time nearest to `at`, and what happens next.
 
         An empty `at` means now and selects the latest run record. A time without an offset is in
         the job's time zone. `reason` is the rule or failure that prevented the run, even if the
         schedule never produced that time. Raises NotFound, or Invalid if `at` cannot be parsed.
         """
-        state = await self._state_client.read(stale=stale)
-        job = redact_job(state, caller, find_job(state, caller, ref))
+        state, at = await self._state_client.read(stale=bool(query.stale)), query.at
+        job = redact_job(state, caller, find_job(state, caller, query.job))
         now = self._state_client.now()
         requested_time, wall = _read_time(at, job, now)
         near = nearest(state, self._ledger, job, requested_time)
@@ -137,14 +141,29 @@ class WhyService:
             msgspec.structs.replace(step, text=redact_text(state, self._ledger, caller, step.text))
             for step in steps
         ]
-        return {
-            "job": job.name,
-            "job_id": job.id,
-            "asked": iso(requested_time),
-            **explanation,
-            "now": [step_json(t) for t in visible_steps],
-            "next": next_json(state, job),
-        }
+        reasons = (explanation.reason, *(run.reason for run in explanation.runs))
+        return WhyAnswer(
+            job=job.name,
+            job_id=job.id,
+            asked=iso_utc(requested_time),
+            tick=iso(explanation.tick),
+            kind=explanation.kind,
+            reason=next((str(reason) for reason in reasons if reason), None),
+            summary=_summary(explanation.steps, explanation.runs),
+            sentences=[Sentence.of(step) for step in explanation.steps],
+            runs=[run_view(run) for run in explanation.runs],
+            now=[Sentence.of(step) for step in visible_steps],
+            next=next_view(state, job),
+        )
+
+
+class _Explanation(NamedTuple):
+    tick: datetime | None
+    kind: str
+    steps: list[Step]
+    runs: Sequence[Run] = ()
+    reason: Reason | None = None
+    """Overrides the reason of the runs."""
 
 
 class _Explainer:
@@ -165,7 +184,7 @@ class _Explainer:
         self._now = now
         self._near = near
 
-    def of_tick(self) -> Json:
+    def of_tick(self) -> _Explanation:
         tick = self._scheduled()
         rows = self._near.rows
         row_time = rows[0].nominal_time if rows else None
@@ -176,10 +195,10 @@ class _Explainer:
         ):
             return self._of_rows(row_time)
         if tick is None:
-            return _result_json(None, "none", [_step("No run is scheduled near this time.")])
-        return _result_json(tick, *self._without_row(tick))
+            return _Explanation(None, "none", [_step("No run is scheduled near this time.")])
+        return _Explanation(tick, *self._without_row(tick))
 
-    def of_clock_change(self, change: ClockChange) -> Json:
+    def of_clock_change(self, change: ClockChange) -> _Explanation:
         """Explain a local time that a clock change skipped or repeated."""
         reason = Reason(change.reason)
         rows = [run for run in self._near.rows if run.nominal_time == change.instant]
@@ -187,20 +206,19 @@ class _Explainer:
         explanation = [Step(at=change.instant, text=change.sentence(), rule=rule)]
         for run in rows if change.reason == "dst_gap" else ():
             explanation += self._run_steps(run)
-        found = _result_json(change.instant, "clock_change", explanation, rows)
-        return found | {"reason": str(reason)}
+        return _Explanation(change.instant, "clock_change", explanation, rows, reason)
 
     def _scheduled(self) -> datetime | None:
         around = [t for t in (self._near.before, self._near.after) if t is not None]
         return min(around, key=lambda t: abs(t - self._requested_time), default=None)
 
-    def _of_rows(self, tick: datetime) -> Json:
+    def _of_rows(self, tick: datetime) -> _Explanation:
         explanation: list[Step] = []
         if abs(tick - self._requested_time) > _NEAR and not self._any_row:
             explanation.append(self._no_such_tick(tick))
         for run in self._near.rows:
             explanation += self._run_steps(run)
-        return _result_json(tick, "row", explanation, self._near.rows)
+        return _Explanation(tick, "row", explanation, self._near.rows)
 
     def _run_steps(self, run: Run) -> list[Step]:
         pinned = self._state.job_version(run.job_id, run.job_version)
@@ -242,20 +260,6 @@ class _Explainer:
             self._requested_time,
             "schedule",
         )
-
-
-def _result_json(
-    tick: datetime | None, kind: str, explanation: list[Step], runs: Sequence[Run] = ()
-) -> Json:
-    reason = next((str(run.reason) for run in runs if run.reason), None)
-    return {
-        "tick": iso(tick),
-        "kind": kind,
-        "reason": reason,
-        "summary": _summary(explanation, runs),
-        "sentences": [step_json(sentence) for sentence in explanation],
-        "runs": [run_view(run) for run in runs],
-    }
 
 
 def _summary(explanation: list[Step], runs: Sequence[Run]) -> str:

@@ -15,8 +15,7 @@ from croncord.domain.fields import field_types
 from croncord.domain.jobs.parameters import JSON_FIELD
 from croncord.domain.jobs.schema import one_or_many
 from croncord.domain.model import JobSpec
-from croncord.operations import Json
-from croncord.service.schemas import JobFacts
+from croncord.operations import Json, job_definition
 from croncord.web.api.endpoint import KEY_CHARACTERS_MAX, Call, Endpoint, NoQuery, json_response
 from croncord.web.errors import Problem
 from croncord.web.forms import MULTIPART
@@ -61,14 +60,16 @@ def describe(endpoints: Sequence[Endpoint]) -> Json:
     components = dict(components)
     fields = components["JobSpec"]["properties"]
     fields["schedule"] = one_or_many(fields["schedule"])
-    spec, facts = components["JobSpec"], components.pop("JobFacts")
-    required = [*spec["required"], *facts["required"]]
+    # `JobSpec` documents the definition in responses too, with its constraints and defaults.
+    components = {k: v for k, v in components.items() if k not in vars(job_definition)}
+    components["JobVersion"]["properties"]["definition"] = _schema(JobSpec)
+    facts = {k: v for k, v in components["JobAnswer"]["properties"].items() if k not in fields}
     components["JobAnswer"] = {
         "title": "Job",
         "description": "A job's definition and status. Job lists omit `script`, unless you set `scripts=true`.",
         "type": "object",
-        "properties": spec["properties"] | facts["properties"],
-        "required": [name for name in required if name != "script"],
+        "properties": fields | facts,
+        "required": ["name", *facts],
     }
     components[CHANGE] = {
         "title": CHANGE,
@@ -104,7 +105,7 @@ def _patch_of(schema: Json, components: Json) -> Json:
 
 
 def _types(endpoints: Iterable[Endpoint]) -> list[Any]:
-    found: list[Any] = [Problem, JobSpec, JobFacts]
+    found: list[Any] = [Problem, JobSpec]
     for endpoint in endpoints:
         for kind in (endpoint.body, endpoint.answer):
             if kind not in (None, bytes) and kind not in found:

@@ -1,11 +1,12 @@
 """Quick search for pages, jobs, nodes and runs. Also used by the Ctrl+K palette."""
 
 import re
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from aiohttp import web
 
 from croncord.domain.auth.credentials import Role
+from croncord.operations.jobs import JobAnswer, JobsQuery
 from croncord.service.auth.rbac import Caller
 from croncord.web import auth
 from croncord.web.format import job_state
@@ -64,15 +65,14 @@ class FindPage:
             for name, href, role in PLACES
             if _may_go(caller, role) and all(word in name.lower() for word in words)
         ]
-        jobs: list[dict[str, Any]] = []
+        jobs: list[JobAnswer] = []
         total = 0
         if words:
-            answer = await self._frame.services.jobs.list(caller, q=typed, limit=_JOBS, stale=True)
-            jobs, total = answer["items"], answer["total"]
-        found = [
-            Place("Job", job["name"], job_path(job["name"], job["id"]), job_state(job))
-            for job in jobs
-        ]
+            answer = await self._frame.services.jobs.list(
+                caller, JobsQuery(q=typed, limit=_JOBS, stale="allow")
+            )
+            jobs, total = answer.items, answer.total
+        found = [Place("Job", job.name, job_path(job.name, job.id), job_state(job)) for job in jobs]
         found += places
         if words:
             nodes = await self._frame.services.cluster.nodes(stale=True)

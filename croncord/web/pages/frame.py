@@ -22,6 +22,8 @@ from croncord.domain.jobs import field_table
 from croncord.domain.model import Listing
 from croncord.domain.runs.approval_text import quoted
 from croncord.errors import ScheduleError, Unauthenticated
+from croncord.operations.jobs import JobAnswer
+from croncord.operations.timeline import NextJob
 from croncord.schedule import zone_info
 from croncord.schedule.explain import every, explain_all
 from croncord.service import Services
@@ -298,31 +300,26 @@ def set_preference(response: web.Response, name: str, value: str) -> None:
         response.set_cookie(name, value, max_age=_YEAR_SECONDS, path="/", samesite="Lax")
 
 
-def schedule_list(schedule: str | list[str]) -> list[str]:
-    """Normalize a job's `schedule` field to a list of expressions."""
-    return [schedule] if isinstance(schedule, str) else list(schedule)
-
-
 @jinja2.pass_context
-def schedule_words(context: Context, job: Mapping[str, Any]) -> str:
+def schedule_words(context: Context, job: JobAnswer | NextJob) -> str:
     """Describe a job's schedule in English. `H` is resolved from the job ID."""
-    schedule = tuple(schedule_list(job["schedule"]))
-    target = job.get("target", {})  # upcoming runs have no target
-    on_boot = target.get("on_boot", False)
-    if schedule == ("@manual",) and not on_boot and "after" in job:
-        if job["after"]:
+    if isinstance(job, NextJob):
+        return _words(tuple(job.schedule), job.id, on_boot=False)
+    schedule, on_boot = tuple(job.schedules), job.target.on_boot
+    if schedule == ("@manual",) and not on_boot:
+        if job.after:
             return _upstream_words(job)
-        is_hidden = context["has_hidden_upstream"](job["id"])
+        is_hidden = context["has_hidden_upstream"](job.id)
         return "After a job that you cannot access" if is_hidden else "No schedule (runs on demand)"
-    return _words(schedule, job["id"], on_boot=on_boot)
+    return _words(schedule, job.id, on_boot=on_boot)
 
 
-def _upstream_words(job: Mapping[str, Any]) -> str:
+def _upstream_words(job: JobAnswer) -> str:
     """Describe the upstream jobs: `After extract succeeds or cleanup fails`."""
-    named = [f"{it['job']} {_CONDITIONS[it['on']]}" for it in job["after"][:_UPSTREAM_NAMED]]
-    if more := len(job["after"]) - len(named):
+    named = [f"{it.job} {_CONDITIONS[it.on]}" for it in job.after[:_UPSTREAM_NAMED]]
+    if more := len(job.after) - len(named):
         named.append(format.count(more, "more upstream job"))
-    return "After " + (" and " if job.get("after_mode") == "all" else " or ").join(named)
+    return "After " + (" and " if job.after_mode == "all" else " or ").join(named)
 
 
 _words = lru_cache(maxsize=20_000)(explain_all)

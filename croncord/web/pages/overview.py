@@ -1,8 +1,6 @@
 """The overview page: failures, active runs and upcoming runs."""
 
-from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
-from typing import Any
 
 from aiohttp import web
 
@@ -10,10 +8,12 @@ from croncord.clock.pacing import checkpoint, paced
 from croncord.domain.jobs.result import TROUBLES
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
-from croncord.operations import ReadInput
+from croncord.operations import Input, ReadInput
 from croncord.operations.health_checks import voters_in
+from croncord.operations.jobs import JobAnswer, JobsQuery
 from croncord.operations.nodes import NodeView
 from croncord.operations.runs import RunsQuery
+from croncord.operations.timeline import AheadAnswer, PastAnswer
 from croncord.protocol.ports import RunFilter
 from croncord.schedule import zone_info
 from croncord.service.alert_routing import reports_failures
@@ -54,14 +54,16 @@ class Overview:
             failures += await services.runs.rows(
                 services.replica.state, caller, where, limit=_LIMIT
             )
-        jobs_total = (await services.jobs.list(caller, limit=1, stale=True))["total"]
-        coming = await services.timeline.coming(caller)
-        soonest = [*coming["seldom"], *(job for pace in coming["often"] for job in pace["jobs"])]
-        newest = await services.jobs.list(caller, sort="-last_run", limit=_LOOKED_AT, stale=True)
-        latest = [job for job in newest["items"] if _has_run(job)][:_LATEST]
+        jobs_total = (await services.jobs.list(caller, JobsQuery(limit=1, stale="allow"))).total
+        coming = await services.timeline.coming(caller, Input())
+        soonest = [*coming.seldom, *(job for pace in coming.often for job in pace.jobs)]
+        newest = await services.jobs.list(
+            caller, JobsQuery(sort="-last_run", limit=_LOOKED_AT, stale="allow")
+        )
+        latest = [job for job in newest.items if _has_run(job)][:_LATEST]
         failed = failures_by_job(failures)
         shown = [run.job_id for run in running.items]
-        shown += [job["id"] for job in latest]
+        shown += [job.id for job in latest]
         recent = await services.runs.recent(caller, dict.fromkeys(shown), _STRIP)
         await checkpoint()
         cluster = await services.cluster.show(caller, ReadInput(stale="allow"))
@@ -69,12 +71,15 @@ class Overview:
         voters = voters_in(cluster.nodes)
         answering = sum(1 for node in voters if node.state != "down")
         zone = self._frame.choices(request).zone
-        past, ahead = await services.timeline.past(caller), await services.timeline.ahead(caller)
+        past, ahead = (
+            await services.timeline.past(caller, Input()),
+            await services.timeline.ahead(caller, Input()),
+        )
         steps = half_hours(past, ahead, now)
         context = {
             "stacks": stacks(steps, title=lambda at: stamp(at, zone)),
             "hours": hour_marks([at for at, _ in steps], zone),
-            "step_minutes": past["step_minutes"],
+            "step_minutes": past.step_minutes,
             "now_at": now_at(past, now),
             "cluster": cluster,
             "fullest": fullest_disk(cluster.nodes),
@@ -91,7 +96,7 @@ class Overview:
             "failing_total": len(unhealthy),
             "failed_runs": sum(it.runs for it in failed.values()),
             "recovered": [it for job_id, it in failed.items() if job_id not in unhealthy],
-            "next_job": min(soonest, key=lambda job: str(job["at"]), default=None),
+            "next_job": min(soonest, key=lambda job: job.at, default=None),
             "coming": coming,
             "jobs_total": jobs_total,
             "latest": latest,
@@ -104,35 +109,35 @@ class Overview:
                 services.replica.state,
                 caller,
                 jobs=jobs_total,
-                has_run=any(job["last_run"] for job in newest["items"]),
+                has_run=any(job.last_run for job in newest.items),
                 nodes=len(cluster.nodes),
             ),
         }
         return await self._frame.page(request, "overview.html", context)
 
 
-def _has_run(job: Mapping[str, Any]) -> bool:
+def _has_run(job: JobAnswer) -> bool:
     """Return whether the job has a last run that was not skipped."""
-    return job["last_run"] is not None and job["last_run"]["state"] != "skipped"
+    return job.last_run is not None and job.last_run.state != "skipped"
 
 
 def half_hours(
-    past: Mapping[str, Any], ahead: Mapping[str, Any], now: datetime
+    past: PastAnswer, ahead: AheadAnswer, now: datetime
 ) -> list[tuple[str, dict[str, int]]]:
     """Join twelve hours of results and twelve hours of scheduled runs into one timeline.
 
     The current half-hour has both finished and scheduled runs.
     """
-    steps = [(step["at"], dict(step["states"])) for step in past["steps"]]
-    last, since = instant(steps[-1][0]), instant(ahead["since"])
+    steps = [(step.at, dict(step.states)) for step in past.steps]
+    last, since = instant(steps[-1][0]), instant(ahead.since)
     assert last is not None
     assert since is not None
-    size = past["step_minutes"]
-    for number in range(len(past["steps"]) + 1):
+    size = past.step_minutes
+    for number in range(len(past.steps) + 1):
         at = last + timedelta(minutes=size * number)
         end = int((at - since).total_seconds()) // 60 + size
         start = max(end - size, int((now - since).total_seconds()) // 60 + 1, 0)
-        planned = sum(ahead["minutes"][start : max(start, end)])
+        planned = sum(ahead.minutes[start : max(start, end)])
         if number:
             steps.append((utc_now_text(at), {}))
         if planned:
@@ -151,11 +156,11 @@ def hour_marks(steps: list[str], zone: str) -> list[tuple[float, str]]:
     return found
 
 
-def now_at(past: Mapping[str, Any], now: datetime) -> float:
+def now_at(past: PastAnswer, now: datetime) -> float:
     """Return the position of the current time on the timeline, at ten units per step."""
-    since = instant(past["since"])
+    since = instant(past.since)
     assert since is not None
-    return round((now - since).total_seconds() / 60 / float(past["step_minutes"]) * 10, 2)
+    return round((now - since).total_seconds() / 60 / past.step_minutes * 10, 2)
 
 
 def fullest_disk(nodes: list[NodeView]) -> tuple[float, str] | None:

@@ -5,7 +5,7 @@ from croncord.domain.jobs.validation import read_job
 from croncord.domain.model import script_sha256
 from croncord.errors import Invalid
 from croncord.jobfiles.plan import plan
-from croncord.service.schemas import spec_json
+from croncord.service.jobs.views import spec_json
 
 
 def listed(version=1, **fields):

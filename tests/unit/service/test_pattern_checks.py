@@ -6,6 +6,7 @@ import re
 
 import msgspec
 import pytest
+from msgspec import to_builtins
 from sample_services import ADMIN, OPERATOR, VIEWER
 from waiting import eventually
 
@@ -14,6 +15,7 @@ from croncord.domain.model import Parameter
 from croncord.errors import Invalid, NotReady
 from croncord.features.imports.operations import ImportWish, JobImport
 from croncord.features.search.operations import SearchQuery
+from croncord.operations.jobs import JobFields
 from croncord.service import Caller
 
 MARK = "from-a-user"
@@ -68,7 +70,7 @@ async def import_job(office, fields, *, dry_run=True):
 
 async def test_daemon_compiles_no_pattern_of_a_user(office, compiled):
     jobs = office.services.jobs
-    assert (await jobs.validate(VIEWER, job_with(f"{MARK}1")))["valid"]
+    assert (await jobs.checks.validate(VIEWER, JobFields(body=job_with(f"{MARK}1")))).valid
     await jobs.create(ADMIN, job_with(f"{MARK}2"))
     await jobs.replace(ADMIN, "job", job_with(f"{MARK}3"))
     await jobs.replace(ADMIN, "other", job_with(f"{MARK}4", name="other"))
@@ -91,8 +93,8 @@ async def test_node_reports_the_same_errors_as_the_command_line(office, pattern)
     with pytest.raises(Invalid) as saved:
         await office.services.jobs.create(ADMIN, fields)
     assert saved.value.errors == local.value.errors
-    verdict = await office.services.jobs.validate(VIEWER, fields)
-    assert verdict["errors"] == msgspec.to_builtins(list(local.value.errors))
+    verdict = await office.services.jobs.checks.validate(VIEWER, JobFields(body=fields))
+    assert verdict.errors == msgspec.to_builtins(list(local.value.errors))
     assert (await import_job(office, job_with("fine", pattern))).refused == (
         f"parameters.P1.pattern: {local.value.errors[0].message}"
     )
@@ -100,14 +102,16 @@ async def test_node_reports_the_same_errors_as_the_command_line(office, pattern)
 
 @pytest.mark.heavy
 async def test_patterns_that_compile_slowly_are_rejected(office):
-    (error,) = (await office.services.jobs.validate(VIEWER, slow_job()))["errors"]
-    assert re.fullmatch(r"parameters\.P\d+\.pattern", error["field"])
-    assert error["message"] == "takes too long to compile; use a simpler pattern"
+    (error,) = (
+        await office.services.jobs.checks.validate(VIEWER, JobFields(body=slow_job()))
+    ).errors
+    assert re.fullmatch(r"parameters\.P\d+\.pattern", error.field)
+    assert error.message == "takes too long to compile; use a simpler pattern"
 
 
 async def test_only_patterns_of_a_fully_valid_check_are_remembered(office, processes):
     for patterns in (("a", "("), ("a",), ("a",)):
-        await office.services.jobs.validate(VIEWER, job_with(*patterns))
+        await office.services.jobs.checks.validate(VIEWER, JobFields(body=job_with(*patterns)))
     assert len(processes) == 2
 
 
@@ -120,9 +124,9 @@ async def test_stored_job_with_slow_patterns_can_be_run_edited_and_restored(offi
     state.put_job(msgspec.structs.replace(stored, spec=spec))
     assert (await jobs.run(OPERATOR, "job")).state == "pending"
     edited = await jobs.patch(OPERATOR, "job", {"schedule": "@daily"})
-    assert (await jobs.validate(VIEWER, edited))["valid"]
+    assert (await jobs.checks.validate(VIEWER, JobFields(body=to_builtins(edited)))).valid
     await jobs.patch(OPERATOR, "job", {"parameters": []})
-    assert len((await jobs.restore(OPERATOR, "job", edited["version"]))["parameters"]) == 30
+    assert len((await jobs.restore(OPERATOR, "job", edited.version)).parameters) == 30
     assert processes == []
 
 
@@ -139,7 +143,10 @@ async def test_at_most_two_pattern_processes_run_at_once(office, processes):
 
 async def test_slow_patterns_of_one_user_do_not_block_other_users(office, processes):
     jobs = office.services.jobs
-    flood = [asyncio.create_task(jobs.validate(VIEWER, slow_job())) for _ in range(101)]
+    flood = [
+        asyncio.create_task(jobs.checks.validate(VIEWER, JobFields(body=slow_job())))
+        for _ in range(101)
+    ]
     try:
         await eventually(lambda: processes and any(it.done() for it in flood), "a full queue")
         (rejected,) = [it.exception() for it in flood if it.done() and it.exception()]
@@ -162,8 +169,8 @@ async def test_match_that_needs_too_much_memory_is_rejected(office):
 
 async def test_huge_list_is_rejected_by_its_length(office):
     fields = job_with(target={"labels": {f"a{n}": "b" for n in range(10_001)}})
-    (error,) = (await office.services.jobs.validate(VIEWER, fields))["errors"]
-    assert error == {
+    (error,) = (await office.services.jobs.checks.validate(VIEWER, JobFields(body=fields))).errors
+    assert to_builtins(error) == {
         "field": "target",
         "message": "is too large: a job may have at most 10000 list items and keys in total",
     }

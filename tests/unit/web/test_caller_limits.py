@@ -150,8 +150,8 @@ async def test_pending_approvals_are_also_limited_for_downstream_steps(office, m
     for _ in range(3):
         await office.ran("deploy")
     state = office.replica.state
-    assert len(state.runs_of_job(job["id"])) == 2
-    assert [str(run.reason) for run in state.recent[job["id"]]] == ["queue_full"]
+    assert len(state.runs_of_job(job.id)) == 2
+    assert [str(run.reason) for run in state.recent[job.id]] == ["queue_full"]
 
 
 async def test_oversized_bodies_are_refused_before_they_are_read(office, client):

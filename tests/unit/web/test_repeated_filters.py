@@ -7,6 +7,8 @@ import pytest
 from page_visitor import check_html
 from sample_services import ADMIN
 
+from croncord.operations.jobs import JobsQuery
+
 JOBS = {"both": ["billing", "prod"], "billing": ["billing"], "prod": ["prod"], "off": ["prod"]}
 
 
@@ -79,8 +81,8 @@ async def test_a_bulk_action_applies_to_the_listed_jobs_only(visitor, office, qu
     await visitor.post(
         "/jobs/bulk/pause", hidden_fields(question, "filter"), all="1", confirmed="yes"
     )
-    paused = await office.services.jobs.list(ADMIN, paused=True)
-    assert {it["name"] for it in paused["items"]} == {"both", "off"}
+    paused = await office.services.jobs.list(ADMIN, JobsQuery(paused=True))
+    assert {it.name for it in paused.items} == {"both", "off"}
 
 
 async def test_run_states_add_up_across_pages(door):

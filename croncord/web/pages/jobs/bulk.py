@@ -1,27 +1,26 @@
 """Bulk actions on the selected jobs or on all jobs that match a filter."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from aiohttp import web
 
 from croncord.clock.pacing import paced
 from croncord.errors import CronCordError
+from croncord.operations.jobs import JobAnswer
 from croncord.service import Caller
 from croncord.service.jobs.service import JobService
 from croncord.web import auth
 from croncord.web.format import sentence
 from croncord.web.forms import form_of
-from croncord.web.pages.frame import Frame, schedule_list
+from croncord.web.pages.frame import Frame
 from croncord.web.query import JobSearch, job_search, local_path, spread
 
 JOBS_MAX: Final = 5000
 _CONCURRENCY: Final = 32
 _PAGE: Final = 1000
 _NAMED: Final = 10
-
-Json = dict[str, Any]
 
 
 class Action(NamedTuple):
@@ -31,14 +30,14 @@ class Action(NamedTuple):
     done: str
     """Past participle, as in `3 jobs were paused`."""
     warning: str
-    do: Callable[[JobService, Caller, Json], Awaitable[object]]
+    do: Callable[[JobService, Caller, JobAnswer], Awaitable[object]]
     is_danger: bool = False
 
 
-async def _spread(jobs: JobService, caller: Caller, job: Json) -> object:
+async def _spread(jobs: JobService, caller: Caller, job: JobAnswer) -> object:
     """Replace the fixed minute of the job's schedules with `H`."""
-    schedule = [spread(expr) for expr in schedule_list(job["schedule"])]
-    return await jobs.patch(caller, job["id"], {"schedule": schedule}, if_match=job["version"])
+    schedule = [spread(expr) for expr in job.schedules]
+    return await jobs.patch(caller, job.id, {"schedule": schedule}, if_match=job.version)
 
 
 ACTIONS: Final[Mapping[str, Action]] = {
@@ -46,26 +45,26 @@ ACTIONS: Final[Mapping[str, Action]] = {
         "Run",
         "started",
         "Each job starts one run now.",
-        lambda jobs, caller, job: jobs.run(caller, job["id"]),
+        lambda jobs, caller, job: jobs.run(caller, job.id),
     ),
     "pause": Action(
         "Pause",
         "paused",
         "Scheduled runs are skipped until you resume the jobs. Runs in progress continue.",
-        lambda jobs, caller, job: jobs.pause(caller, job["id"]),
+        lambda jobs, caller, job: jobs.pause(caller, job.id),
     ),
     "resume": Action(
         "Resume",
         "resumed",
         "The jobs will run on their schedules again.",
-        lambda jobs, caller, job: jobs.resume(caller, job["id"]),
+        lambda jobs, caller, job: jobs.resume(caller, job.id),
     ),
     "delete": Action(
         "Delete",
         "deleted",
         "The jobs will not run again. Their run history and logs are kept."
         " Runs in progress continue.",
-        lambda jobs, caller, job: jobs.delete(caller, job["id"]),
+        lambda jobs, caller, job: jobs.delete(caller, job.id),
         is_danger=True,
     ),
     "spread": Action(
@@ -127,7 +126,7 @@ class BulkPages:
             "back": back,
             "limit": JOBS_MAX,
             "wrong": bool(confirmed) and not is_confirmed,
-            "after": {job["id"]: _after(name, job) for job in jobs[:_NAMED]},
+            "after": {job.id: _after(name, job) for job in jobs[:_NAMED]},
         }
         if not jobs or not is_confirmed:
             status = 422 if context["wrong"] else 200
@@ -140,24 +139,24 @@ class BulkPages:
 
     async def _chosen(
         self, caller: Caller, search: JobSearch | None, ids: list[str]
-    ) -> tuple[list[Json], int]:
+    ) -> tuple[Sequence[JobAnswer], int]:
         """Return the selected jobs and the total number of matches. A search is run again."""
         jobs = self._frame.services.jobs
         if search is None:
             selected = await jobs.selected(caller, ids)
             return selected, len(selected)
-        found: list[Json] = []
+        found: list[JobAnswer] = []
         cursor, total = "", 0
         while len(found) < JOBS_MAX:
-            page = await jobs.list(caller, **search.arguments(), limit=_PAGE, cursor=cursor)
-            found += page["items"]
-            total, cursor = page["total"], page["next_cursor"] or ""
+            page = await jobs.list(caller, search.query(limit=_PAGE, cursor=cursor))
+            found += page.items
+            total, cursor = page.total, page.next_cursor or ""
             if not cursor:
                 break
         return found[:JOBS_MAX], total
 
-    async def _do(self, caller: Caller, action: Action, jobs: list[Json]) -> list[Outcome]:
-        outcomes = [Outcome(job["name"], job["id"], "") for job in jobs]
+    async def _do(self, caller: Caller, action: Action, jobs: Sequence[JobAnswer]) -> list[Outcome]:
+        outcomes = [Outcome(job.name, job.id, "") for job in jobs]
         remaining = enumerate(jobs)
 
         async def work() -> None:
@@ -165,7 +164,7 @@ class BulkPages:
                 try:
                     await action.do(self._frame.services.jobs, caller, job)
                 except CronCordError as error:
-                    outcomes[index] = Outcome(job["name"], job["id"], sentence(error.message))
+                    outcomes[index] = Outcome(job.name, job.id, sentence(error.message))
 
         await asyncio.gather(*(work() for _ in range(_CONCURRENCY)))
         return outcomes
@@ -179,8 +178,8 @@ def _search_fields(post: Mapping[str, Any]) -> list[tuple[str, str]]:
     ]
 
 
-def _after(action: str, job: Json) -> str:
+def _after(action: str, job: JobAnswer) -> str:
     """Return the job's new schedule, or empty if the action does not change it."""
     if action != "spread":
         return ""
-    return "; ".join(spread(expr) for expr in schedule_list(job["schedule"]))
+    return "; ".join(spread(expr) for expr in job.schedules)

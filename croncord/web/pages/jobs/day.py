@@ -1,14 +1,15 @@
 """Heat map of the next 24 hours, which shows runs scheduled for the same minute."""
 
-from collections.abc import Mapping
 from datetime import datetime, timedelta
 from functools import lru_cache
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from aiohttp import web
 from markupsafe import Markup
 
 from croncord.clock.pacing import paced
+from croncord.operations import Input
+from croncord.operations.timeline import AheadAnswer
 from croncord.schedule import zone_info
 from croncord.web import auth
 from croncord.web.charts import minute_strip
@@ -23,7 +24,7 @@ class Hour(NamedTuple):
     """A row of the heat map."""
 
     at: datetime
-    word: str
+    label: str
     launches: int
     busiest: str
     """Label of the busiest minute, or empty if the hour has no runs."""
@@ -40,26 +41,26 @@ class DayPage:
         return [web.get("/day", self.show)]
 
     async def show(self, request: web.Request) -> web.Response:
-        ahead = await self._frame.services.timeline.ahead(auth.caller(request))
+        ahead = await self._frame.services.timeline.ahead(auth.caller(request), Input())
         hours = hours_of(ahead, self._frame.choices(request).zone)
         collisions = [
-            {**it, "spreadable": [job for job in it["jobs"] if _can_spread(*job["schedule"])]}
-            async for it in paced(ahead["collisions"])
+            (it, [job for job in it.jobs if _can_spread(*job.schedule)])
+            async for it in paced(ahead.collisions)
         ]
         context = {
             "hours": hours,
             "collisions": collisions,
-            "often": ahead["often"],
+            "often": ahead.often,
             "total": sum(hour.launches for hour in hours),
         }
         return await self._frame.page(request, "day.html", context)
 
 
-def hours_of(ahead: Mapping[str, Any], zone: str) -> list[Hour]:
+def hours_of(ahead: AheadAnswer, zone: str) -> list[Hour]:
     """Group the minutes into hours, shaded relative to the busiest minute of the day."""
-    since = instant(ahead["since"])
+    since = instant(ahead.since)
     assert since is not None
-    minutes: list[int] = ahead["minutes"][: _HOURS * 60]
+    minutes = ahead.minutes[: _HOURS * 60]
     top = max(minutes, default=0)
     found = []
     for index in range(_HOURS):

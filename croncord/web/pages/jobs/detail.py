@@ -1,12 +1,13 @@
 """The job page: status, upcoming and past runs, definition, versions and actions."""
 
-from collections.abc import Mapping
-from typing import Any, NamedTuple
+from typing import NamedTuple
 from urllib.parse import unquote
 
+import msgspec
 from aiohttp import web
 
-from croncord.domain.jobs.field_table import with_default_fields
+from croncord.operations.job_definition import JobTarget
+from croncord.operations.jobs import JobAnswer, JobQuery, JobRef
 from croncord.operations.runs import RunsQuery
 from croncord.service.alert_routing import recipients
 from croncord.service.lookup import find_job
@@ -52,15 +53,15 @@ class JobPage:
         caller = auth.caller(request)
         jobs = self._frame.services.jobs
         job = await jobs.get(caller, request.match_info["job"])
-        page = job_path(job["name"], job["id"])
+        page = job_path(job.name, job.id)
         if request.match_info["job"] != unquote(page.removeprefix("/jobs/")):
             raise web.HTTPSeeOther(page)
-        runs = (await self._frame.services.runs.recent(caller, [job["id"]], _STRIP))[job["id"]]
-        rows = await history(self._frame.services, caller, job["id"], runs, _STRIP)
+        runs = (await self._frame.services.runs.recent(caller, [job.id], _STRIP))[job.id]
+        rows = await history(self._frame.services, caller, job.id, runs, _STRIP)
         newest = await self._frame.services.runs.list(
-            caller, RunsQuery(job=job["id"], skipped="series", limit=_SHOWN, stale="allow")
+            caller, RunsQuery(job=job.id, skipped="series", limit=_SHOWN, stale="allow")
         )
-        zone = self._frame.choices(request).zone_for(job["timezone"])
+        zone = self._frame.choices(request).zone_for(job.timezone)
 
         def title(row: charts.Row) -> str:
             return format.stamp(row["nominal_time"], zone)
@@ -68,7 +69,8 @@ class JobPage:
         places = max(len(rows), _PLACES_MIN)
         state = self._frame.services.replica.state
         context = {
-            "job": with_default_fields(job),
+            "job": job,
+            "definition": msgspec.to_builtins(job),
             "job_zone": zone,
             "rows": rows,
             "cells": [
@@ -79,13 +81,13 @@ class JobPage:
             "skipped": newest.skipped,
             "more": len(runs) > _SHOWN,
             "durations": durations(rows, title=title, places=places),
-            "recipients": recipients(state, find_job(state, caller, job["id"])),
-            "cards": await self._frame.slot(
-                request, JOB_CARDS, ShownJob(job["id"], job["name"], zone)
-            ),
-            "warnings": await jobs.checks.warnings(caller, job["id"], stale=True),
-            "versions": await jobs.versions(caller, job["id"]),
-            "target": describe_target(job["target"]),
+            "recipients": recipients(state, find_job(state, caller, job.id)),
+            "cards": await self._frame.slot(request, JOB_CARDS, ShownJob(job.id, job.name, zone)),
+            "warnings": (
+                await jobs.checks.warnings(caller, JobQuery(job=job.id, stale="allow"))
+            ).warnings,
+            "versions": (await jobs.versions(caller, JobRef(job=job.id))).items,
+            "target": describe_target(job.target),
             "needs_values": needs_values,
         }
         return await self._frame.page(request, "job.html", context)
@@ -93,14 +95,14 @@ class JobPage:
     async def pause(self, request: web.Request) -> web.Response:
         job = await self._frame.services.jobs.pause(auth.caller(request), request.match_info["job"])
         return await _back(
-            request, job, f"Job {job['name']} paused. Its scheduled runs will be skipped."
+            request, job, f"Job {job.name} paused. Its scheduled runs will be skipped."
         )
 
     async def resume(self, request: web.Request) -> web.Response:
         job = await self._frame.services.jobs.resume(
             auth.caller(request), request.match_info["job"]
         )
-        return await _back(request, job, f"Job {job['name']} resumed.")
+        return await _back(request, job, f"Job {job.name} resumed.")
 
     async def delete(self, request: web.Request) -> web.Response:
         """Delete the job, and kill its running runs if the form asks for that."""
@@ -120,16 +122,16 @@ def _cell(row: charts.Row, title: str, place: int, page: str) -> charts.Cell:
     return cell._replace(href=address(f"{page}/why", {}, at=row["nominal_time"]))
 
 
-async def _back(request: web.Request, job: Mapping[str, Any], note: str) -> web.Response:
+async def _back(request: web.Request, job: JobAnswer, note: str) -> web.Response:
     post = await form_of(request)
-    page = job_path(job["name"], job["id"])
+    page = job_path(job.name, job.id)
     return see_other(local_path(str(post.get("next", "")), page), note)
 
 
-def describe_target(target: Mapping[str, Any]) -> str:
+def describe_target(target: JobTarget) -> str:
     """Describe the nodes on which a job may run."""
-    labels = ", ".join(f"{name}={value}" for name, value in target["labels"].items())
-    where = ", ".join(target["nodes"]) or ("any node" if not labels else "nodes")
+    labels = ", ".join(f"{name}={value}" for name, value in target.labels.items())
+    where = ", ".join(target.nodes) or ("any node" if not labels else "nodes")
     if labels:
         where += f" labeled {labels}"
-    return f"every matching node ({where})" if target["every_node"] else where
+    return f"every matching node ({where})" if target.every_node else where

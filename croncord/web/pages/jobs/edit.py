@@ -4,6 +4,7 @@ from typing import Any, NamedTuple
 from urllib.parse import quote
 
 from aiohttp import web
+from msgspec import to_builtins
 
 from croncord.domain.calendars import closed_by
 from croncord.domain.jobs.validation import tidy_script
@@ -18,11 +19,13 @@ from croncord.errors import (
     TooLarge,
     VersionChanged,
 )
+from croncord.operations import Input
+from croncord.operations.jobs import JobAnswer, JobFields, JobQuery, JobRef, Report
 from croncord.operations.runs import RunView
 from croncord.schedule import zone_names
 from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.check import field_errors
-from croncord.service.schemas import spec_json
+from croncord.service.jobs.views import spec_json
 from croncord.web import auth
 from croncord.web.app_keys import is_refresh
 from croncord.web.format import count, instant, sentence
@@ -113,20 +116,22 @@ class JobEditor:
         if "from" not in request.query:
             return await self._form(request, _NEW)
         job = await self._frame.services.jobs.get(caller, request.query["from"])
-        return await self._form(request, typed_from_job({**job, "name": "", "version": ""}))
+        return await self._form(
+            request, typed_from_job({**to_builtins(job), "name": "", "version": ""})
+        )
 
     async def edit(self, request: web.Request) -> web.Response:
         """Show the form of a job; `?version=` fills it with an earlier definition."""
         caller = auth.caller(request)
         caller.require_some_job("edit")
         job = await self._frame.services.jobs.get(caller, request.match_info["job"])
-        wanted = request.query.get("version", "")
+        fields, wanted = to_builtins(job), request.query.get("version", "")
         if wanted.isdecimal():
-            kept = await self._frame.services.jobs.versions(caller, job["id"])
-            old = next((it for it in kept if str(it["version"]) == wanted), None)
+            kept = await self._frame.services.jobs.versions(caller, JobRef(job=job.id))
+            old = next((it for it in kept.items if str(it.version) == wanted), None)
             if old is not None:
-                job = {**job, **old["definition"]}
-        return await self._form(request, typed_from_job(job), ref=request.match_info["job"])
+                fields |= to_builtins(old.definition)
+        return await self._form(request, typed_from_job(fields), ref=request.match_info["job"])
 
     async def create(self, request: web.Request) -> web.Response:
         """Create the job, or show the form again with errors."""
@@ -145,17 +150,19 @@ class JobEditor:
         except CronCordError as error:
             return await self._show_error(request, typed, error)
         if (await form_of(request)).get("then") == "run":
-            warnings = await self._frame.services.jobs.checks.warnings(caller, job["id"])
+            warnings = (
+                await self._frame.services.jobs.checks.warnings(caller, JobQuery(job=job.id))
+            ).warnings
             more = f" The job's page shows {count(len(warnings), 'warning')}." if warnings else ""
             if needs_values(job):
-                page = f"{job_path(job['name'], job['id'])}/run"
+                page = f"{job_path(job.name, job.id)}/run"
                 return see_other(page, _saved(job, typed) + more)
-            run = await self._frame.services.jobs.run(caller, job["id"])
+            run = await self._frame.services.jobs.run(caller, job.id)
             return see_other(
                 f"/runs/{run.id}",
-                f"Job {job['name']} saved. This page shows its first run.{more}",
+                f"Job {job.name} saved. This page shows its first run.{more}",
             )
-        return see_other(job_path(job["name"], job["id"]), _saved(job, typed))
+        return see_other(job_path(job.name, job.id), _saved(job, typed))
 
     async def save(self, request: web.Request) -> web.Response:
         """Replace the job, unless it has changed since the form was opened."""
@@ -166,16 +173,16 @@ class JobEditor:
         version = typed.get("version")
         try:
             base = await self._frame.services.jobs.get(caller, ref)
-            await self._raise_form_errors(caller, typed, {**fields, "id": base["id"]})
+            await self._raise_form_errors(caller, typed, {**fields, "id": base.id})
             job = await self._frame.services.jobs.replace(
                 caller,
-                base["id"],
+                base.id,
                 merge_into_job(base, fields),
-                if_match=int(version) if version.isdecimal() else base["version"],
+                if_match=int(version) if version.isdecimal() else base.version,
             )
         except CronCordError as error:
             return await self._show_error(request, typed, error, ref=ref)
-        return see_other(job_path(job["name"], job["id"]), _saved(job, typed))
+        return see_other(job_path(job.name, job.id), _saved(job, typed))
 
     async def review(self, request: web.Request) -> web.Response:
         """Show what saving would change. The page carries the form input along."""
@@ -185,11 +192,13 @@ class JobEditor:
         fields = fields_from(typed)
         try:
             job = await self._frame.services.jobs.get(caller, ref)
-            await self._raise_form_errors(caller, typed, {**fields, "id": job["id"]})
+            await self._raise_form_errors(caller, typed, {**fields, "id": job.id})
             after = merge_into_job(job, fields)
-            verdict = await self._frame.services.jobs.validate(caller, {**after, "id": job["id"]})
-            if verdict["errors"]:
-                raise Invalid([FieldError(e["field"], e["message"]) for e in verdict["errors"]])
+            verdict = await self._frame.services.jobs.checks.validate(
+                caller, JobFields(body={**after, "id": job.id})
+            )
+            if verdict.errors:
+                raise Invalid(_errors_of(verdict))
         except CronCordError as error:
             return await self._show_error(request, typed, error, ref=ref)
         context = {
@@ -200,7 +209,9 @@ class JobEditor:
             "verdict": verdict,
             "paused": after["paused"],
             "after_zone": self._frame.choices(request).zone_for(str(after["timezone"])),
-            "comparison": compare(job, {**after, "script": tidy_script(after["script"])}),
+            "comparison": compare(
+                to_builtins(job), {**after, "script": tidy_script(after["script"])}
+            ),
         }
         return await self._frame.page(request, "review.html", context)
 
@@ -228,18 +239,18 @@ class JobEditor:
         ref = request.query.get("job", "")
         fields = fields_from(typed)
         if ref:
-            fields["id"] = (await self._frame.services.jobs.get(caller, ref))["id"]
-        verdict = await self._frame.services.jobs.validate(caller, fields)
+            fields["id"] = (await self._frame.services.jobs.get(caller, ref)).id
+        verdict = await self._frame.services.jobs.checks.validate(caller, JobFields(body=fields))
         if request.headers.get("X-Croncord-Live") == "script":
             return self._frame.fragment(request, "script_findings.html", {"verdict": verdict})
         if is_refresh(request):
-            found = [FieldError(e["field"], e["message"]) for e in verdict["errors"]]
+            found = _errors_of(verdict)
             return self._frame.fragment(
                 request,
                 "check.html",
                 {"verdict": verdict, "errors": [*typed.problems, *found], "typed": typed},
             )
-        found = [FieldError(e["field"], e["message"]) for e in verdict["errors"]]
+        found = _errors_of(verdict)
         typed.problems.extend(found)
         return await self._form(request, typed, ref=ref, verdict=verdict)
 
@@ -253,7 +264,7 @@ class JobEditor:
         try:
             if ref:
                 job = await self._frame.services.jobs.get(caller, ref)
-                fields = {**merge_into_job(job, fields), "id": job["id"]}
+                fields = {**merge_into_job(job, fields), "id": job.id}
             if typed.problems:
                 raise Invalid(typed.problems)
             trial = await self._frame.services.trials.start(caller, fields)
@@ -271,8 +282,10 @@ class JobEditor:
     ) -> None:
         """If the form has parse errors, raise Invalid with them and all validation errors."""
         if typed.problems:
-            verdict = await self._frame.services.jobs.validate(caller, fields)
-            found = [FieldError(e["field"], e["message"]) for e in verdict["errors"]]
+            verdict = await self._frame.services.jobs.checks.validate(
+                caller, JobFields(body=fields)
+            )
+            found = _errors_of(verdict)
             unread = {problem.field for problem in typed.problems}
             raise Invalid([*typed.problems, *(e for e in found if e.field not in unread)])
 
@@ -286,7 +299,9 @@ class JobEditor:
         elif isinstance(error, VersionChanged):
             job = await self._frame.services.jobs.get(auth.caller(request), ref)
             mine = merge_into_job(job, fields_from(typed))
-            form_error = form_error._replace(version=job["version"], theirs=compare(job, mine))
+            form_error = form_error._replace(
+                version=job.version, theirs=compare(to_builtins(job), mine)
+            )
         elif isinstance(error, Conflict) or (
             isinstance(error, Forbidden) and auth.caller(request).may_some_job("edit")
         ):
@@ -306,7 +321,7 @@ class JobEditor:
         *,
         ref: str = "",
         form_error: FormError | None = None,
-        verdict: dict[str, Any] | None = None,
+        verdict: Report | None = None,
         trial: RunView | None = None,
     ) -> web.Response:
         errors = errors_by_field(typed.problems)
@@ -373,7 +388,9 @@ class JobEditor:
             "closing": closing,
             "preview_problems": problems,
             "preview_zone": timezone,
-            "where": await self._frame.services.jobs.validate(caller, {"target": target}),
+            "where": await self._frame.services.jobs.checks.validate(
+                caller, JobFields(body={"target": target})
+            ),
             "crowd": await self._busy_minute(caller, answers),
             "preview_warnings": await self._dependency_warnings(caller, fields),
         }
@@ -382,8 +399,8 @@ class JobEditor:
         if not fields.get("after"):
             return []
         asked = {name: fields[name] for name in _DEPENDENCY_FIELDS if name in fields}
-        verdict = await self._frame.services.jobs.validate(caller, asked)
-        return list(verdict["warnings"])
+        verdict = await self._frame.services.jobs.checks.validate(caller, JobFields(body=asked))
+        return verdict.warnings
 
     async def _busy_minute(
         self, caller: Caller, answers: list[dict[str, Any]]
@@ -393,10 +410,10 @@ class JobEditor:
         first = instant(answers[0]["times"][0]) if expr and answers[0]["times"] else None
         if first is None or spread(expr) == expr:
             return None
-        ahead = await self._frame.services.timeline.ahead(caller)
-        since = instant(ahead["since"])
+        ahead = await self._frame.services.timeline.ahead(caller, Input())
+        since = instant(ahead.since)
         minute = int((first - since).total_seconds()) // 60 if since else -1
-        planned = ahead["minutes"][minute] if 0 <= minute < len(ahead["minutes"]) else 0
+        planned = ahead.minutes[minute] if 0 <= minute < len(ahead.minutes) else 0
         return BusyMinute(planned, spread(expr)) if planned >= BUSY_MINUTE_RUNS else None
 
 
@@ -414,5 +431,9 @@ async def read_form(request: web.Request) -> Typed:
     return typed
 
 
-def _saved(job: dict[str, Any], typed: Typed) -> str:
-    return " ".join((f"Saved as version {job['version']}.", *typed.notes))
+def _errors_of(report: Report) -> list[FieldError]:
+    return [FieldError(error.field, error.message) for error in report.errors]
+
+
+def _saved(job: JobAnswer, typed: Typed) -> str:
+    return " ".join((f"Saved as version {job.version}.", *typed.notes))

@@ -10,9 +10,12 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+import msgspec
+
 from croncord.domain.jobs.field_table import FIELDS, Kind, fields_of_kind, value_of
 from croncord.domain.jobs.validation import READ_ONLY, tidy_script
 from croncord.errors import FieldError, Invalid
+from croncord.operations.jobs import JobAnswer
 from croncord.text.files import decode_text
 from croncord.text.parsing import (
     bare,
@@ -246,9 +249,11 @@ def _dependency(line: str) -> dict[str, str]:
     return {"job": line, "on": "success"}
 
 
-def merge_into_job(job: Mapping[str, Any], fields: Mapping[str, Any]) -> dict[str, Any]:
+def merge_into_job(job: JobAnswer, fields: Mapping[str, Any]) -> dict[str, Any]:
     """Merge the form's fields into a job, keeping the fields that the form does not have."""
-    merged = {name: value for name, value in job.items() if name not in READ_ONLY}
+    merged = {
+        name: value for name, value in msgspec.to_builtins(job).items() if name not in READ_ONLY
+    }
     for name, value in fields.items():
         old = merged.get(name)
         is_group = isinstance(old, dict) and name != "environment"

@@ -1,18 +1,20 @@
 """The job list: search, state filters, history strips, and run and pause buttons."""
 
 from collections.abc import Sequence
-from typing import Any
+from typing import NamedTuple
 
+import msgspec
 from aiohttp import web
+from markupsafe import Markup
 
 from croncord.domain.runs.summary import RunSummary
 from croncord.errors import Invalid
-from croncord.operations import Json
+from croncord.operations.jobs import JobAnswer, JobPage
 from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.service import JOB_STATES
 from croncord.web import auth, charts
 from croncord.web.pages.frame import LIST_FILTERS, Choices, Frame
-from croncord.web.pages.jobs.durations import usual
+from croncord.web.pages.jobs.durations import Usual, usual
 from croncord.web.pages.jobs.history import history
 from croncord.web.pages.paging import SIZE, shown
 from croncord.web.query import (
@@ -31,6 +33,18 @@ _TERMS_MAX = 8
 """Each suggestion for a search without results costs a pass over all jobs."""
 
 
+class Row(NamedTuple):
+    """The values that a job's row shows, because calls from a template are slow."""
+
+    job: JobAnswer
+    at: str
+    zone: str
+    strip: Markup
+    takes: Usual | None
+    running_now: list[RunSummary]
+    may_run: bool
+
+
 class JobList:
     """Handler for `GET /jobs`."""
 
@@ -46,18 +60,19 @@ class JobList:
         search, typed = job_search(request.query.items()), search_box(request.query)
         sort = request.query.get("sort", "name")
         problem = ""
-        answer: dict[str, Any] = {"items": [], "next_cursor": None, "total": 0, "states": {}}
+        answer = JobPage(items=[], next_cursor=None, total=0, states={})
         try:
             answer = await self._frame.services.jobs.list(
                 caller,
-                **search.arguments(),
-                sort=sort if sort in _SORTS else "name",
-                limit=SIZE,
-                cursor=request.query.get("cursor", ""),
+                search.query(
+                    sort=sort if sort in _SORTS else "name",
+                    limit=SIZE,
+                    cursor=request.query.get("cursor", ""),
+                ),
             )
         except Invalid as error:
             problem = error.message
-        ids = [job["id"] for job in answer["items"]]
+        ids = [job.id for job in answer.items]
         recent = await self._frame.services.runs.recent(caller, ids, _STRIP) if ids else {}
         strips = {
             job_id: await history(self._frame.services, caller, job_id, runs, _STRIP)
@@ -66,26 +81,26 @@ class JobList:
         choices = self._frame.choices(request)
         context = {
             "jobs": [
-                _row(job, recent.get(job["id"], ()), strips.get(job["id"], ()), caller, choices)
-                for job in answer["items"]
+                _row(job, recent.get(job.id, ()), strips.get(job.id, ()), caller, choices)
+                for job in answer.items
             ],
-            "total": answer["total"],
+            "total": answer.total,
             "search": search,
             "typed": typed,
             "stateless": without_states(typed),
             "chosen_states": search.values("state"),
             "search_fields": [it for it in request.query.items() if it[0] in ("q", *JOB_FILTERS)],
             "states": [
-                (state, answer["states"].get(state, 0))
+                (state, answer.states.get(state, 0))
                 for state in JOB_STATES
-                if state in answer["states"] or state in search.values("state")
+                if state in answer.states or state in search.values("state")
             ],
-            "without": [] if answer["total"] or problem else await self._without(caller, search),
+            "without": [] if answer.total or problem else await self._without(caller, search),
             "sort": sort,
             "filtered": any(search),
             "problem": problem,
             "filter_links": await self._frame.slot(request, LIST_FILTERS, "jobs"),
-            "pages": shown("/jobs", request.query, answer),
+            "pages": shown("/jobs", request.query, msgspec.structs.asdict(answer)),
         }
         return await self._frame.page(request, "jobs.html", context)
 
@@ -93,25 +108,26 @@ class JobList:
         """Return each search term, the search without it, and the number of matches then."""
         found = []
         for term, rest in search.terms()[:_TERMS_MAX]:
-            fields = parse_search(rest).arguments()
-            page = await self._frame.services.jobs.list(caller, **fields, limit=1, stale=True)
-            found.append((term, rest, page["total"]))
+            page = await self._frame.services.jobs.list(
+                caller, parse_search(rest).query(limit=1, stale=True)
+            )
+            found.append((term, rest, page.total))
         return found
 
 
 def _row(
-    job: Json,
+    job: JobAnswer,
     recent: Sequence[RunSummary],
     strip: Sequence[RunSummary],
     caller: Caller,
     choices: Choices,
-) -> Json:
-    """Add the values that a job's row shows, because calls from a template are slow."""
-    return job | {
-        "at": job_path(job["name"], job["id"]),
-        "zone": choices.zone_for(job["timezone"]),
-        "strip": charts.strip(strip),
-        "takes": usual(recent),
-        "running_now": [row for row in recent if row["state"] == "running"],
-        "may_run": caller.may_job("run", job["tags"]),
-    }
+) -> Row:
+    return Row(
+        job=job,
+        at=job_path(job.name, job.id),
+        zone=choices.zone_for(job.timezone),
+        strip=charts.strip(strip),
+        takes=usual(recent),
+        running_now=[row for row in recent if row["state"] == "running"],
+        may_run=caller.may_job("run", job.tags),
+    )

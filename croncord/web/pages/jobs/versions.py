@@ -1,8 +1,10 @@
 """The job version page: compare an earlier version with the current one, and restore it."""
 
 from aiohttp import web
+from msgspec import to_builtins
 
 from croncord.errors import NotFound
+from croncord.operations.jobs import JobRef
 from croncord.web import auth
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, see_other
@@ -25,19 +27,19 @@ class VersionPage:
         caller, ref = auth.caller(request), request.match_info["job"]
         number = int(request.match_info["version"])
         job = await self._frame.services.jobs.get(caller, ref)
-        kept = await self._frame.services.jobs.versions(caller, job["id"])
-        version = next((it for it in kept if it["version"] == number), None)
+        kept = await self._frame.services.jobs.versions(caller, JobRef(job=job.id))
+        version = next((it for it in kept.items if it.version == number), None)
         if version is None:
             raise NotFound(
-                f"version {number} of {job['name']!r} was not found",
+                f"version {number} of {job.name!r} was not found",
                 hint="The job's page lists the retained versions.",
             )
         context = {
             "job": job,
-            "job_zone": self._frame.choices(request).zone_for(job["timezone"]),
+            "job_zone": self._frame.choices(request).zone_for(job.timezone),
             "version": version,
-            "is_current": number == job["version"],
-            "comparison": compare(job, version["definition"]),
+            "is_current": number == job.version,
+            "comparison": compare(to_builtins(job), to_builtins(version.definition)),
         }
         return await self._frame.page(request, "version.html", context)
 
@@ -51,5 +53,5 @@ class VersionPage:
             number,
             if_match=int(seen) if seen.isdecimal() else None,
         )
-        note = f"Version {number} restored as version {job['version']}."
-        return see_other(job_path(job["name"], job["id"]), note)
+        note = f"Version {number} restored as version {job.version}."
+        return see_other(job_path(job.name, job.id), note)

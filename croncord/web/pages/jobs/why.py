@@ -6,6 +6,7 @@ from typing import Any
 from aiohttp import web
 
 from croncord.errors import Invalid
+from croncord.operations.jobs import JobQuery, WhyQuery
 from croncord.schedule import zone_info
 from croncord.web import auth
 from croncord.web.format import instant
@@ -28,18 +29,20 @@ class WhyPage:
         job = await services.jobs.get(caller, request.match_info["job"])
         problem, explanation = "", None
         try:
-            explanation = await services.why.explain(caller, job["id"], at)
+            explanation = await services.why.explain(caller, WhyQuery(job=job.id, at=at))
         except Invalid as error:
             problem = error.message
-        asked = instant(explanation["asked"]) if explanation else None
+        asked = instant(explanation.asked) if explanation else None
         context: dict[str, Any] = {
             "job": job,
-            "job_zone": self._frame.choices(request).zone_for(job["timezone"]),
-            "told": explanation,
-            "warnings": await services.jobs.checks.warnings(caller, job["id"]),
+            "job_zone": self._frame.choices(request).zone_for(job.timezone),
+            "explanation": explanation,
+            "warnings": (
+                await services.jobs.checks.warnings(caller, JobQuery(job=job.id))
+            ).warnings,
             "problem": problem,
             "is_now": not at,
-            "typed": _local_time(asked, job["timezone"]) if asked and at else "",
+            "typed": _local_time(asked, job.timezone) if asked and at else "",
         }
         return await self._frame.page(
             request, "why.html", context, status=Invalid.status if problem else 200

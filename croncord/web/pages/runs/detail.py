@@ -1,12 +1,13 @@
 """The run page: timeline, result, live logs and actions."""
 
 from collections.abc import Iterator
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from aiohttp import web
 
 from croncord.domain.runs.lifecycle import OPEN_STATES
 from croncord.errors import CronCordError, Invalid, NotFound
+from croncord.operations.jobs import JobAnswer
 from croncord.operations.runs import FilesView, RefuseBody, RunKill, RunRef, RunRejection, RunView
 from croncord.protocol.artifacts import Listing
 from croncord.web import auth
@@ -77,7 +78,7 @@ class RunPage:
             "usual": usual(recent.get(run.job_id, [])),
             "progress": None if progress is None else round(progress),
             "job": job,
-            "job_zone": self._frame.choices(request).zone_for(job["timezone"] if job else None),
+            "job_zone": self._frame.choices(request).zone_for(job.timezone if job else None),
             "is_open": is_open,
             "may_approve": services.approvals.may_approve(caller, run.id),
             "is_live": output.is_open,
@@ -136,7 +137,7 @@ class RunPage:
         except CronCordError as error:
             return Artifacts(ended.files, None, error.message)
 
-    async def _job(self, request: web.Request, run: RunView) -> dict[str, Any] | None:
+    async def _job(self, request: web.Request, run: RunView) -> JobAnswer | None:
         """Return the run's job, or None if it was deleted."""
         try:
             return await self._frame.services.jobs.get(auth.caller(request), run.job_id, stale=True)

@@ -7,8 +7,8 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from croncord.domain.jobs.field_table import value_of
 from croncord.errors import FieldError, Invalid
+from croncord.operations.jobs import JobAnswer
 from croncord.service.auth.rbac import Caller
 from croncord.service.runs.input_files import Files
 from croncord.web import auth
@@ -39,14 +39,12 @@ class RunWithPage:
         """
         caller, query = auth.caller(request), request.query
         job = await self._frame.services.jobs.get(caller, request.match_info["job"])
-        caller.require_job("run", job["tags"])
+        caller.require_job("run", job.tags)
         given, part = dict(query), query.get("continue", "")
         if earlier := part or query.get("run", ""):
             given = (await self._frame.services.runs.get(caller, earlier)).environment | given
-        values = {name: given.get(name, value) for name, value in _environment(job).items()}
-        parameter_values = {
-            it["name"]: given.get(it["name"], it["default"]) for it in _declared_parameters(job)
-        }
+        values = {name: given.get(name, value) for name, value in job.environment.items()}
+        parameter_values = {it.name: given.get(it.name, it.default) for it in job.parameters}
         errors = [
             *link_errors(job, query),
             *(
@@ -76,11 +74,11 @@ class RunWithPage:
         when = str(post.get("at", ""))
         like, files = str(post.get("run", "")), files_of(post, _PARAMETER)
         job = await jobs.get(caller, ref)
-        own = _environment(job) if values else {}
+        own = job.environment if values else {}
         changed = {name: value for name, value in values.items() if own.get(name) != value}
         parameter_values = _parameter_values(job, typed, keeps_secrets=bool(like or part))
         if not (typed or files or like or part) and needs_values(job):
-            return see_other(f"{job_path(job['name'], job['id'])}/run")
+            return see_other(f"{job_path(job.name, job.id)}/run")
         try:
             _require_all(str(post.get(LACKS, "")).split())
             if part:
@@ -137,7 +135,7 @@ class RunWithPage:
     async def _form(
         self,
         request: web.Request,
-        job: Mapping[str, Any],
+        job: JobAnswer,
         *,
         values: Mapping[str, str],
         parameter_values: Mapping[str, str],
@@ -155,19 +153,16 @@ class RunWithPage:
         if part or like:
             earlier = await services.runs.get(auth.caller(request), part or like, stale=True)
             kept = earlier.given
-            kept_secrets = earlier.secrets if earlier.job_id == job["id"] else []
+            kept_secrets = earlier.secrets if earlier.job_id == job.id else []
         is_submitted = request.method == "POST"
         valid, invalid = read_values(job, parameter_values)
         nodes = await services.cluster.nodes(stale=True)
-        titles = {
-            f"{_PARAMETER}{it['name']}": it["title"] or it["name"]
-            for it in _declared_parameters(job)
-        }
-        settable = services.jobs.checks.settable_variables(auth.caller(request), job["id"])
+        titles = {f"{_PARAMETER}{it.name}": it.title or it.name for it in job.parameters}
+        settable = services.jobs.checks.settable_variables(auth.caller(request), job.id)
         values = {name: value for name, value in values.items() if name in settable}
         context = {
             "job": job,
-            "parameters": _declared_parameters(job),
+            "parameters": job.parameters,
             "asked": {**parameter_values, **valid},
             "invalid": invalid,
             "is_submitted": is_submitted,
@@ -189,12 +184,9 @@ class RunWithPage:
         return await self._frame.page(request, "run_with.html", context, status=status)
 
 
-def needs_values(job: Mapping[str, Any]) -> bool:
+def needs_values(job: JobAnswer) -> bool:
     """Return whether the job has a required parameter that the user must fill in."""
-    return any(
-        it["required"] and not it["default"] and it["kind"] != "boolean"
-        for it in _declared_parameters(job)
-    )
+    return any(it.required and not it.default and it.kind != "boolean" for it in job.parameters)
 
 
 def _require_all(lacking: list[str]) -> None:
@@ -212,10 +204,10 @@ def _require_all(lacking: list[str]) -> None:
 
 
 def _parameter_values(
-    job: Mapping[str, Any], typed: Mapping[str, str], *, keeps_secrets: bool
+    job: JobAnswer, typed: Mapping[str, str], *, keeps_secrets: bool
 ) -> dict[str, str]:
     """Return the values to submit; with `keeps_secrets`, an empty secret is left out."""
-    kinds = {it["name"]: it["kind"] for it in _declared_parameters(job)}
+    kinds = {it.name: it.kind for it in job.parameters}
     # A single line with a trailing line break, from pasting or Enter, is still one line.
     values = {
         name: text if "\n" in text.rstrip("\n") else text.rstrip("\n")
@@ -243,14 +235,3 @@ def _given(post: Mapping[str, Any], prefix: str) -> dict[str, str]:
         for name, value in post.items()
         if name.startswith(prefix) and isinstance(value, str)
     }
-
-
-def _declared_parameters(job: Mapping[str, Any]) -> list[dict[str, Any]]:
-    parameter_values: list[dict[str, Any]] = value_of(job, "parameters")
-    return parameter_values
-
-
-def _environment(job: Mapping[str, Any]) -> dict[str, str]:
-    """Return the job's environment variables."""
-    own: dict[str, str] = job["environment"]
-    return own

@@ -13,7 +13,7 @@ from croncord.cli.jobs.files import names_left_out, read_jobs, write_jobs
 from croncord.domain.jobs.validation import read_job
 from croncord.errors import ConfigError, Invalid
 from croncord.jobfiles.formats import parse
-from croncord.service.schemas import spec_json
+from croncord.service.jobs.views import spec_json
 
 
 def written(tmp_path, text, name="jobs.toml"):

@@ -82,7 +82,7 @@ async def test_a_backup_can_hold_a_job_whose_versions_exceed_the_size_limit_of_a
     office = await Office.open(here)
     job = await office.job("large")
     state = office.replica.state
-    first = state.jobs[job["id"]]
+    first = state.jobs[job.id]
     spec = replace(first.spec, script="#" * (BODY_BYTES_MAX // 10))
     for version in range(2, 14):
         state.put_version(replace(first, version=version, spec=spec))

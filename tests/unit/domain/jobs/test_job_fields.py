@@ -8,7 +8,7 @@ from msgspec import inspect
 from croncord.cli.jobs.options import add_field_options
 from croncord.domain.jobs.field_table import FIELDS, Kind, unusual
 from croncord.domain.model import JobSpec
-from croncord.service.schemas import spec_json
+from croncord.service.jobs.views import spec_json
 
 NESTED = {"target", "misfire", "retries", "limits", "retention", "notify"}
 

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from croncord.domain.jobs.validation import decode_script, read_job, tidy_script
 from croncord.domain.model import SCRIPT_BYTES_MAX, Misfire, Retries, Target
 from croncord.errors import Invalid
-from croncord.service.schemas import spec_json
+from croncord.service.jobs.views import spec_json
 
 GOOD = {"name": "backup", "script": "true\n"}
 

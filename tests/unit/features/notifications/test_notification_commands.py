@@ -110,4 +110,4 @@ def test_what_was_told_is_listed_and_jobs_say_what_they_want_told(croncord, node
     croncord("job", "edit", "backup", "--notify-muted")
     assert node.job("backup").notify.muted
     exported = node.do(node.office.services.jobs.get(ADMIN, "backup"))
-    assert exported["notify"]["muted"]
+    assert exported.notify.muted

@@ -13,10 +13,10 @@ from croncord.errors import Conflict, Forbidden
 from croncord.features.backfills.service import BackfillService
 from croncord.features.heartbeats.service import Body
 from croncord.features.webhooks.service import WebhookService
+from croncord.operations.jobs import ChangesCheck, JobChanges, JobFields
 from croncord.operations.runs import RunKill, RunRef, RunRejection
 from croncord.service import Caller
 from croncord.service.auth.users import sha256
-from croncord.service.jobs.check import JobChanges
 from croncord.state.webhooks import PutJobAddress
 
 SECOND_ADMIN = Caller("user:cy", "admin", "")
@@ -104,7 +104,7 @@ async def test_an_old_ping_url_of_a_run_token_works_only_while_the_job_has_no_ap
     job, now = await office.job("gate"), office.clock.now()
     fields = {"id": "1", "name": "old", "sha256": sha256("key"), "purpose": "report"}
     made = JobAddress(**fields, created_at=now, created_by=ci.name)
-    await office.do(PutJobAddress(at=now, job_id=job["id"], made=made))
+    await office.do(PutJobAddress(at=now, job_id=job.id, made=made))
     await ping(office, "gate", "key")
     await office.services.jobs.patch(ADMIN, "gate", {"approver": "operator"})
     with pytest.raises(Forbidden, match="the job requires approval"):
@@ -437,13 +437,17 @@ async def test_an_operator_can_describe_but_not_restore_or_delete_such_a_job(off
     job = await jobs.patch(OPERATOR, "deploy", {"description": "Ships the release"})
     fields = {"name": "deploy", "script": "true\n", "approver": "admin"}
     changes = JobChanges(save=(fields, fields | {"script": "id\n"}))
-    assert [it.status for it in (await jobs.checks.changes(OPERATOR, changes)).items] == [None, 403]
-    report = await jobs.validate(OPERATOR, fields | {"id": job["id"], "script": "id\n"})
-    assert [it["field"] for it in report["errors"]] == ["approver"]
+    assert [
+        it.status for it in (await jobs.checks.changes(OPERATOR, ChangesCheck(body=changes))).items
+    ] == [None, 403]
+    report = await jobs.checks.validate(
+        OPERATOR, JobFields(body=fields | {"id": job.id, "script": "id\n"})
+    )
+    assert [it.field for it in report.errors] == ["approver"]
 
 
 async def test_a_job_that_requires_approval_has_no_test_runs(office):
     job = await office.job("deploy", approver="operator")
-    for fields in ({"name": "deploy"}, {"id": job["id"], "name": "other"}):
+    for fields in ({"name": "deploy"}, {"id": job.id, "name": "other"}):
         with pytest.raises(Conflict, match="its runs require approval"):
             await office.services.trials.start(ADMIN, {"script": "true\n", **fields})

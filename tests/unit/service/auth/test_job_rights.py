@@ -10,10 +10,10 @@ from croncord.domain.auth.credentials import Grant
 from croncord.domain.jobs.eligibility import may_run
 from croncord.domain.model import JobRights, JoinToken
 from croncord.errors import Conflict, Forbidden, Invalid
+from croncord.operations.jobs import ChangesCheck, JobChanges, JobFields, JobQuery, WhyQuery
 from croncord.operations.runs import RunKill
 from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.service import Caller
-from croncord.service.jobs.check import JobChanges
 
 BOTH = ["team-a", "team-b"]
 
@@ -65,7 +65,9 @@ async def test_adding_a_tag_does_not_bring_back_a_secret(office, jobs):
     ):
         with pytest.raises(Invalid, match="the secret DB is no longer available to this job"):
             await attempt
-    (checked,) = (await jobs.checks.changes(TEAM_A, JobChanges(save=(wanted,)))).items
+    (checked,) = (
+        await jobs.checks.changes(TEAM_A, ChangesCheck(body=JobChanges(save=(wanted,))))
+    ).items
     assert "no longer available" in checked.error
     await jobs.patch(TEAM_A, "grab", {"secrets": []})
 
@@ -127,14 +129,14 @@ async def test_moving_the_upstream_job_suspends_the_dependency(office, jobs):
     assert await starts_downstream(office)
     await jobs.patch(ADMIN, "exp", {"tags": ["team-b"], "user": "b"})
     assert not await starts_downstream(office)
-    (warning,) = await jobs.checks.warnings(TEAM_A, "grab")
+    (warning,) = (await jobs.checks.warnings(TEAM_A, JobQuery(job="grab"))).warnings
     assert "no longer starts this job" in warning
     assert "exp" not in warning
-    assert "is suspended" in str(await office.services.why.explain(TEAM_A, "grab"))
+    assert "is suspended" in str(await office.services.why.explain(TEAM_A, WhyQuery(job="grab")))
     await jobs.patch(TEAM_B, "exp", {"name": "export"})
     await jobs.patch(ADMIN, "grab", {"description": "an unrelated change"})
     assert not await starts_downstream(office, "export")
-    (warning,) = await jobs.checks.warnings(ADMIN, "grab")
+    (warning,) = (await jobs.checks.warnings(ADMIN, JobQuery(job="grab"))).warnings
     assert "The dependency on 'export' is suspended" in warning
     with pytest.raises(Invalid, match="cycle"):
         await jobs.patch(ADMIN, "export", {"after": [{"job": "grab"}]})
@@ -232,8 +234,10 @@ async def test_daemon_user_and_root_require_a_grant_that_names_them(office, jobs
         with pytest.raises(Forbidden) as refused:
             await attempt(operator("team-a", *more), fields(user=user))
         assert "run_as" in refused.value.hint
-    (error,) = (await jobs.validate(operator("team-a", *more), fields(user=user)))["errors"]
-    assert error["field"] == "user"
+    (error,) = (
+        await jobs.checks.validate(operator("team-a", *more), JobFields(body=fields(user=user)))
+    ).errors
+    assert error.field == "user"
     await jobs.create(operator("team-a", run_as=(user or "*",)), fields(user=user))
     await jobs.create(OPERATOR, fields("unrestricted", user=user))
     assert saved(office).rights == saved(office, "unrestricted").rights == JobRights()
@@ -274,7 +278,7 @@ async def test_another_team_s_tag_does_not_open_its_reserved_nodes(office, jobs)
     ):
         with pytest.raises(Invalid, match="nodes are reserved for the tag 'team-b'"):
             await attempt
-    assert not (await jobs.validate(TEAM_A, fields("new", tags=BOTH)))["valid"]
+    assert not (await jobs.checks.validate(TEAM_A, JobFields(body=fields("new", tags=BOTH)))).valid
     reserve(office, *BOTH)
     await jobs.patch(TEAM_A, "grab", {"tags": BOTH})
 

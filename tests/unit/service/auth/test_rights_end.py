@@ -6,6 +6,7 @@ from sample_services import ADMIN, ADMIN_TOKEN, PASSWORD
 
 from croncord.errors import Conflict, Forbidden, NotFound, Unauthenticated
 from croncord.features.saved_views.operations import ViewBody, ViewDefinition
+from croncord.operations.jobs import JobsQuery
 from croncord.service.auth.authentication import AccessService
 from croncord.service.state_client import StateClient, caller_check
 from croncord.state.cluster.settings import PauseCluster
@@ -108,7 +109,10 @@ async def test_a_request_under_way_is_refused_once_its_reason_has_ended(office, 
     message = "permissions changed" if error is Conflict else "no longer valid"
     set_back = caller_check.set(lambda: access.confirm(caller))
     try:
-        for ask in (office.services.jobs.create(caller, job), office.services.jobs.list(caller)):
+        for ask in (
+            office.services.jobs.create(caller, job),
+            office.services.jobs.list(caller, JobsQuery()),
+        ):
             with pytest.raises(error, match=message):
                 await ask
     finally:

@@ -4,6 +4,7 @@ import pytest
 from sample_services import ADMIN, OPERATOR
 
 from croncord.errors import Forbidden
+from croncord.operations.jobs import JobFields, JobQuery
 from croncord.service import Caller
 
 STARTER = Caller("token:ci", "operator", "", scopes=("run",))
@@ -31,7 +32,7 @@ async def test_variables_are_fixed_in_imported_jobs_and_jobs_with_parameters(off
     job = await office.job(environment={"DB_HOST": "db1"}, **fields)
     with pytest.raises(Forbidden, match="cannot set DB_HOST: token:ci can set only the parameters"):
         await office.services.jobs.run(STARTER, "backup", environment={"DB_HOST": "elsewhere"})
-    assert not office.services.jobs.checks.settable_variables(STARTER, job["id"])
+    assert not office.services.jobs.checks.settable_variables(STARTER, job.id)
 
 
 async def test_webhook_of_an_admin_sets_parameters_only(office):
@@ -39,7 +40,7 @@ async def test_webhook_of_an_admin_sets_parameters_only(office):
     webhooks = office.webhooks
     await office.add_user("ada", "admin")
     url = (await webhooks.create(ADMIN, "backup", {"name": "ci"}, "")).url
-    webhook = await webhooks.webhook(job["id"], url.rpartition("/")[2], "")
+    webhook = await webhooks.webhook(job.id, url.rpartition("/")[2], "")
     rest = {"parameters": {}, "files": {}, "idempotency_key": ""}
     with pytest.raises(Forbidden, match="cannot set BASH_ENV"):
         await webhooks.start(webhook, "", environment={"BASH_ENV": CODE}, **rest)
@@ -65,7 +66,7 @@ async def test_rerun_and_resume_follow_the_same_rule(office):
 async def test_parameter_that_accepts_code_gets_a_warning_and_needs_an_editor(office, name):
     jobs = office.services.jobs
     fields = {"name": "backup", "script": "true\n", "parameters": [{"name": name}]}
-    (warning,) = (await jobs.validate(ADMIN, fields))["warnings"]
+    (warning,) = (await jobs.checks.validate(ADMIN, JobFields(body=fields))).warnings
     assert f"the parameter {name} can make the script run other code" in warning
     await jobs.create(ADMIN, fields)
     for given in ("parameters", "environment"):
@@ -73,5 +74,5 @@ async def test_parameter_that_accepts_code_gets_a_warning_and_needs_an_editor(of
             await jobs.run(STARTER, "backup", **{given: {name: CODE}})
     restricted = {"name": name, "kind": "choice", "choices": ["/opt/a", "/opt/b"]}
     await jobs.patch(ADMIN, "backup", {"parameters": [restricted]})
-    assert await jobs.checks.warnings(ADMIN, "backup") == []
+    assert (await jobs.checks.warnings(ADMIN, JobQuery(job="backup"))).warnings == []
     await jobs.run(STARTER, "backup", parameters={name: "/opt/b"})

@@ -5,11 +5,13 @@ from datetime import timedelta
 
 import pytest
 from many_jobs import ENDS, row
+from msgspec import to_builtins
 from msgspec.structs import replace
 from sample_services import ADMIN
 
 from croncord.domain.auth.credentials import Grant
 from croncord.logs.store import Reading
+from croncord.operations.jobs import JobsQuery
 from croncord.operations.runs import RunsQuery
 from croncord.service import Caller
 from croncord.state.tables.table import Table
@@ -57,13 +59,16 @@ async def all_runs(services, caller, **options):
 
 @pytest.mark.parametrize("tag", ["wide", "narrow", "unused"])
 async def test_lists_equal_the_filtered_lists_of_an_admin(services, tag):
+    async def list_jobs(caller, **options):
+        return to_builtins(await services.jobs.list(caller, JobsQuery(**options)))
+
     for sort in ("name", "-name", "next_run", "-next_run", "last_run", "-last_run"):
-        everything, _ = await all_pages(services.jobs.list, ADMIN, sort=sort, limit=1000)
+        everything, _ = await all_pages(list_jobs, ADMIN, sort=sort, limit=1000)
         own = [job for job in everything if tag in job["tags"]]
-        searched = await services.jobs.list(viewer(tag), q="job")
-        for caller, options in ((viewer(tag), {}), (ADMIN, {"tag": tag})):
-            jobs, page = await all_pages(services.jobs.list, caller, sort=sort, limit=7, **options)
-            assert (jobs, page["total"], page["states"]) == (own, len(own), searched["states"])
+        searched = await services.jobs.list(viewer(tag), JobsQuery(q="job"))
+        for caller, options in ((viewer(tag), {}), (ADMIN, {"tag": (tag,)})):
+            jobs, page = await all_pages(list_jobs, caller, sort=sort, limit=7, **options)
+            assert (jobs, page["total"], page["states"]) == (own, len(own), searched.states)
     job_ids = {job["id"] for job in own}
     for options in ({}, {"state": ["failed", "missed"]}, {"skipped": "none"}):
         everything = await all_runs(services, ADMIN, limit=1000, **options)
@@ -77,7 +82,7 @@ async def test_a_removed_tag_hides_a_job_and_its_runs_at_once(services):
     run = (await services.runs.list(caller, RunsQuery())).items[0]
     await services.jobs.patch(ADMIN, run.job, {"tags": []})
     assert run.job not in {it.job for it in (await services.runs.list(caller, RunsQuery())).items}
-    assert run.job not in {it["name"] for it in (await services.jobs.list(caller))["items"]}
+    assert run.job not in {it.name for it in (await services.jobs.list(caller, JobsQuery())).items}
 
 
 async def test_lists_do_not_visit_the_jobs_of_other_teams(services, monkeypatch):
@@ -86,5 +91,5 @@ async def test_lists_do_not_visit_the_jobs_of_other_teams(services, monkeypatch)
         real = getattr(owner, name)
         monkeypatch.setattr(owner, name, lambda *args, real=real: visits.append(1) or real(*args))
     await services.runs.list(viewer("narrow"), RunsQuery(skipped="unpaused"))
-    await services.jobs.list(viewer("narrow"))
+    await services.jobs.list(viewer("narrow"), JobsQuery())
     assert len(visits) < JOBS / 2

@@ -8,6 +8,7 @@ from croncord.domain.auth.credentials import Grant
 from croncord.errors import Conflict, Forbidden, Invalid
 from croncord.features.audit.service import AuditService
 from croncord.operations import ReadInput
+from croncord.operations.jobs import JobRef, JobsQuery, WhyQuery
 from croncord.operations.runs import RunsQuery
 from croncord.service import Caller
 from croncord.state.runs.results import ConcludeRuns, Conclusion
@@ -35,8 +36,8 @@ async def shared(office):
 
 async def test_a_list_has_nothing_of_the_one_that_somebody_else_asked_for_before(shared):
     for caller, before in ((ADMIN, [HIDDEN]), (TEAM_A, []), (ADMIN, [HIDDEN])):
-        (report,) = (await shared.services.jobs.list(caller, q="report"))["items"]
-        assert [entry["job"] for entry in report["after"]] == before
+        (report,) = (await shared.services.jobs.list(caller, JobsQuery(q="report"))).items
+        assert [entry.job for entry in report.after] == before
 
 
 async def test_a_refusal_names_no_job_that_the_caller_does_not_see(shared):
@@ -71,9 +72,9 @@ async def test_a_job_that_follows_a_hidden_one_does_not_name_it_and_goes_on_foll
         await services.jobs.get(TEAM_A, "report"),
         await services.jobs.patch(TEAM_A, "report", {"after": [{"job": "grab"}]}),
         await services.jobs.restore(TEAM_A, "report", 1),
-        await services.jobs.versions(TEAM_A, "report"),
+        (await services.jobs.versions(TEAM_A, JobRef(job="report"))).items,
         await services.runs.get(TEAM_A, run.id),
-        await services.why.explain(TEAM_A, "report"),
+        await services.why.explain(TEAM_A, WhyQuery(job="report")),
         run,
     ]
     upstream = (await services.runs.list(ADMIN, RunsQuery(job=HIDDEN))).items[0].id
@@ -87,10 +88,10 @@ async def test_an_old_version_does_not_name_a_hidden_job_that_is_gone(shared):
     jobs = shared.services.jobs
     await jobs.patch(ADMIN, "report", {"after": [{"job": "grab"}]})
     await jobs.delete(ADMIN, HIDDEN)
-    versions = await jobs.versions(TEAM_A, "report")
+    versions = (await jobs.versions(TEAM_A, JobRef(job="report"))).items
     assert HIDDEN not in str(versions)
-    assert [it["job"] for it in versions[0]["definition"]["after"]] == ["grab"]
-    assert HIDDEN in str(await jobs.versions(ADMIN, "report"))
+    assert [it.job for it in versions[0].definition.after] == ["grab"]
+    assert HIDDEN in str((await jobs.versions(ADMIN, JobRef(job="report"))).items)
 
 
 async def test_a_lock_that_a_hidden_run_holds_is_told_without_that_run(office):
@@ -112,9 +113,9 @@ async def test_a_lock_that_a_hidden_run_holds_is_told_without_that_run(office):
     async def told(caller):
         return [
             (await services.runs.get(caller, waits)).waits_for,
-            (await services.why.explain(caller, "ours"))["now"][-1]["text"],
+            (await services.why.explain(caller, WhyQuery(job="ours"))).now[-1].text,
             (await services.runs.get(caller, skipped)).detail,
-            (await services.why.explain(caller, "ours too"))["summary"],
+            (await services.why.explain(caller, WhyQuery(job="ours too"))).summary,
         ]
 
     assert all(f"the lock db is held by run {holder}" in text for text in await told(ADMIN))
@@ -144,7 +145,7 @@ async def test_a_secret_for_two_teams_serves_both_and_no_third(office):
     for team in ("a", "b"):
         caller = operator(tags=(team,))
         job = {"name": team, "script": "true\n", "tags": [team], "secrets": ["DB"]}
-        assert (await office.services.jobs.create(caller, job))["secrets"] == ["DB"]
+        assert (await office.services.jobs.create(caller, job)).secrets == ["DB"]
         (told,) = await office.secrets.list(caller)
         assert (told["jobs"], told["tags"]) == ([team], [team])
     third = operator(tags=("c",))

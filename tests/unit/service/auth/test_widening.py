@@ -8,6 +8,7 @@ from croncord.domain.auth.credentials import Grant
 from croncord.domain.jobs.validation import read_job
 from croncord.domain.model import Job
 from croncord.errors import Conflict, Forbidden, Invalid
+from croncord.operations.jobs import JobFields
 from croncord.service import Caller
 from croncord.state.jobs import PutJob
 
@@ -105,12 +106,14 @@ async def test_who_may_start_a_job_sets_the_variables_that_it_names(office):
 async def test_no_new_name_is_like_an_id_or_like_another_name(office):
     job = await office.job("ours", tags=["team-a"])
     strange = ("ou\u200brs", "ours\u00ad", "\u2060ours", "o\ufeffurs", "ou  rs", "ou\u00a0rs")
-    for name in (job["id"], "0" * 16, *strange):
+    for name in (job.id, "0" * 16, *strange):
         with pytest.raises(Invalid) as refused:
             await office.job(name)
         assert [error.field for error in refused.value.errors] == ["name"]
-        told = await office.services.jobs.validate(ADMIN, {"name": name, "script": "true"})
-        assert [error["field"] for error in told["errors"]] == ["name"]
+        told = await office.services.jobs.checks.validate(
+            ADMIN, JobFields(body={"name": name, "script": "true"})
+        )
+        assert [error.field for error in told.errors] == ["name"]
     with pytest.raises(Invalid):
         await office.job("mine", tags=["team\u200b-a"])
     for name in ("می\u200cخواهم", "👩\u200d💻 nightly", "❤\ufe0f", "deadbeef", "naïve"):
@@ -119,25 +122,25 @@ async def test_no_new_name_is_like_an_id_or_like_another_name(office):
 
 async def test_new_tags_lose_the_blanks_around_them_and_old_ones_keep_theirs(office):
     job = await office.job("split", tags=["a", " b", "b "])
-    assert job["tags"] == ["a", "b"]
+    assert job.tags == ["a", "b"]
     fields = {"name": "checked", "script": "true", "tags": [" b"]}
-    assert (await office.services.jobs.validate(ADMIN, fields))["errors"] == []
+    assert (await office.services.jobs.checks.validate(ADMIN, JobFields(body=fields))).errors == []
     spec = read_job({"name": "old", "script": "true\n", "tags": [" b"]})
     await office.do(PutJob(at=office.clock.now(), job_id="old", spec=spec, next_due=None))
     edited = await office.services.jobs.patch(ADMIN, "old", {"tags": [" b", " c"]})
-    assert edited["tags"] == [" b", "c"]
+    assert edited.tags == [" b", "c"]
 
 
 async def test_a_name_of_before_that_is_another_job_s_id_deletes_nothing_by_accident(office):
     hello = await office.job("hello", tags=["team-b"])
     now = office.clock.now()
-    spec = read_job({"name": hello["id"], "script": "true\n", "tags": ["team-a"]})
+    spec = read_job({"name": hello.id, "script": "true\n", "tags": ["team-a"]})
     odd: Job = await office.do(PutJob(at=now, job_id="odd", spec=spec, next_due=None))
     jobs = office.services.jobs
     with pytest.raises(Conflict, match="is the ID of job 'hello' and the name of another job"):
-        await jobs.delete(ADMIN, hello["id"])
-    assert (await jobs.get(TEAM_A, hello["id"]))["id"] == odd.id
-    assert (await jobs.patch(ADMIN, odd.id, {"description": "stays good"}))["name"] == hello["id"]
+        await jobs.delete(ADMIN, hello.id)
+    assert (await jobs.get(TEAM_A, hello.id)).id == odd.id
+    assert (await jobs.patch(ADMIN, odd.id, {"description": "stays good"})).name == hello.id
     await jobs.delete(ADMIN, odd.id)
-    await jobs.delete(ADMIN, hello["id"])
+    await jobs.delete(ADMIN, hello.id)
     assert not office.replica.state.jobs

@@ -10,6 +10,7 @@ from croncord.domain.feature_level import LEVEL
 from croncord.errors import Conflict, Forbidden, NoLeader, NotFound, NotReady
 from croncord.operations import Input, ReadInput
 from croncord.operations.cluster import LevelView, Paused
+from croncord.operations.jobs import JobsQuery
 from croncord.operations.nodes import LogLevelChange, NodeRef, NodeRemoval, Space, WantedLogLevel
 from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.service.state_client import ReadNote, read_note
@@ -174,7 +175,7 @@ async def test_without_a_leader_reads_go_on_and_say_how_old_they_are(cut_office)
     await cut_office.services.jobs.get(VIEWER, "backup")
     assert not note.own_copy
     cut_office.replica.cut = True
-    assert (await cut_office.services.jobs.get(VIEWER, "backup"))["name"] == "backup"
+    assert (await cut_office.services.jobs.get(VIEWER, "backup")).name == "backup"
     assert note.own_copy
     read_note.reset(token)
     fresh = cut_office.services.cluster.freshness()
@@ -187,7 +188,7 @@ async def test_without_a_leader_reads_go_on_and_say_how_old_they_are(cut_office)
 async def test_the_own_copy_can_be_asked_for_on_purpose(office):
     note = ReadNote()
     token = read_note.set(note)
-    await office.services.jobs.list(VIEWER, stale=True)
+    await office.services.jobs.list(VIEWER, JobsQuery(stale="allow"))
     assert note.own_copy
     read_note.reset(token)
 

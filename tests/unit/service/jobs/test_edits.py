@@ -2,10 +2,12 @@ from datetime import timedelta
 
 import pytest
 from builders import NOON, Cluster, at
+from msgspec import to_builtins
 from sample_services import OPERATOR, VIEWER
 
 from croncord.domain.model import JobSpec
 from croncord.errors import Forbidden, NotFound, VersionChanged
+from croncord.operations.jobs import JobFields, JobRef
 from croncord.service.jobs.edits import tick_changes
 
 
@@ -26,31 +28,35 @@ def spec(schedule, **fields):
 def test_saving_tells_which_ticks_of_the_next_day_appear_and_vanish(old, new, added, removed):
     job = Cluster().add_job(schedule=old) if old else None
     told = tick_changes(spec(new), job, NOON)
-    assert (told["added_count"], told["removed_count"]) == (added, removed)
-    assert told["until"] == "2026-11-25T12:00:00.000Z"
+    assert (told.added_count, told.removed_count) == (added, removed)
+    assert told.until == "2026-11-25T12:00:00.000Z"
 
 
 def test_an_edit_that_leaves_the_timing_alone_keeps_the_rhythm_of_every():
     job = Cluster().add_job(schedule="@every 7h")
     told = tick_changes(spec("@every 7h", description="new"), job, at(3600))
-    assert (told["added"], told["removed"]) == ([], [])
+    assert (told.added, told.removed) == ([], [])
 
 
 def test_a_job_that_runs_every_second_is_compared_as_far_as_it_is_worth():
     job = Cluster().add_job(schedule="* * * * * *")
     told = tick_changes(spec("*/2 * * * * *"), job, NOON)
-    assert told["added_count"] == 0
-    assert told["removed_count"] == 1000
-    assert len(told["removed"]) == 50
-    assert told["until"] < (NOON + timedelta(days=1)).isoformat()
+    assert told.added_count == 0
+    assert told.removed_count == 1000
+    assert len(told.removed) == 50
+    assert told.until < (NOON + timedelta(days=1)).isoformat()
 
 
 async def test_validating_an_edit_tells_its_ticks(office):
     job = await office.job(schedule="0 0 * * *")
-    told = await office.services.jobs.validate(VIEWER, {**job, "schedule": "0 12 * * *"})
-    assert (told["ticks"]["added_count"], told["ticks"]["removed_count"]) == (1, 1)
-    told = await office.services.jobs.validate(VIEWER, {**job, "schedule": "nonsense"})
-    assert told["ticks"] is None
+    told = await office.services.jobs.checks.validate(
+        VIEWER, JobFields(body={**to_builtins(job), "schedule": "0 12 * * *"})
+    )
+    assert (told.ticks.added_count, told.ticks.removed_count) == (1, 1)
+    told = await office.services.jobs.checks.validate(
+        VIEWER, JobFields(body={**to_builtins(job), "schedule": "nonsense"})
+    )
+    assert told.ticks is None
 
 
 async def test_versions_tell_what_changed_line_by_line_and_can_be_restored(office):
@@ -58,19 +64,19 @@ async def test_versions_tell_what_changed_line_by_line_and_can_be_restored(offic
     await office.job(script="one\ntwo\n", description="first")
     await jobs.patch(OPERATOR, "backup", {"script": "one\n2\n", "description": "second"})
     await jobs.pause(OPERATOR, "backup")
-    newest, oldest = await jobs.versions(VIEWER, "backup")
-    assert oldest["diff"] == []
-    assert newest["changed"] == ["script", "description"]
-    script, description = newest["diff"]
-    assert script["lines"][-2:] == ["-two", "+2"]
-    assert (description["before"], description["after"]) == ("first", "second")
+    newest, oldest = (await jobs.versions(VIEWER, JobRef(job="backup"))).items
+    assert oldest.diff == []
+    assert newest.changed == ["script", "description"]
+    script, description = newest.diff
+    assert script.lines[-2:] == ["-two", "+2"]
+    assert (description.before, description.after) == ("first", "second")
     restored = await jobs.restore(OPERATOR, "backup", 1)
-    assert (restored["version"], restored["script"], restored["description"]) == (
+    assert (restored.version, restored.script, restored.description) == (
         3,
         "one\ntwo\n",
         "first",
     )
-    assert restored["paused"] is True
+    assert restored.paused is True
 
 
 async def test_a_version_that_is_not_kept_cannot_be_restored(office):

@@ -3,15 +3,16 @@
 import json
 
 import pytest
+from msgspec import to_builtins
 from sample_services import ADMIN, VIEWER
 
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.jobs.dependency_order import upstream_first
 from croncord.errors import Conflict, CronCordError, Invalid
 from croncord.features.imports.operations import ImportWish, JobImport
+from croncord.operations.jobs import ChangesCheck, JobChanges, JobFields, JobQuery
 from croncord.protocol.ports import AuditFilter
 from croncord.service import Caller
-from croncord.service.jobs.check import JobChanges
 from croncord.state.cluster.nodes import DrainNode
 from croncord.state.state import ClusterState
 
@@ -26,7 +27,9 @@ def job(name, *after, **fields):
 
 async def check(office, *save, caller=ADMIN, **changes):
     before = office.replica.state.digest()
-    report = await office.services.jobs.checks.changes(caller, JobChanges(save=save, **changes))
+    report = await office.services.jobs.checks.changes(
+        caller, ChangesCheck(body=JobChanges(save=save, **changes))
+    )
     assert office.replica.state.digest() == before
     return report.items
 
@@ -52,15 +55,15 @@ async def test_all_checks_agree_with_saving(office, caller, fields, message):
     await office.secrets.put(ADMIN, "OF_B", {"value": "a value", "tags": ["b"]})
     await office.job(**job("waiting", "x", tags=["b"]))
     (checked,) = await check(office, fields, caller=caller)
-    report = await office.services.jobs.validate(caller, fields)
+    report = await office.services.jobs.checks.validate(caller, JobFields(body=fields))
     wish = ImportWish(text=json.dumps({"jobs": [fields]}), kind="json", dry_run=True)
     (imported,) = (await office.imports.import_jobs(caller, JobImport(body=wish))).items
     with pytest.raises(CronCordError, match=message) as refused:
         await office.services.jobs.replace(caller, fields["name"], fields)
     assert (checked.error, checked.status) == (refused.value.message, refused.value.status)
     assert imported.refused == refused.value.message
-    assert message in str(report["errors"])
-    assert not report["valid"]
+    assert message in str(report.errors)
+    assert not report.valid
 
 
 async def test_a_feature_of_a_later_cluster_feature_level_is_refused(office):
@@ -133,24 +136,24 @@ def test_upstream_jobs_come_first_and_cycles_end():
 
 
 async def test_a_limited_user_renames_a_job_that_has_hidden_dependents(office):
-    ours = await office.job("ours", tags=["a"])
+    ours = to_builtins(await office.job("ours", tags=["a"]))
     await office.job(**job("theirs", "ours", tags=["b"]))
     await office.job(**job("report", "theirs", tags=["a"]))
     jobs, state = office.services.jobs, office.replica.state
     with pytest.raises(Invalid, match="new after report after a job that you cannot access after"):
         await jobs.patch(TEAM, "ours", {"name": "new", "after": [{"job": "report"}]})
     state.level = 3
-    report = await jobs.validate(TEAM, ours | {"name": "new"})
+    report = await jobs.checks.validate(TEAM, JobFields(body=ours | {"name": "new"}))
     with pytest.raises(Conflict, match="a job that you cannot access depends on 'ours'"):
         await jobs.patch(TEAM, "ours", {"name": "new"})
-    assert not report["valid"]
+    assert not report.valid
     assert "theirs" not in str(report)
     state.level = 4
-    assert (await jobs.validate(TEAM, ours | {"name": "new"}))["valid"]
+    assert (await jobs.checks.validate(TEAM, JobFields(body=ours | {"name": "new"}))).valid
     assert "theirs" not in str(await jobs.patch(TEAM, "ours", {"name": "new"}))
     assert state.job_named("theirs").spec.after[0].job == "new"
     assert "theirs" not in str([it async for it in office.audit_service.all(TEAM, AuditFilter())])
-    assert await jobs.checks.warnings(TEAM, "report") == []
+    assert (await jobs.checks.warnings(TEAM, JobQuery(job="report"))).warnings == []
 
 
 async def test_a_run_that_waits_for_a_drained_node_says_so(office):

@@ -5,10 +5,12 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 from manual_clock import ManualClock
+from msgspec import to_builtins
 from sample_services import ADMIN, OPERATOR, VIEWER, Office, fast_directory
 from waiting import eventually
 
 from croncord.errors import Conflict, Forbidden, Invalid, NotFound, VersionChanged
+from croncord.operations.jobs import JobAnswer, JobFields, JobRef, JobsQuery
 from croncord.service.jobs.sorting import KEPT
 from croncord.state.runs.scheduling import DecideTicks, JobDecisions
 
@@ -18,14 +20,14 @@ GOOD = {"name": "backup", "script": "true\n", "schedule": "30 2 * * *"}
 async def test_a_created_job_comes_back_whole(office):
     made = await office.services.jobs.create(OPERATOR, GOOD)
     assert made == await office.services.jobs.get(VIEWER, "backup")
-    assert made == await office.services.jobs.get(VIEWER, made["id"])
-    assert made["version"] == 1
-    assert made["updated_by"] == "user:bob"
-    assert made["state"] == "waiting"
-    assert made["next_run"].endswith("T02:30:00.000Z")
-    assert made["schedule"] == "30 2 * * *"
-    assert made["script_bytes"] == 5
-    assert made["running"] == 0
+    assert made == await office.services.jobs.get(VIEWER, made.id)
+    assert made.version == 1
+    assert made.updated_by == "user:bob"
+    assert made.state == "waiting"
+    assert made.next_run.endswith("T02:30:00.000Z")
+    assert made.schedule == "30 2 * * *"
+    assert made.script_bytes == 5
+    assert made.running == 0
 
 
 async def test_a_viewer_changes_nothing(office):
@@ -56,10 +58,10 @@ async def test_a_taken_name_is_a_conflict_for_create_and_rename(office):
 
 async def test_a_name_is_the_same_with_its_accents_apart(office):
     apart, together = "Ko\u0308ln", "K\u00f6ln"
-    assert (await office.job(apart))["name"] == together
+    assert (await office.job(apart)).name == together
     with pytest.raises(Conflict, match="already exists"):
         await office.job(together)
-    assert (await office.services.jobs.get(ADMIN, apart))["name"] == together
+    assert (await office.services.jobs.get(ADMIN, apart)).name == together
 
 
 async def test_an_unknown_job_is_not_found_and_a_near_name_is_suggested(office):
@@ -71,7 +73,7 @@ async def test_an_unknown_job_is_not_found_and_a_near_name_is_suggested(office):
 
 async def test_replacing_creates_what_is_missing_under_the_name_in_the_address(office):
     made = await office.services.jobs.replace(ADMIN, "new", {"script": "true"})
-    assert (made["name"], made["version"]) == ("new", 1)
+    assert (made.name, made.version) == ("new", 1)
     with pytest.raises(Invalid, match="'other' in the URL"):
         await office.services.jobs.replace(ADMIN, "other", GOOD)
     with pytest.raises(VersionChanged):
@@ -80,14 +82,14 @@ async def test_replacing_creates_what_is_missing_under_the_name_in_the_address(o
 
 async def test_replacing_gives_left_out_fields_their_defaults_and_keeps_the_name(office):
     made = await office.job(tags=["old"], overlap="allow")
-    replaced = await office.services.jobs.replace(ADMIN, made["id"], {"script": "false\n"})
-    assert (replaced["name"], replaced["tags"], replaced["overlap"]) == ("backup", [], "skip")
-    assert replaced["version"] == 2
+    replaced = await office.services.jobs.replace(ADMIN, made.id, {"script": "false\n"})
+    assert (replaced.name, replaced.tags, replaced.overlap) == ("backup", [], "skip")
+    assert replaced.version == 2
 
 
 async def test_a_job_as_it_was_read_can_be_sent_back(office):
-    made = await office.job(schedule=["@daily", "@hourly"], environment={"A": "1"})
-    again = await office.services.jobs.replace(ADMIN, "backup", made, if_match=1)
+    made = to_builtins(await office.job(schedule=["@daily", "@hourly"], environment={"A": "1"}))
+    again = to_builtins(await office.services.jobs.replace(ADMIN, "backup", made, if_match=1))
     changing = {"version", "updated_at", "next_run"}
     assert {k: v for k, v in again.items() if k not in changing} == {
         k: v for k, v in made.items() if k not in changing
@@ -98,8 +100,8 @@ async def test_a_patch_merges_objects_and_null_gives_the_default_back(office):
     await office.job(environment={"A": "1", "B": "2"}, timeout_seconds=60)
     patch = {"environment": {"A": None, "C": "3"}, "timeout_seconds": None}
     patched = await office.services.jobs.patch(ADMIN, "backup", patch)
-    assert patched["environment"] == {"B": "2", "C": "3"}
-    assert patched["timeout_seconds"] is None
+    assert patched.environment == {"B": "2", "C": "3"}
+    assert patched.timeout_seconds is None
 
 
 async def test_a_patch_of_what_the_cluster_adds_is_refused(office):
@@ -128,10 +130,10 @@ async def test_two_patches_at_once_are_not_both_lost_in_each_other(office):
         *(jobs.patch(ADMIN, "backup", {"environment": {f"A{n}": "1"}}) for n in range(5)),
         return_exceptions=True,
     )
-    done = [r for r in results if isinstance(r, dict)]
+    done = [r for r in results if isinstance(r, JobAnswer)]
     refused = [r for r in results if isinstance(r, VersionChanged)]
     assert len(done) + len(refused) == 5
-    kept = (await jobs.get(ADMIN, "backup"))["environment"]
+    kept = (await jobs.get(ADMIN, "backup")).environment
     assert len(kept) == len(done)
 
 
@@ -140,7 +142,7 @@ async def test_the_script_may_be_sent_as_a_file(office):
     changed = await office.services.jobs.set_script(
         ADMIN, "backup", b"#!/bin/sh\r\necho \xc3\xa9\r\n"
     )
-    assert changed["script"] == "#!/bin/sh\necho é\n"
+    assert changed.script == "#!/bin/sh\necho é\n"
     with pytest.raises(Invalid, match="not valid UTF-8"):
         await office.services.jobs.set_script(ADMIN, "backup", b"\xff")
 
@@ -148,19 +150,19 @@ async def test_the_script_may_be_sent_as_a_file(office):
 async def test_versions_tell_who_changed_what(office):
     await office.services.jobs.create(OPERATOR, GOOD)
     await office.services.jobs.patch(ADMIN, "backup", {"script": "false\n", "tags": ["x"]})
-    newest, oldest = await office.services.jobs.versions(VIEWER, "backup")
-    assert (newest["version"], newest["updated_by"]) == (2, "user:ada")
-    assert newest["changed"] == ["script", "tags"]
-    assert newest["definition"]["script"] == "false\n"
-    assert (oldest["version"], oldest["updated_by"], oldest["changed"]) == (1, "user:bob", [])
+    newest, oldest = (await office.services.jobs.versions(VIEWER, JobRef(job="backup"))).items
+    assert (newest.version, newest.updated_by) == (2, "user:ada")
+    assert newest.changed == ["script", "tags"]
+    assert newest.definition.script == "false\n"
+    assert (oldest.version, oldest.updated_by, oldest.changed) == (1, "user:bob", [])
 
 
 async def test_pausing_takes_the_next_run_away_and_resuming_gives_it_back(office):
     made = await office.services.jobs.create(ADMIN, GOOD)
     paused = await office.services.jobs.pause(OPERATOR, "backup")
-    assert (paused["state"], paused["paused"], paused["next_run"]) == ("paused", True, None)
+    assert (paused.state, paused.paused, paused.next_run) == ("paused", True, None)
     resumed = await office.services.jobs.resume(OPERATOR, "backup")
-    assert (resumed["state"], resumed["next_run"]) == ("waiting", made["next_run"])
+    assert (resumed.state, resumed.next_run) == ("waiting", made.next_run)
 
 
 async def test_a_deleted_job_is_gone_and_its_name_is_free(office):
@@ -168,20 +170,20 @@ async def test_a_deleted_job_is_gone_and_its_name_is_free(office):
     await office.services.jobs.delete(OPERATOR, "backup")
     with pytest.raises(NotFound):
         await office.services.jobs.get(VIEWER, "backup")
-    assert (await office.job())["id"] != first["id"]
+    assert (await office.job()).id != first.id
 
 
 async def test_an_edit_that_leaves_the_timing_alone_keeps_the_rhythm(office):
     made = await office.job(schedule="@every 90s")
     edited = await office.services.jobs.patch(ADMIN, "backup", {"script": "false\n"})
-    assert edited["next_run"] == made["next_run"]
+    assert edited.next_run == made.next_run
 
 
 async def test_a_schedule_begins_at_start_at_and_ends_before_end_at(office):
     made = await office.job(schedule="0 0 * * *", start_at="2190-01-01T00:00:00Z")
-    assert made["next_run"] == "2190-01-01T00:00:00.000Z"
+    assert made.next_run == "2190-01-01T00:00:00.000Z"
     over = await office.job("over", schedule="0 0 * * *", end_at="2020-01-01T00:00:00Z")
-    assert over["next_run"] is None
+    assert over.next_run is None
 
 
 @pytest.fixture
@@ -195,7 +197,7 @@ async def manual_office():
 async def test_a_change_of_timing_waits_until_what_was_due_is_decided(manual_office):
     office = manual_office
     made = await office.job(schedule="@every 1s")
-    job = office.replica.state.jobs[made["id"]]
+    job = office.replica.state.jobs[made.id]
     await office.clock.advance((job.next_due - office.clock.now()).total_seconds())
     patching = asyncio.create_task(
         office.services.jobs.patch(ADMIN, "backup", {"schedule": "30 2 * * *"})
@@ -211,7 +213,7 @@ async def test_a_change_of_timing_waits_until_what_was_due_is_decided(manual_off
     )
     await office.do(DecideTicks(at=office.clock.now(), term=1, jobs=(decided,)))
     await office.clock.advance(1)
-    assert (await patching)["schedule"] == "30 2 * * *"
+    assert (await patching).schedule == "30 2 * * *"
 
 
 async def test_a_run_by_hand_waits_for_a_node_and_counts_as_open(office):
@@ -220,9 +222,9 @@ async def test_a_run_by_hand_waits_for_a_node_and_counts_as_open(office):
     assert (run.state, run.trigger, run.by) == ("pending", "manual", "user:bob")
     assert (run.environment, run.target) == ({"MONTH": "10"}, "n2")
     job = await office.services.jobs.get(VIEWER, "backup")
-    assert (job["running"], job["state"]) == (1, "waiting")
+    assert (job.running, job.state) == (1, "waiting")
     await office.launch(run.id)
-    assert (await office.services.jobs.get(VIEWER, "backup"))["state"] == "running"
+    assert (await office.services.jobs.get(VIEWER, "backup")).state == "running"
 
 
 async def test_the_same_idempotency_key_gives_the_first_run_even_when_it_has_long_ended(office):
@@ -258,11 +260,11 @@ async def test_a_run_that_cannot_be_is_refused_with_the_field(office, wanted, fi
 async def test_the_list_leaves_scripts_out_and_shows_the_last_run(office):
     await office.job()
     run_id = await office.ran(state="failed")
-    (item,) = (await office.services.jobs.list(VIEWER))["items"]
-    assert "script" not in item
-    assert item["state"] == "failed"
-    assert item["last_run"]["id"] == run_id
-    assert item["last_run"]["exit_code"] == 1
+    (item,) = (await office.services.jobs.list(VIEWER, JobsQuery())).items
+    assert "script" not in to_builtins(item)
+    assert item.state == "failed"
+    assert item.last_run.id == run_id
+    assert item.last_run.exit_code == 1
 
 
 @pytest.mark.parametrize(
@@ -295,14 +297,14 @@ async def test_jobs_are_found_and_sorted(office, where, names):
     await office.job("b", script="rsync -a / /backup", tags=["prod"], schedule="* * * * *")
     await office.job("c", paused=True)
     ids = {job.id: job.name for job in office.replica.state.jobs.values()}
-    page = await office.services.jobs.list(VIEWER, **where)
-    found = [item["name"] for item in page["items"]]
+    page = await office.services.jobs.list(VIEWER, JobsQuery(**where))
+    found = [item.name for item in page.items]
     if where.get("sort") == "last_run":  # none has run: by id
         assert sorted(found) == names
         assert found == [ids[job_id] for job_id in sorted(ids)]
     else:
         assert found == names
-    assert page["total"] == len(names)
+    assert page.total == len(names)
 
 
 @pytest.mark.parametrize("sort", ["name", "-name", "next_run", "-next_run", "updated_at"])
@@ -311,15 +313,15 @@ async def test_pages_give_every_job_once_in_any_order(office, sort):
         await office.job(f"job {n}", schedule="@daily" if n % 2 else "@manual")
     found, cursor = [], ""
     while True:
-        page = await office.services.jobs.list(VIEWER, sort=sort, limit=3, cursor=cursor)
-        assert page["total"] == 7
-        found += [item["name"] for item in page["items"]]
-        cursor = page["next_cursor"]
+        page = await office.services.jobs.list(VIEWER, JobsQuery(sort=sort, limit=3, cursor=cursor))
+        assert page.total == 7
+        found += [item.name for item in page.items]
+        cursor = page.next_cursor
         if not cursor:
             break
     assert sorted(found) == [f"job {n}" for n in range(7)]
-    whole = (await office.services.jobs.list(VIEWER, sort=sort))["items"]
-    assert found == [item["name"] for item in whole]
+    whole = (await office.services.jobs.list(VIEWER, JobsQuery(sort=sort))).items
+    assert found == [item.name for item in whole]
 
 
 @pytest.mark.parametrize("sort", [sign + key for key in KEPT for sign in ("", "-")])
@@ -333,16 +335,16 @@ async def test_the_order_that_is_kept_is_that_of_a_list_sorted_when_asked(office
     await office.services.jobs.pause(ADMIN, "d")
     await office.services.jobs.patch(ADMIN, "a", {"name": "z", "schedule": "@yearly"})
     await office.services.jobs.delete(ADMIN, "f")
-    kept = await office.services.jobs.list(VIEWER, sort=sort)
-    assert kept == await office.services.jobs.list(VIEWER, sort=sort, tag="all")
-    assert kept["total"] == 5
+    kept = await office.services.jobs.list(VIEWER, JobsQuery(sort=sort))
+    assert kept == await office.services.jobs.list(VIEWER, JobsQuery(sort=sort, tag=("all",)))
+    assert kept.total == 5
 
 
 async def test_a_list_that_is_asked_for_again_shows_each_change(office):
     jobs = office.services.jobs
     for name in ("a", "b", "c", "d"):
         await office.job(name, schedule="@manual")
-    assert (await jobs.list(VIEWER))["states"] == {"waiting": 4}
+    assert (await jobs.list(VIEWER, JobsQuery())).states == {"waiting": 4}
     runs = {name: (await office.run(name)).id for name in "abcd"}
     for name in "abc":
         await office.launch(runs[name])
@@ -350,9 +352,9 @@ async def test_a_list_that_is_asked_for_again_shows_each_change(office):
     await jobs.pause(ADMIN, "b")
     await jobs.patch(ADMIN, "c", {"tags": ["new"]})
     await jobs.delete(ADMIN, "d")
-    page = await jobs.list(VIEWER)
-    assert page["states"] == {"failed": 1, "paused": 1, "running": 1}
-    assert [(job["paused"], job["tags"]) for job in page["items"]] == [
+    page = await jobs.list(VIEWER, JobsQuery())
+    assert page.states == {"failed": 1, "paused": 1, "running": 1}
+    assert [(job.paused, job.tags) for job in page.items] == [
         (False, []),
         (True, []),
         (False, ["new"]),
@@ -370,21 +372,23 @@ async def test_jobs_that_a_calendar_keeps_from_running_stand_where_they_run_next
     for sort, names in (("next_run", "daily often yearly"), ("-next_run", "yearly often daily")):
         found, cursor = [], ""
         while cursor is not None:
-            page = await office.services.jobs.list(VIEWER, sort=sort, limit=1, cursor=cursor)
-            found += [item["name"] for item in page["items"]]
-            cursor = page["next_cursor"]
+            page = await office.services.jobs.list(
+                VIEWER, JobsQuery(sort=sort, limit=1, cursor=cursor)
+            )
+            found += [item.name for item in page.items]
+            cursor = page.next_cursor
         assert " ".join(found) == names
 
 
 async def test_pages_stay_right_when_jobs_come_and_go_between_them(office):
     for name in "bdfh":
         await office.job(name)
-    first = await office.services.jobs.list(VIEWER, limit=2)
+    first = await office.services.jobs.list(VIEWER, JobsQuery(limit=2))
     await office.services.jobs.delete(ADMIN, "d")
     await office.job("a")
     await office.job("e")
-    second = await office.services.jobs.list(VIEWER, limit=9, cursor=first["next_cursor"])
-    assert [item["name"] for item in second["items"]] == ["e", "f", "h"]
+    second = await office.services.jobs.list(VIEWER, JobsQuery(limit=9, cursor=first.next_cursor))
+    assert [item.name for item in second.items] == ["e", "f", "h"]
 
 
 @pytest.mark.parametrize(
@@ -406,40 +410,45 @@ async def test_pages_stay_right_when_jobs_come_and_go_between_them(office):
 async def test_a_wrong_question_names_its_field(office, where, field):
     await office.job()
     with pytest.raises(Invalid) as caught:
-        await office.services.jobs.list(VIEWER, **where)
+        await office.services.jobs.list(VIEWER, JobsQuery(**where))
     assert [e.field for e in caught.value.errors] == [field]
 
 
 async def test_validation_tells_what_will_happen_without_doing_it(office):
-    told = await office.services.jobs.validate(
-        VIEWER, {**GOOD, "timezone": "Europe/Berlin", "target": {"labels": {"disk": "n2"}}}
+    told = await office.services.jobs.checks.validate(
+        VIEWER,
+        JobFields(body={**GOOD, "timezone": "Europe/Berlin", "target": {"labels": {"disk": "n2"}}}),
     )
-    assert told["valid"]
-    assert told["errors"] == told["warnings"] == []
-    assert len(told["next"]) == 10
-    assert told["description"] == "At 02:30 every day"
-    assert any("does not exist in Europe/Berlin" in note for note in told["notes"])
-    assert told["matching_nodes"] == ["n2"]
-    assert told["script"]["interpreter"] == "/bin/bash"
+    assert told.valid
+    assert told.errors == told.warnings == []
+    assert len(told.next) == 10
+    assert told.description == "At 02:30 every day"
+    assert any("does not exist in Europe/Berlin" in note for note in told.notes)
+    assert told.matching_nodes == ["n2"]
+    assert told.script.interpreter == "/bin/bash"
     assert not office.replica.state.jobs
 
 
 async def test_validation_tells_what_it_can_in_spite_of_wrong_fields(office):
-    told = await office.services.jobs.validate(
-        VIEWER, {"name": "a/b", "script": "", "schedule": "@daily", "tags": 3}
+    told = await office.services.jobs.checks.validate(
+        VIEWER, JobFields(body={"name": "a/b", "script": "", "schedule": "@daily", "tags": 3})
     )
-    assert not told["valid"]
-    assert {e["field"] for e in told["errors"]} == {"name", "script", "tags"}
-    assert len(told["next"]) == 10
-    assert told["matching_nodes"] == ["n1", "n2"]
-    wrong_time = await office.services.jobs.validate(VIEWER, {**GOOD, "schedule": "99 * * * *"})
-    assert wrong_time["next"] == []
+    assert not told.valid
+    assert {e.field for e in told.errors} == {"name", "script", "tags"}
+    assert len(told.next) == 10
+    assert told.matching_nodes == ["n1", "n2"]
+    wrong_time = await office.services.jobs.checks.validate(
+        VIEWER, JobFields(body={**GOOD, "schedule": "99 * * * *"})
+    )
+    assert wrong_time.next == []
 
 
 async def test_validation_of_an_edit_does_not_trip_over_the_jobs_own_name(office):
     made = await office.job()
-    assert not (await office.services.jobs.validate(VIEWER, GOOD))["valid"]
-    assert (await office.services.jobs.validate(VIEWER, {**GOOD, "id": made["id"]}))["valid"]
+    assert not (await office.services.jobs.checks.validate(VIEWER, JobFields(body=GOOD))).valid
+    assert (
+        await office.services.jobs.checks.validate(VIEWER, JobFields(body={**GOOD, "id": made.id}))
+    ).valid
 
 
 async def test_validation_warns_of_runs_that_take_longer_than_there_is_between_ticks(office):
@@ -448,23 +457,27 @@ async def test_validation_warns_of_runs_that_take_longer_than_there_is_between_t
     await office.launch(run.id)
     await office.finish(run.id, took=timedelta(minutes=7))
     for schedule, warned in (("*/5 * * * *", True), ("*/10 * * * *", False)):
-        verdict = await office.services.jobs.validate(ADMIN, {**job, "schedule": schedule})
+        verdict = await office.services.jobs.checks.validate(
+            ADMIN, JobFields(body={**to_builtins(job), "schedule": schedule})
+        )
         said = (
             "Recent runs took about 7 min, which is longer than the 5 min between scheduled runs."
         )
-        assert (said in verdict["warnings"]) is warned
+        assert (said in verdict.warnings) is warned
 
 
 async def test_validation_warns_of_what_will_never_run(office):
-    nowhere = await office.services.jobs.validate(VIEWER, {**GOOD, "target": {"nodes": ["n9"]}})
-    assert nowhere["valid"]
-    assert nowhere["warnings"] == [
+    nowhere = await office.services.jobs.checks.validate(
+        VIEWER, JobFields(body={**GOOD, "target": {"nodes": ["n9"]}})
+    )
+    assert nowhere.valid
+    assert nowhere.warnings == [
         "No node currently matches the job's target, so its runs would be missed."
     ]
-    past = await office.services.jobs.validate(
-        VIEWER, {**GOOD, "schedule": "@at 2001-01-01T00:00:00Z"}
+    past = await office.services.jobs.checks.validate(
+        VIEWER, JobFields(body={**GOOD, "schedule": "@at 2001-01-01T00:00:00Z"})
     )
-    assert past["warnings"] == ["The schedule has no future run times."]
+    assert past.warnings == ["The schedule has no future run times."]
 
 
 def test_a_preview_needs_no_node(office):

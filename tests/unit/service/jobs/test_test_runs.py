@@ -3,6 +3,7 @@
 from datetime import timedelta
 
 import pytest
+from msgspec import to_builtins
 from sample_services import ADMIN, OPERATOR, VIEWER
 
 from croncord.domain.auth.credentials import Grant
@@ -30,7 +31,7 @@ async def test_nothing_follows_from_a_trial(office):
     )
     await office.job("then", after=[{"job": "load", "on": "always"}])
     before = await office.services.jobs.get(ADMIN, "load")
-    run = await start(office, **job)
+    run = await start(office, **to_builtins(job))
     await office.launch(run)
     await office.write(run, b"oops\n")
     await office.finish(run, "failed")
@@ -38,7 +39,7 @@ async def test_nothing_follows_from_a_trial(office):
     assert not state.open_runs
     assert not state.deliveries
     assert state.run(run) is None
-    assert list(state.versions) == [job["id"], state.job_named("then").id]
+    assert list(state.versions) == [job.id, state.job_named("then").id]
     assert await office.services.jobs.get(ADMIN, "load") == before
     assert (await office.services.runs.list(ADMIN, RunsQuery(job="load"))).items == []
     (row,) = (await office.services.runs.list(ADMIN, RunsQuery())).items

@@ -27,13 +27,13 @@ async def test_a_tick_that_succeeded_is_told_from_decision_to_end():
     cluster.now = at(65)
     cluster.finish(run)
     told = await cluster.why(at(60))
-    assert (told["kind"], told["tick"], told["reason"]) == (
+    assert (told.kind, told.tick, told.reason) == (
         "row",
         "2026-11-24T12:01:00.000Z",
         None,
     )
-    assert told["summary"] == "The run succeeded with exit code 0."
-    texts = [sentence["text"] for sentence in told["sentences"]]
+    assert told.summary == "The run succeeded with exit code 0."
+    texts = [sentence.text for sentence in told.sentences]
     assert texts == [
         "The run was scheduled at 2026-11-24 12:01:00 UTC.",
         "The leader n1 decided to start the run.",
@@ -42,23 +42,23 @@ async def test_a_tick_that_succeeded_is_told_from_decision_to_end():
         f"The script started on {run.node}.",
         "The run succeeded with exit code 0.",
     ]
-    decided = told["sentences"][1]
-    assert (decided["node"], decided["term"]) == ("n1", 1)
-    assert decided["at"] <= told["tick"]
-    assert told["runs"][0]["id"] == run.id
+    decided = told.sentences[1]
+    assert (decided.node, decided.term) == ("n1", 1)
+    assert decided.at <= told.tick
+    assert told.runs[0].id == run.id
 
 
 async def test_a_tick_that_failed_tells_the_exit_status():
     cluster, run = launched()
     cluster.finish(run, RunState.FAILED)
-    assert (await cluster.why(at(60)))["summary"] == "The run failed with exit code 1."
+    assert (await cluster.why(at(60))).summary == "The run failed with exit code 1."
 
 
 async def test_a_tick_that_is_running_names_the_node():
     cluster, run = launched()
     told = await cluster.why(at(60))
-    assert told["summary"] == f"The run is in progress on {run.node}."
-    assert f"Run {run.id} is running on {run.node}" in told["now"][0]["text"]
+    assert told.summary == f"The run is in progress on {run.node}."
+    assert f"Run {run.id} is running on {run.node}" in told.now[0].text
 
 
 async def test_a_pending_tick_says_what_it_waits_for():
@@ -66,9 +66,9 @@ async def test_a_pending_tick_says_what_it_waits_for():
     cluster.add_job(target=Target(labels={"gpu": "yes"}))
     cluster.run_until(at(60))
     told = await cluster.why(at(60))
-    assert told["runs"][0]["state"] == "pending"
-    assert told["reason"] == "no_target"
-    assert told["summary"] == "The run is queued: no node of the cluster matches the job's target."
+    assert told.runs[0].state == "pending"
+    assert told.reason == "no_target"
+    assert told.summary == "The run is queued: no node of the cluster matches the job's target."
 
 
 async def test_an_assigned_tick_waits_for_its_node():
@@ -76,9 +76,9 @@ async def test_an_assigned_tick_waits_for_its_node():
     cluster.add_job()
     cluster.run_until(at(59.5))
     told = await cluster.why(at(60))
-    run = told["runs"][0]
-    assert told["summary"] == (
-        f"The run is waiting for {run['node']} to accept it, and starts no earlier than 2026-11-24 12:01:00 UTC."
+    run = told.runs[0]
+    assert told.summary == (
+        f"The run is waiting for {run.node} to accept it, and starts no earlier than 2026-11-24 12:01:00 UTC."
     )
 
 
@@ -91,7 +91,7 @@ async def test_every_attempt_of_a_retried_tick_is_told():
     told = await cluster.why(at(60))
     assert f"Attempt 1 on {run.node} failed with exit code 1. Another attempt" in text_of(told)
     assert "retries" in rules_of(told)
-    assert told["summary"] == "The run succeeded with exit code 0."
+    assert told.summary == "The run succeeded with exit code 0."
 
 
 async def test_a_failure_that_a_pause_kept_from_being_tried_again_says_so():
@@ -99,7 +99,7 @@ async def test_a_failure_that_a_pause_kept_from_being_tried_again_says_so():
     cluster.finish(run, RunState.FAILED)
     cluster.do(PauseJob(at=at(70), by="user:ada", job_id=run.job_id, paused=True))
     told = await cluster.why(at(60))
-    assert told["summary"] == (
+    assert told.summary == (
         "The run failed with exit code 1 (no further attempt was made: paused)."
     )
 
@@ -115,7 +115,7 @@ def test_every_reason_has_a_test_that_names_it():
 
 async def reason_told(cluster, reason, rule, when=NOON + timedelta(seconds=60), job="job"):
     told = await cluster.why(when, job)
-    assert told["reason"] == reason
+    assert told.reason == reason
     assert REASONS[Reason(reason)](None).split(";")[0].split(" passed")[0][:20] in text_of(told)
     assert rule in rules_of(told)
     return told
@@ -125,7 +125,7 @@ async def test_overlap_names_the_run_that_was_in_hand():
     cluster, run = launched()
     cluster.run_until(at(120))
     told = await reason_told(cluster, "overlap", "overlap", at(120))
-    assert f"run {run.id} was still active" in told["summary"]
+    assert f"run {run.id} was still active" in told.summary
 
 
 async def test_cluster_delay_says_what_was_late():
@@ -133,7 +133,7 @@ async def test_cluster_delay_says_what_was_late():
     cluster.scripts = {}
     cluster.run_until(at(151))
     told = await reason_told(cluster, "cluster_delay", "cluster delay", at(120))
-    assert f"run {run.id} had no result from node {run.node} yet" in told["summary"]
+    assert f"run {run.id} had no result from node {run.node} yet" in told.summary
 
 
 async def test_paused_tells_who_paused():
@@ -142,10 +142,8 @@ async def test_paused_tells_who_paused():
     cluster.do(PauseJob(at=NOON, by="user:ada", job_id=job.id, paused=True))
     cluster.run_until(at(61))
     told = await reason_told(cluster, "paused", "paused")
-    assert told["now"][0]["text"].startswith(
-        "The job has been paused by user:ada since 2026-11-24 12:00"
-    )
-    assert told["next"]["text"] == "No run is scheduled."
+    assert told.now[0].text.startswith("The job has been paused by user:ada since 2026-11-24 12:00")
+    assert told.next.text == "No run is scheduled."
 
 
 async def test_a_pause_after_the_decision_names_the_person_who_ended_it():
@@ -154,7 +152,7 @@ async def test_a_pause_after_the_decision_names_the_person_who_ended_it():
     cluster.run_until(at(59.5))
     cluster.do(PauseJob(at=at(59.6), by="user:ada", job_id=job.id, paused=True))
     told = await reason_told(cluster, "paused", "paused")
-    assert told["summary"] == "The run was skipped by user:ada: the job was paused."
+    assert told.summary == "The run was skipped by user:ada: the job was paused."
 
 
 async def test_cluster_paused():
@@ -163,7 +161,7 @@ async def test_cluster_paused():
     cluster.do(PauseCluster(at=NOON, paused=True))
     cluster.run_until(at(61))
     told = await reason_told(cluster, "cluster_paused", "cluster pause")
-    assert told["now"][0]["text"] == "The cluster is paused."
+    assert told.now[0].text == "The cluster is paused."
 
 
 async def test_queue_full():
@@ -195,7 +193,7 @@ async def test_late_tells_the_misfire_policy(policy, sentence):
     cluster.now = at(300)
     cluster.decide()
     told = await reason_told(cluster, "late", "misfire")
-    assert sentence in told["summary"]
+    assert sentence in told.summary
 
 
 async def test_no_quorum():
@@ -224,8 +222,8 @@ async def test_no_target_when_the_window_ended():
     )
     cluster.run_until(at(130))
     told = await reason_told(cluster, "no_target", "target")
-    assert told["runs"][0]["state"] == "missed"
-    assert told["next"]["placement"]["text"] == "0 of 3 nodes match"
+    assert told.runs[0].state == "missed"
+    assert told.next.placement.text == "0 of 3 nodes match"
 
 
 async def test_no_capacity():
@@ -249,7 +247,7 @@ async def test_limit_unsupported():
     )
     cluster.run_until(at(130))
     told = await reason_told(cluster, "limit_unsupported", "limits.cpu_percent")
-    assert told["runs"][0]["state"] == "missed"
+    assert told.runs[0].state == "missed"
 
 
 async def test_node_down_for_the_row_of_a_node_that_is_silent():
@@ -258,7 +256,7 @@ async def test_node_down_for_the_row_of_a_node_that_is_silent():
     cluster.silent = {"n2": 10}
     cluster.run_until(at(61))
     told = await reason_told(cluster, "node_down", "node silence")
-    assert told["summary"] == "2 runs: 1 pending, 1 missed."
+    assert told.summary == "2 runs: 1 pending, 1 missed."
     assert "for n2 (shard 2 of 2)" in text_of(told)
 
 
@@ -267,7 +265,7 @@ async def test_node_down_for_a_run_that_was_lost():
     cluster.silent = {run.node: 100}
     cluster.decide()
     told = await reason_told(cluster, "node_down", "node silence")
-    assert "lost, and may or may not have finished" in told["summary"]
+    assert "lost, and may or may not have finished" in told.summary
 
 
 @pytest.mark.parametrize(
@@ -287,7 +285,7 @@ async def test_what_a_node_reports_is_told(state, reason, rule):
     cluster, run = launched(timeout_seconds=30)
     cluster.finish(run, state, reason=reason, detail="what the node saw")
     told = await reason_told(cluster, reason or "timeout", rule)
-    assert "(what the node saw)" in told["summary"]
+    assert "(what the node saw)" in told.summary
 
 
 async def test_requested_names_who_asked_for_the_end():
@@ -315,7 +313,7 @@ async def test_permission_revoked_names_the_requester():
     cluster.trigger(cluster.add_job("job", "@manual"), run_at=at(60))
     cluster.run_until(at(60))
     told = await reason_told(cluster, "permission_revoked", None)
-    assert "user:ada was removed" in told["summary"]
+    assert "user:ada was removed" in told.summary
 
 
 async def test_deleted():
@@ -335,8 +333,8 @@ async def test_calendar_names_the_calendar():
     cluster.add_job(calendars=("lunch",))
     cluster.run_until(at(61))
     told = await reason_told(cluster, "calendar", "calendars")
-    assert "(the calendar lunch)" in told["summary"]
-    assert told["next"]["at"] == "2026-11-24T12:30:00.000Z"
+    assert "(the calendar lunch)" in told.summary
+    assert told.next.at == "2026-11-24T12:30:00.000Z"
 
 
 @pytest.mark.parametrize("overlap", ["skip", "queue_one"])
@@ -347,9 +345,9 @@ async def test_lock_held_names_the_lock_and_its_holder(overlap):
     cluster.add_job(locks=("db",), overlap=overlap)
     cluster.run_until(at(60))
     told = await reason_told(cluster, "lock_held", "locks")
-    assert f"the lock db is held by run {held.id}" in told["summary"]
+    assert f"the lock db is held by run {held.id}" in told.summary
     waits = f"is waiting: the lock db is held by run {held.id}."
-    assert waits in told["now"][0]["text"]
+    assert waits in told.now[0].text
 
 
 async def test_outside_dates_names_the_date_that_stopped_a_step():
@@ -360,7 +358,7 @@ async def test_outside_dates_names_the_date_that_stopped_a_step():
     cluster.finish(*cluster.claim_all())
     cluster.decide()
     told = await reason_told(cluster, "outside_dates", "start_at and end_at")
-    assert "(end_at) has passed" in told["summary"]
+    assert "(end_at) has passed" in told.summary
 
 
 async def test_dependency_failed_names_the_run_that_failed():
@@ -371,8 +369,8 @@ async def test_dependency_failed_names_the_run_that_failed():
     (run,) = cluster.claim_all()
     cluster.finish(run, RunState.FAILED)
     told = await reason_told(cluster, "dependency_failed", "after")
-    assert f"(run {run.id} of first ended as failed)" in told["summary"]
-    assert told["now"][0]["text"] == "The job runs after an upstream job (first) finishes."
+    assert f"(run {run.id} of first ended as failed)" in told.summary
+    assert told.now[0].text == "The job runs after an upstream job (first) finishes."
 
 
 async def test_the_moment_at_which_the_clock_was_set_back_is_told():

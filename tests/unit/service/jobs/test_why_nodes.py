@@ -7,6 +7,7 @@ from why_cluster import Inquiry, text_of
 
 from croncord.domain.model import Target
 from croncord.errors import Invalid
+from croncord.operations.jobs import JobFields
 from croncord.state.cluster.nodes import PutNode, RemoveNode
 from croncord.state.cluster.workers import ReserveNode
 
@@ -19,7 +20,7 @@ async def test_a_queued_run_names_the_nodes_that_refuse_it():
     cluster.do(ReserveNode(at=NOON, name="n2", only_for=("billing",)))
     cluster.add_job()
     cluster.run_until(at(61))
-    job, run = (step["text"] for step in (await cluster.why())["now"])
+    job, run = (step.text for step in (await cluster.why()).now)
     causes = f"{RESERVED}; n1 is configured to run no jobs"
     assert job == f"No node can run the job: 0 of 2 nodes match ({causes})."
     assert run.endswith(f"is waiting for a node that accepts the job: {causes}.")
@@ -33,20 +34,22 @@ async def test_the_run_of_an_ephemeral_worker_that_left_says_so():
     cluster.do(RemoveNode(at=at(60), by="node:w1", name="w1", deregisters=True))
     cluster.decide()
     answer = await cluster.why(at(60))
-    assert answer["reason"] == "node_left"
+    assert answer.reason == "node_left"
     assert "its ephemeral worker left before it started" in text_of(answer)
 
 
 async def test_the_preview_and_a_request_for_a_reserved_node_explain_the_reservation(office):
     await office.do(ReserveNode(at=office.clock.now(), name="n2", only_for=("billing",)))
     job = {"name": "job", "script": "true", "schedule": "@manual", "target": {"nodes": ["n2"]}}
-    preview = await office.services.jobs.validate(ADMIN, job)
-    assert preview["placement"] == f"0 of 2 nodes match ({RESERVED})"
-    assert preview["warnings"] == [
+    preview = await office.services.jobs.checks.validate(ADMIN, JobFields(body=job))
+    assert preview.placement == f"0 of 2 nodes match ({RESERVED})"
+    assert preview.warnings == [
         f"No node currently accepts this job, so its runs would be missed: {RESERVED}."
     ]
-    tagged = await office.services.jobs.validate(ADMIN, {**job, "tags": ["billing"]})
-    assert (tagged["matching_nodes"], tagged["warnings"]) == (["n2"], [])
+    tagged = await office.services.jobs.checks.validate(
+        ADMIN, JobFields(body={**job, "tags": ["billing"]})
+    )
+    assert (tagged.matching_nodes, tagged.warnings) == (["n2"], [])
     await office.job("backup")
     with pytest.raises(Invalid, match=RESERVED):
         await office.run("backup", node="n2")

@@ -22,8 +22,8 @@ async def test_a_skipped_wall_time_is_dst_gap():
     cluster.add_job(**BERLIN, dst="skip")
     cluster.run_until(datetime(2026, 3, 28, 12, tzinfo=UTC))
     told = await cluster.why("2026-03-29T02:30")
-    assert (told["kind"], told["reason"]) == ("clock_change", "dst_gap")
-    assert told["summary"] == (
+    assert (told.kind, told.reason) == ("clock_change", "dst_gap")
+    assert told.summary == (
         "Sun 29 Mar 2026: 02:30 does not exist in Europe/Berlin: that run is skipped."
     )
     assert rules_of(told) == {"dst skip"}
@@ -36,9 +36,9 @@ async def test_a_skipped_wall_time_that_ran_at_the_change_tells_its_row():
     (run,) = cluster.claim_all()
     cluster.finish(run)
     told = await cluster.why("2026-03-29T02:30")
-    assert (told["kind"], told["reason"]) == ("clock_change", "dst_gap")
-    assert [row["id"] for row in told["runs"]] == [run.id]
-    assert told["summary"] == "The run succeeded with exit code 0."
+    assert (told.kind, told.reason) == ("clock_change", "dst_gap")
+    assert [row.id for row in told.runs] == [run.id]
+    assert told.summary == "The run succeeded with exit code 0."
 
 
 async def test_a_repeated_wall_time_is_dst_repeat():
@@ -46,9 +46,9 @@ async def test_a_repeated_wall_time_is_dst_repeat():
     cluster.add_job(**BERLIN, dst="once")
     first = await cluster.why("2026-10-25T00:30:00Z")
     second = await cluster.why("2026-10-25T01:30:00Z")
-    assert (first["kind"], first["reason"]) == ("future", None)
-    assert (second["kind"], second["reason"]) == ("clock_change", "dst_repeat")
-    assert "runs once, the first time (CEST)" in second["summary"]
+    assert (first.kind, first.reason) == ("future", None)
+    assert (second.kind, second.reason) == ("clock_change", "dst_repeat")
+    assert "runs once, the first time (CEST)" in second.summary
 
 
 async def test_a_time_between_ticks_names_its_neighbours():
@@ -56,12 +56,12 @@ async def test_a_time_between_ticks_names_its_neighbours():
     cluster.add_job(schedule="*/5 * * * *")
     cluster.run_until(at(301))
     told = await cluster.why(at(390))
-    assert told["sentences"][0]["text"] == (
+    assert told.sentences[0].text == (
         "No run is scheduled at 2026-11-24 12:06:30 UTC: the previous scheduled time is "
         "2026-11-24 12:05:00 UTC and the next scheduled time is 2026-11-24 12:10:00 UTC. "
         "Showing the nearest scheduled time, 2026-11-24 12:05:00 UTC."
     )
-    assert told["kind"] == "row"
+    assert told.kind == "row"
 
 
 async def test_a_tick_to_come_is_said_to_be_in_the_future():
@@ -69,9 +69,9 @@ async def test_a_tick_to_come_is_said_to_be_in_the_future():
     cluster.add_job()
     cluster.do(DrainNode(at=NOON, name="n2", draining=True))
     told = await cluster.why(at(600))
-    assert told["kind"] == "future"
-    assert told["next"]["at"] == "2026-11-24T12:01:00.000Z"
-    assert told["next"]["text"] == (
+    assert told.kind == "future"
+    assert told.next.at == "2026-11-24T12:01:00.000Z"
+    assert told.next.text == (
         "The next run is scheduled for 2026-11-24 12:01:00 UTC, on one of n1, n3 "
         "(selected by the least_loaded strategy); 3 of 3 nodes match, 2 available for new runs."
     )
@@ -80,7 +80,7 @@ async def test_a_tick_to_come_is_said_to_be_in_the_future():
 async def test_a_tick_before_the_job_existed():
     cluster = Inquiry()
     cluster.add_job()
-    assert (await cluster.why(at(-600)))["kind"] == "before_creation"
+    assert (await cluster.why(at(-600))).kind == "before_creation"
 
 
 async def test_a_tick_before_the_schedule_was_changed():
@@ -89,7 +89,7 @@ async def test_a_tick_before_the_schedule_was_changed():
     cluster.now = at(600)
     cluster.add_job(schedule="* * * * *")
     cluster.state.versions["id-job"] = cluster.state.versions["id-job"][1:]
-    assert (await cluster.why(at(300)))["kind"] == "before_edit"
+    assert (await cluster.why(at(300))).kind == "before_edit"
 
 
 async def test_a_tick_that_is_due_and_undecided_is_not_called_missed():
@@ -98,8 +98,8 @@ async def test_a_tick_that_is_due_and_undecided_is_not_called_missed():
     cluster.now = at(300)
     cluster.replica.quorum = False
     told = await cluster.why(at(120))
-    assert told["kind"] == "undecided"
-    assert told["now"][0]["text"] == (
+    assert told.kind == "undecided"
+    assert told.now[0].text == (
         "The cluster has no leader or has lost quorum, so no runs can start."
     )
 
@@ -113,7 +113,7 @@ async def test_a_tick_that_the_ledger_keeps_no_more():
     for row in cluster.open_runs():
         cluster.state.close_run(row)
     cluster.state.recent.clear()
-    assert (await cluster.why(at(60)))["kind"] == "forgotten"
+    assert (await cluster.why(at(60))).kind == "forgotten"
 
 
 # Now
@@ -123,15 +123,15 @@ async def test_a_manual_job_says_that_it_waits_to_be_asked():
     cluster = Inquiry()
     cluster.add_job(schedule="@manual")
     told = await cluster.why()
-    assert told["kind"] == "none"
-    assert told["now"][0]["text"].startswith("The job has no schedule")
+    assert told.kind == "none"
+    assert told.now[0].text.startswith("The job has no schedule")
 
 
 async def test_a_job_that_is_not_due_says_when_it_is():
     cluster = Inquiry()
     cluster.add_job(schedule="0 13 * * *")
     told = await cluster.why()
-    assert told["now"][0]["text"] == (
+    assert told.now[0].text == (
         "No run is due now. The next scheduled time is 2026-11-24 13:00:00 UTC, in 60 min."
     )
 
@@ -140,8 +140,8 @@ async def test_a_retry_that_waits_is_named():
     cluster, run = launched(retries=Retries(count=1, delay_seconds=50))
     cluster.finish(run, RunState.FAILED)
     told = await cluster.why()
-    assert told["now"][0]["text"].startswith(f"Attempt 2 of run {run.id} is queued until")
-    assert told["now"][0]["rule"] == "retries"
+    assert told.now[0].text.startswith(f"Attempt 2 of run {run.id} is queued until")
+    assert told.now[0].rule == "retries"
 
 
 async def test_a_run_asked_for_by_hand_names_who_asked():
@@ -157,8 +157,8 @@ async def test_without_a_time_the_last_row_is_told_even_when_the_next_tick_is_ne
     cluster.finish(run)
     cluster.now = at(118)
     told = await cluster.why()
-    assert (told["kind"], told["runs"][0]["id"]) == ("row", run.id)
-    assert told["sentences"][0]["text"].startswith("The run was scheduled")
+    assert (told.kind, told.runs[0].id) == ("row", run.id)
+    assert told.sentences[0].text.startswith("The run was scheduled")
 
 
 async def test_a_run_after_another_tells_what_it_follows_from():

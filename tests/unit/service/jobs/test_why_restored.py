@@ -37,6 +37,6 @@ async def test_a_tick_in_the_gap_says_that_a_restore_passed_over_it():
     for rows in Restoring(cluster.state, beginning, NoHistory()).steps():
         cluster.ledger.put(rows)
     told = await cluster.why(at(120))
-    assert told["reason"] == "restored"
+    assert told.reason == "restored"
     assert "the old cluster may have run it" in text_of(told)
     assert "restore" in rules_of(told)

@@ -8,6 +8,7 @@ from croncord.domain.feature_level import needed_level
 from croncord.errors import Invalid
 from croncord.node.agent.inputs import Inputs, attempt_environment, given_secrets
 from croncord.node.vault import SecretVault
+from croncord.operations.jobs import JobFields
 
 VAULT = SecretVault(b"the cluster secret")
 HUSH = "correct horse"
@@ -63,7 +64,7 @@ async def test_what_is_not_given_has_its_default_also_on_a_schedule(office):
     assert given(office, await office.services.jobs.run(OPERATOR, "report")) == usual
     other = await office.services.jobs.run(OPERATOR, "report", environment={"REGION": "us"})
     assert given(office, other) == {**usual, "REGION": "us"}
-    assert needed_level(office.replica.state.jobs[job["id"]]) == 2
+    assert needed_level(office.replica.state.jobs[job.id]) == 2
 
 
 @pytest.mark.parametrize(
@@ -105,4 +106,4 @@ async def test_a_default_fits_its_pattern(office):
     with pytest.raises(Invalid, match=r"does not match the pattern \[0-9\]\+"):
         await office.job("odd", parameters=[wrong])
     fields = {"name": "odd", "script": "true", "parameters": [wrong]}
-    assert not (await office.services.jobs.validate(ADMIN, fields))["valid"]
+    assert not (await office.services.jobs.checks.validate(ADMIN, JobFields(body=fields))).valid

@@ -54,7 +54,7 @@ async def test_runs_are_found_by_what_is_known_of_them(office):
             item.id for item in (await office.services.runs.list(VIEWER, RunsQuery(**where))).items
         }
 
-    assert await found(job="a") == {failed} == await found(job=first["id"])
+    assert await found(job="a") == {failed} == await found(job=first.id)
     assert await found(state="failed") == {failed}
     assert await found(state="pending") == {waiting}
     assert await found(node="n1") == {failed, good}
@@ -75,7 +75,7 @@ async def test_runs_of_a_deleted_job_are_found_by_its_id(office):
     job = await office.job()
     run_id = await office.ran()
     await office.services.jobs.delete(ADMIN, "backup")
-    items = (await office.services.runs.list(VIEWER, RunsQuery(job=job["id"]))).items
+    items = (await office.services.runs.list(VIEWER, RunsQuery(job=job.id))).items
     assert [item.id for item in items] == [run_id]
 
 
@@ -222,9 +222,9 @@ async def test_the_strip_of_a_job_holds_its_newest_rows(office):
     job = await office.job()
     ids = [await office.ran() for _ in range(4)]
     waiting = (await office.run()).id
-    rows = await office.services.runs.recent(ADMIN, [job["id"], "nobody"], n=3)
+    rows = await office.services.runs.recent(ADMIN, [job.id, "nobody"], n=3)
     newest = sorted([*ids, waiting], reverse=True)[:3]
-    assert [row["id"] for row in rows[job["id"]]] == newest
+    assert [row["id"] for row in rows[job.id]] == newest
     assert rows["nobody"] == []
 
 
@@ -307,7 +307,7 @@ async def test_who_holds_the_output_of_an_attempt_is_told_after_the_next_has_beg
 async def test_the_runs_of_a_deleted_job_are_found_by_its_name_and_by_its_id(office):
     generations = []
     for _ in range(2):
-        job_id = (await office.job())["id"]
+        job_id = (await office.job()).id
         generations.append((job_id, await office.ran()))
         await office.services.jobs.delete(ADMIN, "backup")
     runs = [run_id for _, run_id in generations]

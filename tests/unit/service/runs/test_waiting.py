@@ -189,8 +189,8 @@ async def test_why_tells_it_too():
     cluster.decide()
     cluster.trigger(job, key="b")
     cluster.decide()
-    now = (await cluster.why())["now"]
+    now = (await cluster.why()).now
     assert any(
-        f"is waiting for another run of the job to finish: run {first.id}" in sentence["text"]
+        f"is waiting for another run of the job to finish: run {first.id}" in sentence.text
         for sentence in now
     )

@@ -281,7 +281,7 @@ async def test_a_skipped_step_stops_counting_when_its_reruns_on_all_nodes_succee
     await office.schedule()
     await office.end_all()
     for name in ("fetch", "log"):
-        assert (await office.services.jobs.get(ADMIN, name))["state"] == "succeeded"
+        assert (await office.services.jobs.get(ADMIN, name)).state == "succeeded"
     assert (await office.outcome(run))[0] == "succeeded"
 
 
@@ -302,7 +302,7 @@ async def test_an_every_node_failure_handler_runs_on_all_nodes_after_one_failure
     await office.end("install", "failed", on="n2")
     await office.end_all()
     assert sorted(run.node for run in office.runs("roll-back")) == ["n1", "n2", "n3"]
-    assert (await office.services.jobs.get(ADMIN, "roll-back"))["state"] == "succeeded"
+    assert (await office.services.jobs.get(ADMIN, "roll-back")).state == "succeeded"
 
 
 # Rerun
@@ -409,7 +409,7 @@ async def test_a_rerun_supersedes_the_earlier_run_after_the_clock_was_set_back(o
     await office.end("left", "failed")
     assert sorted(states(office, "join")) == ["skipped dependency_failed", "succeeded"]
     assert (await office.outcome(run))[0] == "failed"
-    assert (await office.services.jobs.get(ADMIN, "left"))["state"] == "failed"
+    assert (await office.services.jobs.get(ADMIN, "left")).state == "failed"
 
 
 async def test_the_step_of_a_removed_node_is_not_rerun_on_the_other_nodes(office):
@@ -439,7 +439,7 @@ async def test_a_workflow_from_before_the_upgrade_keeps_its_failures_and_values(
     await office.schedule()
     assert (await office.end_all())[-1].environment == {"DRY_RUN": "true"}
     assert (await office.outcome(run))[0] == "succeeded"
-    assert (await office.services.jobs.get(ADMIN, "either"))["state"] == "succeeded"
+    assert (await office.services.jobs.get(ADMIN, "either")).state == "succeeded"
 
 
 # Parameters, approval and names
@@ -555,7 +555,7 @@ async def test_dependents_follow_a_rename_during_a_workflow_run(office):
     await office.end("start")
     await office.services.jobs.patch(ADMIN, "left", {"name": "west"})
     join = await office.services.jobs.get(ADMIN, "join")
-    assert ([it["job"] for it in join["after"]], join["version"]) == (["west", "right"], 2)
+    assert ([it.job for it in join.after], join.version) == (["west", "right"], 2)
     await office.end_all()
     assert await office.outcome(run) == ("succeeded", "4 of 4 steps succeeded")
 

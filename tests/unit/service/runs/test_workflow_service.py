@@ -8,6 +8,7 @@ from sample_services import ADMIN, OPERATOR, VIEWER
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.runs.record import Messages
 from croncord.errors import Conflict, Forbidden, NotFound
+from croncord.operations.jobs import JobFields
 from croncord.service import Caller
 
 
@@ -123,7 +124,7 @@ async def test_a_job_is_told_when_those_it_waits_for_are_never_in_one_flow(offic
     async def warnings(mode, *names):
         fields = {"name": "new", "script": "true\n", "after_mode": mode}
         fields["after"] = [{"job": name} for name in names]
-        return (await office.services.jobs.validate(ADMIN, fields))["warnings"]
+        return (await office.services.jobs.checks.validate(ADMIN, JobFields(body=fields))).warnings
 
     (told,) = await warnings("all", "left", "elsewhere")
     assert told.startswith("This job would never start: it waits for all of left, elsewhere")

@@ -31,7 +31,7 @@ async def test_a_stream_begins_with_hello_and_tells_what_happens(door):
     assert (kind, hello["node"], hello["leader"]) == ("hello", "n1", "n1")
     job = await door.office.job()
     kind, data = await next_event(answer)
-    assert (kind, data["id"], data["change"]) == ("job", job["id"], "saved")
+    assert (kind, data["id"], data["change"]) == ("job", job.id, "saved")
     run = await door.office.run()
     kind, data = await next_event(answer)
     assert (kind, data["id"], data["state"]) == ("run", run.id, "pending")

@@ -4,6 +4,7 @@ import pytest
 from page_visitor import check_html, on_one_line, visiting
 from sample_services import ADMIN
 
+from croncord.operations.jobs import JobsQuery
 from croncord.web.query import spread
 
 
@@ -17,12 +18,12 @@ async def visitor(office):
 
 
 async def ids(visitor, *names):
-    return [(await visitor.office.services.jobs.get(ADMIN, name))["id"] for name in names]
+    return [(await visitor.office.services.jobs.get(ADMIN, name)).id for name in names]
 
 
 async def states(visitor):
-    items = (await visitor.office.services.jobs.list(ADMIN))["items"]
-    return {job["name"]: job["state"] for job in items}
+    items = (await visitor.office.services.jobs.list(ADMIN, JobsQuery())).items
+    return {job.name: job.state for job in items}
 
 
 async def post(visitor, action, fields):
@@ -90,7 +91,7 @@ async def test_spreading_lets_the_hash_choose_the_minute(visitor):
     _, page = await post(visitor, "spread", {"all": "1"})
     assert "<code>0 3 * * *</code> → <code>H 3 * * *</code>" in page
     await post(visitor, "spread", dict(hidden(page)))
-    assert (await visitor.office.services.jobs.get(ADMIN, "a"))["schedule"] == "H 3 * * *"
+    assert (await visitor.office.services.jobs.get(ADMIN, "a")).schedule == "H 3 * * *"
 
 
 @pytest.mark.parametrize(

@@ -86,7 +86,7 @@ async def test_no_row_breaks_a_page(visitor, state, fill, capsys):
     for path in ("jobs", "jobs/nightly%20backup", "runs", runs[0][1:], "cluster", "nodes"):
         await visitor.text(f"/api/v1/{path}")
     await visitor.text("/metrics")
-    shown = (await office.services.runs.list(ADMIN, RunsQuery(job=job["id"]))).items
+    shown = (await office.services.runs.list(ADMIN, RunsQuery(job=job.id))).items
     print_runs(shown, as_json=False)
     printed = capsys.readouterr().out
     assert all(row.id in printed for row in rows)

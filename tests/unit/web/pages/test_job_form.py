@@ -10,7 +10,7 @@ from croncord.domain.jobs.validation import read_job
 from croncord.domain.model import JobSpec
 from croncord.errors import FieldError
 from croncord.features.notifications.operations import ChannelDefinition
-from croncord.service.schemas import spec_json
+from croncord.service.jobs.views import spec_json
 from croncord.web.pages.jobs.form import (
     NAMES,
     Typed,

@@ -11,6 +11,7 @@ from waiting import eventually
 
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.operations.jobs import JobsQuery
 from croncord.service import Caller
 from croncord.state.runs.results import ConcludeRuns, Conclusion
 from croncord.web.pages.attention import attention
@@ -106,10 +107,10 @@ async def test_the_strip_shows_a_failure_among_more_nodes_than_it_reads(office, 
 async def test_a_job_succeeds_when_its_retry_does_whatever_the_ids(door):
     for number in range(8):
         job = await door.office.job(f"job{number}")
-        failed = await door.office.ran(job["name"], state="failed")
+        failed = await door.office.ran(job.name, state="failed")
         retry = await door.office.services.reruns.resume(ADMIN, failed)
         await finish(door.office, *active(door.office))
-        runs = await door.get(f"/api/v1/runs?job={job['name']}")
+        runs = await door.get(f"/api/v1/runs?job={job.name}")
         assert [run["id"] for run in runs["items"]] == [retry.id, failed]
     assert (await door.get("/api/v1/jobs"))["states"] == {"succeeded": 8}
     assert (await door.get("/api/v1/cluster"))["troubled_jobs"] == []
@@ -173,8 +174,8 @@ async def test_the_overview_names_a_broken_workflow_and_retries_it_from_the_step
     await finish_workflow(office)
     assert office.services.flows.workflow(first).state == "succeeded"
     assert "Nothing needs attention" in await visitor.text("/")
-    jobs = (await office.services.jobs.list(ADMIN, state="succeeded"))["items"]
-    assert [job["name"] for job in jobs] == ["join", "load", "orders", "start", "users"]
+    jobs = (await office.services.jobs.list(ADMIN, JobsQuery(state=("succeeded",)))).items
+    assert [job.name for job in jobs] == ["join", "load", "orders", "start", "users"]
 
 
 async def test_the_overview_does_not_name_the_steps_of_other_teams(office):

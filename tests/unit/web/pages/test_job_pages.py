@@ -8,6 +8,8 @@ from aiohttp import FormData
 from page_visitor import check_html, on_one_line, refused
 from sample_services import ADMIN
 
+from croncord.operations.jobs import JobsQuery
+
 
 @pytest.mark.parametrize("path", ["/", "/jobs"])
 async def test_no_single_click_in_a_list_starts_a_job(visitor, path):
@@ -96,7 +98,7 @@ async def test_an_uploaded_file_wins_over_the_text_box(visitor):
     answer = await visitor.client.post("/jobs/new", data=form, allow_redirects=False)
     assert answer.status == 303, await answer.text()
     job = await visitor.office.services.jobs.get(ADMIN, "up")
-    assert job["script"] == "#!/usr/bin/env python3\nprint('file')\n"
+    assert job.script == "#!/usr/bin/env python3\nprint('file')\n"
     page = await visitor.text("/jobs/up")
     assert "2 Windows line endings (CRLF) in job.py were converted to LF." in page
 
@@ -141,8 +143,8 @@ async def test_editing_keeps_what_the_form_shows_and_bumps_the_version(visitor):
     answer = await visitor.post("/jobs/backup/edit", fields)
     assert (answer.status, answer.headers["Location"]) == (303, "/jobs/renamed")
     job = await visitor.office.services.jobs.get(ADMIN, "renamed")
-    assert (job["version"], job["retries"]["count"], job["tags"]) == (2, 3, ["prod"])
-    assert job["environment"] == {"A": "1"}
+    assert (job.version, job.retries.count, job.tags) == (2, 3, ["prod"])
+    assert job.environment == {"A": "1"}
 
 
 async def test_saving_over_somebody_elses_version_asks_first_and_loses_nothing(visitor):
@@ -163,15 +165,15 @@ async def test_saving_over_somebody_elses_version_asks_first_and_loses_nothing(v
 async def test_a_job_named_like_a_page_of_ours_is_reachable(visitor):
     made = await visitor.office.job("new")
     await visitor.sign_in()
-    assert f'href="/jobs/{made["id"]}"' in await visitor.text("/jobs")
-    assert "Edit" in await visitor.text(f"/jobs/{made['id']}")
-    assert f"/jobs/{made['id']}/edit" in await visitor.text(f"/jobs/{made['id']}")
+    assert f'href="/jobs/{made.id}"' in await visitor.text("/jobs")
+    assert "Edit" in await visitor.text(f"/jobs/{made.id}")
+    assert f"/jobs/{made.id}/edit" in await visitor.text(f"/jobs/{made.id}")
 
 
 async def test_an_id_leads_to_the_address_with_the_name(visitor):
     made = await visitor.office.job("a ü")
     await visitor.sign_in()
-    answer = await visitor.get(f"/jobs/{made['id']}")
+    answer = await visitor.get(f"/jobs/{made.id}")
     assert answer.headers["Location"] == "/jobs/a%20%C3%BC"
     assert "a ü" in await visitor.text("/jobs/a%20%C3%BC")
 
@@ -195,7 +197,7 @@ async def test_the_preview_and_the_next_run_keep_to_calendars(visitor):
     days = [(office.clock.now() + timedelta(days=n)).date().isoformat() for n in range(4)]
     await office.put_calendar("freeze", {"dates": [f"{days[0]}/{days[2]}"]})
     job = await office.job("nightly", schedule="59 23 * * *", calendars=["freeze"])
-    assert job["next_run"] == f"{days[3]}T23:59:00.000Z"
+    assert job.next_run == f"{days[3]}T23:59:00.000Z"
     await office.job("sooner", schedule="0 0 * * *")
     await visitor.sign_in()
     overview = await visitor.text("/")
@@ -214,7 +216,7 @@ async def test_a_check_saves_nothing(visitor):
     page = await answer.text()
     assert 'id="f-name-error"' in page
     assert 'id="f-schedule-error"' in page
-    assert (await visitor.office.services.jobs.list(ADMIN))["total"] == 0
+    assert (await visitor.office.services.jobs.list(ADMIN, JobsQuery())).total == 0
 
 
 async def test_a_script_is_tried_from_the_form_and_nothing_typed_is_lost(visitor):
@@ -231,7 +233,7 @@ async def test_a_script_is_tried_from_the_form_and_nothing_typed_is_lost(visitor
     assert f'href="/runs/{run.id}" target="_blank"' in page
     tried = office.replica.state.job_version(run.job_id, 1).spec
     assert (tried.script, tried.environment) == ("echo '<new>'", {"DAYS": "7"})
-    assert (await office.services.jobs.get(ADMIN, "sweep"))["version"] == 1
+    assert (await office.services.jobs.get(ADMIN, "sweep")).version == 1
     await office.launch(run.id)
     assert '<span class="soft">test run</span>' in await visitor.text("/runs")
     await office.finish(run.id)

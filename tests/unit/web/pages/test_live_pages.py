@@ -167,7 +167,7 @@ async def test_the_stream_names_only_the_changed_jobs_of_the_users_team(office, 
     await office.run("blue")
     await office.run("red")
     index = office.replica.status().applied_index
-    assert await next_change(stream) == {"index": index, "jobs": [red["id"]]}
+    assert await next_change(stream) == {"index": index, "jobs": [red.id]}
     await office.services.cluster.drain(ADMIN, NodeRef(name="n2"))
     assert (await next_change(stream))["jobs"] is None
     stream.close()
@@ -181,7 +181,7 @@ async def test_many_changes_become_one_batch_and_a_slow_follower_misses_nothing(
     quick, slow = service.follow(ADMIN), service.follow(ADMIN)
     await anext(quick), await anext(slow)
     for names in ("abc", "de"):
-        jobs = [(await office.job(name))["id"] for name in names]
+        jobs = [(await office.job(name)).id for name in names]
         service._publish()
         assert (await anext(quick)).jobs == jobs
     assert await anext(slow) == (office.replica.status().applied_index, None)
@@ -192,5 +192,5 @@ async def test_pages_of_one_job_name_it_for_the_script(office, sign_in):
     job, run = await office.job(), await office.run()
     browser = await sign_in("ada")
     for path in ("/jobs/backup", f"/runs/{run.id}", f"/flows/{run.id}"):
-        assert f'data-live-jobs="{job["id"]}"' in await browser.text(path)
+        assert f'data-live-jobs="{job.id}"' in await browser.text(path)
     assert "data-live-jobs" not in await browser.text("/")

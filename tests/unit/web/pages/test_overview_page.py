@@ -7,6 +7,7 @@ from page_visitor import check_html, visiting
 from sample_services import ADMIN, Office, fast_directory
 
 from croncord.features.notifications.operations import ChannelDefinition
+from croncord.operations.timeline import AheadAnswer, PastAnswer, TimelineStep
 from croncord.state.notifications.alarms import RaiseAlarms
 from croncord.state.notifications.alerts import UnusualRun
 from croncord.web.format import last_line
@@ -95,11 +96,10 @@ async def test_the_first_steps_tick_themselves_and_lead_to_a_first_run(visitor):
 
 
 def test_the_half_hour_of_now_has_what_ended_and_what_is_still_planned():
-    past = {
-        "step_minutes": 30,
-        "steps": [{"at": "2026-12-17T12:00:00.000Z", "states": {"failed": 2}}],
-    }
-    ahead = {"since": "2026-12-17T12:00:00.000Z", "minutes": [1] * 120}
+    since = "2026-12-17T12:00:00.000Z"
+    steps = [TimelineStep(at=since, states={"failed": 2})]
+    past = PastAnswer(since=since, step_minutes=30, steps=steps, is_partial=False)
+    ahead = AheadAnswer(since=since, minutes=[1] * 120, often=0, collisions=[])
     (_, now), (_, later) = half_hours(past, ahead, NOON + timedelta(minutes=19, seconds=30))
     assert now == {"failed": 2, "planned": 10}
     assert later == {"planned": 30}

@@ -47,12 +47,12 @@ async def test_a_review_tells_fields_script_and_ticks_and_saves_nothing(visitor)
         "Scheduled runs removed: 1",
     ):
         assert text in page, text
-    assert (await job(visitor))["version"] == 1
+    assert (await job(visitor)).version == 1
     answer = await visitor.post("/jobs/backup/edit", hidden(page))
     assert answer.status == 303
     saved = await job(visitor)
-    assert (saved["version"], saved["tags"]) == (2, ["a", "b"])
-    assert saved["script"] == "echo <two>\n"
+    assert (saved.version, saved.tags) == (2, ["a", "b"])
+    assert saved.script == "echo <two>\n"
 
 
 async def test_from_the_review_back_to_the_form_nothing_is_lost(visitor):
@@ -102,7 +102,7 @@ async def test_an_earlier_version_is_compared_opened_and_restored(visitor):
     assert (await visitor.post(path, if_match="1")).status == 412
     assert (await visitor.post(path, if_match="2")).headers["Location"] == "/jobs/backup"
     restored = await job(visitor)
-    assert (restored["version"], restored["script"], restored["tags"]) == (
+    assert (restored.version, restored.script, restored.tags) == (
         3,
         "echo one\n",
         ["prod"],

@@ -33,9 +33,9 @@ async def history(office, letters):
         at = office.clock.now() - timedelta(minutes=minutes)
         ran = letter == "r"
         row = Run(
-            id=run_id(job["id"], at),
-            job_id=job["id"],
-            job=job["name"],
+            id=run_id(job.id, at),
+            job_id=job.id,
+            job=job.name,
             job_version=1,
             script_sha256="",
             nominal_time=at,

@@ -1,0 +1,449 @@
+"""API operations for jobs: definitions, checks, manual runs and explanations."""
+
+from typing import Annotated, Any
+
+import msgspec
+
+from croncord.domain.model import JobSpec, Value
+from croncord.operations import NO_CONTENT, Input, Json, Operation, ReadInput, Time, View
+from croncord.operations.job_definition import JobDefinition
+from croncord.operations.runs import RunView, RunWithOutcome, WaitSeconds
+
+JobName = Annotated[str, msgspec.Meta(title="NAME", description="job name")]
+
+
+class RunBody(Value, frozen=True, kw_only=True):
+    """Options for a manual run.
+
+    `at` delays the run until that time, which is in the job's time zone unless it has an offset.
+    `fire_dependents` sets whether the run triggers downstream jobs.
+    """
+
+    environment: dict[str, str] = msgspec.field(default_factory=dict)
+    """Variables for this run only."""
+    parameters: dict[str, str | int | float | bool] = msgspec.field(default_factory=dict)
+    """Parameter values by name. Omitted parameters use their defaults."""
+    node: str = ""
+    idempotency_key: str = ""
+    fire_dependents: bool = True
+    at: Annotated[str, msgspec.Meta(max_length=64)] = ""
+    """For example `2027-01-31T22:00`."""
+
+
+class JobChanges(Value, frozen=True, kw_only=True):
+    """Changes to check. The jobs in `save` are saved by name, in order; then `delete` is applied.
+
+    `unchanged` names more jobs for which to report warnings.
+    """
+
+    save: tuple[Json, ...] = ()
+    delete: tuple[str, ...] = ()
+    unchanged: tuple[str, ...] = ()
+
+
+class JobsQuery(ReadInput, frozen=True, kw_only=True):
+    q: str = ""
+    """Words that must all occur in name, description, owner, tags, schedule, time zone or script."""
+    tag: tuple[str, ...] = ()
+    """Jobs that have all of these tags."""
+    state: tuple[str, ...] = ()
+    """Jobs in any of these states."""
+    node: tuple[str, ...] = ()
+    """Jobs that may run on each of these nodes."""
+    paused: bool | None = None
+    scripts: bool = False
+    """Include each job's `script`. A page then ends early if its scripts exceed 2 MiB."""
+    sort: str = "name"
+    """`name`, `next_run`, `last_run` or `updated_at`. A leading `-` reverses the order."""
+    limit: int = 100
+    cursor: str = ""
+
+
+class JobQuery(ReadInput, frozen=True, kw_only=True):
+    job: JobName
+
+
+class WhyQuery(JobQuery, frozen=True, kw_only=True):
+    at: str = ""
+    """A timestamp, in the job's time zone unless it has an offset. Empty means now."""
+
+
+class JobRef(Input, frozen=True, kw_only=True):
+    job: JobName
+
+
+class JobFields(Input, frozen=True, kw_only=True):
+    body: Json
+
+
+class JobUpdate(JobRef, frozen=True, kw_only=True):
+    body: Json
+
+
+class JobDeletion(JobRef, frozen=True, kw_only=True):
+    kill: bool = False
+    """Also kill the running runs."""
+
+
+class JobStart(JobRef, frozen=True, kw_only=True):
+    wait: WaitSeconds = 0
+    """Respond when the run has finished, after this many seconds at most."""
+
+
+class VersionRef(JobRef, frozen=True, kw_only=True):
+    version: str
+
+
+class ChangesCheck(Input, frozen=True, kw_only=True):
+    body: JobChanges
+
+
+class LastRun(View, frozen=True, kw_only=True):
+    """The outcome of a job's newest due time with a finished run.
+
+    If the job ran on several nodes, this is the run with the worst result, and `summary` is a text
+    such as "failed on 1 of 4 nodes". While the finished runs have all succeeded and other nodes
+    are still active, it is one of the active runs.
+    """
+
+    id: str
+    state: str
+    summary: str
+    nominal_time: Time
+    finished_at: Time | None
+    exit_code: int | None
+
+
+class PlacementView(View, frozen=True, kw_only=True):
+    """The nodes that can currently run a job.
+
+    `matching` lists the nodes that match the job's target. `available` lists the matching nodes
+    that are up, are not draining and have free capacity.
+    """
+
+    matching: list[str]
+    available: list[str]
+    total: int
+    """Number of nodes in the cluster."""
+    text: str
+
+
+class JobAnswer(JobDefinition, frozen=True, kw_only=True):
+    """A job's definition and status."""
+
+    id: str
+    version: int
+    state: str
+    """`paused`, `running`, `waiting`, or the state of the last run."""
+    next_run: Time | None
+    """The next scheduled time that its calendars allow, or an earlier delayed manual run."""
+    last_run: LastRun | None
+    running: int
+    """Number of active (queued or running) runs."""
+    created_at: Time
+    updated_at: Time
+    updated_by: str
+    script_sha256: str
+    script_bytes: int
+    placement: PlacementView | None
+    """Null in lists."""
+
+
+class JobPage(View, frozen=True, kw_only=True):
+    """A page of jobs, without their scripts."""
+
+    items: list[JobAnswer]
+    next_cursor: str | None
+    total: int
+    states: dict[str, int]
+    """Job counts by state, ignoring the `state` filter."""
+
+
+class FieldChange(View, frozen=True, kw_only=True):
+    """The change to one field between two versions of a job.
+
+    For the script, `lines` contains a unified diff instead of `before` and `after`.
+    """
+
+    field: str
+    before: Any
+    after: Any
+    lines: list[str] | None
+
+
+class JobVersion(View, frozen=True, kw_only=True):
+    """A saved version of a job definition."""
+
+    version: int
+    updated_at: Time
+    updated_by: str
+    changed: list[str]
+    """Names of the fields that differ from the previous version."""
+    diff: list[FieldChange]
+    definition: JobDefinition
+
+
+class JobVersions(View, frozen=True, kw_only=True):
+    """The retained versions of a job definition, newest first."""
+
+    items: list[JobVersion]
+
+
+class Finding(View, frozen=True, kw_only=True):
+    """A possible problem on one line of a script."""
+
+    line: int
+    message: str
+
+
+class ScriptReport(View, frozen=True, kw_only=True):
+    """The result of checking a script: its interpreter, line endings and possible problems."""
+
+    interpreter: str
+    lines: int
+    line_ends: str
+    findings: list[Finding]
+
+
+class WrongField(View, frozen=True, kw_only=True):
+    """A validation error for one field."""
+
+    field: str
+    message: str
+
+
+class TickChanges(View, frozen=True, kw_only=True):
+    """Scheduled times that saving a job definition would add or remove, up to 24 hours ahead.
+
+    Each list contains at most 50 times.
+    """
+
+    until: Time
+    """End of the comparison: one day ahead, or earlier for very frequent jobs."""
+    added: list[Time]
+    removed: list[Time]
+    added_count: int
+    removed_count: int
+
+
+class Report(View, frozen=True, kw_only=True):
+    """The result of validating a job definition: errors, warnings, next scheduled times and matching nodes."""
+
+    valid: bool
+    errors: list[WrongField]
+    warnings: list[str]
+    next: list[Time]
+    description: str
+    notes: list[str]
+    script: ScriptReport
+    matching_nodes: list[str]
+    placement: str
+    """For example `3 of 5 nodes match now`. Empty if the target is invalid."""
+    ticks: TickChanges | None
+    """Scheduled times that saving adds or removes. Null if the timing is invalid."""
+
+
+class CheckedChange(View, frozen=True, kw_only=True):
+    """The result for one job. `error` and the HTTP `status` are null if the change is accepted.
+
+    `warnings` are those that apply after all changes.
+    """
+
+    job: str
+    error: str | None
+    status: int | None
+    warnings: list[str]
+
+
+class ChangesReport(View, frozen=True, kw_only=True):
+    """The result of checking changes, in the order `save`, `delete`, `unchanged`.
+
+    `complete` is false if you cannot edit any job. Then permissions, secrets and channels are not
+    checked.
+    """
+
+    complete: bool
+    items: list[CheckedChange]
+
+
+class JobWarningList(View, frozen=True, kw_only=True):
+    """The warnings that currently apply to a saved job."""
+
+    warnings: list[str]
+
+
+class Sentence(View, frozen=True, kw_only=True):
+    """One event or scheduler decision in the explanation of a run.
+
+    `rule` names the job field or cluster rule that caused it.
+    """
+
+    at: Time | None
+    text: str
+    node: str | None
+    term: int | None
+    rule: str | None
+
+
+class NextView(View, frozen=True, kw_only=True):
+    """When and where a job runs next."""
+
+    at: Time | None
+    placement: PlacementView
+    text: str
+
+
+class WhyAnswer(View, frozen=True, kw_only=True):
+    """An explanation of why a job did or did not run at a scheduled time (`tick`).
+
+    `now` describes the job's current status, and `next` describes its next run.
+    """
+
+    job: str
+    job_id: str
+    asked: Time
+    tick: Time | None
+    """The nearest scheduled time in the run history or the schedule."""
+    kind: str
+    """`row`, `future`, `undecided`, `clock_change`, `before_creation`, `before_edit`, `forgotten`
+    or `none`."""
+    reason: str | None
+    summary: str
+    sentences: list[Sentence]
+    runs: list[RunView]
+    now: list[Sentence]
+    next: NextView
+
+
+CHECK_JOBS = Operation(
+    "POST /api/v1/jobs:check",
+    ChangesCheck,
+    ChangesReport,
+    "Check a sequence of job changes (at most 16 MiB) without saving them. Each change "
+    "is checked as if the earlier valid ones had been saved",
+    body_bytes_max=16 * 2**20,
+    is_idempotent=True,
+)
+LIST_JOB_WARNINGS = Operation(
+    "GET /api/v1/jobs/{job}/warnings",
+    JobQuery,
+    JobWarningList,
+    "List the warnings that currently apply to a job, such as a missing upstream job",
+)
+EXPLAIN_JOB = Operation(
+    "GET /api/v1/jobs/{job}/why",
+    WhyQuery,
+    WhyAnswer,
+    "Explain why a job did or did not run at the scheduled time nearest to `at`",
+)
+LIST_JOBS = Operation("GET /api/v1/jobs", JobsQuery, JobPage, "List jobs, without their scripts")
+CREATE_JOB = Operation(
+    "POST /api/v1/jobs",
+    JobFields,
+    JobAnswer,
+    "Create a job",
+    role="operator",
+    status=201,
+    body_schema=JobSpec,
+)
+VALIDATE_JOB = Operation(
+    "POST /api/v1/jobs:validate",
+    JobFields,
+    Report,
+    "Validate a job definition without saving it",
+    body_schema=JobSpec,
+)
+TRY_JOB = Operation(
+    "POST /api/v1/jobs:try",
+    JobFields,
+    RunView,
+    "Start a test run of a job definition without saving it",
+    role="operator",
+    status=202,
+    body_schema=JobSpec,
+)
+GET_JOB = Operation(
+    "GET /api/v1/jobs/{job}",
+    JobQuery,
+    JobAnswer,
+    "Get a job by name or ID. With `If-None-Match`, returns 304 if the job's version is unchanged",
+)
+PUT_JOB = Operation(
+    "PUT /api/v1/jobs/{job}",
+    JobUpdate,
+    JobAnswer,
+    "Create or replace a job. Supports `If-Match`. Send `If-None-Match: *` to fail "
+    "if the job already exists",
+    role="operator",
+    other_status=201,
+    body_schema=JobSpec,
+)
+PATCH_JOB = Operation(
+    "PATCH /api/v1/jobs/{job}",
+    JobUpdate,
+    JobAnswer,
+    "Update fields of a job with a JSON merge patch. Supports `If-Match`",
+    role="operator",
+    body_schema=JobSpec,
+)
+DELETE_JOB = Operation(
+    "DELETE /api/v1/jobs/{job}",
+    JobDeletion,
+    NO_CONTENT,
+    "Delete a job. Supports `If-Match`",
+    role="operator",
+    status=204,
+)
+PUT_SCRIPT = Operation(
+    "PUT /api/v1/jobs/{job}/script",
+    JobRef,
+    JobAnswer,
+    "Replace a job's script with the request body (at most 1 MiB). Supports `If-Match`",
+    role="operator",
+    body_schema=bytes,
+)
+PAUSE_JOB = Operation(
+    "POST /api/v1/jobs/{job}/pause",
+    JobRef,
+    JobAnswer,
+    "Pause a job. Its scheduled runs are skipped until you resume it",
+    role="operator",
+    is_idempotent=True,
+)
+RESUME_JOB = Operation(
+    "POST /api/v1/jobs/{job}/resume",
+    JobRef,
+    JobAnswer,
+    "Resume a paused job",
+    role="operator",
+    is_idempotent=True,
+)
+RUN_JOB = Operation(
+    "POST /api/v1/jobs/{job}/run",
+    JobStart,
+    RunWithOutcome,
+    "Start a manual run, now or at a later time. To upload input files, send "
+    "`multipart/form-data` with one part per file parameter and the JSON body in a "
+    "part named `run.json`. If you reuse an idempotency key, the original run is returned. "
+    "Returns 200 if you set `wait` and the run finishes within `wait` seconds, and 202 "
+    "otherwise. With `wait`, a job that runs on every node returns the run with the worst state",
+    role="operator",
+    status=202,
+    other_status=200,
+    body_schema=RunBody,
+    form="run",
+)
+LIST_VERSIONS = Operation(
+    "GET /api/v1/jobs/{job}/versions",
+    JobRef,
+    JobVersions,
+    "List the retained versions of a job, newest first",
+)
+RESTORE_VERSION = Operation(
+    "POST /api/v1/jobs/{job}/versions/{version}/restore",
+    VersionRef,
+    JobAnswer,
+    "Restore an earlier version of a job by saving it as a new version. Supports `If-Match`",
+    role="operator",
+    is_idempotent=True,
+)

@@ -1,0 +1,134 @@
+"""Conversion of jobs in the replicated state to their API form."""
+
+from collections import Counter
+from collections.abc import Iterable
+from datetime import datetime
+from typing import Final
+
+import msgspec
+
+from croncord.domain.feature_level import drop_unset
+from croncord.domain.fields import write_fields
+from croncord.domain.jobs.result import JobResult
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.model import Job, JobSpec, script_sha256
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.outcome import describe_states, group_outcome
+from croncord.domain.runs.record import Run
+from croncord.operations import Json
+from croncord.operations.job_definition import JobDefinition
+from croncord.operations.jobs import JobAnswer, LastRun, PlacementView
+from croncord.service.jobs.next_allowed_time import next_manual_run
+from croncord.service.schemas import iso
+from croncord.state.state import ClusterState
+
+_LISTED_MAX: Final = 500
+
+
+def spec_json(spec: JobSpec, *, script: bool = True) -> Json:
+    """Return the job definition in request format."""
+    fields: Json = write_fields(spec)
+    drop_unset(spec, fields)
+    fields["schedule"] = spec.schedule[0] if len(spec.schedule) == 1 else list(spec.schedule)
+    fields["tags"], fields["target"]["nodes"] = list(spec.tags), list(spec.target.nodes)
+    fields["calendars"], fields["secrets"] = list(fields["calendars"]), list(fields["secrets"])
+    fields["after"], fields["locks"] = list(fields["after"]), list(fields["locks"])
+    if "parameters" in fields:
+        fields["parameters"] = [
+            {**it, "choices": list(it["choices"])} for it in fields["parameters"]
+        ]
+    fields["start_at"], fields["end_at"] = iso(spec.start_at), iso(spec.end_at)
+    if not script:
+        del fields["script"]
+    return fields
+
+
+def job_state(state: ClusterState, job: Job) -> str:
+    """Return `paused`, `running`, `waiting`, or the state of the last run."""
+    return "paused" if job.spec.paused else _busy_state(state, job.id) or _last_state(state, job.id)
+
+
+def _busy_state(state: ClusterState, job_id: str) -> str:
+    """Return `running` or `waiting` if the job has such a run. Reads no queued runs."""
+    if state.count_runs(job_id) == len(state.later_runs(job_id)):
+        return ""
+    is_running = any(run.state is RunState.RUNNING for run in state.active_runs(job_id))
+    return "running" if is_running else "waiting"
+
+
+def _last_state(state: ClusterState, job_id: str) -> str:
+    return state.last_state(job_id) or "waiting"
+
+
+def _last_run(result: JobResult, active: Iterable[Run]) -> LastRun | None:
+    worst = result.worst
+    if worst is None:
+        return None
+    others = [run for run in active if run.target and run.nominal_time == worst.nominal_time]
+    if worst.state is not RunState.SUCCEEDED or not others:
+        return LastRun.of(worst, summary=result.text)
+    group = group_outcome(others)
+    summary = describe_states([run.state for run in others], group.run.shard_count)
+    return LastRun.of(group.run, summary=summary)
+
+
+def count_states(state: ClusterState, job_ids: frozenset[str] | None) -> dict[str, int]:
+    """Return how many of these jobs, or of all jobs for None, are in each state."""
+    counted = state.jobs if job_ids is None else job_ids
+    counts = Counter(
+        state.last_states if job_ids is None else filter(None, map(state.last_state, job_ids))
+    )
+    counts["waiting"] += len(counted) - counts.total()
+    busy = {job_id: _busy_state(state, job_id) for job_id in state.jobs_with_runs()}
+    busy |= dict.fromkeys(state.paused_jobs, "paused")
+    busy_ids = [job_id for job_id in busy if busy[job_id] and job_id in counted]
+    counts.update(busy[job_id] for job_id in busy_ids)
+    counts -= Counter(_last_state(state, job_id) for job_id in busy_ids)
+    return dict(counts)
+
+
+def job_definition(spec: JobSpec, *, script: bool = True) -> JobDefinition:
+    return msgspec.convert(spec_json(spec, script=script), JobDefinition)
+
+
+class ListedDefinitions:
+    """Cache of job definitions for lists, which reload whenever one of their jobs runs."""
+
+    def __init__(self) -> None:
+        self._known: dict[str, tuple[JobSpec, JobDefinition]] = {}
+
+    def of(self, job: Job) -> JobDefinition:
+        """Return the definition without its script."""
+        known = self._known.get(job.id)
+        if known is None or known[0] is not job.spec:
+            if len(self._known) >= _LISTED_MAX:
+                self._known.clear()
+            known = self._known[job.id] = job.spec, job_definition(job.spec, script=False)
+        return known[1]
+
+
+def job_view(
+    job: Job,
+    definition: JobDefinition,
+    state: ClusterState,
+    *,
+    next_run: datetime | None,
+    where: PlacementView | None = None,
+) -> JobAnswer:
+    """Add the job's status to its definition."""
+    runs = [run for run in state.runs_of_job(job.id) if not run.is_later]
+    return JobAnswer(
+        **msgspec.structs.asdict(definition),
+        id=job.id,
+        version=job.version,
+        state=job_state(state, job),
+        next_run=iso(min(filter(None, (next_run, next_manual_run(state, job))), default=None)),
+        last_run=_last_run(state.result_of(job.id), runs),
+        running=len(runs),
+        created_at=iso_utc(job.created_at),
+        updated_at=iso_utc(job.updated_at),
+        updated_by=job.updated_by,
+        script_sha256=script_sha256(job.spec.script),
+        script_bytes=len(job.spec.script.encode()),
+        placement=where,
+    )
