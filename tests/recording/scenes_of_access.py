@@ -21,7 +21,7 @@ from croncord.state.cluster.nodes import (
     SetLogLevel,
 )
 from croncord.state.cluster.settings import InitCluster, PauseCluster
-from croncord.state.commands import PutChannel, SetNotifySettings
+from croncord.state.notifications.channels import PutChannel, SetNotifySettings
 from croncord.state.saved_views import DeleteView, PutView
 from croncord.state.secrets import DeleteSecret, PutSecret, Reseal, Resealed
 

@@ -20,8 +20,8 @@ from croncord.domain.notifications.model import Channel, Notify
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.state.calendars import DeleteCalendar, PutCalendar
 from croncord.state.cluster.settings import PauseCluster, SetLabelLimits
-from croncord.state.commands import PutChannel
 from croncord.state.jobs import DeleteJob, PauseJob, PutJob
+from croncord.state.notifications.channels import PutChannel
 from croncord.state.runs.kills import RequestKill
 from croncord.state.runs.scheduling import DecideTicks, Decision
 from croncord.state.secrets import PutSecret

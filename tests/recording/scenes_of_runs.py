@@ -8,8 +8,8 @@ from croncord.domain.model import Retries, Target
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import LogInfo, Messages, Run
 from croncord.state.cluster.settings import PauseCluster
-from croncord.state.commands import Backfill, CancelBackfill
 from croncord.state.jobs import DeleteJob, PauseJob
+from croncord.state.runs.backfills import Backfill, CancelBackfill
 from croncord.state.runs.kills import ReportKill, RequestKill
 from croncord.state.runs.logs import CloseLogs, LogClosure
 from croncord.state.runs.manual import TriggerRun

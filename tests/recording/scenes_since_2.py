@@ -28,14 +28,24 @@ from croncord.state.calendars import PutCalendar, RecordCalendar
 from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.cluster.nodes import MarkNodes, PutNode
 from croncord.state.cluster.settings import PauseCluster
-from croncord.state.commands import Backfill, DeleteChannel, PutChannel, RecordDeliveries, SendTest
 from croncord.state.heartbeats import ReportRun
 from croncord.state.jobs import DeleteJob, PauseJob
 from croncord.state.notifications.alarms import RaiseAlarms
 from croncord.state.notifications.alerts import Deadline, UnusualRun
-from croncord.state.notifications.channels import SetNotifySettings, SetPublicUrl
-from croncord.state.notifications.deliveries import DeliveryResult, SendReport
+from croncord.state.notifications.channels import (
+    DeleteChannel,
+    PutChannel,
+    SetNotifySettings,
+    SetPublicUrl,
+)
+from croncord.state.notifications.deliveries import (
+    DeliveryResult,
+    RecordDeliveries,
+    SendReport,
+    SendTest,
+)
 from croncord.state.runs.approvals import DecideApproval
+from croncord.state.runs.backfills import Backfill
 from croncord.state.runs.claims import Claim
 from croncord.state.runs.delayed import BeginLaterRuns
 from croncord.state.runs.kills import RequestKill

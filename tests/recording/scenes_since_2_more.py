@@ -15,9 +15,13 @@ from croncord.state.auth.sessions import EndAllSessions, EndSession, PutLink
 from croncord.state.calendars import PutCalendar
 from croncord.state.cluster.clock import NextTick, RescheduleJobs
 from croncord.state.cluster.settings import PauseCluster
-from croncord.state.commands import RecordDeliveries, SendTest
 from croncord.state.jobs import DeleteJob
-from croncord.state.notifications.deliveries import DeliveryResult, SendReport
+from croncord.state.notifications.deliveries import (
+    DeliveryResult,
+    RecordDeliveries,
+    SendReport,
+    SendTest,
+)
 from croncord.state.runs.approvals import DecideApproval
 from croncord.state.runs.delayed import BeginLaterRuns
 from croncord.state.runs.manual import TriggerRun

@@ -11,7 +11,7 @@ from cluster_watch import is_tick
 
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import Run
-from croncord.state.commands import Backfill
+from croncord.state.runs.backfills import Backfill
 
 Found = Iterator[tuple[str, str]]
 

@@ -18,8 +18,8 @@ from croncord.service.state_client import StateClient
 from croncord.state.calendars import PutCalendar
 from croncord.state.cluster.settings import PauseCluster, SetLabelLimits
 from croncord.state.command import Command
-from croncord.state.commands import Backfill, CancelBackfill
 from croncord.state.jobs import DeleteJob, PauseJob, PutJob
+from croncord.state.runs.backfills import Backfill, CancelBackfill
 from croncord.state.runs.kills import RequestKill
 from croncord.state.runs.manual import TriggerRun
 

@@ -10,8 +10,8 @@ from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import run_id
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.cluster.settings import PauseCluster
-from croncord.state.commands import Backfill, CancelBackfill
 from croncord.state.jobs import PauseJob
+from croncord.state.runs.backfills import Backfill, CancelBackfill
 
 TICKS = tuple(NOON - timedelta(minutes=minutes) for minutes in (5, 4, 3, 2, 1))
 

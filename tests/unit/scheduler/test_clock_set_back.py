@@ -9,8 +9,8 @@ from croncord.domain.model import Misfire, Retries
 from croncord.domain.notifications.model import Channel, NotifySettings
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import run_id
-from croncord.state.commands import PutChannel, SetNotifySettings
 from croncord.state.jobs import PutJob
+from croncord.state.notifications.channels import PutChannel, SetNotifySettings
 
 DAYS = 2 * 86400
 

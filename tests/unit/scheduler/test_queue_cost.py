@@ -11,7 +11,7 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.state.apply import apply
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.cluster.settings import SetLabelLimits
-from croncord.state.commands import Backfill
+from croncord.state.runs.backfills import Backfill
 
 SHORT, LONG = 20, 300
 BUSY = Target(labels={"pool": "busy"})

@@ -18,9 +18,9 @@ from croncord.state.calendars import PutCalendar
 from croncord.state.cluster.nodes import DrainNode, PutNode, RemoveNode
 from croncord.state.cluster.settings import SetLabelLimits
 from croncord.state.cluster.workers import ReserveNode
-from croncord.state.commands import Backfill
 from croncord.state.jobs import PauseJob
 from croncord.state.runs.approvals import DecideApproval
+from croncord.state.runs.backfills import Backfill
 from croncord.state.runs.kills import RequestKill
 from croncord.state.snapshot import decode_state, encode_state
 

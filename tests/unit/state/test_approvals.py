@@ -9,8 +9,9 @@ from croncord.domain.notifications.model import Channel, Notify
 from croncord.domain.notifications.text import text
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.state.cluster.nodes import PutNode
-from croncord.state.commands import Backfill, PutChannel
+from croncord.state.notifications.channels import PutChannel
 from croncord.state.runs.approvals import DecideApproval
+from croncord.state.runs.backfills import Backfill
 from croncord.state.runs.kills import RequestKill
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.runs.scheduling import Assignment, AssignRuns

@@ -21,7 +21,8 @@ from croncord.state.calendars import PutCalendar
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.cluster.settings import SetLabelLimits
 from croncord.state.command import Command, LeaderCommand
-from croncord.state.commands import COMMAND_TYPES, Backfill, decode_command, encode_command
+from croncord.state.commands import COMMAND_TYPES, decode_command, encode_command
+from croncord.state.runs.backfills import Backfill
 from croncord.state.snapshot import decode_state, encode_state
 
 FIRST, LAST = datetime(1, 1, 2, tzinfo=UTC), datetime(9999, 12, 30, tzinfo=UTC)

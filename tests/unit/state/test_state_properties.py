@@ -16,8 +16,9 @@ from croncord.state.apply import apply
 from croncord.state.calendars import PutCalendar
 from croncord.state.cluster.nodes import DrainNode, SetLogLevel
 from croncord.state.cluster.settings import PauseCluster
-from croncord.state.commands import Backfill, CancelBackfill, decode_command, encode_command
+from croncord.state.commands import decode_command, encode_command
 from croncord.state.jobs import DeleteJob, PauseJob
+from croncord.state.runs.backfills import Backfill, CancelBackfill
 from croncord.state.runs.kills import RequestKill
 from croncord.state.snapshot import decode_state, encode_state
 from croncord.state.state import ClusterState

@@ -14,7 +14,7 @@ from croncord.protocol.vitals import NodeReport
 from croncord.service.runs.pending_reason import waits_for
 from croncord.state.calendars import PutCalendar
 from croncord.state.cluster.nodes import DrainNode, PutNode
-from croncord.state.commands import Backfill
+from croncord.state.runs.backfills import Backfill
 from croncord.state.runs.claims import Claim
 from croncord.state.runs.reconnecting import ReconnectRuns
 
