@@ -3,31 +3,13 @@
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from croncord.domain.model import Calendar, Job, Node
 from croncord.domain.runs.record import Run
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_all, sees_job_id, sees_tags
 from croncord.service.jobs.views import job_state
-from croncord.state.calendars import DeleteCalendar
-from croncord.state.cluster.join_tokens import AdmitNode
-from croncord.state.cluster.nodes import MarkNodes, PutNode
-from croncord.state.cluster.settings import PauseCluster
-from croncord.state.cluster.workers import ConfirmWorkerKey
 from croncord.state.command import Command
-from croncord.state.jobs import DeleteJob
-from croncord.state.notifications.alarms import RaiseAlarms
 from croncord.state.port import Replica, ReplicaStatus
-from croncord.state.runs.approvals import DecideApproval
-from croncord.state.runs.backfills import Backfill
-from croncord.state.runs.claims import ClaimRuns
-from croncord.state.runs.delayed import BeginLaterRuns
-from croncord.state.runs.kills import ReportKill, RequestKill
-from croncord.state.runs.logs import CloseLogs
-from croncord.state.runs.manual import TriggerRun
-from croncord.state.runs.results import ConcludeRuns, FinishRuns
-from croncord.state.runs.scheduling import AssignRuns, DecideTicks
 from croncord.state.state import ClusterState, Outcome
-from croncord.state.workflows.reruns import ContinueFlow
 
 Event = dict[str, Any]
 EventListener = Callable[[Event], None]
@@ -110,24 +92,9 @@ def sees_event(state: ClusterState, caller: Caller, event: Event) -> bool:
 
 
 def _events(state: ClusterState, command: Command, outcome: Outcome) -> Iterable[Event]:
-    value = outcome.value
-    if isinstance(value, Job):
-        change = "deleted" if isinstance(command, DeleteJob) else "saved"
-        tags = list(value.spec.tags)
-        yield {"kind": "job", "id": value.id, "name": value.name, "change": change, "tags": tags}
-    elif isinstance(value, Calendar):
-        change = "deleted" if isinstance(command, DeleteCalendar) else "saved"
-        yield {"kind": "calendar", "name": value.spec.name, "change": change}
-    elif isinstance(value, Node):
-        yield {"kind": "node", "name": value.name}
-    elif isinstance(command, AdmitNode | ConfirmWorkerKey):
-        yield {"kind": "node", "name": command.name}
-    elif isinstance(command, MarkNodes):
-        yield from ({"kind": "node", "name": name} for name in command.up + command.down)
-    elif isinstance(command, PauseCluster):
-        yield {"kind": "cluster", "change": "paused" if command.paused else "resumed"}
+    yield from command.events(outcome)
     runs = {run.id: run for run in outcome.rows}
-    for run_id in _touched(command):
+    for run_id in command.affected_run_ids():
         run = runs.get(run_id) or state.open_runs.get(run_id)
         if run is not None:
             runs[run_id] = run
@@ -146,36 +113,7 @@ def _opened(state: ClusterState, command: Command, known: Iterable[Run]) -> Iter
         if not row.is_open:
             for job in state.jobs_after(row.job):
                 yield from (run for run in state.runs_of_job(job.id) if run.upstream == row.id)
-    match command:
-        case Backfill() | TriggerRun() | ContinueFlow():
-            candidates: Iterable[Run] = state.runs_of_job(command.job_id)
-        case PutNode():
-            candidates = state.open_runs.values()
-        case _:
-            candidates = ()
-    yield from (run for run in candidates if run.decided_at == command.at)
-
-
-def _touched(command: Command) -> Iterable[str]:
-    match command:
-        case BeginLaterRuns():
-            yield from command.run_ids
-        case TriggerRun() | DecideApproval() | RequestKill() | ReportKill():
-            yield command.run_id
-        case DecideTicks():
-            yield from (made.run_id for batch in command.jobs for made in batch.decisions)
-        case AssignRuns():
-            yield from (assignment.run_id for assignment in command.assignments)
-        case ClaimRuns():
-            yield from (claim.run_id for claim in command.claims)
-        case FinishRuns():
-            yield from (result.run_id for result in command.results)
-        case ConcludeRuns():
-            yield from (conclusion.run_id for conclusion in command.conclusions)
-        case CloseLogs():
-            yield from (closure.run_id for closure in command.closures)
-        case RaiseAlarms():
-            yield from (found.run_id for found in command.unusual)
+    yield from command.created_runs(state)
 
 
 def _run_event(run: Run, state_of_job: str | None) -> Event:

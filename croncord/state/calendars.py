@@ -1,6 +1,7 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Calendars, and the results of fetching their URLs."""
 
+from collections.abc import Iterable
 from datetime import timedelta
 from typing import Annotated, Final
 
@@ -17,7 +18,7 @@ from croncord.domain.model import (
     join_names,
 )
 from croncord.domain.notifications.model import Notice
-from croncord.state.command import Command, LeaderCommand
+from croncord.state.command import AuditText, Command, Event, LeaderCommand
 from croncord.state.notifications.alerts import notify_cluster
 from croncord.state.state import ClusterState, Outcome, refuse
 
@@ -51,6 +52,12 @@ class PutCalendar(Command, frozen=True, kw_only=True, tag="PutCalendar"):
         state.calendars[name] = calendar
         return Outcome(calendar)
 
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return AuditText("calendar.put", f"calendar:{self.calendar.name}")
+
+    def events(self, outcome: Outcome) -> Iterable[Event]:
+        return [{"kind": "calendar", "name": self.calendar.name, "change": "saved"}]
+
 
 class DeleteCalendar(Command, frozen=True, kw_only=True, tag="DeleteCalendar"):
     """Delete a calendar. Rejected while a job uses it."""
@@ -66,6 +73,12 @@ class DeleteCalendar(Command, frozen=True, kw_only=True, tag="DeleteCalendar"):
             return refuse("conflict", f"the calendar is used by {join_names(users)}")
         del state.calendars[self.name]
         return Outcome(calendar)
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return AuditText("calendar.delete", f"calendar:{self.name}")
+
+    def events(self, outcome: Outcome) -> Iterable[Event]:
+        return [{"kind": "calendar", "name": self.name, "change": "deleted"}]
 
 
 class RecordCalendar(LeaderCommand, frozen=True, kw_only=True, tag="RecordCalendar"):
@@ -111,3 +124,6 @@ class RecordCalendar(LeaderCommand, frozen=True, kw_only=True, tag="RecordCalend
             notice = Notice(kind="calendar", at=self.at, calendar=self.name, detail=tried.error)
             notify_cluster(state, notice, f"calendar:{self.name}", self.at)
         return Outcome(state.calendars[self.name])
+
+    def events(self, outcome: Outcome) -> Iterable[Event]:
+        return [{"kind": "calendar", "name": self.name, "change": "saved"}]

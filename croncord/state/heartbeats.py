@@ -59,6 +59,7 @@ class RecordPing(Command, frozen=True, kw_only=True, tag="RecordPing"):
     """Record a request to a ping URL."""
 
     needs_level = 4
+    is_audited = False
 
     job_id: str
     address_id: str
@@ -90,6 +91,7 @@ class AttachPingLog(Command, frozen=True, kw_only=True, tag="AttachPingLog"):
     """Add the log that a node has stored to the record of an external run."""
 
     needs_level = 4
+    is_audited = False
 
     run: Run
     """The whole record, with `log` and `replicas`: the state holds only the last few of a job."""
@@ -292,6 +294,7 @@ class ReportRun(Command, frozen=True, kw_only=True, tag="ReportRun"):
     """Report the start or result of an external job."""
 
     needs_level = 2
+    is_audited = False
 
     job_id: str
     address_id: str

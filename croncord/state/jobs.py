@@ -1,7 +1,7 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Saving, pausing and deleting jobs."""
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from typing import Annotated
 
 import msgspec
@@ -10,8 +10,9 @@ from croncord.domain.feature_level import reworded, since
 from croncord.domain.model import Instant, Job, JobRights, JobSpec, join_names
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Kill
+from croncord.state.audit import job_audit, script_digest, shorten
 from croncord.state.cluster.reservations import unassign_refused
-from croncord.state.command import Command
+from croncord.state.command import AuditText, Command, Event
 from croncord.state.notifications.alerts import reset_alerts, unknown_channel
 from croncord.state.runs.endings import set_paused, skip_pending, skip_when_paused
 from croncord.state.runs.reconnecting import may_still_run
@@ -19,6 +20,15 @@ from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.workflows.dependents import circle
 
 TIMING_FIELDS = ("schedule", "timezone", "dst", "start_at", "end_at")
+_AUDITED_VALUES = frozenset(
+    {
+        *("name", "owner", "tags", "schedule", "timezone", "dst", "start_at", "end_at", "user"),
+        *("overlap", "delivery", "timeout_seconds", "paused", "calendars", "locks", "secrets"),
+        *("pause_after_failures", "jitter_seconds", "working_directory", "expect_within_seconds"),
+        *("must_end_by", "approver", "approve_in_workflow"),
+    }
+)
+"""Job fields whose values are logged. For the others, only the field name is logged."""
 
 
 class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
@@ -96,6 +106,25 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
             downstream = {each.id for each in state.jobs_after(job.name)}
             _suspend(state, job, downstream.difference(self.keeps_downstream))
         return Outcome(job, rows=tuple(skip_when_paused(state, job, self)))
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        if not isinstance(outcome.value, Job):
+            action = "job.create" if self.expect_version == 0 else "job.edit"
+            return AuditText(action, f"job:{self.spec.name}", "", self.job_id)
+        kept = [
+            job
+            for job in state.versions.get(self.job_id, ())
+            if job.version < outcome.value.version
+        ]
+        if outcome.value.version == 1 or not kept:
+            digest = script_digest(self.spec.script)
+            detail = f"schedule {', '.join(self.spec.schedule)}; script {digest}"
+            return AuditText("job.create", f"job:{self.spec.name}", detail, self.job_id)
+        detail = f"version {outcome.value.version}: {_describe_changes(kept[-1].spec, self.spec) or 'nothing'}"
+        return AuditText("job.edit", f"job:{kept[-1].name}", detail, self.job_id)
+
+    def events(self, outcome: Outcome) -> Iterable[Event]:
+        return [_event(outcome.value, "saved")]
 
 
 def _rights(old: Job | None, command: PutJob) -> JobRights:
@@ -231,6 +260,12 @@ class PauseJob(Command, frozen=True, kw_only=True, tag="PauseJob"):
             reset_alerts(state, job, was, self.at)
         return Outcome(job, rows=tuple(skip_when_paused(state, job, self)))
 
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return job_audit(state, self.job_id, "job.pause" if self.paused else "job.resume")
+
+    def events(self, outcome: Outcome) -> Iterable[Event]:
+        return [_event(outcome.value, "saved")]
+
 
 class DeleteJob(Command, frozen=True, kw_only=True, tag="DeleteJob"):
     """Delete a job and skip its queued runs. With `kill`, also kill its running ones."""
@@ -281,3 +316,39 @@ class DeleteJob(Command, frozen=True, kw_only=True, tag="DeleteJob"):
         state.remove_job(job)
         state.addresses.pop(job.id, None)
         return Outcome(job, rows=tuple(rows))
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        if not isinstance(outcome.value, Job):
+            return job_audit(state, self.job_id, "job.delete")
+        detail = "also kills" if self.kill else ""
+        return AuditText("job.delete", f"job:{outcome.value.name}", detail, self.job_id)
+
+    def events(self, outcome: Outcome) -> Iterable[Event]:
+        return [_event(outcome.value, "deleted")]
+
+
+def _describe_changes(before: JobSpec, after: JobSpec) -> str:
+    """Describe the changed fields, with values if not sensitive and digests for scripts."""
+    parts = []
+    for field in msgspec.structs.fields(JobSpec):
+        old, new = getattr(before, field.name), getattr(after, field.name)
+        if old == new:
+            continue
+        if field.name == "script":
+            old, new = (script_digest(text) for text in (old, new))
+        elif field.name not in _AUDITED_VALUES:
+            parts.append(field.name)
+            continue
+        parts.append(f"{field.name} {_describe_value(old)} → {_describe_value(new)}")
+    return "; ".join(parts)
+
+
+def _describe_value(value: object) -> str:
+    if isinstance(value, tuple):
+        return ", ".join(map(str, value)) or "(none)"
+    return "(none)" if value is None or value == "" else shorten(str(value))
+
+
+def _event(job: Job, change: str) -> Event:
+    tags = list(job.spec.tags)
+    return {"kind": "job", "id": job.id, "name": job.name, "change": change, "tags": tags}

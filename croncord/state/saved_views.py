@@ -2,11 +2,14 @@
 """Saved views of lists."""
 
 from croncord.domain.model import Listing, Name, SavedView
-from croncord.state.command import Command
+from croncord.state.audit import shorten
+from croncord.state.command import AuditText, Command
 from croncord.state.state import ClusterState, Outcome, refuse
 
 VIEWS_OF_ONE_MAX = 50
 OWNERS_MAX = 10_000
+LEVEL_HOLD_OWNER = "cluster"
+"""Its view is the hold of the feature level; see `croncord.state.cluster.feature_level`."""
 
 
 class PutView(Command, frozen=True, kw_only=True, tag="PutView"):
@@ -32,6 +35,13 @@ class PutView(Command, frozen=True, kw_only=True, tag="PutView"):
         state.views[self.by] = tuple(sorted((*kept, new), key=lambda v: (v.listing, v.name)))
         return Outcome()
 
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        if self.by == LEVEL_HOLD_OWNER:
+            action, _, by = self.view.query.partition(" ")
+            return AuditText(f"cluster.{action}", "cluster", by=by)
+        view = self.view
+        return AuditText("view.put", f"view:{view.listing}/{view.name}", shorten(view.query))
+
 
 class DeleteView(Command, frozen=True, kw_only=True, tag="DeleteView"):
     """Delete one of the caller's saved views."""
@@ -49,3 +59,6 @@ class DeleteView(Command, frozen=True, kw_only=True, tag="DeleteView"):
         else:
             del state.views[self.by]
         return Outcome()
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return AuditText("view.delete", f"view:{self.listing}/{self.name}")

@@ -15,7 +15,7 @@ from croncord.domain.notifications.model import (
     SMTP_SEAL,
 )
 from croncord.domain.workers import WORKER_KEY_SEAL, seal_name
-from croncord.state.command import Command
+from croncord.state.command import AuditText, Command
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.tables.notify_tables import NOTIFY_KEY
 
@@ -71,6 +71,9 @@ class Reseal(Command, frozen=True, kw_only=True, tag="Reseal"):
             put_sealed(state, SealedValue(it.name, it.new, self.key_id))
         return Outcome(len(wanted))
 
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return AuditText("secret.reseal", "cluster", f"{len(self.values)} values")
+
 
 def put_sealed(state: ClusterState, value: SealedValue) -> None:
     """Replace an existing value with its re-encrypted form."""
@@ -123,6 +126,13 @@ class PutSecret(Command, frozen=True, kw_only=True, tag="PutSecret"):
         state.secrets[name] = self.secret
         return Outcome(self.secret)
 
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return AuditText(
+            "secret.put",
+            f"secret:{self.secret.name}",
+            f"for {', '.join(self.secret.tags) or 'all jobs'}",
+        )
+
 
 class DeleteSecret(Command, frozen=True, kw_only=True, tag="DeleteSecret"):
     """Remove a secret. Rejected while a job uses it, unless forced."""
@@ -140,3 +150,6 @@ class DeleteSecret(Command, frozen=True, kw_only=True, tag="DeleteSecret"):
             return refuse("conflict", f"the secret is used by {join_names(users)}")
         del state.secrets[self.name]
         return Outcome(secret)
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return AuditText("secret.delete", f"secret:{self.name}", "forced" if self.force else "")

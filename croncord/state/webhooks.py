@@ -10,7 +10,8 @@ from croncord.domain.auth.credentials import JobAddress
 from croncord.domain.notifications.model import Notice
 from croncord.domain.notifications.routing import channels_of, kinds_of
 from croncord.domain.runs.record import run_id
-from croncord.state.command import Command
+from croncord.state.audit import job_audit
+from croncord.state.command import AuditText, Command
 from croncord.state.notifications.alerts import post
 from croncord.state.state import ClusterState, Outcome, refuse
 
@@ -48,6 +49,9 @@ class PutJobAddress(Command, frozen=True, kw_only=True, tag="PutJobAddress"):
         state.addresses[self.job_id] = (*known, made)
         return Outcome(made)
 
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return job_audit(state, self.job_id, "job.address", self.made.name)
+
 
 class WithdrawJobAddress(Command, frozen=True, kw_only=True, tag="WithdrawJobAddress"):
     """Revoke a job's webhook or ping URL."""
@@ -71,6 +75,11 @@ class WithdrawJobAddress(Command, frozen=True, kw_only=True, tag="WithdrawJobAdd
         else:
             del state.addresses[self.job_id]
         return Outcome(next(address for address in known if address.id == self.address_id))
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        address = outcome.value
+        name = address.name if isinstance(address, JobAddress) else self.address_id
+        return job_audit(state, self.job_id, "job.withdraw-address", name)
 
 
 def use_job_address(state: ClusterState, job_id: str, address_id: str, **changes: object) -> bool:

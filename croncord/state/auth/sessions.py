@@ -5,7 +5,7 @@ import msgspec
 
 from croncord.domain.auth.credentials import Link
 from croncord.domain.model import Instant, Name
-from croncord.state.command import Command
+from croncord.state.command import AuditText, Command
 from croncord.state.state import ClusterState, Outcome, refuse
 
 ENDED_KEPT = 1000
@@ -31,6 +31,9 @@ class EndSession(Command, frozen=True, kw_only=True, tag="EndSession"):
         state.ended_sessions[self.session] = self.until
         return Outcome(None)
 
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return AuditText("session.end", "session")
+
 
 class EndSessions(Command, frozen=True, kw_only=True, tag="EndSessions"):
     """End all sessions of a user."""
@@ -45,6 +48,9 @@ class EndSessions(Command, frozen=True, kw_only=True, tag="EndSessions"):
         user = msgspec.structs.replace(user, epoch=user.epoch + 1)
         state.users[user.name] = user
         return Outcome(user)
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return AuditText("session.end-all", f"user:{self.name}")
 
 
 class EndAllSessions(Command, frozen=True, kw_only=True, tag="EndAllSessions"):
@@ -62,6 +68,9 @@ class EndAllSessions(Command, frozen=True, kw_only=True, tag="EndAllSessions"):
         state.links.clear()
         return Outcome(None)
 
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return AuditText("session.end-all", "cluster")
+
 
 class PutLink(Command, frozen=True, kw_only=True, tag="PutLink"):
     """Create a one-time sign-in link and prune the expired ones."""
@@ -75,6 +84,9 @@ class PutLink(Command, frozen=True, kw_only=True, tag="PutLink"):
                 del state.links[key]
         state.links[self.link.sha256] = self.link
         return Outcome(self.link)
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return AuditText("link.create", f"link:{self.link.purpose}")
 
 
 class UseLink(Command, frozen=True, kw_only=True, tag="UseLink"):
@@ -91,3 +103,6 @@ class UseLink(Command, frozen=True, kw_only=True, tag="UseLink"):
                 before="the link was used already or has expired",
             )
         return Outcome(link)
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return AuditText("link.use", "link")

@@ -4,9 +4,11 @@
 import msgspec
 
 from croncord.domain.auth.credentials import Token
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.state.audit import permissions_text
 from croncord.state.auth.accounts import owners_of
 from croncord.state.cluster.join_tokens import drop_join_tokens_of
-from croncord.state.command import Command
+from croncord.state.command import AuditText, Command
 from croncord.state.state import ClusterState, Outcome, refuse
 
 
@@ -21,6 +23,9 @@ class PutToken(Command, frozen=True, kw_only=True, tag="PutToken"):
             token = msgspec.structs.replace(token, owners=owners_of(state, token.created_by))
         state.tokens[token.id] = token
         return Outcome(token)
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return _token_audit("token.create", self.token)
 
 
 class RevokeToken(Command, frozen=True, kw_only=True, tag="RevokeToken"):
@@ -37,6 +42,11 @@ class RevokeToken(Command, frozen=True, kw_only=True, tag="RevokeToken"):
             state.views.pop(f"token:{token.name}", None)
         drop_join_tokens_of(state, f"token:{token.name}")
         return Outcome(token)
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        if isinstance(outcome.value, Token):
+            return _token_audit("token.revoke", outcome.value)
+        return AuditText("token.revoke", f"token:{self.token_id}")
 
 
 class RotateToken(Command, frozen=True, kw_only=True, tag="RotateToken"):
@@ -59,6 +69,11 @@ class RotateToken(Command, frozen=True, kw_only=True, tag="RotateToken"):
         state.tokens[token.id] = token
         return Outcome(token)
 
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        if isinstance(outcome.value, Token):
+            return _token_audit("token.rotate", outcome.value)
+        return AuditText("token.rotate", f"token:{self.token_id}")
+
 
 class RecordTokenUse(Command, frozen=True, kw_only=True, tag="RecordTokenUse"):
     """Record that an API token was used on a day (UTC, as YYYY-MM-DD)."""
@@ -74,3 +89,12 @@ class RecordTokenUse(Command, frozen=True, kw_only=True, tag="RecordTokenUse"):
         if token is not None:
             state.tokens[token.id] = msgspec.structs.replace(token, last_used_on=self.day)
         return Outcome(None)
+
+
+def _token_audit(action: str, token: Token) -> AuditText:
+    detail = permissions_text(token)
+    if token.scopes:
+        detail += f"; scopes {', '.join(token.scopes)}"
+    if token.expires_at is not None:
+        detail += f"; until {iso_utc(token.expires_at)}"
+    return AuditText(action, f"token:{token.name}", detail)

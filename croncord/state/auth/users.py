@@ -4,9 +4,11 @@
 import msgspec
 
 from croncord.domain.auth.credentials import Account, Grants, Role, User
+from croncord.domain.feature_level import reworded
 from croncord.domain.model import Name
+from croncord.state.audit import permissions_text
 from croncord.state.cluster.join_tokens import drop_join_tokens_of
-from croncord.state.command import Command
+from croncord.state.command import AuditText, Command
 from croncord.state.state import ClusterState, Outcome, refuse
 
 
@@ -31,6 +33,10 @@ class PutUser(Command, frozen=True, kw_only=True, tag="PutUser"):
                 "not_found", "the user no longer exists", before="the user was removed meanwhile"
             )
         return _put_user(state, self.user)
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        action = "user.create" if self.expect_new else "user.edit"
+        return AuditText(action, f"user:{self.user.name}", permissions_text(self.user))
 
 
 def _put_user(state: ClusterState, user: User) -> Outcome:
@@ -69,6 +75,15 @@ class AdmitUser(Command, frozen=True, kw_only=True, tag="AdmitUser"):
             )
         return _put_user(state, msgspec.structs.replace(user, role=self.role, grants=self.grants))
 
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        user = outcome.value
+        name, permissions = (
+            (user.name, permissions_text(user)) if isinstance(user, User) else (self.name, "")
+        )
+        label = reworded(state.level, "identity provider", before="vouched for by")
+        parts = filter(None, (f"{label} {self.account.issuer}", permissions))
+        return AuditText("user.admit", f"user:{name}", "; ".join(parts))
+
 
 class ChangePassword(Command, frozen=True, kw_only=True, tag="ChangePassword"):
     """Replace only a user's password, which ends their sessions."""
@@ -97,6 +112,9 @@ class ChangePassword(Command, frozen=True, kw_only=True, tag="ChangePassword"):
         state.users[self.name] = changed
         return Outcome(changed)
 
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return AuditText("user.password", f"user:{self.name}")
+
 
 class RemoveUser(Command, frozen=True, kw_only=True, tag="RemoveUser"):
     """Remove a user."""
@@ -112,3 +130,6 @@ class RemoveUser(Command, frozen=True, kw_only=True, tag="RemoveUser"):
         )  # a future token with this name must not inherit them
         drop_join_tokens_of(state, f"user:{self.name}")
         return Outcome(user)
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return AuditText("user.remove", f"user:{self.name}")

@@ -8,11 +8,10 @@ from typing import Final
 from croncord.domain.feature_level import FIRST_RELEASES, LEVEL, needed_level
 from croncord.domain.model import Node, SavedView, join_names
 from croncord.errors import Conflict
-from croncord.state.command import Command, LeaderCommand
-from croncord.state.saved_views import PutView
+from croncord.state.command import AuditText, Command, LeaderCommand
+from croncord.state.saved_views import LEVEL_HOLD_OWNER, PutView
 from croncord.state.state import ClusterState, Outcome, refuse
 
-_CLUSTER: Final = "cluster"
 _VIEW: Final = "level"
 _HOLD, _RELEASE = "hold-level", "release-level"
 """A hold must work at feature level 1, whose releases have no command for it. It is therefore
@@ -58,7 +57,7 @@ def _numbers(version: str) -> list[int]:
 
 def held_by(state: ClusterState) -> str:
     """Return the actor that holds the feature level; empty if it is not held."""
-    kept = state.views.get(_CLUSTER, ())
+    kept = state.views.get(LEVEL_HOLD_OWNER, ())
     action, _, by = next((view.query for view in kept), "").partition(" ")
     return by if action == _HOLD else ""
 
@@ -75,15 +74,7 @@ def release_level(at: datetime, by: str) -> PutView:
 
 def _hold_command(at: datetime, what: str, by: str) -> PutView:
     view = SavedView(listing="jobs", name=_VIEW, query=f"{what} {by}")
-    return PutView(at=at, by=_CLUSTER, view=view)
-
-
-def level_hold_action(command: PutView) -> tuple[str, str] | None:
-    """Return the action and actor of a hold or release; None for a user's saved view."""
-    if command.by != _CLUSTER:
-        return None
-    action, _, by = command.view.query.partition(" ")
-    return action, by
+    return PutView(at=at, by=LEVEL_HOLD_OWNER, view=view)
 
 
 def next_level(state: ClusterState) -> int:
@@ -115,6 +106,9 @@ class RaiseLevel(LeaderCommand, frozen=True, kw_only=True, tag="RaiseLevel"):
                 )
             state.level = self.level
         return Outcome(state.level)
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return AuditText("cluster.raise-level", "cluster", f"level {self.level}")
 
 
 def check_level(state: ClusterState, command: Command) -> None:

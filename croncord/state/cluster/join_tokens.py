@@ -1,17 +1,20 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Join tokens and the admission of nodes."""
 
+from collections.abc import Iterable
 from typing import Annotated
 
 import msgspec
 
-from croncord.domain.feature_level import since
+from croncord.domain.feature_level import reworded, since
+from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import JoinToken, JoinUse, Name, Node, NodeRole
 from croncord.domain.workers import WorkerIdentity, WorkerKey, name_matches
+from croncord.state.audit import labels_text
 from croncord.state.cluster.nodes import ban_disk
 from croncord.state.cluster.reservations import unassign_refused
 from croncord.state.cluster.workers import note_exposed_secret, note_secrets, worker_policy
-from croncord.state.command import Command
+from croncord.state.command import AuditText, Command, Event, node_events
 from croncord.state.state import ClusterState, Outcome, refuse
 
 USES_KEPT = 100
@@ -30,6 +33,23 @@ class PutJoinToken(Command, frozen=True, kw_only=True, tag="PutJoinToken"):
         state.join_tokens[self.token.id] = self.token
         return Outcome(self.token)
 
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        token, until = self.token, iso_utc(self.token.expires_at)
+        detail = reworded(
+            state.level,
+            f"allowed uses {'unlimited' if token.is_reusable else token.uses_left}; role {token.role}; "
+            f"expires {until}",
+            before=f"{token.uses_left} times, as {token.role}, until {until}",
+        )
+        terms = {
+            "name": token.name,
+            "labels": labels_text(token.labels),
+            "only for": ", ".join(token.only_for),
+            "ephemeral": f"{token.ephemeral_seconds} s" if token.ephemeral_seconds else "",
+        }
+        detail += "".join(f"; {term} {value}" for term, value in terms.items() if value)
+        return AuditText("node.invite", f"join-token:{token.id}", detail)
+
 
 class RevokeJoinToken(Command, frozen=True, kw_only=True, tag="RevokeJoinToken"):
     """Delete a join token. The nodes that it admitted stay."""
@@ -41,6 +61,9 @@ class RevokeJoinToken(Command, frozen=True, kw_only=True, tag="RevokeJoinToken")
     def apply(self, state: ClusterState) -> Outcome:
         token = state.join_tokens.pop(self.token_id, None)
         return Outcome(token) if token else refuse("not_found", "no such join token")
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return AuditText("join-token.revoke", f"join-token:{self.token_id}")
 
 
 def drop_join_tokens_of(state: ClusterState, creator: str) -> None:
@@ -116,6 +139,16 @@ class AdmitNode(Command, frozen=True, kw_only=True, tag="AdmitNode"):
         for run in state.runs_of_node(node.name):  # the previous node of that name left them
             note_secrets(state, run)
         return Outcome(role)
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return AuditText(
+            "node.admit",
+            f"node:{self.name}",
+            f"{self.http or self.role}; by {f'token {self.token_id}' if self.token_id else 'the cluster secret'}",
+        )
+
+    def events(self, outcome: Outcome) -> Iterable[Event]:
+        return node_events(self.name)
 
 
 def _refuse_admission(

@@ -1,21 +1,24 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Nodes: registration, liveness, draining and removal."""
 
+from collections.abc import Iterable, Iterator
 from typing import Annotated, Literal
 
 import msgspec
 
-from croncord.domain.feature_level import since
+from croncord.domain.feature_level import reworded, since
 from croncord.domain.jobs.eligibility import accepts
+from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Instant, Job, LogLevel, Name, Node
 from croncord.domain.runs.gates import gates_of, stopping_pause
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.placement import matches
 from croncord.domain.runs.record import Run, run_id
 from croncord.domain.workers import as_admitted
+from croncord.state.audit import labels_text
 from croncord.state.cluster.reservations import unassign_refused
 from croncord.state.cluster.workers import removal_record
-from croncord.state.command import Command, LeaderCommand
+from croncord.state.command import AuditText, Command, Event, LeaderCommand, node_events
 from croncord.state.runs.endings import end_run
 from croncord.state.runs.starting import new_run, skipped
 from croncord.state.state import ClusterState, Outcome, refuse
@@ -37,6 +40,9 @@ class MarkNodes(LeaderCommand, frozen=True, kw_only=True, tag="MarkNodes"):
                 if node is not None and node.up is not up and not node.joining:
                     state.nodes[name] = msgspec.structs.replace(node, up=up, changed_at=self.at)
         return Outcome(None)
+
+    def events(self, outcome: Outcome) -> Iterable[Event]:
+        return node_events(*self.up, *self.down)
 
 
 class PutNode(Command, frozen=True, kw_only=True, tag="PutNode"):
@@ -79,6 +85,20 @@ class PutNode(Command, frozen=True, kw_only=True, tag="PutNode"):
             wanted = [job for job in state.jobs.values() if job.spec.target.on_boot]
             rows = _run_once(state, node, self, "boot", wanted)
         return Outcome(node, rows=tuple(rows))
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        node = self.node
+        labels = labels_text(node.labels)
+        detail = f"version {node.version}; {node.http or node.role}" + (
+            f"; {labels}" if labels else ""
+        )
+        return AuditText("node.introduce", f"node:{node.name}", detail)
+
+    def events(self, outcome: Outcome) -> Iterable[Event]:
+        return node_events(self.node.name)
+
+    def created_runs(self, state: ClusterState) -> Iterable[Run]:
+        return (run for run in state.open_runs.values() if run.decided_at == self.at)
 
 
 def _refuse_other_disk(state: ClusterState, old: Node, node: Node) -> Outcome | None:
@@ -135,6 +155,9 @@ class FreezeNode(Command, frozen=True, kw_only=True, tag="FreezeNode"):
             return refuse("not_found", f"no node is named {self.name!r}")
         return Outcome(None)
 
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return AuditText("node.freeze", f"node:{self.name}", f"{self.seconds} s")
+
 
 class DrainNode(Command, frozen=True, kw_only=True, tag="DrainNode"):
     """Stop or resume assigning runs to a node."""
@@ -149,6 +172,12 @@ class DrainNode(Command, frozen=True, kw_only=True, tag="DrainNode"):
         node = msgspec.structs.replace(node, draining=self.draining, changed_at=self.at)
         state.nodes[node.name] = node
         return Outcome(node)
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return AuditText("node.drain" if self.draining else "node.undrain", f"node:{self.name}")
+
+    def events(self, outcome: Outcome) -> Iterable[Event]:
+        return node_events(self.name)
 
 
 class SetLogLevel(Command, frozen=True, kw_only=True, tag="SetLogLevel"):
@@ -169,6 +198,17 @@ class SetLogLevel(Command, frozen=True, kw_only=True, tag="SetLogLevel"):
         )
         state.nodes[node.name] = node
         return Outcome(node)
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        until = f" until {iso_utc(self.until)}" if self.until else ""
+        reset = reworded(
+            state.level, "reset to the configured log level", before="as in its settings"
+        )
+        level = f"{self.level}{until}" if self.level else reset
+        return AuditText("node.log_level", f"node:{self.name}", level)
+
+    def events(self, outcome: Outcome) -> Iterable[Event]:
+        return node_events(self.name)
 
 
 class RemoveNode(Command, frozen=True, kw_only=True, tag="RemoveNode"):
@@ -211,6 +251,18 @@ class RemoveNode(Command, frozen=True, kw_only=True, tag="RemoveNode"):
             state.join_tokens.pop(node.join_token, None)
         return Outcome(node)
 
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        details = []
+        if self.force and not self.deregisters:
+            details.append(reworded(state.level, "forced", before="with runs in hand"))
+        if outcome.refusal is None and state.level >= 4:
+            details += _removal_details(state, self)
+        action = "node.deregister" if self.deregisters else "node.remove"
+        return AuditText(action, f"node:{self.name}", "; ".join(details))
+
+    def events(self, outcome: Outcome) -> Iterable[Event]:
+        return node_events(self.name)
+
 
 def ban_disk(
     state: ClusterState, node: Node, command: Command, *, has_deregistered: bool = False
@@ -226,3 +278,16 @@ def ban_disk(
         with_keys = (disk for disk, it in state.removed.items() if it.revocations)
         others = (disk for disk in with_keys if disk != entry)
         del state.removed[next(others, next(iter(state.removed)))]
+
+
+def _removal_details(state: ClusterState, command: RemoveNode) -> Iterator[str]:
+    """Yield what an admin needs after the state has forgotten the removed node."""
+    for record in state.removed.values():
+        if (record.name, record.at) != (command.name, command.at):
+            continue
+        if record.join_token:
+            yield f"join token {record.join_token}" + (" revoked" if command.revokes_token else "")
+        if record.secrets is None or record.had_cluster_secret:
+            yield "had the cluster secret"
+        if record.secrets:
+            yield f"received secrets ({len(record.secrets)}): {', '.join(record.secrets)}"

@@ -1,9 +1,11 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Cluster settings: identity, pause and label limits."""
 
+from collections.abc import Iterable
+
 from croncord.domain.runs.gates import gates_of
 from croncord.domain.runs.lifecycle import Reason
-from croncord.state.command import Command
+from croncord.state.command import AuditText, Command, Event
 from croncord.state.runs.endings import skip_pending
 from croncord.state.state import ClusterState, Outcome, refuse
 
@@ -22,6 +24,10 @@ class SetLabelLimits(Command, frozen=True, kw_only=True, tag="SetLabelLimits"):
             state.label_limits[label] = self.limits[label]
         return Outcome(dict(self.limits))
 
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        limits = ", ".join(f"{label} {limit}" for label, limit in sorted(self.limits.items()))
+        return AuditText("cluster.label-limits", "cluster", limits or "no limits")
+
 
 class PauseCluster(Command, frozen=True, kw_only=True, tag="PauseCluster"):
     """Pause or resume the cluster. While paused, due runs are skipped as `cluster_paused`."""
@@ -38,6 +44,12 @@ class PauseCluster(Command, frozen=True, kw_only=True, tag="PauseCluster"):
         ]
         return Outcome(True, rows=tuple(skip_pending(state, waiting, Reason.CLUSTER_PAUSED, self)))
 
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return AuditText("cluster.pause" if self.paused else "cluster.resume", "cluster")
+
+    def events(self, outcome: Outcome) -> Iterable[Event]:
+        return [{"kind": "cluster", "change": "paused" if self.paused else "resumed"}]
+
 
 class InitCluster(Command, frozen=True, kw_only=True, tag="InitCluster"):
     """Set the cluster ID and session key. Only the first such command takes effect."""
@@ -51,3 +63,6 @@ class InitCluster(Command, frozen=True, kw_only=True, tag="InitCluster"):
             state.cluster_id = self.cluster_id
             state.session_key = self.session_key
         return Outcome(state.cluster_id)
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return AuditText("cluster.found", "cluster", self.cluster_id)

@@ -1,6 +1,7 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Node identities: worker keys, labels, reservations, the live process and received secrets."""
 
+from collections.abc import Iterable
 from datetime import datetime, timedelta
 from typing import Final
 
@@ -10,8 +11,9 @@ from croncord.domain.model import Label, Name, Node, RemovedNode, join_names
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.domain.workers import WorkerIdentity, WorkerKey, WorkerPolicy
+from croncord.state.audit import labels_text
 from croncord.state.cluster.reservations import unassign_refused
-from croncord.state.command import Command
+from croncord.state.command import AuditText, Command, Event, node_events
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.workflows.upstream_runs import upstream_ids
 
@@ -107,6 +109,14 @@ class ConfirmWorkerKey(Command, frozen=True, kw_only=True, tag="ConfirmWorkerKey
         )
         return Outcome(True)
 
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText | None:
+        if outcome.value is False:
+            return None
+        return AuditText("node.rotate-key", f"node:{self.name}")
+
+    def events(self, outcome: Outcome) -> Iterable[Event]:
+        return node_events(self.name)
+
 
 class ReportRetiredKey(Command, frozen=True, kw_only=True, tag="ReportRetiredKey"):
     """Record in the audit log that a retired key was used, and forget that key."""
@@ -123,6 +133,13 @@ class ReportRetiredKey(Command, frozen=True, kw_only=True, tag="ReportRetiredKey
             return Outcome(False)
         state.workers[self.name] = msgspec.structs.replace(identity, retired=None)
         return Outcome(True)
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText | None:
+        if outcome.value is False:
+            return None
+        return AuditText(
+            "node.retired-key", f"node:{self.name}", "a copy of its disk tried to connect"
+        )
 
 
 class NoteClusterSecret(Command, frozen=True, kw_only=True, tag="NoteClusterSecret"):
@@ -158,6 +175,11 @@ class RequireWorkerKeys(Command, frozen=True, kw_only=True, tag="RequireWorkerKe
         state.worker_policies[_POLICY] = policy
         return Outcome(policy)
 
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return AuditText(
+            "cluster.require-node-keys", "cluster", "on" if self.is_required else "off"
+        )
+
 
 class AcceptLabels(Command, frozen=True, kw_only=True, tag="AcceptLabels"):
     """Give a worker the labels that it has requested, if they are still these."""
@@ -182,6 +204,14 @@ class AcceptLabels(Command, frozen=True, kw_only=True, tag="AcceptLabels"):
         state.nodes[node.name] = node
         return Outcome(node)
 
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return AuditText(
+            "node.accept", f"node:{self.name}", labels_text(self.labels) or "no labels"
+        )
+
+    def events(self, outcome: Outcome) -> Iterable[Event]:
+        return node_events(self.name)
+
 
 class ReserveNode(Command, frozen=True, kw_only=True, tag="ReserveNode"):
     """Reserve a node for jobs with one of these tags; no tags end the reservation."""
@@ -199,6 +229,14 @@ class ReserveNode(Command, frozen=True, kw_only=True, tag="ReserveNode"):
         state.nodes[node.name] = node
         unassign_refused(state, state.runs_of_node(node.name))
         return Outcome(node)
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return AuditText(
+            "node.reserve", f"node:{self.name}", f"for {', '.join(self.only_for) or 'all jobs'}"
+        )
+
+    def events(self, outcome: Outcome) -> Iterable[Event]:
+        return node_events(self.name)
 
 
 def is_held_by_other(node: Node, instance: str, now: datetime) -> bool:
@@ -236,6 +274,9 @@ class TakeIdentity(Command, frozen=True, kw_only=True, tag="TakeIdentity"):
         node = msgspec.structs.replace(node, instance=self.instance, instance_at=self.at)
         state.nodes[node.name] = node
         return Outcome(node)
+
+    def events(self, outcome: Outcome) -> Iterable[Event]:
+        return node_events(self.name)
 
 
 def note_secrets(state: ClusterState, run: Run) -> None:

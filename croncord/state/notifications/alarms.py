@@ -1,6 +1,7 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Time-based alerts, which the leader raises."""
 
+from collections.abc import Iterable
 from typing import Annotated
 
 import msgspec
@@ -92,6 +93,9 @@ class RaiseAlarms(LeaderCommand, frozen=True, kw_only=True, tag="RaiseAlarms"):
         ]
         ended = tuple(row for row in rows if not row.is_open)
         return Outcome((*alerted, *(row.id for row in rows)), rows=ended)
+
+    def affected_run_ids(self) -> Iterable[str]:
+        return (found.run_id for found in self.unusual)
 
 
 def _mark_unusual(state: ClusterState, found: UnusualRun, command: RaiseAlarms) -> Run | None:

@@ -3,9 +3,10 @@
 
 import msgspec
 
+from croncord.domain.feature_level import reworded
 from croncord.domain.model import join_names
 from croncord.domain.notifications.model import Channel, NotifySettings
-from croncord.state.command import Command
+from croncord.state.command import AuditText, Command
 from croncord.state.notifications.alerts import finish, unknown_channel
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.tables.notify_tables import NOTIFY_KEY
@@ -29,6 +30,13 @@ class PutChannel(Command, frozen=True, kw_only=True, tag="PutChannel"):
             )
         state.channels[name] = self.channel
         return Outcome(self.channel)
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return AuditText(
+            "channel.put",
+            f"channel:{self.channel.name}",
+            f"{self.channel.kind} {self.channel.shown}",
+        )
 
 
 class DeleteChannel(Command, frozen=True, kw_only=True, tag="DeleteChannel"):
@@ -59,6 +67,9 @@ class DeleteChannel(Command, frozen=True, kw_only=True, tag="DeleteChannel"):
                 finish(state, delivery, self.at, dropped="its channel was deleted")
         return Outcome(channel)
 
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return AuditText("channel.delete", f"channel:{self.name}")
+
 
 class SetNotifySettings(Command, frozen=True, kw_only=True, tag="SetNotifySettings"):
     """Replace the cluster's notification settings."""
@@ -81,6 +92,23 @@ class SetNotifySettings(Command, frozen=True, kw_only=True, tag="SetNotifySettin
         state.notify_settings[NOTIFY_KEY] = settings
         return Outcome(settings)
 
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        settings = self.settings
+        channels, host = ", ".join(settings.channels), settings.smtp.host
+        parts = [
+            reworded(
+                state.level,
+                f"default channels {channels or 'none'}; SMTP server {host or 'none'}",
+                before=f"to {channels or 'nobody'}; {f'mail by {host}' if host else 'no mail'}",
+            )
+        ]
+        if (oauth := settings.smtp.oauth) is not None:
+            parts.append(f"SMTP OAuth client {oauth.client_id} at {oauth.token_url}")
+        parts.append(f"heartbeat {settings.heartbeat.shown or 'none'}")
+        if settings.report.channels:
+            parts.append(f"weekly report to {', '.join(settings.report.channels)}")
+        return AuditText("notify.settings", "cluster", "; ".join(parts))
+
 
 class SetPublicUrl(Command, frozen=True, kw_only=True, tag="SetPublicUrl"):
     """Set the cluster's public URL without changing other settings."""
@@ -94,3 +122,6 @@ class SetPublicUrl(Command, frozen=True, kw_only=True, tag="SetPublicUrl"):
             state.notify_rule, public_url=self.url
         )
         return Outcome(self.url)
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return AuditText("cluster.public-url", "cluster", self.url or "none")

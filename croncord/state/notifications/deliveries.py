@@ -16,7 +16,7 @@ from croncord.domain.notifications.routing import (
     next_try,
 )
 from croncord.domain.runs.record import run_id
-from croncord.state.command import Command, LeaderCommand, Part
+from croncord.state.command import AuditText, Command, LeaderCommand, Part
 from croncord.state.notifications.alerts import finish, post
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.tables.notify_tables import NOTIFY_KEY
@@ -65,6 +65,9 @@ class SendTest(Command, frozen=True, kw_only=True, tag="SendTest"):
             return refuse("not_found", f"no channel is named {self.channel!r}")
         notice = Notice(kind="test", at=self.at, detail=self.by)
         return Outcome(post(state, self.delivery_id, self.channel, notice, self.at))
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return AuditText("channel.test", f"channel:{self.channel}")
 
 
 class DeliveryResult(Part, frozen=True, kw_only=True):

@@ -1,11 +1,14 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """The approval or rejection of a run."""
 
+from collections.abc import Iterable
+
 import msgspec
 
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
-from croncord.state.command import Command
+from croncord.state.audit import run_audit
+from croncord.state.command import AuditText, Command
 from croncord.state.runs.approval_rules import as_approved, is_own_request
 from croncord.state.runs.endings import end_run, not_launched
 from croncord.state.state import ClusterState, Outcome, refuse
@@ -68,6 +71,15 @@ class DecideApproval(Command, frozen=True, kw_only=True, tag="DecideApproval"):
                 rows += end_run(state, row, self)
         ended = (row for row in rows if row.id == run.id)
         return Outcome(next(ended, state.open_runs.get(run.id)), rows=tuple(rows))
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        action = "run.approve" if self.is_approved else "run.refuse"
+        text = run_audit(state, self.run_id, action)
+        note = f": {self.note}" if self.note else ""
+        return msgspec.structs.replace(text, detail=f"{text.detail}{note}")
+
+    def affected_run_ids(self) -> Iterable[str]:
+        return [self.run_id]
 
 
 def _refuse_own(approver: str, requester: str) -> Outcome:

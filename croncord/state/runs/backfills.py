@@ -1,16 +1,19 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Backfills, which run past scheduled times a few at a time."""
 
+from collections.abc import Iterable
 from typing import Annotated
 
 import msgspec
 
-from croncord.domain.feature_level import since
+from croncord.domain.feature_level import reworded, since
+from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Instant
 from croncord.domain.runs.gates import GATES, Source
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import Run, backfill_key, run_id
-from croncord.state.command import Command
+from croncord.state.audit import job_audit
+from croncord.state.command import AuditText, Command
 from croncord.state.runs.approval_rules import as_requested
 from croncord.state.runs.endings import store_runs
 from croncord.state.runs.kills import RequestKill
@@ -81,6 +84,15 @@ class Backfill(Command, frozen=True, kw_only=True, tag="Backfill"):
         state.remember_key(key, self.backfill_id)
         return Outcome(made, rows=tuple(rows))
 
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        ticks = self.ticks
+        ends = f" from {iso_utc(ticks[0])} to {iso_utc(ticks[-1])}" if ticks else ""
+        unit = reworded(state.level, "scheduled times", before="ticks")
+        return job_audit(state, self.job_id, "job.backfill", f"{len(ticks)} {unit}{ends}")
+
+    def created_runs(self, state: ClusterState) -> Iterable[Run]:
+        return (run for run in state.runs_of_job(self.job_id) if run.decided_at == self.at)
+
 
 def runs_of_backfill(state: ClusterState, job_id: str, backfill_id: str) -> list[Run]:
     """Return the active runs of a backfill: those of its job, then those of downstream steps."""
@@ -107,3 +119,6 @@ class CancelBackfill(Command, frozen=True, kw_only=True, tag="CancelBackfill"):
                 rows += outcome.rows
                 ended += 1
         return Outcome(ended, rows=tuple(rows))
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return job_audit(state, self.job_id, "job.cancel-backfill", self.backfill_id)

@@ -1,6 +1,8 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Claims, which a node commits before it starts an attempt."""
 
+from collections.abc import Iterable
+
 import msgspec
 
 from croncord.domain.runs.lifecycle import RunEvent, move
@@ -18,6 +20,8 @@ class Claim(Part, frozen=True, kw_only=True):
 class ClaimRuns(Command, frozen=True, kw_only=True, tag="ClaimRuns"):
     """Claim attempts before starting them. Accepted only while still assigned to the node."""
 
+    is_audited = False
+
     node: str
     claims: tuple[Claim, ...]
 
@@ -34,3 +38,6 @@ class ClaimRuns(Command, frozen=True, kw_only=True, tag="ClaimRuns"):
             state.put_run(msgspec.structs.replace(run, state=state_after, claimed_at=self.at))
             accepted.append(run.id)
         return Outcome(tuple(accepted))
+
+    def affected_run_ids(self) -> Iterable[str]:
+        return (claim.run_id for claim in self.claims)

@@ -1,6 +1,7 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Releases delayed manual runs when their start time arrives."""
 
+from collections.abc import Iterable
 from typing import ClassVar
 
 import msgspec
@@ -35,6 +36,9 @@ class BeginLaterRuns(LeaderCommand, frozen=True, kw_only=True, tag="BeginLaterRu
             begun.append(run_id)
             rows += store_runs(state, _when_due(state, job, run, self), self)
         return Outcome(tuple(begun), rows=tuple(rows))
+
+    def affected_run_ids(self) -> Iterable[str]:
+        return self.run_ids
 
 
 def _when_due(state: ClusterState, job: Job, run: Run, command: BeginLaterRuns) -> list[Run]:

@@ -1,12 +1,15 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Cancels a queued run or kills a running one."""
 
+from collections.abc import Iterable
+
 import msgspec
 
 from croncord.domain.model import Instant
 from croncord.domain.runs.lifecycle import KnownReason, Reason, RunState
 from croncord.domain.runs.record import Kill, Run
-from croncord.state.command import Command
+from croncord.state.audit import run_audit
+from croncord.state.command import AuditText, Command
 from croncord.state.runs.approval_rules import as_requested
 from croncord.state.runs.endings import end_run, not_launched
 from croncord.state.runs.reconnecting import may_still_run
@@ -64,6 +67,12 @@ class RequestKill(Command, frozen=True, kw_only=True, tag="RequestKill"):
         state.put_run(run)
         return Outcome(run)
 
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        return run_audit(state, self.run_id, "run.kill")
+
+    def affected_run_ids(self) -> Iterable[str]:
+        return [self.run_id]
+
 
 def _caused_by(state: ClusterState, run: Run, command: RequestKill) -> str:
     """Return the user or token behind a kill, also through a run that replaces this one."""
@@ -76,6 +85,8 @@ def _caused_by(state: ClusterState, run: Run, command: RequestKill) -> str:
 
 class ReportKill(Command, frozen=True, kw_only=True, tag="ReportKill"):
     """Report that the node has sent the first signal."""
+
+    is_audited = False
 
     node: str
     run_id: str
@@ -97,3 +108,6 @@ class ReportKill(Command, frozen=True, kw_only=True, tag="ReportKill"):
         run = msgspec.structs.replace(run, kill=kill)
         state.put_run(run)
         return Outcome(run)
+
+    def affected_run_ids(self) -> Iterable[str]:
+        return [self.run_id]

@@ -1,6 +1,8 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Finalizes the logs of an attempt whose node was lost."""
 
+from collections.abc import Iterable
+
 import msgspec
 
 from croncord.domain.runs.lifecycle import RunState
@@ -44,6 +46,9 @@ class CloseLogs(Command, frozen=True, kw_only=True, tag="CloseLogs"):
                 rows.append(changed)
             closed.append(run_id)
         return Outcome(tuple(closed), rows=tuple(rows))
+
+    def affected_run_ids(self) -> Iterable[str]:
+        return (closure.run_id for closure in self.closures)
 
 
 def _closed(run: Run, closure: LogClosure) -> Run | None:

@@ -1,17 +1,21 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Runs that a user or a webhook requests."""
 
-from typing import Annotated
+import json
+from collections.abc import Iterable
+from typing import Annotated, Final
 
 import msgspec
 
-from croncord.domain.feature_level import since
+from croncord.domain.feature_level import reworded, since
+from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Instant, Job
 from croncord.domain.runs.gates import QUEUE_MAX, gates_of, outside_dates, stopping_pause
 from croncord.domain.runs.lifecycle import Reason, Trigger
 from croncord.domain.runs.record import GivenFiles, GivenSecret, Run
+from croncord.state.audit import job_audit
 from croncord.state.auth.accounts import find_account, has_expired
-from croncord.state.command import Command
+from croncord.state.command import AuditText, Command
 from croncord.state.runs.approval_rules import as_requested
 from croncord.state.runs.endings import store_runs
 from croncord.state.runs.starting import (
@@ -26,6 +30,8 @@ from croncord.state.runs.starting import (
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.webhooks import use_job_address
 from croncord.state.workflows.inheritance import as_first_step
+
+_AUDITED_CHARACTERS_MAX: Final = 200
 
 
 class TriggerRun(Command, frozen=True, kw_only=True, tag="TriggerRun"):
@@ -86,6 +92,21 @@ class TriggerRun(Command, frozen=True, kw_only=True, tag="TriggerRun"):
             state.remember_key(key, run.id, self.request_digest)
         return Outcome(runs[0], rows=tuple(rows))
 
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        given = (*self.environment, *(secret.name for secret in self.secrets))
+        names = ", ".join(sorted(given))
+        parts = [f"run {self.run_id}", f"on {self.node}" if self.node else ""]
+        parts.append(f"at {iso_utc(self.run_at)}" if self.run_at else "")
+        inputs = describe_inputs(state, self.job_id, self.environment, self.secrets, self.given)
+        parts.append(reworded(state.level, inputs, before=f"with {names}" if names else ""))
+        return job_audit(state, self.job_id, "job.run", "; ".join(filter(None, parts)))
+
+    def affected_run_ids(self) -> Iterable[str]:
+        return [self.run_id]
+
+    def created_runs(self, state: ClusterState) -> Iterable[Run]:
+        return (run for run in state.runs_of_job(self.job_id) if run.decided_at == self.at)
+
 
 def _repeated(state: ClusterState, command: TriggerRun, key: str) -> Outcome | None:
     """Return the answer to a request whose run id or idempotency key is already known."""
@@ -132,3 +153,34 @@ def limit_reached(state: ClusterState, job: Job, run: Run) -> str:
             "have them approved or rejected, or cancel some first"
         )
     return ""
+
+
+def describe_inputs(
+    state: ClusterState,
+    job_id: str,
+    values: dict[str, str],
+    secrets: tuple[GivenSecret, ...],
+    given: GivenFiles | None,
+) -> str:
+    """Describe a run's inputs for the audit log, with values only for non-secret parameters.
+
+    An undeclared variable may hold a secret.
+    """
+    job = state.jobs.get(job_id)
+    public = {it.name for it in job.spec.parameters if it.kind != "secret"} if job else set()
+    inputs = {name: f"{name}={_quoted(values[name])}" for name in values if name in public}
+    inputs |= {secret.name: f"{secret.name} (secret)" for secret in secrets}
+    files = given.names if given else {}
+    inputs |= {name: f"{name}=file {_quoted(file)}" for name, file in files.items()}
+    listed = [*(inputs[name] for name in sorted(inputs)), *sorted(values.keys() - inputs.keys())]
+    return f"with {', '.join(listed)}" if listed else ""
+
+
+def _quoted(value: str) -> str:
+    """Quote and truncate one value, so that it cannot forge or displace another."""
+    shown = value[:_AUDITED_CHARACTERS_MAX]
+    while len(quoted := json.dumps(shown, ensure_ascii=False)) > _AUDITED_CHARACTERS_MAX + len(
+        '""'
+    ):
+        shown = shown[: len(shown) * 3 // 4]  # escapes made it longer
+    return quoted if shown == value else f"{quoted}… ({len(value)} characters)"

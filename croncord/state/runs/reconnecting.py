@@ -36,6 +36,7 @@ class ReconnectRuns(Command, frozen=True, kw_only=True, tag="ReconnectRuns"):
     """Report attempts that were marked lost but are still running on a reconnected node."""
 
     needs_level = 2
+    is_audited = False
 
     node: str
     claims: tuple[Claim, ...]

@@ -1,6 +1,7 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """The end of an attempt, as its node reports it or the leader decides."""
 
+from collections.abc import Iterable
 from datetime import datetime, timedelta
 from typing import Annotated
 
@@ -17,7 +18,8 @@ from croncord.domain.runs.lifecycle import (
     move,
 )
 from croncord.domain.runs.record import NO_FILES, LogInfo, Messages, Run, RunFiles
-from croncord.state.command import Command, LeaderCommand, Part
+from croncord.state.audit import run_audit
+from croncord.state.command import AuditText, Command, LeaderCommand, Part
 from croncord.state.runs.deferral import skip_overlapped
 from croncord.state.runs.endings import end_run, not_launched
 from croncord.state.runs.reconnecting import as_reconnected
@@ -98,6 +100,18 @@ class FinishRuns(Command, frozen=True, kw_only=True, tag="FinishRuns"):
             rows += _end(state, ended, result.finished_at if clock_is_sane else self.at, self)
             finished.append(run.id)
         return Outcome(tuple(finished), rows=tuple(rows))
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText | None:
+        if not self.is_requested:
+            return None
+        result = self.results[0] if self.results else None
+        if result is None:
+            return AuditText("run.resolve")
+        text = run_audit(state, result.run_id, "run.resolve")
+        return msgspec.structs.replace(text, detail=f"{text.detail}: {result.state}".strip(": "))
+
+    def affected_run_ids(self) -> Iterable[str]:
+        return (result.run_id for result in self.results)
 
 
 def _is_late_result(run: Run, result: RunResult) -> bool:
@@ -195,6 +209,9 @@ class ConcludeRuns(LeaderCommand, frozen=True, kw_only=True, tag="ConcludeRuns")
             rows += _end(state, ended, self.at, self)
             concluded.append(run.id)
         return Outcome(tuple(concluded), rows=tuple(rows))
+
+    def affected_run_ids(self) -> Iterable[str]:
+        return (conclusion.run_id for conclusion in self.conclusions)
 
 
 def _end(state: ClusterState, run: Run, at: datetime, command: Command) -> list[Run]:

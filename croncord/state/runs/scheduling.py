@@ -1,6 +1,7 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """The leader's scheduling decisions and its assignments of runs to nodes."""
 
+from collections.abc import Iterable
 from datetime import datetime
 from typing import Annotated
 
@@ -106,6 +107,9 @@ class DecideTicks(LeaderCommand, frozen=True, kw_only=True, tag="DecideTicks"):
                     rows += skip_pending(state, [row], reason, self)
             decided.append(job.id)
         return Outcome(tuple(decided), rows=tuple(rows))
+
+    def affected_run_ids(self) -> Iterable[str]:
+        return (decision.run_id for batch in self.jobs for decision in batch.decisions)
 
 
 def _is_well_formed(batch: JobDecisions) -> bool:
@@ -217,6 +221,9 @@ class AssignRuns(LeaderCommand, frozen=True, kw_only=True, tag="AssignRuns"):
             note_secrets(state, state.open_runs[run.id])
             assigned.append(run.id)
         return Outcome(tuple(assigned))
+
+    def affected_run_ids(self) -> Iterable[str]:
+        return (assignment.run_id for assignment in self.assignments)
 
 
 def _has_turn(state: ClusterState, run: Run) -> bool:

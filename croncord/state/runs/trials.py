@@ -8,7 +8,8 @@ import msgspec
 from croncord.domain.feature_level import since
 from croncord.domain.model import Job, JobRights, JobSpec
 from croncord.domain.runs.lifecycle import Trigger
-from croncord.state.command import Command
+from croncord.state.audit import script_digest
+from croncord.state.command import AuditText, Command
 from croncord.state.jobs import secret_reference_error
 from croncord.state.runs.starting import new_run
 from croncord.state.state import ClusterState, Outcome, refuse
@@ -46,3 +47,20 @@ class TryJob(Command, frozen=True, kw_only=True, tag="TryJob"):
         state.put_run(run)
         state.put_version(job)
         return Outcome(run)
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        digest = script_digest(self.spec.script)
+        detail = f"run {self.run_id}; script {digest}"
+        if state.level >= 4:
+            detail += f"; {_describe_access(self.spec)}"
+        return AuditText("job.try", f"job:{self.spec.name}", detail, self.job_id)
+
+
+def _describe_access(spec: JobSpec) -> str:
+    """Describe what a test run can access: its user, secrets and nodes."""
+    labels = (f"{key}={value}" for key, value in sorted(spec.target.labels.items()))
+    return (
+        f"as {f'user {spec.user}' if spec.user else 'the daemon user'}; "
+        f"secrets {', '.join(spec.secrets) or '(none)'}; "
+        f"on {', '.join((*spec.target.nodes, *labels)) or 'any node'}"
+    )

@@ -1,6 +1,7 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Repeats a step in its workflow run: a resume or a rerun."""
 
+from collections.abc import Iterable
 from typing import Annotated, ClassVar
 
 import msgspec
@@ -17,11 +18,12 @@ from croncord.domain.runs.record import (
     Run,
     run_id,
 )
-from croncord.state.command import Command
+from croncord.state.audit import job_audit
+from croncord.state.command import AuditText, Command
 from croncord.state.runs.approval_rules import as_requested
 from croncord.state.runs.endings import store_runs
 from croncord.state.runs.kills import RequestKill
-from croncord.state.runs.manual import refuse_request
+from croncord.state.runs.manual import describe_inputs, refuse_request
 from croncord.state.runs.starting import admit, new_run
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.workflows.joins import detach_superseded, is_being_repeated, remember, reopen
@@ -90,6 +92,21 @@ class ContinueFlow(Command, frozen=True, kw_only=True, tag="ContinueFlow"):
         rows += store_runs(state, runs, self)
         state.remember_key(key, run.id)
         return Outcome(runs[0], rows=tuple(rows))
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        inputs = (
+            describe_inputs(state, self.job_id, self.environment, self.secrets, self.given)
+            if state.level >= 4
+            else ""
+        )
+        inputs = inputs and f"; {inputs}"
+        if self.rerun_id:
+            detail = f"run {self.rerun_id}; rerun of run {self.failed_run}{inputs}"
+            return job_audit(state, self.job_id, "job.run", detail)
+        return job_audit(state, self.job_id, "run.continue", f"from run {self.failed_run}{inputs}")
+
+    def created_runs(self, state: ClusterState) -> Iterable[Run]:
+        return (run for run in state.runs_of_job(self.job_id) if run.decided_at == self.at)
 
 
 def _supersede(state: ClusterState, job: Job, run: Run, command: ContinueFlow) -> list[Run]:
