@@ -11,14 +11,14 @@ Slices of about a millisecond let other threads run in between.
 import gc
 import struct
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any, Final, get_args, get_type_hints
+from typing import Any, Final
 
 import msgspec
 
 from croncord.domain.model import Node
 from croncord.state.interning import SharedParts
 from croncord.state.requests import AppliedRequests
-from croncord.state.snapshot import StateCopy
+from croncord.state.snapshot import TABLE_TYPES, StateFields
 from croncord.state.state import ClusterState
 from croncord.state.tables.packed_table import PackedEntries, Store, in_memory
 
@@ -48,21 +48,15 @@ class _Slice(msgspec.Struct, frozen=True, array_like=True):
 
 _head_decoder = msgspec.msgpack.Decoder(_Head)
 _slice_decoder = msgspec.msgpack.Decoder(_Slice)
-_types = get_type_hints(StateCopy)
-_defaults = {field.name: field.default for field in msgspec.structs.fields(StateCopy)}
+_fields = msgspec.structs.fields(StateFields)
+_defaults = {field.name: field.default for field in _fields}
 """Fields with default values are omitted, so that releases that lack them can read the rest."""
-_entry_decoders = {
-    name: msgspec.msgpack.Decoder(get_args(_types[name])[1]) for name in ClusterState().tables()
-}
-_field_decoders = {
-    name: msgspec.msgpack.Decoder(kind)
-    for name, kind in _types.items()
-    if name not in _entry_decoders
-}
+_field_decoders = {field.name: msgspec.msgpack.Decoder(field.type) for field in _fields}
+_entry_decoders = {name: msgspec.msgpack.Decoder(kind) for name, kind in TABLE_TYPES.items()}
 
 
 def encode_image(
-    copy: StateCopy, requests: list[bytes], outcomes: Sequence[tuple[bytes, bytes]] = ()
+    copy: StateFields, requests: list[bytes], outcomes: Sequence[tuple[bytes, bytes]] = ()
 ) -> Iterator[bytes]:
     """Yield the frames of a snapshot."""
     fields = {name: getattr(copy, name) for name in _field_decoders}

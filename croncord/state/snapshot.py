@@ -6,30 +6,22 @@ merged.
 """
 
 from collections.abc import Mapping
-from datetime import datetime
+from types import GenericAlias
 from typing import Any
 
 import msgspec
 
 from croncord.domain.audit.hash_chain import ChainHead
-from croncord.domain.auth.credentials import JobAddress, Link, Secret, Token, User
-from croncord.domain.jobs.result import JobResult
-from croncord.domain.model import Calendar, Job, JoinToken, Node, RemovedNode, SavedView
-from croncord.domain.notifications.delay_alert import Delays
-from croncord.domain.notifications.model import Channel, Delivery, NotifySettings, Watch
-from croncord.domain.runs.external import ExternalRuns
-from croncord.domain.runs.record import Flow, Run
-from croncord.domain.workers import WorkerIdentity, WorkerPolicy
 from croncord.state.interning import SharedParts
 from croncord.state.state import ClusterState
 
 _VERSION = b"\x01"
 
 
-class StateCopy(
+class StateFields(
     msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True
 ):
-    """A shallow copy of the state, safe to encode on another thread: its values are immutable."""
+    """The fields of a `StateCopy` that are not tables."""
 
     cluster_id: str
     session_key: bytes
@@ -38,59 +30,47 @@ class StateCopy(
     fence: int
     level: int = 1
     audit_head: ChainHead | None = None
-    jobs: dict[str, Job]
-    versions: Mapping[str, tuple[Job, ...]]
-    open_runs: dict[str, Run]
-    recent: Mapping[str, tuple[Run, ...]]
-    lost: dict[str, Run]
-    nodes: dict[str, Node]
-    tokens: dict[str, Token]
-    users: dict[str, User]
-    links: dict[str, Link]
-    keys: dict[str, str]
-    calendars: dict[str, Calendar] = {}
-    label_limits: dict[str, int] = {}
-    deleted: dict[str, tuple[str, ...]] = {}
-    removed: dict[str, RemovedNode] = {}
-    join_tokens: dict[str, JoinToken] = {}
-    unclosed: dict[str, Run] = {}
-    secrets: dict[str, Secret] = {}
-    addresses: dict[str, tuple[JobAddress, ...]] = {}
-    views: dict[str, tuple[SavedView, ...]] = {}
-    ended_sessions: dict[str, datetime] = {}
-    channels: dict[str, Channel] = {}
-    notify_settings: dict[str, NotifySettings] = {}
-    watches: dict[str, Watch] = {}
-    external_runs: dict[str, ExternalRuns] = {}
-    delays: dict[str, Delays] = {}
-    deliveries: dict[str, Delivery] = {}
-    delivered: dict[str, Delivery] = {}
-    flows: dict[str, Flow] = {}
-    request_digests: dict[str, str] = {}
-    results: Mapping[str, JobResult] = {}
-    workers: dict[str, WorkerIdentity] = {}
-    worker_policies: dict[str, WorkerPolicy] = {}
 
+
+_ORIGINAL_TABLES = frozenset(
+    ("jobs", "versions", "open_runs", "recent", "lost", "nodes", "tokens", "users", "links", "keys")
+)
+"""The tables of the first release. All others may be missing."""
+TABLE_TYPES = {name: table.kind for name, table in ClusterState().tables().items()}
+"""The type of each table's values, in the order of the tables in a snapshot."""
+
+StateCopy = msgspec.defstruct(
+    "StateCopy",
+    [
+        (
+            name,
+            GenericAlias(Mapping, (str, kind)),
+            msgspec.NODEFAULT if name in _ORIGINAL_TABLES else {},
+        )
+        for name, kind in TABLE_TYPES.items()
+    ],
+    bases=(StateFields,),
+    kw_only=True,
+)
+"""A shallow copy of the state, safe to encode on another thread: its values are immutable."""
 
 _encoder = msgspec.msgpack.Encoder(enc_hook=dict)
 """The hook decodes the entries of packed tables."""
 _decoder = msgspec.msgpack.Decoder(StateCopy)
-_SCALARS = ("cluster_id", "session_key", "paused", "term", "fence", "level", "audit_head")
+_SCALARS = StateFields.__struct_fields__
 
 
-def copy_state(state: ClusterState) -> StateCopy:
+def copy_state(state: ClusterState) -> StateFields:
     """Copy the tables, not their entries: milliseconds for 100,000 jobs."""
     fields: dict[str, Any] = {name: getattr(state, name) for name in _SCALARS}
     fields |= {name: table.copy_entries() for name, table in state.tables().items()}
-    return StateCopy(**fields)
-
-
-def encode_copy(copy: StateCopy) -> bytes:
-    return _VERSION + _encoder.encode(copy)
+    copy = StateCopy(**fields)
+    assert isinstance(copy, StateFields)
+    return copy
 
 
 def encode_state(state: ClusterState) -> bytes:
-    return encode_copy(copy_state(state))
+    return _VERSION + _encoder.encode(copy_state(state))
 
 
 def decode_state(data: bytes) -> ClusterState:

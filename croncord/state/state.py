@@ -7,8 +7,10 @@ of its subject.
 
 import hashlib
 from collections.abc import Iterator
+from dataclasses import dataclass
 from datetime import datetime
-from typing import Any, TypeVar
+from functools import cache
+from typing import Any, Generic, TypeVar
 
 import msgspec
 from sortedcontainers import SortedDict, SortedList
@@ -19,6 +21,7 @@ from croncord.domain.auth.credentials import Account, JobAddress, Link, Secret, 
 from croncord.domain.model import Calendar, Job, JoinToken, Node, RemovedNode, SavedView
 from croncord.domain.runs.record import Flow, Run
 from croncord.domain.workers import WorkerIdentity, WorkerPolicy
+from croncord.state.discovery import module_globals
 from croncord.state.tables.job_versions import JobVersions, needed_versions
 from croncord.state.tables.open_runs import OpenRuns
 from croncord.state.tables.packed_table import Store, in_memory
@@ -30,6 +33,7 @@ KEYS_KEPT = 10_000
 DELETED_KEPT = 10_000
 DELETED_OF_NAME = 10
 
+V = TypeVar("V")
 T = TypeVar("T", str, tuple[datetime, str])
 
 
@@ -74,40 +78,40 @@ class ClusterState(OpenRuns):
         """Fencing token, incremented with every assignment."""
         self.audit_head: ChainHead | None = None
         """Advanced by `audit_chain`. Not in `digest`: differing audit text must not stop a node."""
-        self.jobs: Table[Job] = Table()
+        self.jobs = Table(Job)
         self.versions = JobVersions(store)
-        self.open_runs: Table[Run] = Table()
-        self.lost: Table[Run] = Table()
+        self.open_runs = Table(Run)
+        self.lost = Table(Run)
         """Lost runs that a late result may still correct, oldest first."""
-        self.unclosed: Table[Run] = Table()
+        self.unclosed = Table(Run)
         """Finished runs with an earlier lost attempt whose logs are not finalized yet."""
-        self.nodes: Table[Node] = Table()
-        self.removed: Table[RemovedNode] = Table()
+        self.nodes = Table(Node)
+        self.removed = Table(RemovedNode)
         """Removed nodes by disk ID, oldest first."""
-        self.join_tokens: Table[JoinToken] = Table()
-        self.workers: Table[WorkerIdentity] = Table()
-        self.worker_policies: Table[WorkerPolicy] = Table()
+        self.join_tokens = Table(JoinToken)
+        self.workers = Table(WorkerIdentity)
+        self.worker_policies = Table(WorkerPolicy)
         """At most one entry; see `croncord.state.cluster.workers.worker_policy`."""
-        self.tokens: Table[Token] = Table()
-        self.addresses: Table[tuple[JobAddress, ...]] = Table()
+        self.tokens = Table(Token)
+        self.addresses = Table(tuple[JobAddress, ...])
         """Webhooks and ping URLs by job ID."""
-        self.users: Table[User] = Table()
-        self.links: Table[Link] = Table()
-        self.ended_sessions: Table[datetime] = Table()
+        self.users = Table(User)
+        self.links = Table(Link)
+        self.ended_sessions = Table(datetime)
         """Digests of sessions that were signed out, until their cookies expire."""
-        self.keys: Table[str] = Table()
+        self.keys = Table(str)
         """Idempotency keys of manual runs to run ids, oldest first."""
-        self.request_digests: Table[str] = Table()
+        self.request_digests = Table(str)
         """For those of these keys that have one, the digest of the request that used the key."""
-        self.flows: Table[Flow] = Table()
+        self.flows = Table(Flow)
         """Workflow runs that have a join, by the ID of their first run, oldest first."""
-        self.calendars: Table[Calendar] = Table()
-        self.secrets: Table[Secret] = Table()
-        self.views: Table[tuple[SavedView, ...]] = Table()
+        self.calendars = Table(Calendar)
+        self.secrets = Table(Secret)
+        self.views = Table(tuple[SavedView, ...])
         """Saved list views by owner."""
-        self.label_limits: Table[int] = Table()
+        self.label_limits = Table(int)
         """Concurrency limit by `key=value` label, across all nodes with that label."""
-        self.deleted: Table[tuple[str, ...]] = Table()
+        self.deleted = Table(tuple[str, ...])
         """The most recent IDs of deleted jobs by name, used to find their run history."""
         self._names: SortedDict[str, str] = SortedDict()
         self._after: dict[str, set[str]] = {}
@@ -115,6 +119,10 @@ class ClusterState(OpenRuns):
         self._due: SortedList[tuple[datetime, str]] = SortedList()
         self.paused_jobs: set[str] = set()
         self.tagged = TagIndex()
+        for declared in _feature_tables():
+            if hasattr(self, declared.name):
+                raise TypeError(f"the table name {declared.name!r} is already in use")
+            setattr(self, declared.name, Table(declared.kind))
 
     def digest(self) -> str:
         """Return a hash of the state that is equal on nodes that applied the same commands.
@@ -393,6 +401,25 @@ class ClusterState(OpenRuns):
             self._after[name].discard(job.id)
             if not self._after[name]:
                 del self._after[name]
+
+
+@dataclass(frozen=True, eq=False)
+class FeatureTable(Generic[V]):
+    """Assigned to a name in any state module, adds a table to the state and its snapshots."""
+
+    name: str
+    """Stored in snapshots and the digest, so it must never change."""
+    kind: type[V]
+
+    def of(self, state: ClusterState) -> Table[V]:
+        table: Table[V] = getattr(state, self.name)
+        return table
+
+
+@cache
+def _feature_tables() -> list[FeatureTable[object]]:
+    found = {value for _, value in module_globals() if isinstance(value, FeatureTable)}
+    return sorted(found, key=lambda declared: declared.name)
 
 
 def _onward(

@@ -1,3 +1,4 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
 """Numbers with their nouns. Some of the results are stored, so the output must not change."""
 
 

@@ -26,7 +26,7 @@ from croncord.protocol.ports import LogKey, RunFilter
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.state.image import encode_image
-from croncord.state.snapshot import StateCopy, copy_state
+from croncord.state.snapshot import StateFields, copy_state
 
 ROWS_AT_ONCE = 200
 _ENTRIES_PER_FRAME = 500
@@ -81,7 +81,7 @@ class BackupService:
         _log.info("backup started by %s at Raft log index %d", caller.name, header.index)
         return self._pieces(header, _without_keys(copy))
 
-    async def _pieces(self, header: Header, copy: StateCopy) -> AsyncIterator[bytes]:
+    async def _pieces(self, header: Header, copy: StateFields) -> AsyncIterator[bytes]:
         writer = BackupWriter()
         yield writer.header(header)
         for body in _frame_bodies(encode_image(copy, [])):
@@ -235,7 +235,7 @@ async def _framed(writer: BackupWriter, kind: Kind, body: bytes, items: int) -> 
     return await asyncio.to_thread(writer.frame, kind, body, items)
 
 
-def _without_keys(copy: StateCopy) -> StateCopy:
+def _without_keys(copy: StateFields) -> StateFields:
     return msgspec.structs.replace(
         copy, session_key=b"", links={}, join_tokens={}, ended_sessions={}
     )

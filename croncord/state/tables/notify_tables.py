@@ -13,18 +13,18 @@ class NotifyTables:
     """Mixed into `croncord.state.state.ClusterState`."""
 
     def __init__(self) -> None:
-        self.channels: Table[Channel] = Table()
-        self.notify_settings: Table[NotifySettings] = Table()
+        self.channels = Table(Channel)
+        self.notify_settings = Table(NotifySettings)
         """At most one entry, named `cluster`; see `notify_rule`."""
-        self.watches: Table[Watch] = Table()
+        self.watches = Table(Watch)
         """Alert state of the jobs that have an open alert or must succeed within an interval."""
-        self.external_runs: Table[ExternalRuns] = Table()
+        self.external_runs = Table(ExternalRuns)
         """Heartbeat monitoring, by the ID of the ping URL. Since feature level 4."""
-        self.delays: Table[Delays] = Table()
+        self.delays = Table(Delays)
         """At most one entry, named `cluster`; see `cluster_delays`. Since feature level 4."""
-        self.deliveries: Table[Delivery] = Table()
+        self.deliveries = Table(Delivery)
         """Queued deliveries, oldest first."""
-        self.delivered: Table[Delivery] = Table()
+        self.delivered = Table(Delivery)
         """The most recent completed or dropped deliveries."""
 
     @property

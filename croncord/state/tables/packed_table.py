@@ -84,7 +84,7 @@ class PackedTable(BaseTable[V]):
     """String keys to immutable values of one type: structs, or tuples of structs."""
 
     def __init__(self, kind: type[V], store: Store = in_memory) -> None:
-        super().__init__()
+        super().__init__(kind)
         self._decode: Callable[[bytes], V] = _decoder(kind).decode  # type: ignore[arg-type]  # types are hashable
         self._store = store
         self._entries: dict[str, V | bytes | Stored] = {}

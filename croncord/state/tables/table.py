@@ -29,9 +29,11 @@ def _entry_hash(key: str, value: object) -> int:
 class BaseTable(MutableMapping[str, V]):
     """The keys and the digest of a table. A subclass stores the values."""
 
-    __slots__ = ("_hashes", "_sum")
+    __slots__ = ("_hashes", "_sum", "kind")
 
-    def __init__(self) -> None:
+    def __init__(self, kind: type[V]) -> None:
+        self.kind = kind
+        """The type of the values, with which snapshots are decoded."""
         self._hashes: dict[str, int] = {}
         self._sum = 0
 
@@ -67,8 +69,8 @@ class Table(BaseTable[V]):
 
     __slots__ = ("_entries",)
 
-    def __init__(self) -> None:
-        super().__init__()
+    def __init__(self, kind: type[V]) -> None:
+        super().__init__(kind)
         self._entries: dict[str, V] = {}
 
     def __getitem__(self, key: str) -> V:

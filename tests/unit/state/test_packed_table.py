@@ -31,7 +31,7 @@ def random_job(dice: random.Random) -> Job:
 
 @pytest.mark.parametrize("seed", range(3))
 def test_values_order_digest_and_bytes_equal_those_of_a_plain_table(seed):
-    dice, plain, packed = random.Random(seed), Table(), PackedTable(tuple[Job, ...])
+    dice, plain, packed = random.Random(seed), Table(tuple[Job, ...]), PackedTable(tuple[Job, ...])
     for _ in range(600):
         key = str(dice.randrange(80))
         assert packed.get(key) == plain.get(key)
