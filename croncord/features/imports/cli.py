@@ -5,6 +5,7 @@ import os
 from collections.abc import Callable, Sequence
 from copy import copy
 from datetime import datetime
+from functools import partial
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -15,15 +16,21 @@ from croncord.cli.jobs.batch_save import CHANGED, Step, save_each
 from croncord.cli.output import echo, note, paint, print_json
 from croncord.cli.parser import Nouns, Verbs, add_noun, add_verb, at_least_one
 from croncord.client.http import Client
-from croncord.client.wire import path_of
 from croncord.clock import SystemClock
 from croncord.domain.fields import write_fields
 from croncord.domain.model import JobSpec, Origin
 from croncord.errors import CronCordError
-from croncord.features.imports.cli_checks import print_without_node, record_rejections, without_node
+from croncord.features.imports.cli_checks import (
+    current_jobs,
+    feature_level,
+    print_without_node,
+    record_rejections,
+    without_node,
+)
 from croncord.features.imports.imported_jobs import ImportedJob, compare, in_order, read_found
 from croncord.features.imports.sources import Found, read_cronicle, read_dkron
 from croncord.features.imports.unmatched_targets import unmatched_warning
+from croncord.operations import jobs as job_ops
 from croncord.schedule import zone_info
 from croncord.schedule.explain import explain
 from croncord.text.files import name_of, read_bytes
@@ -137,11 +144,11 @@ async def _create(client: Client, items: list[ImportedJob], differs: str, *, as_
 
 async def _compare(client: Client, items: Sequence[ImportedJob]) -> None:
     """Record the planned change in each item."""
-    level = (await client.get(path_of("cluster"))).get("level") or {"agreed": 1}
+    level = await feature_level(client)
     for item in items:
-        if item.spec and level["agreed"] < _LEVEL_OF_ORIGINS:
+        if item.spec and level < _LEVEL_OF_ORIGINS:
             item.spec = replace(item.spec, origin=Origin())
-    compare(items, {job["name"]: job for job in await client.items(path_of("jobs"))})
+    compare(items, await current_jobs(client))
 
 
 async def _check(client: Client, items: Sequence[ImportedJob]) -> None:
@@ -161,16 +168,18 @@ async def _save(client: Client, items: Sequence[ImportedJob]) -> None:
     """Save the changed jobs and record rejections in the items."""
     by_name = {item.spec.name: item for item in in_order(items) if item.spec is not None}
     steps: list[Step] = [
-        (name, _step(client, item)) for name, item in by_name.items() if item.change != "unchanged"
+        (name, partial(_put, client, item))
+        for name, item in by_name.items()
+        if item.change != "unchanged"
     ]
     for name, error in (await save_each("importing", steps)).items():
         by_name[name].refusal = error.message
 
 
-def _step(client: Client, item: ImportedJob) -> Any:
+async def _put(client: Client, item: ImportedJob) -> None:
     assert item.spec is not None
-    path, fields = path_of("jobs", item.spec.name), write_fields(item.spec)
-    return lambda: client.put(path, fields, if_match=item.version)
+    update = job_ops.JobUpdate(job=item.spec.name, body=write_fields(item.spec))
+    await client.call(job_ops.PUT_JOB, update, if_match=item.version)
 
 
 async def _note_unmatched(client: Client, items: Sequence[ImportedJob]) -> list[str]:

@@ -8,12 +8,25 @@ from croncord.cli import format as fmt
 from croncord.cli.jobs.checks import Verdict, check_changes
 from croncord.cli.output import echo, note, paint
 from croncord.client.http import Client
-from croncord.client.wire import path_of
 from croncord.domain.fields import write_fields
 from croncord.domain.model import JobSpec
 from croncord.errors import CronCordError
 from croncord.features.imports.crontab.conversion import ImportedLine
 from croncord.features.imports.imported_jobs import ImportedJob, in_order
+from croncord.operations import Json, ReadInput
+from croncord.operations import jobs as job_ops
+from croncord.operations.cluster import GET_CLUSTER
+
+
+async def feature_level(client: Client) -> int:
+    """Return the cluster feature level. The first release does not report one."""
+    return (await client.call(GET_CLUSTER, ReadInput())).value.level.agreed or 1
+
+
+async def current_jobs(client: Client) -> dict[str, Json]:
+    """Return the jobs by name, as the node sent them, to compare them with definitions."""
+    reply = await client.call_all(job_ops.LIST_JOBS, job_ops.JobsQuery())
+    return {job["name"]: job for job in reply.json}
 
 
 async def without_node(client: Client, specs: Iterable[JobSpec]) -> list[str]:
@@ -27,11 +40,13 @@ async def without_node(client: Client, specs: Iterable[JobSpec]) -> list[str]:
         if key not in is_unmatched:
             probe = {"name": "import", "script": "true", **fields}
             try:
-                report = await client.post(f"{path_of('jobs')}:validate", probe, repeatable=True)
+                reply = await client.call(
+                    job_ops.VALIDATE_JOB, job_ops.JobFields(body=probe), is_idempotent=True
+                )
             except CronCordError as error:
                 note(f"note: the jobs' targets were not checked: {error.message}")
                 break
-            is_unmatched[key] = bool(report["placement"]) and not report["matching_nodes"]
+            is_unmatched[key] = bool(reply.value.placement) and not reply.value.matching_nodes
         if is_unmatched[key]:
             names.append(spec.name)
     return names

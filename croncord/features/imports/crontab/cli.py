@@ -3,6 +3,7 @@
 import argparse
 import socket
 from collections.abc import Iterable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -13,11 +14,16 @@ from croncord.cli.jobs.batch_save import Step, save_each
 from croncord.cli.output import ask, can_ask, echo, note, print_json
 from croncord.cli.parser import Nouns, add_noun, add_verb
 from croncord.client.http import Client
-from croncord.client.wire import path_of
 from croncord.clock import SystemClock
 from croncord.domain.fields import write_fields
 from croncord.errors import ConfigError, CronCordError
-from croncord.features.imports.cli_checks import print_without_node, record_rejections, without_node
+from croncord.features.imports.cli_checks import (
+    current_jobs,
+    feature_level,
+    print_without_node,
+    record_rejections,
+    without_node,
+)
 from croncord.features.imports.crontab import CRONS, Entry, report
 from croncord.features.imports.crontab.conversion import ImportedLine, read_lines
 from croncord.features.imports.crontab.host_files import (
@@ -32,6 +38,10 @@ from croncord.features.imports.crontab.origin import Crontab, Home, as_0_1
 from croncord.features.imports.crontab.pam.host import HostPam
 from croncord.features.imports.crontab.sync import Stale, compare
 from croncord.features.imports.unmatched_targets import unmatched_warning
+from croncord.operations import ReadInput
+from croncord.operations import jobs as job_ops
+from croncord.operations.cluster import GET_CLUSTER
+from croncord.operations.nodes import LIST_NODES, NodesQuery
 from croncord.schedule import zone_info
 from croncord.text.files import STANDARD_INPUT
 
@@ -171,10 +181,10 @@ async def _sync(client: Client, found: Found, zone: str, args: argparse.Namespac
 
 async def _node_of(client: Client, named: str) -> str:
     """Return the crontabs' source node: the named node or this host; empty if not a node."""
-    answering = str((await client.get(path_of("cluster")))["node"])
+    answering = (await client.call(GET_CLUSTER, ReadInput())).value.node
     if not named and client.is_local_node:
         return answering
-    nodes = [node["name"] for node in (await client.get(path_of("nodes")))["items"]]
+    nodes = [node.name for node in (await client.call(LIST_NODES, NodesQuery())).value.items]
     if named and named not in nodes:
         raise ConfigError(
             f"node {named} not found",
@@ -187,12 +197,11 @@ async def _compare(
     client: Client, found: Found, items: Sequence[ImportedLine], home: Home
 ) -> list[Stale]:
     """Record the planned change in each item, and return the jobs whose lines are gone."""
-    if (await client.get(path_of("cluster")))["level"]["agreed"] == 1:
+    if await feature_level(client) == 1:
         for item in items:
             if item.spec and isinstance(item.line, Entry):
                 item.spec = as_0_1(item.spec, item.crontab.path, item.line)
-    current = {job["name"]: job for job in await client.items(path_of("jobs"))}
-    return compare(found.crontabs, items, home, current, found.folders)
+    return compare(found.crontabs, items, home, await current_jobs(client), found.folders)
 
 
 async def _note_unmatched(client: Client, items: Sequence[ImportedLine]) -> list[str]:
@@ -211,8 +220,8 @@ async def _save(client: Client, items: Sequence[ImportedLine], gone: Sequence[St
         for item in items
         if item.spec and item.change and item.change.kind != "unchanged"
     }
-    steps: list[Step] = [(name, _put(client, item)) for name, item in by_name.items()]
-    steps += [(job.name, _delete(client, job)) for job in gone]
+    steps: list[Step] = [(name, partial(_put, client, item)) for name, item in by_name.items()]
+    steps += [(job.name, partial(_delete, client, job)) for job in gone]
     for name, error in (await save_each("importing", steps)).items():
         if name in by_name:
             by_name[name].refusal = error.message
@@ -220,21 +229,20 @@ async def _save(client: Client, items: Sequence[ImportedLine], gone: Sequence[St
             raise error
 
 
-def _put(client: Client, item: ImportedLine) -> Any:
+async def _put(client: Client, item: ImportedLine) -> None:
     spec, change = item.spec, item.change
     assert spec is not None
     assert change is not None
-    path = path_of("jobs", spec.name)
+    fields = write_fields(spec)
+    if "script" in item.kept:
+        current = await client.call(job_ops.GET_JOB, job_ops.JobQuery(job=spec.name))
+        fields["script"] = current.value.script
+    update = job_ops.JobUpdate(job=spec.name, body=fields)
+    await client.call(job_ops.PUT_JOB, update, if_match=change.version)
 
-    async def put() -> None:
-        kept = {"script": (await client.get(path))["script"]} if "script" in item.kept else {}
-        await client.put(path, {**write_fields(spec), **kept}, if_match=change.version)
 
-    return put
-
-
-def _delete(client: Client, job: Stale) -> Any:
-    return lambda: client.delete(path_of("jobs", job.name), if_match=job.version)
+async def _delete(client: Client, job: Stale) -> None:
+    await client.call(job_ops.DELETE_JOB, job_ops.JobDeletion(job=job.name), if_match=job.version)
 
 
 def _read(found: Found, zone: str, args: argparse.Namespace, here: str) -> list[ImportedLine]:
