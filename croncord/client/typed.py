@@ -1,7 +1,9 @@
 """Conversion of operation inputs to requests, and of responses to output structs."""
 
 import typing
+from collections.abc import Sequence
 from dataclasses import dataclass
+from datetime import datetime
 from functools import cached_property
 from typing import Any, Generic, Protocol, TypeVar
 from urllib.parse import quote
@@ -10,6 +12,7 @@ import msgspec
 import msgspec.inspect as schema
 
 from croncord.client.wire import Query
+from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.errors import ConfigError
 from croncord.operations import Input, Operation
 
@@ -104,4 +107,10 @@ def query_for(operation: Operation[I, Any], given: I) -> Query:
         for field in msgspec.structs.fields(operation.query)
         if (value := getattr(given, field.name)) != field.default
     }
-    return {name: str(it).lower() if isinstance(it, bool) else it for name, it in values.items()}
+    return {name: _query_value(it) for name, it in values.items()}
+
+
+def _query_value(value: datetime | int | str | Sequence[str]) -> int | str | Sequence[str]:
+    if isinstance(value, datetime):
+        return iso_utc(value)
+    return str(value).lower() if isinstance(value, bool) else value

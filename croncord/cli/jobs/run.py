@@ -16,13 +16,15 @@ from croncord.cli.parser import Verbs, add_verb, moment, pair
 from croncord.cli.runs.commands import summary
 from croncord.cli.runs.logs import follow_run
 from croncord.cli.runs.start import start
-from croncord.cli.runs.wait import outcome_of, succeeded, wait_for_all_nodes, wait_until_ended
+from croncord.cli.runs.wait import outcome_of, wait_for_all_nodes, wait_until_ended
+from croncord.cli.runs.workflows import report_workflow
 from croncord.client.http import Client
-from croncord.client.wire import path_of
 from croncord.domain.fields import write_fields
+from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import ConfigError
-from croncord.features.workflows.cli import report_workflow
+from croncord.operations import Json
 from croncord.operations import jobs as ops
+from croncord.operations.runs import RunView, RunWithOutcome
 
 
 def add_verb_why(verbs: Verbs[Any]) -> None:
@@ -141,51 +143,53 @@ def add_verb_run(verbs: Verbs[Any]) -> None:
 
 async def run_job(client: Client, args: argparse.Namespace) -> int:
     """Start a run. Return 1 if it was awaited and did not succeed."""
-    run = await start(client, path_of("jobs", args.job, "run"), _run_request(args), job=args.job)
+    given = ops.JobStart(job=args.job)
+    reply = await start(client, ops.RUN_JOB, given, _run_request(args), job=args.job)
+    run = reply.value
     waits = _wait_message(run)
     if not (args.wait or args.wait_workflow or args.follow):
         if args.json:
-            print_json(run)
+            print_json(reply.json)
         else:
-            echo(waits or f"Started run {run['id']} of {fmt.cell(run['job'])}.")
+            echo(waits or f"Started run {run.id} of {fmt.cell(run.job)}.")
         return 0
     if waits:
         note(waits)
     if args.follow:
-        note(f"Run {run['id']} of {fmt.cell(run['job'])}:")
+        note(f"Run {run.id} of {fmt.cell(run.job)}:")
         await _follow_all_nodes(client, run)
     if args.wait_workflow:
-        return await report_workflow(client, run["id"], as_json=args.json, quiet=args.follow)
-    run = await wait_for_all_nodes(client, run["id"])
+        return await report_workflow(client, run.id, as_json=args.json, quiet=args.follow)
+    reply = await wait_for_all_nodes(client, run.id)
     if args.json and not args.follow:
-        print_json(run)
+        print_json(reply.json)
     else:
-        for line in _result_lines(run):
+        for line in _result_lines(reply.value):
             (note if args.follow else echo)(line)
-    return 0 if succeeded(run["outcome"]) else 1
+    return 0 if reply.value.outcome.state == RunState.SUCCEEDED else 1
 
 
-async def _follow_all_nodes(client: Client, run: dict[str, Any]) -> None:
+async def _follow_all_nodes(client: Client, run: RunView) -> None:
     """Print the logs of a run, and then those of the job's other nodes, one node at a time."""
-    await follow_run(client, run)
-    outcome = await outcome_of(client, await wait_until_ended(client, run["id"]))
-    for other in outcome["runs"]:
-        if other["id"] != run["id"]:
-            note(f"Run {other['id']} on {fmt.cell(other['node'])}:")
-            await follow_run(client, {"id": other["id"], "attempt": 1})
+    await follow_run(client, run.id, run.attempt)
+    outcome = await outcome_of(client, (await wait_until_ended(client, run.id)).value)
+    for other in outcome.runs:
+        if other.id != run.id:
+            note(f"Run {other.id} on {fmt.cell(other.node)}:")
+            await follow_run(client, other.id, 1)
 
 
-def _result_lines(run: dict[str, Any]) -> list[str]:
+def _result_lines(run: RunWithOutcome) -> list[str]:
     """Describe a finished run; for several nodes, name each one on which it did not succeed."""
-    outcome = run["outcome"]
-    if run["shard_count"] == len(outcome["runs"]) == 1:
+    outcome = run.outcome
+    if run.shard_count == len(outcome.runs) == 1:
         return [summary(run)]
     return [
-        f"{fmt.cell(run['job'])} {outcome['summary']}.",
+        f"{fmt.cell(run.job)} {outcome.summary}.",
         *(
-            f"  {fmt.cell(it['node'])}: {it['state'].replace('_', ' ')}, run {it['id']}"
-            for it in outcome["runs"]
-            if not succeeded(it)
+            f"  {fmt.cell(it.node)}: {it.state.replace('_', ' ')}, run {it.id}"
+            for it in outcome.runs
+            if it.state != RunState.SUCCEEDED
         ),
     ]
 
@@ -213,15 +217,16 @@ def add_verb_try(verbs: Verbs[Any]) -> None:
 
 async def try_job(client: Client, args: argparse.Namespace) -> int:
     """Start a test run and stream its logs. Return 1 if it did not succeed."""
-    run = await client.post(f"{path_of('jobs')}:try", await _test_definition(client, args))
-    note(f"Test run {run['id']}:")
-    await follow_run(client, run)
-    run = await wait_until_ended(client, run["id"])
+    definition = ops.JobFields(body=await _test_definition(client, args))
+    run = (await client.call(ops.TRY_JOB, definition)).value
+    note(f"Test run {run.id}:")
+    await follow_run(client, run.id, run.attempt)
+    run = (await wait_until_ended(client, run.id)).value
     note(summary(run))
-    return 0 if succeeded(run) else 1
+    return 0 if run.state == RunState.SUCCEEDED else 1
 
 
-async def _test_definition(client: Client, args: argparse.Namespace) -> dict[str, Any]:
+async def _test_definition(client: Client, args: argparse.Namespace) -> Json:
     """Return the job definition for a test run. Raises Invalid and ConfigError."""
     if not is_job_file(args.file):
         job = (await get_job(client, args.job)).json if args.job else {}
@@ -233,25 +238,25 @@ async def _test_definition(client: Client, args: argparse.Namespace) -> dict[str
         raise ConfigError(
             f"{args.file} defines {len(jobs)} jobs", hint="Use a file with exactly one job."
         )
-    fields: dict[str, Any] = write_fields(jobs[0])
+    fields: Json = write_fields(jobs[0])
     return fields
 
 
-def _wait_message(run: dict[str, Any]) -> str:
+def _wait_message(run: RunView) -> str:
     """Describe what a run is waiting for; empty if it can start now."""
-    name = f"Run {run['id']} of {fmt.cell(run['job'])}"
-    if (run.get("approval") or {}).get("by") == "":
+    name = f"Run {run.id} of {fmt.cell(run.job)}"
+    if run.approval and not run.approval.by:
         return f"{name} is waiting for approval by another user."
-    if run.get("is_later"):
-        when = fmt.absolute(run["nominal_time"], datetime.now(UTC))
-        return f"{name} starts at {when}. To cancel it, run `croncord run kill {run['id']}`."
+    if run.is_later:
+        when = fmt.absolute(run.nominal_time, datetime.now(UTC))
+        return f"{name} starts at {when}. To cancel it, run `croncord run kill {run.id}`."
     return ""
 
 
-def _run_request(args: argparse.Namespace) -> dict[str, Any]:
+def _run_request(args: argparse.Namespace) -> Json:
     """Build the request body of a manual run."""
     key = args.idempotency_key or uuid.uuid4().hex
-    body: dict[str, Any] = {"environment": dict(args.env), "idempotency_key": key}
+    body: Json = {"environment": dict(args.env), "idempotency_key": key}
     if args.param:
         body["parameters"] = dict(args.param)
     if args.node:

@@ -4,12 +4,21 @@ import argparse
 from typing import Any
 
 from croncord.cli import format as fmt
-from croncord.cli.calling import connected
-from croncord.cli.output import ask, can_ask, echo, note, print_json
+from croncord.cli.calling import connected, print_reply
+from croncord.cli.output import ask, can_ask, echo, note
 from croncord.cli.parser import Verbs, add_old_name, add_verb
 from croncord.client.http import Client
-from croncord.client.wire import path_of
 from croncord.domain.runs.approval_text import input_lines
+from croncord.operations.runs import (
+    APPROVE_RUN,
+    GET_RUN,
+    REJECT_RUN,
+    RefuseBody,
+    RunQuery,
+    RunRef,
+    RunRejection,
+    RunView,
+)
 
 
 def add_verbs_approval(verbs: Verbs[Any]) -> None:
@@ -39,9 +48,9 @@ def add_verbs_approval(verbs: Verbs[Any]) -> None:
     add_old_name(verbs, "refuse", of="reject")
 
 
-def print_inputs(run: dict[str, Any]) -> None:
+def print_inputs(run: RunView) -> None:
     """Print all values and input files of a run, in full."""
-    if lines := input_lines(run["environment"], run.get("secrets", ()), run.get("given", {})):
+    if lines := input_lines(run.environment, run.secrets, run.given):
         echo("inputs:")
     for line in lines:
         echo(f"  {fmt.printable(line)}")
@@ -50,28 +59,25 @@ def print_inputs(run: dict[str, Any]) -> None:
 async def approve_run(client: Client, args: argparse.Namespace) -> int:
     """Print the inputs of a run and approve it; in a terminal, ask first."""
     if not args.json:
-        run = await client.get(path_of("runs", args.run))
-        if run["state"] == "pending" and run.get("approval") and not run["approval"]["by"]:
-            where = f" on {fmt.cell(run['target'])}" if run["target"] else ""
-            job = f"{fmt.cell(run['job'])} (version {run['job_version']}){where}"
-            echo(f"{fmt.cell(run['by'] or 'An upstream job')} requested a run of {job}.")
+        run = (await client.call(GET_RUN, RunQuery(run=args.run))).value
+        if run.state == "pending" and run.approval and not run.approval.by:
+            where = f" on {fmt.cell(run.target)}" if run.target else ""
+            job = f"{fmt.cell(run.job)} (version {run.job_version}){where}"
+            echo(f"{fmt.cell(run.by or 'An upstream job')} requested a run of {job}.")
             print_inputs(run)
             if not args.yes and can_ask() and not ask("Approve this run?"):
                 note("The run is still waiting for approval.")
                 return 1
-    run = await client.post(path_of("runs", args.run, "approve"), {}, repeatable=True)
-    _print_decision(run, "approved", as_json=args.json)
+    reply = await client.call(APPROVE_RUN, RunRef(run=args.run))
+    print_reply(args, reply, lambda run: _print_decision(run, "approved"))
     return 0
 
 
 async def reject_run(client: Client, args: argparse.Namespace) -> None:
-    body = {"note": args.note}
-    run = await client.post(path_of("runs", args.run, "refuse"), body, repeatable=True)
-    _print_decision(run, "rejected", as_json=args.json)
+    rejection = RunRejection(run=args.run, body=RefuseBody(note=args.note))
+    reply = await client.call(REJECT_RUN, rejection)
+    print_reply(args, reply, lambda run: _print_decision(run, "rejected"))
 
 
-def _print_decision(run: dict[str, Any], how: str, *, as_json: bool) -> None:
-    if as_json:
-        print_json(run)
-    else:
-        echo(f"Run {run['id']} of {fmt.cell(run['job'])} was {how}.")
+def _print_decision(run: RunView, how: str) -> None:
+    echo(f"Run {run.id} of {fmt.cell(run.job)} was {how}.")

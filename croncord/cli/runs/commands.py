@@ -4,8 +4,10 @@ import argparse
 from datetime import UTC, datetime
 from typing import Any
 
+import msgspec
+
 from croncord.cli import format as fmt
-from croncord.cli.calling import connected
+from croncord.cli.calling import add_operation, connected
 from croncord.cli.output import (
     Column,
     echo,
@@ -30,10 +32,38 @@ from croncord.cli.runs.logs import add_verb_log
 from croncord.cli.runs.wait import wait_until_ended
 from croncord.cli.since_until import add_since_and_until, since_and_until
 from croncord.client.http import Client
-from croncord.client.wire import path_of
+from croncord.client.typed import Reply
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.operations import Json
+from croncord.operations.runs import (
+    GET_RUN,
+    KILL_RUN,
+    LIST_RUNS,
+    FilesView,
+    KillBody,
+    KillView,
+    RunKill,
+    RunsQuery,
+    RunView,
+    RunWithOutcome,
+    SeriesView,
+)
 
 _SHOWN = 30
+
+
+class Row(msgspec.Struct, frozen=True, kw_only=True):
+    """A row of the run table: a run, or a series of skipped runs."""
+
+    id: str
+    job: str | None
+    state: str
+    reason: str | None
+    nominal_time: str
+    node: str | None = None
+    exit_code: int | None = None
+    signal: int | None = None
+    duration_ms: int | None = None
 
 
 def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
@@ -49,14 +79,14 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
     )
     listing.add_argument("--job", action=SingleValue, metavar="NAME", help="only runs of this job")
     add_run_filters(listing)
-    show = add_verb(
+    add_operation(
         verbs,
         "show",
-        connected(show_run),
+        GET_RUN,
+        _print_run,
         "show the details of a run",
         example="croncord run show 06kh1v7qbs8n2g5m9k3d0r4c",
     )
-    show.add_argument("run", metavar="RUN", help="run ID")
     kill = add_verb(
         verbs,
         "kill",
@@ -124,85 +154,79 @@ async def list_runs(client: Client, args: argparse.Namespace) -> None:
     print_runs(await find_runs(client, args), as_json=args.json)
 
 
-async def find_runs(client: Client, args: argparse.Namespace) -> list[dict[str, Any]]:
+async def find_runs(client: Client, args: argparse.Namespace) -> Reply[list[Row]]:
     """Return the matching runs, with one row in place of each long series of skipped runs."""
     names = ("job", "state", "reason", "node", "trigger")
-    query = {name: getattr(args, name) for name in names} | await since_and_until(client, args)
-    how = args.skipped or ("all" if args.json else "series")
-    if how == "all":
-        return await client.items(path_of("runs"), query, at_most=args.limit)
-    found: list[dict[str, Any]] = []
-    async for page in client.pages(path_of("runs"), {**query, "skipped": how}, at_most=args.limit):
-        series = {each["after"]: _series_row(each) for each in page["skipped"]}
-        rows = [{"id": ""}, *page["items"]]
+    filters = {name: value for name in names if (value := getattr(args, name))}
+    filters["skipped"] = args.skipped or ("all" if args.json else "series")
+    query = msgspec.convert(filters | await since_and_until(client, args), RunsQuery)
+    found: list[Json] = []
+    async for page in client.call_pages(LIST_RUNS, query, at_most=args.limit):
+        series = {each.after: _series_row(each) for each in page.value.skipped}
+        rows = [{"id": ""}, *page.json["items"]]
         found += [row for run in rows for row in (run, series.get(run["id"])) if row and row["id"]]
-    return found
+    return Reply(found, list[Row])
 
 
-def _series_row(series: dict[str, Any]) -> dict[str, Any]:
+def _series_row(series: SeriesView) -> Json:
     """Return the table row that represents a series of skipped runs."""
-    more = "over " if series["is_more"] else ""
+    more = "over " if series.is_more else ""
     return {
-        "id": f"{more}{series['count']} runs",
-        "job": series["job"],
+        "id": f"{more}{series.count} runs",
+        "job": series.job,
         "state": RunState.SKIPPED.value,
-        "reason": series["reason"],
-        "nominal_time": series["until"],
+        "reason": series.reason,
+        "nominal_time": series.until,
     }
 
 
-def print_runs(runs: list[dict[str, Any]], *, as_json: bool) -> None:
+def print_runs(runs: Reply[list[Row]], *, as_json: bool) -> None:
     if as_json:
-        print_json(runs)
+        print_json(runs.json)
         return
     now = datetime.now(UTC)
-    columns: list[Column[Any]] = [
-        Column("RUN", lambda r: r["id"]),
-        Column("JOB", lambda r: fmt.cell(r["job"])),
-        Column("STATE", lambda r: r["state"], colour=state_colour),
-        Column("REASON", lambda r: fmt.cell(r.get("reason"))),
-        Column("SCHEDULED", lambda r: fmt.relative(r["nominal_time"], now)),
-        Column("NODE", lambda r: fmt.cell(r.get("node"))),
+    columns: list[Column[Row]] = [
+        Column("RUN", lambda r: r.id),
+        Column("JOB", lambda r: fmt.cell(r.job)),
+        Column("STATE", lambda r: r.state, colour=state_colour),
+        Column("REASON", lambda r: fmt.cell(r.reason)),
+        Column("SCHEDULED", lambda r: fmt.relative(r.nominal_time, now)),
+        Column("NODE", lambda r: fmt.cell(r.node)),
         Column("EXIT", format_exit, align="right"),
-        Column("DURATION", lambda r: fmt.took(r.get("duration_ms")), align="right"),
+        Column("DURATION", lambda r: fmt.took(r.duration_ms), align="right"),
     ]
-    print_table(columns, runs, "No runs match.")
+    print_table(columns, runs.value, "No runs match.")
 
 
-def format_exit(run: dict[str, Any]) -> str:
+def format_exit(run: Row | RunView) -> str:
     """Format the exit code or the terminating signal."""
-    if run.get("signal"):
-        return f"signal {run['signal']}"
-    code = run.get("exit_code")
-    return "-" if code is None else str(code)
+    if run.signal:
+        return f"signal {run.signal}"
+    return "-" if run.exit_code is None else str(run.exit_code)
 
 
-async def show_run(client: Client, args: argparse.Namespace) -> None:
-    run = await client.get(path_of("runs", args.run))
-    if args.json:
-        print_json(run)
-        return
+def _print_run(run: RunWithOutcome) -> None:
     echo(summary(run))
-    if len((outcome := run.get("outcome", {})).get("runs", ())) > 1:
-        echo(f"Overall: {outcome['summary']}.")
+    if len(run.outcome.runs) > 1:
+        echo(f"Overall: {run.outcome.summary}.")
     print_fields(_facts(run, datetime.now(UTC)))
     print_inputs(run)
-    if run.get("excerpt"):
+    if run.excerpt:
         echo("last log lines:")
-        for line in str(run["excerpt"]).splitlines():
+        for line in run.excerpt.splitlines():
             echo(f"  {fmt.printable(line)}")
 
 
-def summary(run: dict[str, Any]) -> str:
+def summary(run: RunView) -> str:
     """Summarize a run in one sentence."""
-    state = str(run["state"])
-    sentence = f"{fmt.cell(run['job'])} {paint(state.replace('_', ' '), state_colour(state))}"
-    if run.get("reason"):
-        sentence += f" ({str(run['reason']).replace('_', ' ')})"
-    if run.get("node"):
-        sentence += f" on {fmt.cell(run['node'])}"
-    if run.get("duration_ms") is not None:
-        sentence += f" after {fmt.took(run['duration_ms'])}"
+    state = run.state
+    sentence = f"{fmt.cell(run.job)} {paint(state.replace('_', ' '), state_colour(state))}"
+    if run.reason:
+        sentence += f" ({run.reason.replace('_', ' ')})"
+    if run.node:
+        sentence += f" on {fmt.cell(run.node)}"
+    if run.duration_ms is not None:
+        sentence += f" after {fmt.took(run.duration_ms)}"
     if state == RunState.FAILED and format_exit(run) != "-":
         ended = format_exit(run)
         sentence += f", {ended}" if ended.startswith("signal") else f", exit code {ended}"
@@ -220,80 +244,78 @@ _UNAVAILABLE = {
 }
 
 
-def _facts(run: dict[str, Any], now: datetime) -> list[tuple[str, str]]:
-    log = run.get("log") or {}
-    cut = log.get("truncated_bytes") or 0
-    messages = run.get("messages") or {}
-    output = f"{fmt.size(log.get('bytes', 0))} in {fmt.plural(log.get('lines', 0), 'line')}"
+def _facts(run: RunView, now: datetime) -> list[tuple[str, str]]:
+    log, messages, cut = run.log, run.messages, run.log.truncated_bytes
+    output = f"{fmt.size(log.bytes)} in {fmt.plural(log.lines, 'line')}"
     return [
-        ("run", run["id"]),
-        ("job version", fmt.cell(run.get("job_version"))),
-        ("detail", fmt.cell(run.get("detail"))),
-        ("anomaly", fmt.cell(run.get("unusual"))),
-        ("waiting for", fmt.cell(run.get("waits_for"))),
-        ("scheduled", fmt.absolute(run["nominal_time"], now)),
-        ("trigger", fmt.cell(run.get("trigger"))),
-        ("requested by", fmt.cell(run.get("by"))),
-        ("approved by", fmt.cell((run.get("approval") or {}).get("by"))),
-        ("attempt", fmt.cell(run.get("attempt"))),
-        ("started", fmt.absolute(run.get("started_at"), now)),
-        ("start delay", fmt.took(run.get("lateness_ms"))),
-        ("finished", fmt.absolute(run.get("finished_at"), now)),
+        ("run", run.id),
+        ("job version", fmt.cell(run.job_version)),
+        ("detail", fmt.cell(run.detail)),
+        ("anomaly", fmt.cell(run.unusual)),
+        ("waiting for", fmt.cell(run.waits_for)),
+        ("scheduled", fmt.absolute(run.nominal_time, now)),
+        ("trigger", fmt.cell(run.trigger)),
+        ("requested by", fmt.cell(run.by)),
+        ("approved by", fmt.cell(run.approval and run.approval.by)),
+        ("attempt", fmt.cell(run.attempt)),
+        ("started", fmt.absolute(run.started_at, now)),
+        ("start delay", fmt.took(run.lateness_ms)),
+        ("finished", fmt.absolute(run.finished_at, now)),
         ("exit", format_exit(run)),
-        ("CPU time", _seconds(run.get("cpu_seconds"))),
-        ("peak memory", fmt.size(run.get("max_rss_bytes"))),
+        ("CPU time", _seconds(run.cpu_seconds)),
+        ("peak memory", fmt.size(run.max_rss_bytes)),
         ("logs", output + (f"; {fmt.size(cut)} truncated" if cut else "")),
-        ("artifacts", _describe_artifacts(run.get("files") or {})),
-        ("progress", fmt.cell(messages.get("progress"))),
-        ("metrics", fmt.cell(messages.get("metrics"))),
-        ("annotations", fmt.cell(messages.get("notices"))),
-        ("outputs", fmt.cell(messages.get("outputs"))),
-        ("rejected outputs", fmt.cell(messages.get("rejected_outputs"))),
-        ("recovered", _RECOVERED.get(log.get("recovered") or "", "-")),
+        ("artifacts", _describe_artifacts(run.files)),
+        ("progress", fmt.cell(messages.progress)),
+        ("metrics", fmt.cell(messages.metrics)),
+        ("annotations", fmt.cell(messages.notices)),
+        ("outputs", fmt.cell(messages.outputs)),
+        ("rejected outputs", fmt.cell(messages.rejected_outputs)),
+        ("recovered", _RECOVERED.get(log.recovered, "-")),
         (
             "stored on",
-            _UNAVAILABLE.get(log.get("unavailable") or "", fmt.cell(log.get("copies"))),
+            _UNAVAILABLE.get(log.unavailable or "", fmt.cell(log.copies)),
         ),
-        ("kill", _describe_kill(run.get("kill"), now)),
+        ("kill", _describe_kill(run.kill, now)),
     ]
 
 
-def _describe_artifacts(files: dict[str, Any]) -> str:
-    if not files.get("count") and not files.get("left_out"):
+def _describe_artifacts(files: FilesView) -> str:
+    if not files.count and not files.left_out:
         return "-"
-    text = f"{fmt.plural(files['count'], 'file')}, {fmt.size(files['bytes'])}"
-    return text + (f"; {files['left_out']} not stored" if files["left_out"] else "")
+    text = f"{fmt.plural(files.count, 'file')}, {fmt.size(files.bytes)}"
+    return text + (f"; {files.left_out} not stored" if files.left_out else "")
 
 
 def _seconds(value: float | None) -> str:
     return "-" if value is None else f"{value:.2f} s"
 
 
-def _describe_kill(kill: dict[str, Any] | None, now: datetime) -> str:
+def _describe_kill(kill: KillView | None, now: datetime) -> str:
     if not kill:
         return "-"
-    text = f"requested by {fmt.cell(kill.get('by'))} {fmt.relative(kill['requested_at'], now)}"
-    if kill.get("survivors"):
-        return f"{text}; still running: process {fmt.cell(kill['survivors'])}"
-    if kill.get("confirmed_at"):
+    text = f"requested by {fmt.cell(kill.by)} {fmt.relative(kill.requested_at, now)}"
+    if kill.survivors:
+        return f"{text}; still running: process {fmt.cell(kill.survivors)}"
+    if kill.confirmed_at:
         return f"{text}; all processes have exited"
     return f"{text}; pending: the node has not confirmed the kill yet"
 
 
 async def kill_run(client: Client, args: argparse.Namespace) -> int:
     """Request a kill and, with `--wait`, wait for it. Return 1 if processes survived."""
-    body = {} if args.grace is None else {"grace_seconds": args.grace}
-    run = await client.post(path_of("runs", args.run, "kill"), body, repeatable=True)
+    request = RunKill(run=args.run, body=KillBody(grace_seconds=args.grace))
+    reply = await client.call(KILL_RUN, request)
     if args.wait:
-        run = await wait_until_ended(client, run["id"])
-    survivors = (run.get("kill") or {}).get("survivors")
+        reply = await wait_until_ended(client, reply.value.id)
+    run = reply.value
     if args.json:
-        print_json(run)
+        print_json(reply.json)
     elif args.wait:
         echo(summary(run))
     else:
-        echo(f"Kill requested for run {run['id']} of {fmt.cell(run['job'])}.")
-    if survivors:
-        note(f"Still running: process {fmt.cell(survivors)}.")
+        echo(f"Kill requested for run {run.id} of {fmt.cell(run.job)}.")
+    if run.kill and run.kill.survivors:
+        note(f"Still running: process {fmt.cell(run.kill.survivors)}.")
         return 1
     return 0

@@ -18,8 +18,9 @@ from croncord.cli.runs.wait import OUTAGE_SECONDS
 from croncord.client.http import PATIENCE_SECONDS, Client
 from croncord.client.problem import error_of
 from croncord.client.sse import Event, read_events
-from croncord.client.wire import Query, path_of
+from croncord.client.typed import path_for, query_for
 from croncord.errors import CronCordError, NoLeader, NotReady, Unreachable
+from croncord.operations.runs import GET_LOG, LogQuery
 
 _QUIET_SECONDS = 45
 """Three times the 15-second keep-alive interval of a node."""
@@ -44,37 +45,26 @@ class Position:
 
 
 async def read_output(
-    client: Client,
-    run_id: str,
-    position: Position,
-    *,
-    attempt: int,
-    stream: str | None = None,
-    tail: int | None = None,
-    follow: bool = False,
+    client: Client, query: LogQuery, position: Position
 ) -> AsyncGenerator[Piece, None]:
     """Yield the log of one attempt from `position` on, and advance `position`.
 
     With `follow`, continue until the attempt finishes. Raises Unreachable if no node responds for a
     minute, and any other error that a node reports.
     """
-    query = {
-        "attempt": attempt,
-        "stream": stream,
-        "tail": tail,
-        "follow": "true" if follow else None,
-    }
-    retry_window = _Patience()
+    retry_window = _RetryWindow()
     while True:
         try:
-            async with aclosing(_events(client, run_id, query, position, retry_window)) as events:
+            async with aclosing(_events(client, query, position, retry_window)) as events:
                 async for event in events:
                     retry_window.renew()
                     if event.id:
                         position.last_id = event.id
                     if event.kind == "end":
                         end = msgspec.json.decode(event.data)
-                        position.cut_short = follow and end["offset"] > 0 and not end["complete"]
+                        position.cut_short = (
+                            query.follow and end["offset"] > 0 and not end["complete"]
+                        )
                         return
                     yield _piece(event)
             failure: CronCordError = Unreachable("the node closed the connection")
@@ -85,13 +75,15 @@ async def read_output(
 
 
 async def _events(
-    client: Client, run_id: str, query: Query, position: Position, retry_window: "_Patience"
+    client: Client, query: LogQuery, position: Position, retry_window: "_RetryWindow"
 ) -> AsyncGenerator[Event, None]:
     headers = {"Accept": "text/event-stream"}
     if position.last_id:
         headers["Last-Event-ID"] = position.last_id
-    path = path_of("runs", run_id, "log")
-    opened = client.stream(path, query, headers=headers, quiet_seconds=_QUIET_SECONDS)
+    path = path_for(GET_LOG, query)
+    opened = client.stream(
+        path, query_for(GET_LOG, query), headers=headers, quiet_seconds=_QUIET_SECONDS
+    )
     async with opened as body, aclosing(read_events(body)) as events:
         retry_window.connected()
         async for event in events:
@@ -108,7 +100,7 @@ def _piece(event: Event) -> Piece:
     return Piece(payload["stream"], payload["text"].encode())
 
 
-class _Patience:
+class _RetryWindow:
     """The retry time limit: a minute after a successful connection, and much less before."""
 
     def __init__(self) -> None:

@@ -4,6 +4,8 @@ import argparse
 from contextlib import aclosing
 from typing import Any
 
+from msgspec.structs import replace
+
 from croncord.cli import format as fmt
 from croncord.cli.calling import connected
 from croncord.cli.output import note, print_bytes
@@ -11,7 +13,7 @@ from croncord.cli.parser import SingleValue, Verbs, add_old_name, add_verb, whol
 from croncord.cli.runs.log_stream import Piece, Position, read_output
 from croncord.cli.runs.wait import wait_for_attempt_after
 from croncord.client.http import Client
-from croncord.client.wire import path_of
+from croncord.operations.runs import GET_RUN, LogQuery, RunQuery
 
 
 def add_verb_log(verbs: Verbs[Any]) -> None:
@@ -46,63 +48,42 @@ def add_verb_log(verbs: Verbs[Any]) -> None:
 async def show_log(client: Client, args: argparse.Namespace) -> None:
     attempt = args.attempt
     if attempt is None:
-        attempt = (await client.get(path_of("runs", args.run)))["attempt"]
+        attempt = (await client.call(GET_RUN, RunQuery(run=args.run))).value.attempt
+    query = LogQuery(run=args.run, attempt=attempt, stream=args.stream or "", follow=args.follow)
     position = Position()
     if args.tail is not None:
-        await _copy_tail(client, args, attempt, position)
+        # Nodes send whole chunks, so the excess is trimmed here.
+        tail = read_output(client, replace(query, tail=args.tail, follow=False), position)
+        for piece in last_lines([piece async for piece in tail], args.tail):
+            _show(piece)
         if not args.follow:
             return
-    await _copy(client, args.run, attempt, position, stream=args.stream, follow=args.follow)
+    await _copy(client, query, position)
     if args.follow and args.attempt is None:
-        await follow_retries(client, args.run, attempt, stream=args.stream)
+        await _follow_retries(client, query, attempt)
 
 
-async def follow_run(client: Client, run: dict[str, Any]) -> None:
-    """Stream a run's logs through all its attempts."""
-    await _copy(client, run["id"], run["attempt"], Position(), stream=None, follow=True)
-    await follow_retries(client, run["id"], run["attempt"], stream=None)
+async def follow_run(client: Client, run_id: str, attempt: int) -> None:
+    """Stream a run's logs from that attempt on."""
+    query = LogQuery(run=run_id, attempt=attempt, follow=True)
+    await _copy(client, query, Position())
+    await _follow_retries(client, query, attempt)
 
 
-async def follow_retries(client: Client, run_id: str, attempt: int, stream: str | None) -> None:
+async def _follow_retries(client: Client, query: LogQuery, attempt: int) -> None:
     """Stream the logs of all attempts after the given one."""
-    while True:
-        following = await wait_for_attempt_after(client, run_id, attempt)
-        if following is None:
-            return
+    while following := await wait_for_attempt_after(client, query.run, attempt):
         attempt = following
         note(f"attempt {attempt}:")
-        await _copy(client, run_id, attempt, Position(), stream=stream, follow=True)
+        await _copy(client, replace(query, attempt=attempt), Position())
 
 
-async def _copy(
-    client: Client,
-    run_id: str,
-    attempt: int,
-    position: Position,
-    *,
-    stream: str | None,
-    follow: bool,
-) -> None:
-    source = read_output(client, run_id, position, attempt=attempt, stream=stream, follow=follow)
-    async with aclosing(source) as pieces:
+async def _copy(client: Client, query: LogQuery, position: Position) -> None:
+    async with aclosing(read_output(client, query, position)) as pieces:
         async for piece in pieces:
             _show(piece)
     if position.cut_short:
         note("note: the end of the logs is missing")
-
-
-async def _copy_tail(
-    client: Client, args: argparse.Namespace, attempt: int, position: Position
-) -> None:
-    """Print the current last lines. Nodes send whole chunks, so the excess is trimmed here."""
-    pieces = [
-        piece
-        async for piece in read_output(
-            client, args.run, position, attempt=attempt, stream=args.stream, tail=args.tail
-        )
-    ]
-    for piece in last_lines(pieces, args.tail):
-        _show(piece)
 
 
 def last_lines(pieces: list[Piece], lines: int) -> list[Piece]:

@@ -12,9 +12,15 @@ from croncord.cli.calling import connected
 from croncord.cli.output import Column, echo, note, print_json, print_table
 from croncord.cli.parser import Verbs, add_old_name, add_verb, whole_number
 from croncord.client.http import Client
-from croncord.client.wire import path_of
+from croncord.client.typed import path_for, query_for
 from croncord.errors import ConfigError, NotFound, Unreachable
-from croncord.protocol.artifacts import make_executable, path_below
+from croncord.features.artifacts.operations import (
+    DOWNLOAD_ARTIFACT,
+    LIST_ARTIFACTS,
+    FileQuery,
+    FilesQuery,
+)
+from croncord.protocol.artifacts import KeptFile, make_executable, path_below
 from croncord.text.os_errors import os_error_text
 
 _QUIET_SECONDS: Final = 60
@@ -43,9 +49,10 @@ def add_verbs(verbs: Verbs[Any]) -> None:
 
 
 async def show_files(client: Client, args: argparse.Namespace) -> None:
-    found = await client.get(path_of("runs", args.run, "files"), {"attempt": args.attempt})
-    wanted = [file for file in found["items"] if not args.names or file["name"] in args.names]
-    missing = set(args.names) - {file["name"] for file in wanted}
+    reply = await client.call(LIST_ARTIFACTS, FilesQuery(run=args.run, attempt=args.attempt))
+    found = reply.value
+    wanted = [file for file in found.items if not args.names or file.name in args.names]
+    missing = set(args.names) - {file.name for file in wanted}
     if missing:
         names = ", ".join(map(fmt.cell, sorted(missing)))
         raise NotFound(
@@ -56,42 +63,44 @@ async def show_files(client: Client, args: argparse.Namespace) -> None:
         for file in wanted:
             await _download(client, args, file)
     if args.json:
-        print_json(found | {"items": wanted})
+        items = [it for it in reply.json["items"] if not args.names or it["name"] in args.names]
+        print_json(reply.json | {"items": items})
         return
     if args.to is None:
-        columns: list[Column[Any]] = [
-            Column("NAME", lambda file: fmt.cell(file["name"])),
-            Column("SIZE", lambda file: fmt.size(file["size"]), align="right"),
+        columns: list[Column[KeptFile]] = [
+            Column("NAME", lambda file: fmt.cell(file.name)),
+            Column("SIZE", lambda file: fmt.size(file.size), align="right"),
         ]
         print_table(columns, wanted, "The run has no artifacts.")
     else:
         echo(f"Downloaded {fmt.plural(len(wanted), 'file')} to {args.to}.")
-    for file in found["left_out"]:
-        note(f"not stored: {fmt.cell(file['name'])}: {file['reason']}")
+    for left_out in found.left_out:
+        note(f"not stored: {fmt.cell(left_out.name)}: {left_out.reason}")
 
 
-async def _download(client: Client, args: argparse.Namespace, file: dict[str, Any]) -> None:
+async def _download(client: Client, args: argparse.Namespace, file: KeptFile) -> None:
     """Download to a temporary file, verify its digest, then replace the destination."""
-    destination = path_below(args.to, file["name"])
+    destination = path_below(args.to, file.name)
     temporary = destination.with_name(f".croncord-{os.getpid()}")
+    query = FileQuery(run=args.run, path=file.name, attempt=args.attempt)
     digest = hashlib.sha256()
     try:
         destination.parent.mkdir(parents=True, exist_ok=True)
         with temporary.open("wb") as target:
             async with client.stream(
-                path_of("runs", args.run, "files", file["name"]),
-                {"attempt": args.attempt},
+                path_for(DOWNLOAD_ARTIFACT, query),
+                query_for(DOWNLOAD_ARTIFACT, query),
                 headers={},
                 quiet_seconds=_QUIET_SECONDS,
             ) as pieces:
                 async for piece in pieces:
                     digest.update(piece)
                     target.write(piece)
-        if digest.hexdigest() != file["sha256"]:
+        if digest.hexdigest() != file.sha256:
             raise Unreachable(
-                f"the download of {file['name']} is incomplete or corrupt", hint="Try again."
+                f"the download of {file.name} is incomplete or corrupt", hint="Try again."
             )
-        if file.get("executable"):
+        if file.executable:
             make_executable(temporary)
         temporary.replace(destination)
     except OSError as error:

@@ -3,13 +3,16 @@
 import argparse
 from typing import Any
 
+import msgspec
+
 from croncord.cli import format as fmt
 from croncord.cli.calling import connected
 from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import SingleValue, Verbs, add_verb, at_least_one
 from croncord.cli.since_until import add_since_and_until, since_and_until
 from croncord.client.http import Client
-from croncord.client.wire import path_of
+from croncord.features.search.operations import SEARCH_LOGS, Found, Hit, SearchQuery
+from croncord.operations import Json
 
 _SHOWN = 100
 _PAGE = 1000
@@ -49,44 +52,38 @@ def add_verbs(verbs: Verbs[Any]) -> None:
 
 async def search_output(client: Client, args: argparse.Namespace) -> int:
     """Print matching lines. As with grep, the exit status is 1 if there are none."""
-    query = {
-        **{name: getattr(args, name) for name in ("job", "run", "node", "stream")},
-        **await since_and_until(client, args),
-        "q": args.pattern,
-        "regex": "true" if args.regex else None,
-    }
-    items: list[dict[str, Any]] = []
-    cursor = ""
+    names = ("job", "run", "node", "stream", "regex")
+    filters = {name: value for name in names if (value := getattr(args, name))}
+    filters |= await since_and_until(client, args)
+    query = msgspec.convert(filters | {"q": args.pattern}, SearchQuery)
+    items: list[Json] = []
     while True:
-        limit = min(_PAGE, args.limit - len(items))
-        page = await client.get(
-            path_of("logs", "search"), {**query, "limit": limit, "cursor": cursor or None}
-        )
-        items += page["items"]
+        query = msgspec.structs.replace(query, limit=min(_PAGE, args.limit - len(items)))
+        reply = await client.call(SEARCH_LOGS, query)
+        page = reply.value
+        items += reply.json["items"]
         if not args.json:
-            _show(page["items"])
-        cursor = page["next_cursor"] or ""
-        if not cursor or len(items) >= args.limit:
+            _show(page.items)
+        if not page.next_cursor or len(items) >= args.limit:
             break
+        query = msgspec.structs.replace(query, cursor=page.next_cursor)
     if args.json:
-        print_json({**page, "items": items})
+        print_json(reply.json | {"items": items})
     _print_notes(page)
     return 0 if items else 1
 
 
-def _show(hits: list[dict[str, Any]]) -> None:
+def _show(hits: list[Hit]) -> None:
     for hit in hits:
-        echo(f"{hit['run']} {fmt.cell(hit['job'])}:{hit['line']}: {fmt.printable(hit['text'])}")
+        echo(f"{hit.run} {fmt.cell(hit.job)}:{hit.line}: {fmt.printable(hit.text)}")
 
 
-def _print_notes(page: dict[str, Any]) -> None:
-    if page["next_cursor"]:
+def _print_notes(page: Found) -> None:
+    if page.next_cursor:
         note("note: there may be more matches; increase --limit to see them")
-    if page["nodes_not_answering"]:
+    if page.nodes_not_answering:
         note(
-            f"note: these nodes did not respond to the search: {', '.join(page['nodes_not_answering'])}"
+            f"note: these nodes did not respond to the search: {', '.join(page.nodes_not_answering)}"
         )
-    if page["runs_not_searched"]:
-        note(
-            f"note: the logs of {fmt.plural(page['runs_not_searched'], 'run')} could not be searched"
-        )
+    if page.runs_not_searched:
+        note(f"note: the logs of {fmt.plural(page.runs_not_searched, 'run')} could not be searched")

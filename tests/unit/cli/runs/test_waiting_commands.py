@@ -5,8 +5,10 @@ import json
 import pytest
 from waiting import HANG_SECONDS, eventually
 
-from croncord.cli.runs.wait_for_workflow import _outcome_of_older_server
+from croncord.cli.runs.workflows import _outcome_of_older_server
+from croncord.client.typed import Reply
 from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.operations.runs import FlowView
 from croncord.service.runs import workflows
 from croncord.state.runs.results import ConcludeRuns, Conclusion
 
@@ -134,5 +136,5 @@ def test_a_failed_workflow_is_retried_and_awaited(run_with, croncord, node):
 def test_the_success_that_an_older_server_reports_is_checked(state, text, outcome):
     first = {"job": "extract", "state": "succeeded", "text": "", "after": [], "runs": [{}]}
     second = {"job": "load", "state": state, "text": text, "after": ["extract"], "runs": []}
-    flow = {"state": "succeeded", "parts": [first, second]}
+    flow = Reply({"state": "succeeded", "parts": [first, second]}, FlowView).value
     assert _outcome_of_older_server(flow)["outcome"] == outcome

@@ -10,6 +10,7 @@ from sample_services import ADMIN
 
 from croncord.errors import Invalid
 from croncord.node.vault import SecretVault
+from croncord.operations.runs import RunView
 from croncord.service.runs.request import RunRequest
 
 RUN = "/api/v1/jobs/deploy/run"
@@ -120,7 +121,7 @@ async def test_of_two_concurrent_requests_with_one_key_one_is_rejected(office):
         ),
         return_exceptions=True,
     )
-    assert {type(result) for result in results} == {dict, Invalid}
+    assert {type(result) for result in results} == {RunView, Invalid}
     assert len(office.replica.state.open_runs) == 1
 
 

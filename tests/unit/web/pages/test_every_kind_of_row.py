@@ -8,7 +8,8 @@ from page_states import PAGES
 from page_visitor import check_html, visiting
 from sample_services import ADMIN
 
-from croncord.cli.runs.commands import print_runs, summary
+from croncord.cli.runs.commands import Row, print_runs, summary
+from croncord.client.typed import Reply
 from croncord.domain.runs.lifecycle import OPEN_STATES, Reason, RunState, Trigger
 from croncord.domain.runs.record import Attempt, Kill, LogInfo, Run, run_id
 from croncord.operations.runs import RunsQuery
@@ -87,7 +88,7 @@ async def test_no_row_breaks_a_page(visitor, state, fill, capsys):
         await visitor.text(f"/api/v1/{path}")
     await visitor.text("/metrics")
     shown = (await office.services.runs.list(ADMIN, RunsQuery(job=job.id))).items
-    print_runs(shown, as_json=False)
+    print_runs(Reply(msgspec.to_builtins(shown), list[Row]), as_json=False)
     printed = capsys.readouterr().out
     assert all(row.id in printed for row in rows)
     assert all(summary(run) for run in shown)

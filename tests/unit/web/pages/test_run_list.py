@@ -5,14 +5,16 @@ from argparse import Namespace
 from datetime import timedelta
 from html import unescape
 
+import msgspec
 import pytest
 from page_visitor import check_html, visiting
 from sample_services import ADMIN
 
 from croncord.cli.runs.commands import find_runs, print_runs
+from croncord.client.typed import Reply
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run, run_id
-from croncord.operations.runs import RunKill, RunsQuery
+from croncord.operations.runs import RunKill, RunPage, RunsQuery
 
 
 @pytest.fixture
@@ -96,10 +98,11 @@ class Node:
     def __init__(self, office):
         self._office = office
 
-    async def pages(self, _path, query, *, at_most):
-        yield await self._office.services.runs.list(
-            ADMIN, RunsQuery(skipped=query["skipped"], limit=at_most)
+    async def call_pages(self, _operation, query, *, at_most):
+        page = await self._office.services.runs.list(
+            ADMIN, msgspec.structs.replace(query, limit=at_most)
         )
+        yield Reply(msgspec.to_builtins(page), RunPage)
 
 
 async def test_the_command_line_prints_a_series_as_a_line(office, capsys):

@@ -1,0 +1,115 @@
+"""Printing the steps of a workflow, and waiting for them with progress on standard error."""
+
+from contextlib import aclosing
+from typing import NamedTuple
+
+from croncord.cli import format as fmt
+from croncord.cli.output import Column, echo, note, print_json, print_table, state_colour
+from croncord.cli.runs.wait import watch
+from croncord.client.http import Client
+from croncord.client.typed import Reply
+from croncord.operations.runs import GET_WORKFLOW, FlowPart, FlowView, RunView, WorkflowQuery
+
+
+class _Row(NamedTuple):
+    part: FlowPart
+    run: RunView | None
+
+
+async def _wait_for_workflow(client: Client, run_id: str) -> Reply[FlowView]:
+    """Return the workflow of a run once it has finished. Print each step whose state changes."""
+    before: dict[str, str] | None = None
+    async with aclosing(watch(client, GET_WORKFLOW, WorkflowQuery(flow=run_id))) as replies:
+        async for reply in replies:
+            flow = reply.value
+            if flow.state == "running" or before is not None:
+                before = _note_changes(flow, before or {})
+            if flow.state == "running":
+                continue
+            if "outcome" in reply.json:
+                return reply
+            return Reply(reply.json | _outcome_of_older_server(flow), FlowView)
+    raise AssertionError("watch never ends")
+
+
+def _note_changes(flow: FlowView, before: dict[str, str]) -> dict[str, str]:
+    for step in flow.parts:
+        if step.state != before.get(step.job_id, "waiting"):
+            note(f"{fmt.cell(step.job)}: {step.state.replace('_', ' ')}")
+    return {step.job_id: step.state for step in flow.parts}
+
+
+def _outcome_of_older_server(flow: FlowView) -> dict[str, str]:
+    """Derive the outcome: before 0.4, `succeeded` means only that no step failed."""
+    unneeded: set[str] = set()
+    for step in flow.parts:
+        follows_unneeded = not step.runs and step.after and unneeded.issuperset(step.after)
+        if step.text.startswith("only runs if") or follows_unneeded:
+            unneeded.add(step.job)
+    needed = [step for step in flow.parts if step.job not in unneeded]
+    done = sum(step.state == "succeeded" for step in needed)
+    outcome = "succeeded" if done == len(needed) else "incomplete"
+    if flow.state == "failed" and outcome != "succeeded":
+        outcome = "failed"
+    return {
+        "outcome": outcome,
+        "summary": f"{done} of {fmt.plural(len(needed), 'step')} succeeded",
+    }
+
+
+async def report_workflow(
+    client: Client, run_id: str, *, as_json: bool, quiet: bool = False
+) -> int:
+    """Wait for the workflow of a run, print its result, and return the exit status.
+
+    `quiet` leaves standard output to the logs.
+    """
+    reply = await _wait_for_workflow(client, run_id)
+    flow = reply.value
+    result = describe_result(flow)
+    if quiet:
+        note(result)
+    elif as_json:
+        print_json(reply.json)
+    else:
+        print_steps(flow)
+        echo(result)
+    return 0 if flow.outcome == "succeeded" else 1
+
+
+def describe_result(flow: FlowView) -> str:
+    return f"Workflow {flow.outcome}: {fmt.printable(flow.summary)}."
+
+
+def print_steps(flow: FlowView) -> None:
+    rows = [_Row(part, run) for part in flow.parts for run in _lines(part)]
+    columns: list[Column[_Row]] = [
+        Column("JOB", lambda r: fmt.cell((r.run or r.part).job)),
+        Column("STATE", lambda r: (r.run or r.part).state, colour=state_colour),
+        Column("RUN", lambda r: fmt.cell(r.run and r.run.id)),
+        Column("NODE", lambda r: fmt.cell(r.run and r.run.node)),
+        Column("TYPICAL DURATION", lambda r: fmt.took(r.part.usual_ms), align="right"),
+        Column("DEPENDS ON", lambda r: fmt.cell(r.part.after)),
+        Column("DETAILS", lambda r: fmt.cell(_step_details(*r))),
+    ]
+    print_table(columns, rows, "")
+
+
+def _lines(part: FlowPart) -> list[RunView | None]:
+    """Return a step's runs, preceded by None if the step is waiting or was not started."""
+    to_come = [None] if part.state in {"waiting", "not_started"} else []
+    return [*to_come, *part.runs]
+
+
+def _step_details(part: FlowPart, run: RunView | None) -> str:
+    if part.text and run is _lines(part)[0]:
+        return part.text
+    if run is None or run.state == "succeeded":
+        return ""
+    signal, code = run.signal, run.exit_code
+    reason = (run.reason or "").replace("_", " ")
+    ended = f"signal {signal}" if signal else f"exit {code}" if code else ""
+    last_line = run.excerpt.rstrip().rpartition("\n")[2].strip()
+    has_cause = run.reason not in (None, "dependency_failed")
+    detail = run.detail if has_cause and not run.started_at else ""
+    return ": ".join(filter(None, (reason, ended, last_line or detail)))
