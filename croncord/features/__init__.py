@@ -30,7 +30,6 @@ FEATURES: Final = (
     "imports",
     "saved_views",
     "audit",
-    "offboarding",
     "sso",
     "backups",
     "drills",

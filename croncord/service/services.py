@@ -15,6 +15,7 @@ from croncord.protocol.ports import AuditTrail, Ledger, RunLogs, Vault
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.audit_events import AuditEvents
 from croncord.service.auth.authentication import AccessService
+from croncord.service.auth.offboarding import OffboardingService
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.users import UserService
 from croncord.service.cluster.admission import AdmissionService
@@ -96,16 +97,17 @@ class Services:
         self._events = EventFeed(replica)
         self.live = LivePages(replica, self._events)
         self.audit_events = AuditEvents(state_client)
-        self.people = UserService(state_client, policy)
+        self.users = UserService(state_client, policy)
         self.cluster = ClusterService(state_client, name, node_reports, peers, peer_answers)
         self.access = AccessService(
             state_client,
-            self.people,
+            self.users,
             self.audit_events,
             admin_token_sha256,
             self.cluster.not_ready,
             policy=policy,
         )
+        self.offboarding = OffboardingService(state_client, self.access, policy)
         self.level = LevelService(state_client)
         self.membership = MembershipService(state_client, name)
         self.join_tokens = JoinTokenService(

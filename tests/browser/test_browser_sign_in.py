@@ -7,6 +7,8 @@ from page_looks import faults_in
 from page_visitor import serving
 from sample_services import ADMIN, PASSWORD, Office, fast_directory
 
+from croncord.operations.auth import UserRef
+
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
 
@@ -47,7 +49,7 @@ async def _send_a_form_after_its_session(watched, office):
     await page.get_by_label("Name", exact=True).fill("night")
     await page.get_by_label("Schedule", exact=True).fill("0 3 * * *")
     await page.locator("[name=script]").fill("true")
-    await office.services.people.end_sessions(ADMIN, "ada")
+    await office.services.users.end_sessions(ADMIN, UserRef(name="ada"))
     await page.get_by_role("button", name="Save", exact=True).click()
     link = page.get_by_role("link", name="Sign in with Example & Co in a new tab")
     await link.wait_for()

@@ -12,6 +12,7 @@ from croncord.domain.model import Dependency
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import run_id
 from croncord.features.calendars.service import CalendarService
+from croncord.features.secrets.operations import SecretDefinition
 from croncord.features.secrets.service import SecretService
 
 SCRIPT = "#!/bin/sh\n" + "pg_dump --format=custom customers | gzip > /backups/customers.gz\n" * 31
@@ -26,7 +27,9 @@ async def populate(office, *, jobs, queued, steps, hours):
     """
     services, state = office.services, office.replica.state
     await services.get(CalendarService).put(ADMIN, "holidays", {"dates": ["02-29"]})
-    await services.get(SecretService).put(ADMIN, "PASSWORD", {"value": "secret"})
+    await services.get(SecretService).put(
+        ADMIN, SecretDefinition(secret="PASSWORD", body={"value": "secret"})
+    )
     await office.job("job-00000", script=SCRIPT, calendars=["holidays"], secrets=["PASSWORD"])
     first, now = state.job_named("job-00000"), office.clock.now()
     chance, records = random.Random(34), []

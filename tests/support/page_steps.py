@@ -10,6 +10,7 @@ from sample_services import ADMIN, PASSWORD, Office, fast_directory
 from sample_workers import introduce, join
 from waiting import eventually
 
+from croncord.operations.auth import UserRef
 from croncord.state.notifications.channels import SetPublicUrl
 
 _HAS_DRAFT = "Object.keys(sessionStorage).some((key) => key.startsWith('croncord-draft:'))"
@@ -111,7 +112,7 @@ class Player:
         self.is_ada = False
 
     async def _session(self, _ends):
-        await self.office.services.people.end_sessions(ADMIN, "ada")
+        await self.office.services.users.end_sessions(ADMIN, UserRef(name="ada"))
         self.is_ada = False
 
     async def _others(self, what):

@@ -11,6 +11,7 @@ from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Messages
 from croncord.features.notifications.operations import ChannelDefinition, ChannelRef
 from croncord.features.notifications.service import NotificationService
+from croncord.features.secrets.operations import SecretDefinition
 from croncord.features.secrets.service import SecretService
 from croncord.operations.runs import RunKill
 from croncord.protocol.ports import LogKey
@@ -122,7 +123,7 @@ async def fill_corners(office):
     await office.add_user("eve", "viewer")
     await office.add_token("operator")
     await services.get(SecretService).put(
-        ADMIN, "DB_PASSWORD", {"value": "geheim", "tags": ["prod"]}
+        ADMIN, SecretDefinition(secret="DB_PASSWORD", body={"value": "geheim", "tags": ["prod"]})
     )
     chat = {"kind": "webhook", "url": "https://hooks.example.com/very-secret"}
     await services.get(NotificationService).put_channel(

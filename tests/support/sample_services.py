@@ -181,8 +181,8 @@ class Office:
 
     async def add_token(self, role):
         """Return the secret of a new token of that role."""
-        made = await self.services.people.create_token(ADMIN, {"name": f"a {role}", "role": role})
-        return made["token"]
+        made = await self.services.users.create_token(ADMIN, {"name": f"a {role}", "role": role})
+        return made.token
 
     async def put_token(self, token):
         await self.do(PutToken(at=self.clock.now(), token=token))

@@ -6,6 +6,7 @@ from sample_services import ADMIN
 
 from croncord.domain.feature_level import LEVEL
 from croncord.domain.fields import read_fields
+from croncord.features.secrets.operations import SecretDefinition
 from croncord.node.vault import SecretVault
 from croncord.operations.join_tokens import JoinTokenCreation, NewJoinToken
 from croncord.protocol.vitals import NodeReport
@@ -74,6 +75,6 @@ def report_secret_file(office, name):
 
 async def send_secret(office, name, secret):
     """Start a run with that secret on a worker."""
-    await office.secrets.put(ADMIN, secret, {"value": "long enough"})
+    await office.secrets.put(ADMIN, SecretDefinition(secret=secret, body={"value": "long enough"}))
     job = await office.job(f"job {len(office.replica.state.jobs)}", secrets=[secret])
     await office.launch((await office.run(job.name)).id, node=name)

@@ -3,17 +3,18 @@
 from croncord.cli import format as fmt
 from croncord.cli.output import note
 from croncord.client.http import Client
-from croncord.client.wire import path_of
-from croncord.domain.auth.offboarding import leftovers
+from croncord.client.typed import I
 from croncord.errors import NotFound
+from croncord.operations import Operation
+from croncord.operations.auth import LIST_CREDENTIALS, CreatorQuery
 
 
-async def remove_creator(client: Client, path: str, creator: str) -> None:
-    """Delete `path`. The list is read first, because the caller may be revoking their own token."""
+async def remove_creator(client: Client, removal: Operation[I, None], ref: I, creator: str) -> None:
+    """Read the list before the removal, because the caller may be revoking their own token."""
     try:
-        created = await client.get(path_of("credentials"), {"created_by": creator})
+        created = await client.call(LIST_CREDENTIALS, CreatorQuery(created_by=creator))
     except NotFound:  # a node before 0.4
-        created = {"tokens": [], "webhooks": []}
-    await client.delete(path)
-    for heading, names in leftovers(created, creator):
+        created = None
+    await client.call(removal, ref)
+    for heading, names in created.value.summary(creator) if created else ():
         note(f"{heading}: {', '.join(map(fmt.cell, names))}.")

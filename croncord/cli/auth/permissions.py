@@ -3,11 +3,10 @@
 import argparse
 from typing import Any, get_args
 
-import msgspec
-
 from croncord.cli.parser import entries
-from croncord.domain.auth.credentials import Grant, Role
+from croncord.domain.auth.credentials import Role
 from croncord.errors import FieldError, Invalid
+from croncord.operations.auth import MeAnswer, TokenAnswer, UserAnswer, permissions_text
 
 
 def add_permission_options(verb: argparse.ArgumentParser, *, otherwise: str) -> None:
@@ -55,43 +54,31 @@ def permission_fields(args: argparse.Namespace, otherwise: str = "viewer") -> di
     return {"role": args.role} if args.role else {}
 
 
-def run_limits(holder: dict[str, Any]) -> dict[str, Any]:
+def run_limits(user: UserAnswer) -> dict[str, tuple[str, ...]]:
     """Return the `run_as` and `run_on` limits of the first grant that has any; else empty."""
-    for grant in holder["grants"]:
-        found = {name: grant[name] for name in ("run_as", "run_on") if grant.get(name)}
-        if found:
+    for grant in user.grants:
+        limits = {"run_as": grant.run_as, "run_on": grant.run_on}
+        if found := {name: limit for name, limit in limits.items() if limit}:
             return found
     return {}
 
 
-def job_role(holder: dict[str, Any]) -> str:
-    """Return the highest role that a user or token has on any job, at most `operator`."""
-    roles = [grant["role"] for grant in holder["grants"]] or [holder["role"]]
-    return "viewer" if set(roles) == {"viewer"} else "operator"
+def job_role(user: UserAnswer) -> str:
+    """Return the highest role that a user has on any job, at most `operator`."""
+    roles: set[str] = {grant.role for grant in user.grants} or {user.role}
+    return "viewer" if roles == {"viewer"} else "operator"
 
 
-def may_edit(holder: dict[str, Any], job: dict[str, Any]) -> bool:
+def may_edit(holder: MeAnswer, job: dict[str, Any]) -> bool:
     """Whether the grants of a user or token allow editing the job. True without grants."""
-    return not holder["grants"] or any(
+    return not holder.grants or any(
         grant.role == "operator"
         and grant.covers(job["tags"])
         and grant.lets_run(job["user"], job["target"]["labels"])
-        for grant in _grants(holder)
+        for grant in holder.grants
     )
 
 
-def describe_permissions(holder: dict[str, Any]) -> str:
-    """Summarize the permissions of a user or token."""
-    grants = [grant.words() for grant in _grants(holder)]
-    scopes = holder.get("scopes")
-    return ("; ".join(grants) or str(holder["role"])) + (
-        f" ({', '.join(scopes)} only)" if scopes else ""
-    )
-
-
-def _grants(holder: dict[str, Any]) -> list[Grant]:
-    known = {field.name for field in msgspec.structs.fields(Grant)}  # a newer node may send more
-    return [
-        msgspec.convert({k: v for k, v in grant.items() if k in known}, Grant)
-        for grant in holder["grants"]
-    ]
+def describe_token(token: TokenAnswer) -> str:
+    scopes = f" ({', '.join(token.scopes)} only)" if token.scopes else ""
+    return permissions_text(token) + scopes

@@ -1,32 +1,27 @@
 """`croncord setup-link`: print a one-time link for creating an admin in the web UI."""
 
-import argparse
 from datetime import UTC, datetime
 from typing import Any
 
 from croncord.cli import format as fmt
-from croncord.cli.calling import connected
-from croncord.cli.output import echo, note, print_json
-from croncord.cli.parser import Nouns, add_verb
-from croncord.client.http import Client
-from croncord.client.wire import path_of
+from croncord.cli.calling import add_operation
+from croncord.cli.output import echo, note
+from croncord.cli.parser import Nouns
+from croncord.operations.auth import CREATE_SETUP_LINK, LinkAnswer
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
-    add_verb(
+    add_operation(
         nouns,
         "setup-link",
-        connected(make_link),
+        CREATE_SETUP_LINK,
+        _print_link,
         "print a one-time link to set up an admin user in the web UI",
         example="croncord setup-link",
     )
 
 
-async def make_link(client: Client, args: argparse.Namespace) -> None:
-    """Print a new link, and nothing else, to standard output."""
-    link = await client.post(path_of("setup-link"))
-    if args.json:
-        print_json(link)
-        return
-    echo(link["url"])
-    note(f"The link works once and expires {fmt.relative(link['expires_at'], datetime.now(UTC))}.")
+def _print_link(link: LinkAnswer) -> None:
+    """Print the link, and nothing else, to standard output."""
+    echo(link.url)
+    note(f"The link works once and expires {fmt.relative(link.expires_at, datetime.now(UTC))}.")

@@ -8,16 +8,16 @@ from croncord.cli import format as fmt
 from croncord.cli.auth.offboarding import remove_creator
 from croncord.cli.auth.permissions import (
     add_permission_options,
-    describe_permissions,
+    describe_token,
     permission_fields,
 )
-from croncord.cli.calling import connected
+from croncord.cli.calling import connected, print_reply
 from croncord.cli.output import Column, echo, note, print_json, print_table
 from croncord.cli.parser import Nouns, add_noun, add_verb, duration
 from croncord.client.http import Client
-from croncord.client.wire import path_of
 from croncord.domain.auth.credentials import Scope
 from croncord.errors import Conflict, NotFound
+from croncord.operations import auth as ops
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
@@ -78,54 +78,50 @@ async def create_token(client: Client, args: argparse.Namespace) -> None:
         body["scopes"] = args.scopes
     if args.expires is not None:
         body["expires_at"] = (datetime.now(UTC) + timedelta(seconds=args.expires)).isoformat()
-    _print_token(await client.post(path_of("tokens"), body), is_json=args.json)
+    print_reply(args, await client.call(ops.CREATE_TOKEN, ops.Creation(body=body)), _print_token)
 
 
 async def rotate_token(client: Client, args: argparse.Namespace) -> None:
     """Print a token's new value, and nothing else, to standard output."""
     token = await _find(client, args.token_ref)
-    issued = await client.post(path_of("tokens", token["id"], "rotate"))
-    _print_token(issued, is_json=args.json)
+    print_reply(args, await client.call(ops.ROTATE_TOKEN, ops.TokenRef(id=token.id)), _print_token)
 
 
-def _print_token(issued: dict[str, Any], *, is_json: bool) -> None:
-    if is_json:
-        print_json(issued)
-        return
-    echo(issued["token"])
+def _print_token(issued: ops.TokenAnswer) -> None:
+    echo(issued.token or "")
     note(
-        f"Token {fmt.cell(issued['name'])}, role {describe_permissions(issued)}. It will not be shown again."
+        f"Token {fmt.cell(issued.name)}, role {describe_token(issued)}. It will not be shown again."
     )
 
 
 async def list_tokens(client: Client, args: argparse.Namespace) -> None:
-    tokens = await client.items(path_of("tokens"))
+    tokens = await client.call_all(ops.LIST_TOKENS, ops.PageQuery())
     if args.json:
-        print_json({"items": tokens, "next_cursor": None, "total": len(tokens)})
+        print_json({"items": tokens.json, "next_cursor": None, "total": len(tokens.json)})
         return
     now = datetime.now(UTC)
-    columns: list[Column[Any]] = [
-        Column("ID", lambda t: t["id"]),
-        Column("NAME", lambda t: fmt.cell(t["name"])),
-        Column("PREFIX", lambda t: fmt.cell(t["prefix"])),
-        Column("ROLE", lambda t: fmt.cell(describe_permissions(t))),
-        Column("CREATED", lambda t: fmt.relative(t["created_at"], now)),
-        Column("CREATED BY", lambda t: fmt.cell(t["created_by"])),
-        Column("EXPIRES", lambda t: fmt.relative(t.get("expires_at"), now).replace("-", "never")),
-        Column("LAST USED", lambda t: t.get("last_used_on") or "-"),
+    columns: list[Column[ops.TokenAnswer]] = [
+        Column("ID", lambda t: t.id),
+        Column("NAME", lambda t: fmt.cell(t.name)),
+        Column("PREFIX", lambda t: fmt.cell(t.prefix)),
+        Column("ROLE", lambda t: fmt.cell(describe_token(t))),
+        Column("CREATED", lambda t: fmt.relative(t.created_at, now)),
+        Column("CREATED BY", lambda t: fmt.cell(t.created_by)),
+        Column("EXPIRES", lambda t: fmt.relative(t.expires_at, now).replace("-", "never")),
+        Column("LAST USED", lambda t: t.last_used_on or "-"),
     ]
-    print_table(columns, tokens, "There are no tokens.")
+    print_table(columns, tokens.value, "There are no tokens.")
 
 
 async def revoke_token(client: Client, args: argparse.Namespace) -> None:
     token = await _find(client, args.token_ref)
-    await remove_creator(client, path_of("tokens", token["id"]), f"token:{token['name']}")
-    echo(f"Revoked {fmt.cell(token['name'])}.")
+    await remove_creator(client, ops.REVOKE_TOKEN, ops.TokenRef(id=token.id), f"token:{token.name}")
+    echo(f"Revoked {fmt.cell(token.name)}.")
 
 
-async def _find(client: Client, ref: str) -> dict[str, Any]:
-    tokens = await client.items(path_of("tokens"))
-    found = [token for token in tokens if ref in (token["id"], token["name"])]
+async def _find(client: Client, ref: str) -> ops.TokenAnswer:
+    tokens = (await client.call_all(ops.LIST_TOKENS, ops.PageQuery())).value
+    found = [token for token in tokens if ref in (token.id, token.name)]
     if not found:
         raise NotFound(f"token {ref!r} not found", hint="See `croncord token list`.")
     if len(found) > 1:

@@ -4,23 +4,23 @@ import argparse
 import getpass
 import sys
 from datetime import UTC, datetime
+from functools import partial
 from typing import Any
 
 from croncord.cli import format as fmt
 from croncord.cli.auth.offboarding import remove_creator
 from croncord.cli.auth.permissions import (
     add_permission_options,
-    describe_permissions,
     job_role,
     permission_fields,
     run_limits,
 )
-from croncord.cli.calling import connected
+from croncord.cli.calling import add_operation, connected, print_reply
 from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import Nouns, add_noun, add_verb
 from croncord.client.http import Client
-from croncord.client.wire import path_of
 from croncord.errors import FieldError, Invalid
+from croncord.operations import auth as ops
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
@@ -58,22 +58,21 @@ def add_parser(nouns: Nouns[Any]) -> None:
         prints_data=False,
     )
     own.add_argument("name", metavar="NAME", help="your username")
-    sign_out = add_verb(
+    add_operation(
         verbs,
         "sign-out",
-        connected(sign_out_user),
+        ops.END_SESSIONS,
+        "{name} is signed out everywhere.",
         "sign a user out of all browser sessions",
         example="croncord user sign-out ada",
-        prints_data=False,
     )
-    sign_out.add_argument("name", metavar="NAME", help="username")
-    add_verb(
+    add_operation(
         verbs,
         "sign-out-all",
-        connected(sign_out_all),
+        ops.END_ALL_SESSIONS,
+        "All users are signed out everywhere.",
         "sign out all users, including single sign-on (SSO) sessions, and revoke all sign-in links",
         example="croncord user sign-out-all",
-        prints_data=False,
     )
     remove = add_verb(
         verbs,
@@ -88,16 +87,18 @@ def add_parser(nouns: Nouns[Any]) -> None:
 
 async def add_user(client: Client, args: argparse.Namespace) -> None:
     body = {"name": args.name, "password": read_password(), **permission_fields(args)}
-    user = await client.post(path_of("users"), body)
-    if args.json:
-        print_json(user)
-    else:
-        echo(f"Added {fmt.cell(user['name'])}, role {describe_permissions(user)}.")
+    reply = await client.call(ops.CREATE_USER, ops.Creation(body=body))
+    print_reply(args, reply, partial(_print_saved, "Added"))
+
+
+def _print_saved(verb: str, user: ops.UserAnswer) -> None:
+    echo(f"{verb} {fmt.cell(user.name)}, role {ops.permissions_text(user)}.")
 
 
 async def edit_user(client: Client, args: argparse.Namespace) -> None:
     body = permission_fields(args)
-    known = [user for user in await client.items(path_of("users")) if user["name"] == args.name]
+    users = await client.call_all(ops.LIST_USERS, ops.PageQuery())
+    known = [user for user in users.value if user.name == args.name]
     if args.tags and known:
         body = permission_fields(args, job_role(known[0]))
         grant = body["grants"][0]
@@ -109,11 +110,8 @@ async def edit_user(client: Client, args: argparse.Namespace) -> None:
         body["password"] = read_password()
     if not body:
         raise Invalid([FieldError("", "nothing to change: specify --role, --tag or --password")])
-    user = await client.patch(path_of("users", args.name), body)
-    if args.json:
-        print_json(user)
-    else:
-        echo(f"Updated {fmt.cell(user['name'])}, role {describe_permissions(user)}.")
+    reply = await client.call(ops.CHANGE_USER, ops.UserUpdate(name=args.name, body=body))
+    print_reply(args, reply, partial(_print_saved, "Updated"))
 
 
 async def change_password(client: Client, args: argparse.Namespace) -> None:
@@ -123,18 +121,8 @@ async def change_password(client: Client, args: argparse.Namespace) -> None:
     else:
         current = sys.stdin.readline().rstrip("\r\n")
     body = {"current_password": current, "password": read_password()}
-    await client.put(path_of("users", args.name, "password"), body)
+    await client.call(ops.CHANGE_PASSWORD, ops.UserUpdate(name=args.name, body=body))
     echo(f"Changed the password of {fmt.cell(args.name)} and signed the user out everywhere.")
-
-
-async def sign_out_user(client: Client, args: argparse.Namespace) -> None:
-    await client.post(path_of("users", args.name, "sign-out"))
-    echo(f"{fmt.cell(args.name)} is signed out everywhere.")
-
-
-async def sign_out_all(client: Client, _args: argparse.Namespace) -> None:
-    await client.delete(path_of("sessions"))
-    echo("All users are signed out everywhere.")
 
 
 def read_password() -> str:
@@ -154,21 +142,23 @@ def read_password() -> str:
 
 
 async def list_users(client: Client, args: argparse.Namespace) -> None:
-    users = await client.items(path_of("users"))
+    users = await client.call_all(ops.LIST_USERS, ops.PageQuery())
     if args.json:
-        print_json({"items": users, "next_cursor": None, "total": len(users)})
+        print_json({"items": users.json, "next_cursor": None, "total": len(users.json)})
         return
     now = datetime.now(UTC)
-    columns: list[Column[Any]] = [
-        Column("NAME", lambda u: fmt.cell(u["name"])),
-        Column("ROLE", lambda u: fmt.cell(describe_permissions(u))),
-        Column("CREATED", lambda u: fmt.relative(u["created_at"], now)),
+    columns: list[Column[ops.UserAnswer]] = [
+        Column("NAME", lambda u: fmt.cell(u.name)),
+        Column("ROLE", lambda u: fmt.cell(ops.permissions_text(u))),
+        Column("CREATED", lambda u: fmt.relative(u.created_at, now)),
     ]
     print_table(
-        columns, users, "There are no users yet. Run `croncord setup-link` to set up an admin."
+        columns,
+        users.value,
+        "There are no users yet. Run `croncord setup-link` to set up an admin.",
     )
 
 
 async def remove_user(client: Client, args: argparse.Namespace) -> None:
-    await remove_creator(client, path_of("users", args.name), f"user:{args.name}")
+    await remove_creator(client, ops.REMOVE_USER, ops.UserRef(name=args.name), f"user:{args.name}")
     echo(f"Removed {fmt.cell(args.name)}.")

@@ -23,12 +23,13 @@ from croncord.cli.jobs.files import names_left_out, read_jobs, write_jobs
 from croncord.cli.output import ask, can_ask, echo, note, paint, print_bytes, print_json
 from croncord.cli.parser import SingleValue, Verbs, add_verb, existing_path
 from croncord.client.http import Client
-from croncord.client.wire import path_of
 from croncord.domain.fields import write_fields
 from croncord.domain.jobs.schema import file_schema, job_schema
 from croncord.errors import Forbidden, Invalid
 from croncord.jobfiles.plan import JobChange, in_saving_order, likely_renames, plan
+from croncord.operations import Input
 from croncord.operations import jobs as ops
+from croncord.operations.auth import GET_ME
 
 _MARKS = {
     "create": ("+", "green"),
@@ -128,7 +129,7 @@ async def apply_jobs(client: Client, args: argparse.Namespace) -> int:
     current = {job["name"]: job for job in await _listed_jobs(client)}
     changes = plan(files.jobs, current, prune=args.prune)
     if any(c.kind == "delete" for c in changes):
-        me = await client.get(path_of("me"))
+        me = (await client.call(GET_ME, Input())).value
         changes = list(
             _without_protected_deletions(
                 changes, files.left_out, lambda name: may_edit(me, current[name])

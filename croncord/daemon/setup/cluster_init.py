@@ -9,7 +9,6 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 from croncord.cli.parser import Verbs
-from croncord.client.wire import path_of
 from croncord.config.settings import Settings, read_secret
 from croncord.daemon.setup.host import (
     CERTIFICATE_FILES,
@@ -29,6 +28,8 @@ from croncord.net.addresses import (
     split_address,
 )
 from croncord.node.host.listeners import own_addresses
+from croncord.operations import Input
+from croncord.operations.auth import CREATE_SETUP_LINK, LIST_USERS, PageQuery
 
 _BEYOND_DEFAULT_ROUTE: Final = "http://192.0.2.1"
 """A documentation address (RFC 5737). It only selects a route; nothing is sent to it."""
@@ -205,9 +206,9 @@ def _provide_secret(host: HostSetup, secret_file: Path | None) -> None:
 async def _setup_link(host: HostSetup) -> str | None:
     """Return a link that creates the first admin, or None if the cluster has users."""
     async with host.local_client() as client:
-        if (await client.get(path_of("users")))["items"]:
+        if (await client.call(LIST_USERS, PageQuery())).value.items:
             return None
-        return str((await client.post(path_of("setup-link")))["url"])
+        return (await client.call(CREATE_SETUP_LINK, Input())).value.url
 
 
 def _report(host: HostSetup, settings: Settings, link: str | None, *, was_set_up: bool) -> None:

@@ -6,93 +6,35 @@ import json
 import re
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
-from datetime import datetime
-from typing import Literal
 
 import msgspec
 from aiohttp import web
 
 from croncord.domain.audit.entry import AuditFilter
 from croncord.domain.audit.verification import parse_anchor
-from croncord.domain.model import Value
+from croncord.features.audit.operations import (
+    CSV,
+    LIST_AUDIT,
+    NDJSON,
+    VERIFY_AUDIT,
+    AuditQuery,
+    AuditView,
+    VerifyQuery,
+)
 from croncord.features.audit.service import AuditService
-from croncord.features.audit.verification import AuditVerifier, Verification
-from croncord.operations import Json, Time, View
+from croncord.features.audit.verification import AuditVerifier
 from croncord.text.printable import printable
-from croncord.web.api.endpoint import Call, Endpoint, json_response
+from croncord.web.api.endpoint import Call, handles, json_response
 from croncord.web.stream import send_bytes
 
-NDJSON, CSV = "application/x-ndjson", "text/csv"
 COLUMNS = ("index", "at", "by", "from", "action", "subject", "detail", "outcome")
 _BEFORE_FORMULA = re.compile(r'(^|;)(?=[ "]*[-=+@])')
 """In many locales, a spreadsheet also starts a new cell at a semicolon."""
 
 
-class AuditQuery(Value, frozen=True, kw_only=True):
-    """Filters, pagination and format for the audit log."""
-
-    since: datetime | None = None
-    """Inclusive."""
-    until: datetime | None = None
-    """Exclusive."""
-    by: str = ""
-    """`user:ada`, or only `ada`."""
-    subject: str = ""
-    """`job:backup`, or only `backup`."""
-    action: str = ""
-    """`job.edit`, or only `job`."""
-    limit: int = 100
-    cursor: str = ""
-    format: Literal["", "json", "ndjson", "csv"] = ""
-    """`ndjson` and `csv` export all entries, as does an `Accept` header with their type."""
-
-
-class VerifyQuery(Value, frozen=True, kw_only=True):
-    """Anchors from earlier verifications, which the audit log must still contain."""
-
-    anchor: tuple[str, ...] = ()
-
-
-class ChainView(View, frozen=True, kw_only=True):
-    """An entry's place in the hash chain. `previous` is the hash of the entry before it."""
-
-    sequence: int
-    previous: str
-    previous_at: Time
-    hash: str
-
-
-class AuditView(View, frozen=True, kw_only=True, rename={"address": "from"}):
-    """An audit log entry. `outcome` is `done`, or the reason why the change was rejected.
-
-    `chain` is null for entries from before feature level 4, and for callers that are not admins.
-    """
-
-    index: int
-    at: Time
-    by: str
-    address: str
-    """The client's IP address. Shown only to admins."""
-    action: str
-    subject: str
-    detail: str
-    outcome: str
-    job_id: str
-    chain: ChainView | None
-
-
-class AuditPage(View, frozen=True, kw_only=True):
-    """A page of audit log entries, newest first.
-
-    A page can have fewer than `limit` entries even if more follow, so check `next_cursor`.
-    """
-
-    items: list[AuditView]
-    next_cursor: str | None
-
-
+@handles(LIST_AUDIT)
 async def list_entries(call: Call[AuditQuery]) -> web.StreamResponse:
-    query = call.query
+    query = call.input
     where = AuditFilter(
         since=query.since,
         until=query.until,
@@ -120,8 +62,9 @@ async def list_entries(call: Call[AuditQuery]) -> web.StreamResponse:
     return json_response(page)
 
 
+@handles(VERIFY_AUDIT)
 async def verify(call: Call[VerifyQuery]) -> web.Response:
-    anchors = [parse_anchor(text) for text in call.query.anchor]
+    anchors = [parse_anchor(text) for text in call.input.anchor]
     return json_response(await call.services.get(AuditVerifier).verify(call.caller, anchors))
 
 
@@ -130,17 +73,20 @@ def _accepted(request: web.Request) -> str:
     return "ndjson" if NDJSON in accept else "csv" if CSV in accept else ""
 
 
-async def _ndjson(entries: AsyncGenerator[Json, None]) -> AsyncIterator[bytes]:
+async def _ndjson(entries: AsyncGenerator[AuditView, None]) -> AsyncIterator[bytes]:
     async with aclosing(entries):
         async for entry in entries:
-            yield json.dumps(entry, separators=(",", ":")).encode() + b"\n"  # ASCII only
+            yield (
+                json.dumps(msgspec.to_builtins(entry), separators=(",", ":")).encode() + b"\n"
+            )  # ASCII only
 
 
-async def _csv(entries: AsyncGenerator[Json, None]) -> AsyncIterator[bytes]:
+async def _csv(entries: AsyncGenerator[AuditView, None]) -> AsyncIterator[bytes]:
     yield _row(COLUMNS)
     async with aclosing(entries):
         async for entry in entries:
-            yield _row([_cell(str(entry[name])) for name in COLUMNS])
+            fields = msgspec.to_builtins(entry)
+            yield _row([_cell(str(fields[name])) for name in COLUMNS])
 
 
 def _row(cells: tuple[str, ...] | list[str]) -> bytes:
@@ -152,25 +98,3 @@ def _row(cells: tuple[str, ...] | list[str]) -> bytes:
 def _cell(text: str) -> str:
     """Escape text against spreadsheet formula injection and terminal control sequences."""
     return _BEFORE_FORMULA.sub(r"\1'", printable(text))
-
-
-ENDPOINTS = (
-    Endpoint(
-        method="GET",
-        path="/api/v1/audit",
-        handler=list_entries,
-        summary="List audit log entries, newest first",
-        query=AuditQuery,
-        answer=AuditPage,
-        media=(NDJSON, CSV),
-    ),
-    Endpoint(
-        method="GET",
-        path="/api/v1/audit/verify",
-        handler=verify,
-        summary="Verify the hash chain of the audit log on every member",
-        role="admin",
-        query=VerifyQuery,
-        answer=Verification,
-    ),
-)

@@ -3,13 +3,17 @@
 import argparse
 from typing import Any
 
+import msgspec
+from msgspec.structs import replace
+
 from croncord.cli import format as fmt
-from croncord.cli.calling import connected
-from croncord.cli.output import Column, note, print_bytes, print_json, print_table
+from croncord.cli.calling import connected, print_reply
+from croncord.cli.output import Column, note, print_bytes, print_table
 from croncord.cli.parser import Nouns, SingleValue, add_verb, at_least_one
 from croncord.cli.since_until import add_since_and_until, since_and_until
 from croncord.client.http import Client
-from croncord.client.wire import path_of
+from croncord.client.typed import Reply, query_for
+from croncord.features.audit import operations as ops
 from croncord.features.audit.cli_verify import add_verify
 
 _SHOWN = 50
@@ -65,11 +69,12 @@ def add_parser(nouns: Nouns[Any]) -> None:
 
 
 async def show_audit(client: Client, args: argparse.Namespace) -> None:
-    query = {name: getattr(args, name) for name in _FILTERS} | await since_and_until(client, args)
+    filters = {name: text for name in _FILTERS if (text := getattr(args, name))}
+    query = msgspec.convert(filters | await since_and_until(client, args), ops.AuditQuery)
     if args.export:
         opened = client.stream(
-            path_of("audit"),
-            {**query, "format": args.export},
+            ops.LIST_AUDIT.path,
+            query_for(ops.LIST_AUDIT, replace(query, format=args.export)),
             headers={},
             quiet_seconds=_QUIET_SECONDS,
         )
@@ -77,33 +82,33 @@ async def show_audit(client: Client, args: argparse.Namespace) -> None:
             async for data in body:
                 print_bytes(data)
         return
-    items: list[dict[str, Any]] = []
+    items: list[object] = []
     cursor = ""
     while True:
         limit = min(_PAGE, args.limit - len(items))
-        page = await client.get(
-            path_of("audit"), {**query, "limit": limit, "cursor": cursor or None}
-        )
-        items += page["items"]
-        cursor = page["next_cursor"] or ""
+        page = await client.call(ops.LIST_AUDIT, replace(query, limit=limit, cursor=cursor))
+        items += page.json["items"]
+        cursor = page.json["next_cursor"] or ""
         if not cursor or len(items) >= args.limit:
             break
-    if args.json:
-        print_json({"items": items, "next_cursor": cursor or None})
-        return
-    columns: list[Column[Any]] = [
-        Column("TIME", lambda e: e["at"].partition(".")[0] + "Z"),
-        Column("ACTOR", lambda e: fmt.cell(e["by"]) or "-"),
-        Column("SOURCE", lambda e: fmt.cell(e["from"]) or "-"),
-        Column("ACTION", lambda e: fmt.cell(e["action"])),
-        Column("SUBJECT", lambda e: fmt.cell(e["subject"])),
+    merged = {"items": items, "next_cursor": cursor or None}
+    print_reply(args, Reply(merged, ops.AuditPage), _print_entries)
+
+
+def _print_entries(page: ops.AuditPage) -> None:
+    columns: list[Column[ops.AuditView]] = [
+        Column("TIME", lambda e: e.at.partition(".")[0] + "Z"),
+        Column("ACTOR", lambda e: fmt.cell(e.by) or "-"),
+        Column("SOURCE", lambda e: fmt.cell(e.address) or "-"),
+        Column("ACTION", lambda e: fmt.cell(e.action)),
+        Column("SUBJECT", lambda e: fmt.cell(e.subject)),
         Column("DETAILS", _details),
     ]
-    print_table(columns, items, "No audit log entries match.")
-    if cursor:
-        note(f"Showing the newest {len(items)}. Use --limit or --export to see more entries.")
+    print_table(columns, page.items, "No audit log entries match.")
+    if page.next_cursor:
+        note(f"Showing the newest {len(page.items)}. Use --limit or --export to see more entries.")
 
 
-def _details(entry: dict[str, Any]) -> str:
-    refused = "" if entry["outcome"] == "done" else f"rejected: {entry['outcome']}"
-    return fmt.cell("; ".join(filter(None, (refused, entry["detail"])))) or "-"
+def _details(entry: ops.AuditView) -> str:
+    refused = "" if entry.outcome == "done" else f"rejected: {entry.outcome}"
+    return fmt.cell("; ".join(filter(None, (refused, entry.detail)))) or "-"

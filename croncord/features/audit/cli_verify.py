@@ -13,11 +13,12 @@ from croncord.cli.calling import connected
 from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import SingleValue, Verbs, add_verb
 from croncord.client.http import Client
-from croncord.client.wire import path_of
+from croncord.client.typed import Reply, query_for
 from croncord.domain.audit.entry import AuditEntry
 from croncord.domain.audit.json_format import parse_entry
 from croncord.domain.audit.verification import Anchor, ChainCheck, ChainReport, parse_anchor
 from croncord.errors import ConfigError, Unreachable
+from croncord.features.audit import operations as ops
 from croncord.text.os_errors import os_error_text
 
 _ANSWER_SECONDS = 900.0
@@ -62,49 +63,55 @@ def verify(args: argparse.Namespace) -> int:
     anchors = [parse_anchor(text) for text in args.anchor]
     if args.file is None:
         return connected(_verify_cluster)(args)
-    report = msgspec.to_builtins(_verify_file(args.file, anchors))
-    intact = not report["problem_count"]
+    report = _verify_file(args.file, anchors)
+    intact = not report.problem_count
     if args.json:
-        print_json({"intact": intact, "anchor": report["anchor"], "report": report})
+        print_json(
+            {"intact": intact, "anchor": report.anchor, "report": msgspec.to_builtins(report)}
+        )
     else:
         _print_report(str(args.file), report)
         if intact:
-            echo(f"anchor: {report['anchor']}")
+            echo(f"anchor: {report.anchor}")
     return 0 if intact else _ALTERED
 
 
 async def _verify_cluster(client: Client, args: argparse.Namespace) -> int:
-    path, query = path_of("audit", "verify"), {"anchor": args.anchor}
+    path, query = (
+        ops.VERIFY_AUDIT.path,
+        query_for(ops.VERIFY_AUDIT, ops.VerifyQuery(anchor=tuple(args.anchor))),
+    )
     async with client.stream(path, query, headers={}, quiet_seconds=_ANSWER_SECONDS) as body:
-        result = json.loads(b"".join([data async for data in body]))
-    reports = [member["report"] for member in result["members"] if member["report"]]
-    is_altered = any(report["problem_count"] for report in reports)
+        document = json.loads(b"".join([data async for data in body]))
+    result: ops.Verification = Reply(document, ops.Verification).value
+    reports = [member.report for member in result.members if member.report]
+    is_altered = any(report.problem_count for report in reports)
     if args.json:
-        print_json(result)
+        print_json(document)
     else:
-        for member in result["members"]:
-            if member["report"]:
-                _print_report(member["node"], member["report"])
+        for member in result.members:
+            if member.report:
+                _print_report(member.node, member.report)
             else:
-                echo(fmt.printable(f"{member['node']}: not verified: {member['error']}"))
-        if result["intact"]:
-            echo(f"anchor: {result['anchor']}")
+                echo(fmt.printable(f"{member.node}: not verified: {member.error}"))
+        if result.intact:
+            echo(f"anchor: {result.anchor}")
             note("Keep the anchor outside the cluster, and pass it with --anchor next time.")
         elif is_altered:
             note("hint: See docs/audit.md, 'If verification fails'.")
-    return 0 if result["intact"] else _ALTERED if is_altered else Unreachable.exit_code
+    return 0 if result.intact else _ALTERED if is_altered else Unreachable.exit_code
 
 
-def _print_report(name: str, report: dict[str, Any]) -> None:
-    count = report["problem_count"]
+def _print_report(name: str, report: ChainReport) -> None:
+    count = report.problem_count
     result = f"FAILED, {fmt.plural(count, 'problem')}" if count else "intact"
-    span = f"entries {report['first']} to {report['last']}" if report["entries"] else "no entries"
-    older = f"; {report['unchained']} from before the hash chain" if report["unchained"] else ""
+    span = f"entries {report.first} to {report.last}" if report.entries else "no entries"
+    older = f"; {report.unchained} from before the hash chain" if report.unchained else ""
     echo(fmt.printable(f"{name}: {result} ({span}{older})"))
-    for problem in report["problems"]:
-        echo(fmt.printable(f"  {problem['kind']}: {problem['message']}"))
-    if count > len(report["problems"]):
-        echo(f"  and {count - len(report['problems'])} more")
+    for problem in report.problems:
+        echo(fmt.printable(f"  {problem.kind}: {problem.message}"))
+    if count > len(report.problems):
+        echo(f"  and {count - len(report.problems)} more")
 
 
 def _verify_file(path: Path, anchors: Sequence[Anchor]) -> ChainReport:

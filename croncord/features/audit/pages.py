@@ -1,12 +1,12 @@
 """The audit log page."""
 
-from typing import Any
-
+import msgspec
 from aiohttp import web
 
 from croncord.domain.audit.entry import AuditFilter
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.errors import Invalid
+from croncord.features.audit import operations as ops
 from croncord.features.audit.service import AuditService
 from croncord.web import auth
 from croncord.web.pages.frame import Frame
@@ -44,7 +44,7 @@ class AuditPage:
     async def show(self, request: web.Request) -> web.Response:
         caller = auth.caller(request)
         filters = {name: request.query.get(name, "").strip() for name in (*_TEXTS, *_TIMES)}
-        answer: dict[str, Any] = {"items": [], "next_cursor": None}
+        answer = ops.AuditPage(items=[], next_cursor=None)
         problem, zone = "", self._frame.choices(request).zone
         wanted = dict(filters)
         try:
@@ -60,14 +60,15 @@ class AuditPage:
         except Invalid as error:
             problem = error.message
         context = {
-            "entries": answer["items"],
+            "entries": answer.items,
             "filters": filters,
             "filtered": any(filters.values()),
             "problem": problem,
             "nouns": NOUNS,
-            "pages": shown("/audit", request.query, answer),
+            "pages": shown("/audit", request.query, msgspec.structs.asdict(answer)),
             "export": {
-                kind: address("/api/v1/audit", wanted, format=kind) for kind in ("csv", "ndjson")
+                kind: address(ops.LIST_AUDIT.path, wanted, format=kind)
+                for kind in ("csv", "ndjson")
             },
         }
         return await self._frame.page(request, "audit.html", context)

@@ -7,10 +7,12 @@ jobs.
 
 from collections.abc import AsyncGenerator
 
+import msgspec
+
 from croncord.clock.pacing import checkpoint
 from croncord.domain.audit.entry import AuditEntry, AuditFilter
 from croncord.domain.audit.json_format import DONE, entry_json
-from croncord.operations import Json
+from croncord.features.audit.operations import AuditPage, AuditView
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_all, sees_job_id
@@ -30,31 +32,31 @@ class AuditService:
 
     async def page(
         self, caller: Caller, where: AuditFilter, *, limit: int = 100, cursor: str = ""
-    ) -> Json:
-        """Return a page of entries, newest first: `{items, next_cursor}`.
+    ) -> AuditPage:
+        """Return a page of entries, newest first.
 
         A page may be short although more follow. Raises Invalid.
         """
         caller.require("viewer")
         check_limit(limit)
         state = await self._state_client.read()
-        items: list[Json] = []
+        items: list[AuditView] = []
         for _ in range(_PAGES_MAX):
             entries, cursor = self._stored(where, limit - len(items), cursor)
-            items += [_json(caller, entry) for entry in entries if _sees(state, caller, entry)]
+            items += [_view(caller, entry) for entry in entries if _sees(state, caller, entry)]
             if not cursor or len(items) == limit:
                 break
             await checkpoint()
-        return {"items": items, "next_cursor": cursor or None}
+        return AuditPage(items=items, next_cursor=cursor or None)
 
-    async def all(self, caller: Caller, where: AuditFilter) -> AsyncGenerator[Json, None]:
+    async def all(self, caller: Caller, where: AuditFilter) -> AsyncGenerator[AuditView, None]:
         """Yield all entries, newest first."""
         cursor = ""
         while True:
             page = await self.page(caller, where, limit=LIMIT_MAX, cursor=cursor)
-            for item in page["items"]:
+            for item in page.items:
                 yield item
-            cursor = page["next_cursor"] or ""
+            cursor = page.next_cursor or ""
             if not cursor:
                 return
 
@@ -68,11 +70,12 @@ def _sees(state: ClusterState, caller: Caller, entry: AuditEntry) -> bool:
     return caller.may("admin") or bool(entry.job_id and sees_job_id(state, caller, entry.job_id))
 
 
-def _json(caller: Caller, entry: AuditEntry) -> Json:
-    if caller.may("admin"):
-        return entry_json(entry)
-    # With the hash, the hidden fields could be guessed.
-    return entry_json(entry) | {"from": "", "outcome": _outcome(caller, entry), "chain": None}
+def _view(caller: Caller, entry: AuditEntry) -> AuditView:
+    fields = entry_json(entry)
+    if not caller.may("admin"):
+        # With the hash, the hidden fields could be guessed.
+        fields |= {"from": "", "outcome": _outcome(caller, entry), "chain": None}
+    return msgspec.convert(fields, AuditView)
 
 
 def _outcome(caller: Caller, entry: AuditEntry) -> str:

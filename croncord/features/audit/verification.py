@@ -3,34 +3,13 @@
 import asyncio
 from collections.abc import Awaitable, Sequence
 
-import msgspec
-
 from croncord.clock.pacing import checkpoint
 from croncord.domain.audit.verification import Anchor, ChainCheck, ChainReport
 from croncord.errors import Conflict, CronCordError, NotFound
+from croncord.features.audit.operations import MemberVerification, Verification
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.state.cluster.worker_orders import is_worker
-
-
-class MemberVerification(msgspec.Struct, frozen=True, kw_only=True):
-    """The report of one member, or the `error` that prevented it."""
-
-    node: str
-    report: ChainReport | None
-    error: str | None
-
-
-class Verification(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of verifying the audit log.
-
-    `intact` is true if every member was verified and none has a problem. Only then is there an
-    `anchor` to keep for the next verification.
-    """
-
-    intact: bool
-    anchor: str | None
-    members: list[MemberVerification]
 
 
 class AuditVerifier:

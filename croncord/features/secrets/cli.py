@@ -5,12 +5,13 @@ from datetime import UTC, datetime
 from typing import Any
 
 from croncord.cli import format as fmt
-from croncord.cli.calling import connected
-from croncord.cli.output import Column, echo, print_json, print_table
+from croncord.cli.calling import add_operation, connected, print_reply
+from croncord.cli.output import Column, echo, print_table
 from croncord.cli.parser import Nouns, add_noun, add_verb, entries
 from croncord.cli.secret_input import read_value
 from croncord.client.http import Client
-from croncord.client.wire import path_of
+from croncord.features.secrets import operations as ops
+from croncord.operations import Input
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
@@ -64,15 +65,14 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "re-encrypt all secrets with the current cluster secret",
         example="croncord secret reseal",
     )
-    delete = add_verb(
+    delete = add_operation(
         verbs,
         "delete",
-        connected(delete_secret),
+        ops.DELETE_SECRET,
+        "Deleted secret {secret}.",
         "delete a secret that no job uses",
         example="croncord secret delete DB_PASSWORD",
-        prints_data=False,
     )
-    delete.add_argument("name", metavar="NAME", help="secret name")
     delete.add_argument(
         "--force",
         action="store_true",
@@ -84,64 +84,53 @@ async def set_secret(client: Client, args: argparse.Namespace) -> None:
     body: dict[str, Any] = {"value": read_value(args.file)}
     body |= {"tags": args.tags} if args.tags else {}
     body |= {"all_jobs": True} if args.all_jobs else {}
-    secret = await client.put(path_of("secrets", args.name), body)
-    if args.json:
-        print_json(secret)
-    else:
-        echo(
-            f"Saved secret {fmt.cell(secret['name'])}. It is available to {_describe_scope(secret)}."
-        )
+    reply = await client.call(ops.PUT_SECRET, ops.SecretDefinition(secret=args.name, body=body))
+    print_reply(args, reply, _print_saved)
+
+
+def _print_saved(secret: ops.SecretView) -> None:
+    jobs = f"jobs tagged {fmt.cell(' or '.join(secret.tags))}" if secret.tags else "all jobs"
+    echo(f"Saved secret {fmt.cell(secret.name)}. It is available to {jobs}.")
 
 
 async def list_secrets(client: Client, args: argparse.Namespace) -> None:
-    answer = await client.get(path_of("secrets"))
-    if args.json:
-        print_json(answer)
-        return
+    print_reply(args, await client.call(ops.LIST_SECRETS, Input()), _print_list)
+
+
+def _print_list(secrets: ops.SecretList) -> None:
     now = datetime.now(UTC)
-    columns: list[Column[Any]] = [
-        Column("NAME", lambda s: fmt.cell(s["name"])),
-        Column("AVAILABLE TO", lambda s: fmt.cell(", ".join(s["tags"]) or "all jobs")),
-        Column("USED BY", lambda s: fmt.cell(", ".join(s["jobs"])) or "-"),
-        Column("UPDATED", lambda s: fmt.relative(s["updated_at"], now)),
-        Column("UPDATED BY", lambda s: fmt.cell(s["updated_by"])),
+    columns: list[Column[ops.SecretView]] = [
+        Column("NAME", lambda s: fmt.cell(s.name)),
+        Column("AVAILABLE TO", lambda s: fmt.cell(", ".join(s.tags) or "all jobs")),
+        Column("USED BY", lambda s: fmt.cell(", ".join(s.jobs)) or "-"),
+        Column("UPDATED", lambda s: fmt.relative(s.updated_at, now)),
+        Column("UPDATED BY", lambda s: fmt.cell(s.updated_by)),
         Column(
             "READABLE",
-            lambda s: "yes" if s["is_readable"] else "no (cannot decrypt; set the secret again)",
+            lambda s: "yes" if s.is_readable else "no (cannot decrypt; set the secret again)",
         ),
     ]
-    print_table(columns, answer["items"], "There are no secrets.")
-
-
-def _describe_scope(secret: dict[str, Any]) -> str:
-    tags = secret["tags"]
-    return f"jobs tagged {fmt.cell(' or '.join(tags))}" if tags else "all jobs"
+    print_table(columns, secrets.items, "There are no secrets.")
 
 
 async def reseal(client: Client, args: argparse.Namespace) -> int:
     """Re-encrypt all secrets. Return 1 if a secret or worker key could not be decrypted."""
-    report = await client.post("/api/v1/secrets:reseal", {})
-    lost, locked_out = report["unreadable"], report.get("unreadable_workers", [])
-    if args.json:
-        print_json(report)
-    else:
+    reply = await client.call(ops.RESEAL_SECRETS, Input(), body={})
+    print_reply(args, reply, _print_report)
+    return 1 if reply.value.unreadable or reply.value.unreadable_workers else 0
+
+
+def _print_report(report: ops.ResealReport) -> None:
+    echo(
+        f"Re-encrypted {fmt.plural(report.resealed, 'secret')}; "
+        f"{report.current} already used the current cluster secret."
+    )
+    if keys := report.resealed_worker_keys:
+        echo(f"Re-encrypted {fmt.plural(keys, 'worker key')}.")
+    for name in report.unreadable:
+        echo(f"Cannot decrypt {fmt.cell(name)}. Set its value again.")
+    if workers := report.unreadable_workers:
         echo(
-            f"Re-encrypted {fmt.plural(report['resealed'], 'secret')}; "
-            f"{report['current']} already used the current cluster secret."
+            f"Cannot decrypt the keys of these workers: {fmt.cell(workers)}. Restart this node with "
+            "--accept-secret-file and the old cluster secret, then run this command again."
         )
-        if keys := report.get("resealed_worker_keys"):
-            echo(f"Re-encrypted {fmt.plural(keys, 'worker key')}.")
-        for name in lost:
-            echo(f"Cannot decrypt {fmt.cell(name)}. Set its value again.")
-        if locked_out:
-            echo(
-                f"Cannot decrypt the keys of these workers: {fmt.cell(locked_out)}. Restart this node with "
-                "--accept-secret-file and the old cluster secret, then run this command again."
-            )
-    return 1 if lost or locked_out else 0
-
-
-async def delete_secret(client: Client, args: argparse.Namespace) -> None:
-    query = {"force": "true"} if args.force else None
-    await client.delete(path_of("secrets", args.name), query)
-    echo(f"Deleted secret {fmt.cell(args.name)}.")

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from croncord.clock.pacing import paced
 from croncord.domain.workers import WORKER_KEY_SEAL, seal_name
 from croncord.errors import CronCordError, NotReady, StoreError
-from croncord.operations import View
+from croncord.features.secrets.operations import ResealReport
 from croncord.protocol.ports import Vault
 from croncord.service.auth.rbac import Caller
 from croncord.service.state_client import StateClient
@@ -18,22 +18,6 @@ log = logging.getLogger(__name__)
 
 _BATCH_BYTES = 256 * 1024
 """Approximate size of one commit."""
-
-
-class ResealReport(View, frozen=True, kw_only=True):
-    """Result of re-encrypting the stored secrets, channel and calendar URLs, and passwords.
-
-    `resealed` counts the re-encrypted values, and `current` counts those that already used the
-    current cluster secret. `unreadable` lists values that could not be decrypted and must be set
-    again. The keys of workers are reported separately: `resealed_worker_keys` counts the re-encrypted
-    ones, and `unreadable_workers` names the workers whose key could not be decrypted.
-    """
-
-    resealed: int
-    current: int
-    unreadable: list[str]
-    resealed_worker_keys: int
-    unreadable_workers: list[str]
 
 
 async def reseal(state_client: StateClient, vault: Vault | None, caller: Caller) -> ResealReport:

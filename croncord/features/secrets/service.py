@@ -2,58 +2,28 @@
 
 from collections.abc import Iterable
 from datetime import datetime
-from typing import Annotated, Any
+from typing import Annotated
 
 import msgspec
 
 from croncord.clock.pacing import paced
-from croncord.domain.auth.credentials import Secret, Tags
-from croncord.domain.fields import read_fields, write_fields
-from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.auth.credentials import Secret
+from croncord.domain.fields import read_fields
 from croncord.domain.jobs.validation import environment_errors
-from croncord.domain.model import Value
 from croncord.errors import FieldError, Invalid, NotReady
-from croncord.features.secrets.key_rotation import ResealReport, reseal
-from croncord.operations import Json, Time, View
+from croncord.features.secrets import operations as ops
+from croncord.features.secrets.key_rotation import reseal
+from croncord.operations import Input
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_tags
+from croncord.service.implements import implements
 from croncord.service.jobs.references import job_names_by
 from croncord.service.lookup import may_use_secret
-from croncord.service.schemas import Rows
 from croncord.state.secrets import DeleteSecret, PutSecret
 
 CHARACTERS_MIN = 4
 """Shorter values would match too often to be masked in logs."""
-CHARACTERS_MAX = 32_768
-
-
-class SecretBody(Value, frozen=True, kw_only=True):
-    """Request to set a secret.
-
-    `tags` restricts the secret to jobs with one of those tags, and `all_jobs` removes that
-    restriction. If you omit both, an existing secret keeps its tags, and a new secret is available
-    to all jobs.
-    """
-
-    value: Annotated[str, msgspec.Meta(max_length=CHARACTERS_MAX)]
-    tags: Tags = ()
-    """Restricts the secret to jobs with one of these tags. If empty, existing tags are kept."""
-    all_jobs: bool = False
-
-
-class SecretView(View, frozen=True, kw_only=True):
-    """A secret's metadata. The API never returns the value."""
-
-    name: str
-    tags: list[str]
-    """Only the tags whose jobs the caller can see."""
-    jobs: list[str]
-    """Names of the jobs that use the secret."""
-    is_readable: bool
-    """Whether this node has the key to decrypt it. If not, the secret must be set again."""
-    updated_at: Time
-    updated_by: str
 
 
 class SecretService:
@@ -63,14 +33,16 @@ class SecretService:
         self._state_client = services.state_client
         self._vault = services.vault
 
-    async def list(self, caller: Caller) -> Rows:
+    @implements(ops.LIST_SECRETS)
+    async def list_secrets(self, caller: Caller, _: Input) -> ops.SecretList:
         """Return the metadata of the secrets that the caller's jobs may use, sorted by name."""
         caller.require_some_job("edit")
         state = await self._state_client.read()
         usable = [it for _, it in sorted(state.secrets.items()) if may_use_secret(caller, it)]
-        return await self._views(caller, *usable)
+        return ops.SecretList(items=await self._views(caller, *usable))
 
-    async def put(self, caller: Caller, name: str, fields: Json) -> Json:
+    @implements(ops.PUT_SECRET)
+    async def put(self, caller: Caller, request: ops.SecretDefinition) -> ops.SecretView:
         """Create a secret or replace its value.
 
         Runs that have started keep the old value. Tags change only if the request specifies them.
@@ -78,7 +50,7 @@ class SecretService:
         caller.require("admin")
         if self._vault is None:
             raise NotReady("this node has no encryption key, so it cannot store secrets")
-        body = read_fields(SecretBody, fields)
+        name, body = request.secret, read_fields(ops.SecretBody, request.body)
         errors = _name_errors(name) + _value_errors(body.value)
         if body.all_jobs and body.tags:
             errors.append(FieldError("all_jobs", "cannot be combined with `tags`"))
@@ -103,34 +75,31 @@ class SecretService:
         secret: Secret = await self._state_client.propose(command)
         return (await self._views(caller, secret))[0]
 
-    async def delete(self, caller: Caller, name: str, *, force: bool = False) -> None:
+    @implements(ops.DELETE_SECRET)
+    async def delete(self, caller: Caller, request: ops.SecretDeletion) -> None:
         """Delete a secret. Raises NotFound, or Conflict if a job uses it and `force` is false."""
         caller.require("admin")
         await self._state_client.propose(
-            lambda at: DeleteSecret(at=at, by=caller.name, name=name, force=force)
+            lambda at: DeleteSecret(at=at, by=caller.name, name=request.secret, force=request.force)
         )
 
-    async def reseal(self, caller: Caller) -> ResealReport:
-        """Re-encrypt all values with this node's current cluster secret. Raises NotReady."""
+    @implements(ops.RESEAL_SECRETS)
+    async def reseal(self, caller: Caller, _: Input) -> ops.ResealReport:
         return await reseal(self._state_client, self._vault, caller)
 
-    async def _views(self, caller: Caller, *secrets: Secret) -> Rows:
+    async def _views(self, caller: Caller, *secrets: Secret) -> list[ops.SecretView]:
         if not secrets:
             return []
         jobs = await job_names_by(self._state_client.state, caller, lambda spec: spec.secrets)
-        return [self._json(caller, it, jobs.get(it.name, ())) async for it in paced(secrets)]
+        return [self._view(caller, it, jobs.get(it.name, ())) async for it in paced(secrets)]
 
-    def _json(self, caller: Caller, secret: Secret, jobs: Iterable[str]) -> Json:
-        view = SecretView(
-            name=secret.name,
+    def _view(self, caller: Caller, secret: Secret, jobs: Iterable[str]) -> ops.SecretView:
+        return ops.SecretView.of(
+            secret,
             tags=[tag for tag in secret.tags if sees_tags(caller, [tag])],
             jobs=[*jobs],
             is_readable=self._vault is not None and self._vault.opens(secret.key_id),
-            updated_at=iso_utc(secret.updated_at),
-            updated_by=secret.updated_by,
         )
-        fields: Json = write_fields(view)
-        return fields
 
 
 def _name_errors(name: str) -> list[FieldError]:
@@ -156,5 +125,4 @@ def _value_errors(value: str) -> list[FieldError]:
             "in logs"
         )
         return [FieldError("value", message)]
-    errors: list[Any] = list(environment_errors({"value": value}))
-    return [FieldError("value", error.message) for error in errors]
+    return [FieldError("value", it.message) for it in environment_errors({"value": value})]

@@ -7,8 +7,8 @@ from aiohttp import web
 from croncord.errors import CronCordError
 from croncord.features.sso.service import AUTH_REQUEST_SECONDS, ProviderSignIn
 from croncord.web import auth
-from croncord.web.pages.auth.sign_in_form import show_sign_in
-from croncord.web.pages.frame import Frame, see_other
+from croncord.web.pages.auth.sign_in_form import SIGN_IN_METHODS, AfterSignIn, show_sign_in
+from croncord.web.pages.frame import Frame, Part, see_other
 from croncord.web.query import local_path
 from croncord.web.request_origin import visit_of
 
@@ -74,4 +74,10 @@ def _cookie_name(request: web.Request) -> str:
     return f"{auth.cookie_name(request)}_errand"
 
 
+async def _button(frame: Frame, _request: web.Request, after: AfterSignIn) -> Part | None:
+    provider = frame.services.get(ProviderSignIn).name
+    return ("sso_button.html", {"provider": provider, **after._asdict()}) if provider else None
+
+
 PAGES = (SsoPages,)
+SLOTS = {SIGN_IN_METHODS: _button}

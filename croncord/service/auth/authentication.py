@@ -18,9 +18,9 @@ from croncord.domain.auth.identity_provider import Person
 from croncord.domain.fields import read_fields
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.validation import look_alike_errors, name_errors
-from croncord.domain.model import Value
 from croncord.errors import Conflict, FieldError, Invalid, NotFound, NotReady, Unauthenticated
 from croncord.operations import Json
+from croncord.operations.auth import PasswordChange
 from croncord.service.auth.audit_events import AuditEvents
 from croncord.service.auth.password_attempts import PasswordAttempts
 from croncord.service.auth.passwords import hash_password, is_password, waste_time
@@ -51,20 +51,13 @@ Purpose = Literal["setup", "signin"]
 _log = logging.getLogger(__name__)
 
 
-class PasswordChange(Value, frozen=True, kw_only=True):
-    """Request to change a user's password. The current password is required."""
-
-    current_password: str
-    password: str
-
-
 class AccessService:
     """Authenticates callers, and starts and ends their sessions."""
 
     def __init__(
         self,
         state_client: StateClient,
-        people: UserService,
+        users: UserService,
         audit_events: AuditEvents,
         admin_token_sha256: str,
         not_ready: Callable[[], str] = str,
@@ -73,7 +66,7 @@ class AccessService:
     ) -> None:
         """`not_ready` returns why this node's state may be out of date, or an empty text."""
         self._state_client = state_client
-        self._users = people
+        self._users = users
         self._audit_events = audit_events
         self._admin_token_sha256 = admin_token_sha256
         self._not_ready = not_ready

@@ -8,15 +8,15 @@ from itertools import chain, count
 import msgspec
 
 from croncord.config.security_policy import SecurityPolicy
-from croncord.domain.auth.credentials import Grants, Role, Scope, Scopes, Token, User
-from croncord.domain.fields import read_fields, write_fields
-from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.auth.credentials import Grant, Grants, Role, Scope, Scopes, Token, User
+from croncord.domain.fields import read_fields
 from croncord.domain.jobs.validation import look_alike_errors, name_errors
-from croncord.domain.model import Label, Name, Value
 from croncord.errors import Conflict, FieldError, Forbidden, Invalid, NotFound
-from croncord.operations import Json
+from croncord.operations import Input, Json
+from croncord.operations import auth as ops
 from croncord.service.auth.passwords import hash_password
 from croncord.service.auth.rbac import Caller
+from croncord.service.implements import implements
 from croncord.service.paging import page
 from croncord.service.schemas import iso
 from croncord.service.state_client import StateClient
@@ -32,40 +32,6 @@ _CLIENT_CLOCK_SKEW = timedelta(hours=1)
 _TOKEN_MARK = "croncord_"  # noqa: S105  # what tokens begin with, so that scanners find them
 
 
-class NewToken(Value, frozen=True, kw_only=True):
-    """Request to create an API token."""
-
-    name: Label
-    role: Role | None = None
-    """Defaults to `operator` if a scope needs it, otherwise `viewer`. With grants, it must be
-    omitted or `viewer`."""
-    grants: Grants | None = None
-    scopes: Scopes = ()
-    expires_at: datetime | None = None
-
-
-class NewUser(Value, frozen=True, kw_only=True):
-    """Request to create a user who signs in with a password."""
-
-    name: Name
-    role: Role | None = None
-    """Defaults to `viewer`. With grants, it must be omitted or `viewer`."""
-    grants: Grants | None = None
-    password: str
-
-
-class UserChange(Value, frozen=True, kw_only=True):
-    """Changes to a user.
-
-    Omitted fields are not changed. `grants` replaces the whole list of grants. To apply a role to
-    all jobs, send `role` together with an empty `grants` list.
-    """
-
-    role: Role | None = None
-    grants: Grants | None = None
-    password: str | None = None
-
-
 class UserService:
     """Manages users and API tokens."""
 
@@ -73,12 +39,16 @@ class UserService:
         self._state_client = state_client
         self._policy = policy
 
+    @implements(ops.GET_ME)
+    async def me(self, caller: Caller, _: Input) -> ops.MeAnswer:
+        return ops.MeAnswer.of(caller, grants=_published(caller.grants))
+
     # Tokens
 
-    async def create_token(self, caller: Caller, fields: Json) -> Json:
+    async def create_token(self, caller: Caller, fields: Json) -> ops.TokenAnswer:
         """Create an API token. Only this response contains its secret."""
         caller.require("admin")
-        wanted = read_fields(NewToken, fields)
+        wanted = read_fields(ops.NewToken, fields)
         if errors := [*name_errors(wanted.name), *look_alike_errors(wanted.name)]:
             raise Invalid(errors)
         _reject_empty_tags(fields, wanted.grants)
@@ -109,7 +79,7 @@ class UserService:
             return PutToken(at=at, by=caller.name, token=token)
 
         token: Token = await self._state_client.propose(command, draws_secret=True)
-        return self._token_json(token) | {"token": secret}
+        return self._token_view(token, secret)
 
     def _check_max_age(self, expires_at: datetime | None, now: datetime) -> None:
         latest = self._policy.latest_expiry(now + _CLIENT_CLOCK_SKEW)
@@ -120,8 +90,16 @@ class UserService:
             )
             raise Invalid([FieldError("expires_at", message)])
 
-    def _token_json(self, token: Token) -> Json:
-        return _token_json(token, self._policy.expiry_of(token))
+    def _token_view(
+        self, token: Token, secret: str | msgspec.UnsetType = msgspec.UNSET
+    ) -> ops.TokenAnswer:
+        return ops.TokenAnswer.of(
+            token,
+            grants=_published(token.grants),
+            expires_at=iso(self._policy.expiry_of(token)),
+            last_used_on=token.last_used_on or None,
+            token=secret,
+        )
 
     def _free_name(self, name: str) -> str:
         """Return the name, numbered if it is taken, so that the audit log is unambiguous."""
@@ -129,7 +107,8 @@ class UserService:
         numbered = (f"{name[:120]} ({number})" for number in count(2))
         return next(free for free in chain([name], numbered) if free not in taken)
 
-    async def rotate_token(self, caller: Caller, token_id: str) -> Json:
+    @implements(ops.ROTATE_TOKEN)
+    async def rotate_token(self, caller: Caller, ref: ops.TokenRef) -> ops.TokenAnswer:
         """Replace a token's secret immediately. Only this response contains the new one."""
         caller.require("admin")
         secret = new_secret()
@@ -137,48 +116,52 @@ class UserService:
             lambda at: RotateToken(
                 at=at,
                 by=caller.name,
-                token_id=token_id,
+                token_id=ref.id,
                 sha256=sha256(secret),
                 prefix=_prefix(secret),
             ),
             draws_secret=True,
         )
-        return self._token_json(token) | {"token": secret}
+        return self._token_view(token, secret)
 
-    async def tokens(self, caller: Caller, *, limit: int = 100, cursor: str = "") -> Json:
-        """Return a page of tokens by name, without their secrets."""
+    @implements(ops.LIST_TOKENS)
+    async def list_tokens(self, caller: Caller, query: ops.PageQuery) -> ops.TokenPage:
         caller.require("admin")
         state = await self._state_client.read()
         found = state.tokens.copy_entries().values()
         entries = ((token.name, token.id, token) for token in found)
-        shown, next_cursor = page(entries, descending=False, limit=limit, cursor=cursor)
-        items = [self._token_json(token) for token in shown]
-        return {"items": items, "next_cursor": next_cursor, "total": len(found)}
+        shown, next_cursor = page(entries, descending=False, limit=query.limit, cursor=query.cursor)
+        items = [self._token_view(token) for token in shown]
+        return ops.TokenPage(items=items, next_cursor=next_cursor, total=len(found))
 
-    async def revoke_token(self, caller: Caller, token_id: str) -> None:
+    @implements(ops.REVOKE_TOKEN)
+    async def revoke_token(self, caller: Caller, ref: ops.TokenRef) -> None:
         caller.require("admin")
         await self._state_client.propose(
-            lambda at: RevokeToken(at=at, by=caller.name, token_id=token_id)
+            lambda at: RevokeToken(at=at, by=caller.name, token_id=ref.id)
         )
 
     # Users
 
-    async def create_user(self, caller: Caller, fields: Json) -> Json:
+    @implements(ops.CREATE_USER)
+    async def create_user(self, caller: Caller, request: ops.Creation) -> ops.UserAnswer:
         """Create a user with a password. Raises Conflict if the name is taken."""
         caller.require("admin")
-        user = await self.new_user(fields)
+        user = await self.new_user(request.body)
         await self._state_client.propose(
             lambda at: PutUser(at=at, by=caller.name, user=user, expect_new=True)
         )
-        return _user_json(user)
+        return _user_view(user)
 
-    async def change_user(self, caller: Caller, name: str, fields: Json) -> Json:
+    @implements(ops.CHANGE_USER)
+    async def change_user(self, caller: Caller, request: ops.UserUpdate) -> ops.UserAnswer:
         """Change a user's role, grants or password. A new password ends their sessions.
 
         Raises NotFound, Invalid, and Conflict for an SSO user.
         """
         caller.require("admin")
-        change = read_fields(UserChange, fields)
+        name, fields = request.name, request.body
+        change = read_fields(ops.UserChange, fields)
         digest = None if change.password is None else await hash_password(change.password)
         user = (await self._state_client.read()).users.get(name)
         if user is None:
@@ -203,16 +186,17 @@ class UserService:
         await self._state_client.propose(
             lambda at: PutUser(at=at, by=caller.name, user=changed, must_exist=True)
         )
-        return _user_json(changed)
+        return _user_view(changed)
 
-    async def users(self, caller: Caller, *, limit: int = 100, cursor: str = "") -> Json:
+    @implements(ops.LIST_USERS)
+    async def list_users(self, caller: Caller, query: ops.PageQuery) -> ops.UserPage:
         caller.require("admin")
         state = await self._state_client.read()
         found = state.users.copy_entries().values()
         entries = ((user.name, user.name, user) for user in found)
-        shown, next_cursor = page(entries, descending=False, limit=limit, cursor=cursor)
-        items = [_user_json(user) for user in shown]
-        return {"items": items, "next_cursor": next_cursor, "total": len(found)}
+        shown, next_cursor = page(entries, descending=False, limit=query.limit, cursor=query.cursor)
+        items = [_user_view(user) for user in shown]
+        return ops.UserPage(items=items, next_cursor=next_cursor, total=len(found))
 
     def require_passwords(self) -> None:
         """Raise Forbidden if password sign-in is turned off."""
@@ -229,18 +213,24 @@ class UserService:
         user = self._state_client.state.users.get(name)
         return kind == "user" and user is not None and user.account is None
 
-    async def remove_user(self, caller: Caller, name: str) -> None:
-        """Remove a user; their sessions end. Raises NotFound."""
+    @implements(ops.REMOVE_USER)
+    async def remove_user(self, caller: Caller, ref: ops.UserRef) -> None:
         caller.require("admin")
-        await self._state_client.propose(lambda at: RemoveUser(at=at, by=caller.name, name=name))
+        await self._state_client.propose(
+            lambda at: RemoveUser(at=at, by=caller.name, name=ref.name)
+        )
 
-    async def end_sessions(self, caller: Caller, name: str) -> None:
+    @implements(ops.END_SESSIONS)
+    async def end_sessions(self, caller: Caller, ref: ops.UserRef) -> None:
         """End all sessions of a user. Users can end their own. Raises NotFound."""
-        if caller.name != f"user:{name}":
+        if caller.name != f"user:{ref.name}":
             caller.require("admin")
-        await self._state_client.propose(lambda at: EndSessions(at=at, by=caller.name, name=name))
+        await self._state_client.propose(
+            lambda at: EndSessions(at=at, by=caller.name, name=ref.name)
+        )
 
-    async def end_all_sessions(self, caller: Caller) -> None:
+    @implements(ops.END_ALL_SESSIONS)
+    async def end_all_sessions(self, caller: Caller, _: Input) -> None:
         """Invalidate all sessions and one-time links, including the caller's."""
         caller.require("admin")
         key = secrets.token_bytes(32)
@@ -251,7 +241,7 @@ class UserService:
     async def new_user(self, fields: Json) -> User:
         """Validate the fields and return a user with a hashed password. Raises Invalid."""
         self.require_passwords()
-        wanted = read_fields(NewUser, fields)
+        wanted = read_fields(ops.NewUser, fields)
         if errors := [*name_errors(wanted.name), *look_alike_errors(wanted.name)]:
             raise Invalid(errors)
         _reject_empty_tags(fields, wanted.grants)
@@ -331,27 +321,14 @@ def _prefix(secret: str) -> str:
     return secret[: len(_TOKEN_MARK) + PREFIX_CHARACTERS]
 
 
-def _token_json(token: Token, expires_at: datetime | None) -> Json:
-    return {
-        "id": token.id,
-        "name": token.name,
-        "prefix": token.prefix,
-        "role": token.role,
-        "grants": write_fields(token.grants),
-        "scopes": list(token.scopes),
-        "created_at": iso_utc(token.created_at),
-        "created_by": token.created_by,
-        "expires_at": iso(expires_at),
-        "rotated_at": iso(token.rotated_at),
-        "last_used_on": token.last_used_on or None,
-    }
+class _FullGrant(Grant, frozen=True, kw_only=True, omit_defaults=False):
+    """Responses include the fields of a grant that have their default."""
 
 
-def _user_json(user: User) -> Json:
-    return {
-        "name": user.name,
-        "role": user.role,
-        "grants": write_fields(user.grants),
-        "created_at": iso_utc(user.created_at),
-        "provider": user.account.issuer if user.account else None,
-    }
+def _published(grants: Grants) -> list[Grant]:
+    return [_FullGrant(**msgspec.structs.asdict(grant)) for grant in grants]
+
+
+def _user_view(user: User) -> ops.UserAnswer:
+    provider = user.account.issuer if user.account else None
+    return ops.UserAnswer.of(user, grants=_published(user.grants), provider=provider)

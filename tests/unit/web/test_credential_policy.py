@@ -15,9 +15,9 @@ from croncord.domain.auth.credentials import Account
 from croncord.domain.auth.identity_provider import Person
 from croncord.errors import Conflict, Forbidden, Invalid, Unauthenticated
 from croncord.features.audit.service import AuditFilter
-from croncord.features.offboarding.service import CreatedCredentialsService
 from croncord.features.webhooks.operations import JobWebhooks
 from croncord.features.webhooks.service import WebhookService
+from croncord.operations.auth import Creation, CreatorQuery, PageQuery, TokenRef
 from croncord.service.auth import authentication as access_module
 from croncord.service.auth.password_attempts import (
     FREE_FAILURES_PER_ADDRESS,
@@ -47,13 +47,13 @@ def restarted(office, **policy):
 
 
 async def create_token(office, name="ci", caller=ADMIN, **fields):
-    return await office.services.people.create_token(
+    return await office.services.users.create_token(
         caller, {"name": name, "role": "admin", **fields}
     )
 
 
 async def listed_token(office):
-    (token,) = (await office.services.people.tokens(ADMIN))["items"]
+    (token,) = (await office.services.users.list_tokens(ADMIN, PageQuery())).items
     return token
 
 
@@ -110,7 +110,7 @@ async def test_turning_passwords_off_ends_their_sessions_and_setup_links(office)
         access.change_password(ADMIN, "ada", change),
         access.set_up(link, "eve", PASSWORD, SHARED),
         access.make_link(ADMIN, "setup"),
-        services.people.create_user(ADMIN, {"name": "eve", "password": PASSWORD}),
+        services.users.create_user(ADMIN, Creation(body={"name": "eve", "password": PASSWORD})),
     ):
         with pytest.raises(Forbidden, match="password sign-in is turned off"):
             await refused
@@ -137,24 +137,24 @@ async def test_sso_tokens_and_webhooks_work_without_passwords(office):
 async def test_maximum_age_applies_to_existing_tokens_until_they_are_rotated(office):
     token = await create_token(office)
     await office.job("deploy")
-    creator = await office.services.access.authenticate_token(token["token"], SHARED)
+    creator = await office.services.access.authenticate_token(token.token, SHARED)
     await office.webhooks.create(creator, "deploy", {"name": "hook"}, "")
     await office.clock.advance(30 * DAY - 1)
     node = restarted(office, token_max_age_days=30)
     access = node.services.access
-    _, cookie = await access.sign_in_token(token["token"], SHARED)
+    _, cookie = await access.sign_in_token(token.token, SHARED)
     assert (await listed_token(node))["expires_at"].startswith(str((NOON + timedelta(30)).date()))
     await office.clock.advance(1)
     with pytest.raises(Unauthenticated, match="expired") as refusal:
-        await access.authenticate_token(token["token"], SHARED)
+        await access.authenticate_token(token.token, SHARED)
     assert "rotate" in refusal.value.hint
     assert access.session(cookie, SHARED) is None
     assert (
         (await node.services.get(WebhookService).list_all(ADMIN, JobWebhooks(job="deploy"))).items
     )[0].problem
     await access.authenticate_token(ADMIN_TOKEN, SHARED)
-    rotated = await node.services.people.rotate_token(ADMIN, token["id"])
-    await access.authenticate_token(rotated["token"], SHARED)
+    rotated = await node.services.users.rotate_token(ADMIN, TokenRef(id=token.id))
+    await access.authenticate_token(rotated.token, SHARED)
     assert not (
         (await node.services.get(WebhookService).list_all(ADMIN, JobWebhooks(job="deploy"))).items
     )[0].problem
@@ -176,7 +176,7 @@ async def test_token_cannot_schedule_a_run_beyond_its_maximum_age(office):
     token = await create_token(office)
     await office.job("deploy")
     services = restarted(office, token_max_age_days=30).services
-    caller = await services.access.authenticate_token(token["token"], SHARED)
+    caller = await services.access.authenticate_token(token.token, SHARED)
     limit = NOON + timedelta(30)
     await services.jobs.run(caller, "deploy", at=(limit - timedelta(seconds=1)).isoformat())
     with pytest.raises(Conflict, match="token:ci reaches its maximum age"):
@@ -184,13 +184,13 @@ async def test_token_cannot_schedule_a_run_beyond_its_maximum_age(office):
     for exempt in (ADMIN, await services.access.authenticate_token(ADMIN_TOKEN, SHARED)):
         await services.jobs.run(exempt, "deploy", at=limit.isoformat())
     await office.clock.advance(DAY)
-    rotated = await services.people.rotate_token(ADMIN, token["id"])
-    caller = await services.access.authenticate_token(rotated["token"], SHARED)
+    rotated = await services.users.rotate_token(ADMIN, TokenRef(id=token.id))
+    caller = await services.access.authenticate_token(rotated.token, SHARED)
     await services.jobs.run(caller, "deploy", at=limit.isoformat())
 
 
 async def test_token_use_is_replicated_once_a_day_without_an_audit_entry(office):
-    secret = (await create_token(office))["token"]
+    secret = (await create_token(office)).token
     assert (await listed_token(office))["last_used_on"] is None
     commands = []
     office.replica.subscribe(lambda _index, command, _outcome: commands.append(command))
@@ -211,13 +211,13 @@ async def test_token_use_is_recorded_in_the_background_from_level_4(office):
     token = await create_token(office)
     access, state = office.services.access, office.replica.state
     state.level = 3
-    await access.authenticate_token(token["token"], SHARED)
+    await access.authenticate_token(token.token, SHARED)
     await access.token_usage.flush()
-    assert not state.tokens[token["id"]].last_used_on
+    assert not state.tokens[token.id].last_used_on
     state.level = 4
     recorder = asyncio.create_task(access.token_usage.run())
-    await access.authenticate_token(token["token"], SHARED)
-    await eventually(lambda: state.tokens[token["id"]].last_used_on)
+    await access.authenticate_token(token.token, SHARED)
+    await eventually(lambda: state.tokens[token.id].last_used_on)
     recorder.cancel()
     async with visiting(office) as visitor:
         await visitor.sign_in()
@@ -248,4 +248,4 @@ async def test_removing_a_user_lists_the_credentials_that_still_work(office):
         assert "remain valid: child." in page
         assert "have stopped working: indirect (job deploy)." in page
     with pytest.raises(Forbidden):
-        await services.get(CreatedCredentialsService).of(OPERATOR, "user:ada")
+        await services.offboarding.created_by(OPERATOR, CreatorQuery(created_by="user:ada"))

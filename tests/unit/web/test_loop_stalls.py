@@ -118,7 +118,7 @@ def requests(run_id):
 async def test_no_request_stalls_the_loop_on_a_large_state(office, door):
     run_id = await fill(office)
     team = {"name": "team", "grants": [{"role": "viewer", "tags": ["team"]}]}
-    door.tokens["team"] = (await office.services.people.create_token(ADMIN, team))["token"]
+    door.tokens["team"] = (await office.services.users.create_token(ADMIN, team)).token
     await door.get("/api/v1/openapi.json")  # built once per process
 
     async def status_of(method, path, role, data):

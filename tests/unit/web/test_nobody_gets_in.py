@@ -13,6 +13,7 @@ from sample_services import ADMIN, PASSWORD
 
 from croncord.domain.auth.credentials import Token
 from croncord.features.web import ENDPOINTS
+from croncord.operations.auth import TokenRef, UserRef
 from croncord.service.auth.users import sha256
 from croncord.web.api.openapi import describe
 from croncord.web.app_keys import PUBLIC_PATHS, SECRET_PREFIXES
@@ -64,11 +65,11 @@ async def credentials_that_are_none(office):
     )
     await office.put_token(expired)
     yield "an expired token", {"Authorization": "Bearer expired"}
-    made = await office.services.people.create_token(ADMIN, {"name": "gone", "role": "admin"})
-    await office.services.people.revoke_token(ADMIN, made["id"])
+    made = await office.services.users.create_token(ADMIN, {"name": "gone", "role": "admin"})
+    await office.services.users.revoke_token(ADMIN, TokenRef(id=made.id))
     yield "a revoked token", {"Authorization": f"Bearer {made['token']}"}
-    made = await office.services.people.create_token(ADMIN, {"name": "turned", "role": "admin"})
-    await office.services.people.rotate_token(ADMIN, made["id"])
+    made = await office.services.users.create_token(ADMIN, {"name": "turned", "role": "admin"})
+    await office.services.users.rotate_token(ADMIN, TokenRef(id=made.id))
     yield "a rotated token", {"Authorization": f"Bearer {made['token']}"}
     await office.add_user("eve", "admin")
     caller, cookie = await office.services.access.sign_in("eve", PASSWORD, "")
@@ -76,7 +77,7 @@ async def credentials_that_are_none(office):
     csrf = {"X-CSRF-Token": caller.csrf}
     yield "a session that was signed out", {"Cookie": f"croncord_d0f631ca={cookie}", **csrf}
     _, cookie = await office.services.access.sign_in("eve", PASSWORD, "")
-    await office.services.people.end_sessions(ADMIN, "eve")
+    await office.services.users.end_sessions(ADMIN, UserRef(name="eve"))
     yield "a session ended everywhere", {"Cookie": f"croncord_d0f631ca={cookie}", **csrf}
 
 

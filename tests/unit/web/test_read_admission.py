@@ -5,6 +5,7 @@ import asyncio
 import pytest
 from sample_services import ADMIN
 
+from croncord.operations.auth import TokenRef
 from croncord.web import reads
 
 
@@ -43,7 +44,7 @@ async def test_a_token_that_is_revoked_while_its_read_waits_gets_nothing(door, a
     waiting = asyncio.ensure_future(door.ask("GET", "/api/v1/me", role="viewer"))
     await admission.reached.wait()
     (token,) = (it for it in door.office.replica.state.tokens.values() if it.role == "viewer")
-    await door.office.services.people.revoke_token(ADMIN, token.id)
+    await door.office.services.users.revoke_token(ADMIN, TokenRef(id=token.id))
     admission.set()
     assert (await waiting).status == 401
 

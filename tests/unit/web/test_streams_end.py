@@ -9,6 +9,8 @@ from sample_services import ADMIN
 from waiting import HANG_SECONDS
 from web_clients import door_to
 
+from croncord.operations.auth import TokenRef, UserRef, UserUpdate
+
 TEAM_A = [{"role": "viewer", "tags": ["team-a"]}]
 
 
@@ -22,17 +24,17 @@ async def rest_of(answer):
 
 
 async def revoked(door, token):
-    await door.office.services.people.revoke_token(ADMIN, token["id"])
+    await door.office.services.users.revoke_token(ADMIN, TokenRef(id=token.id))
 
 
 async def rotated(door, token):
-    await door.office.services.people.rotate_token(ADMIN, token["id"])
+    await door.office.services.users.rotate_token(ADMIN, TokenRef(id=token.id))
 
 
 @pytest.mark.parametrize("ends", [revoked, rotated])
 async def test_events_end_with_the_token_before_another_is_told(door, ends):
-    token = await door.office.services.people.create_token(ADMIN, {"name": "watch"})
-    door.tokens["watch"] = token["token"]
+    token = await door.office.services.users.create_token(ADMIN, {"name": "watch"})
+    door.tokens["watch"] = token.token
     answer = await door.ask("GET", "/api/v1/events", role="watch")
     await door.office.job("before")
     while b'"before"' not in await answer.content.readline():
@@ -45,11 +47,13 @@ async def test_events_end_with_the_token_before_another_is_told(door, ends):
 
 
 async def sign_out(door, caller):
-    await door.office.services.people.end_sessions(ADMIN, caller)
+    await door.office.services.users.end_sessions(ADMIN, UserRef(name=caller))
 
 
 async def limit(door, caller):
-    await door.office.services.people.change_user(ADMIN, caller, {"grants": TEAM_A})
+    await door.office.services.users.change_user(
+        ADMIN, UserUpdate(name=caller, body={"grants": TEAM_A})
+    )
 
 
 async def retag(door, _caller):
@@ -65,7 +69,9 @@ async def test_output_that_is_followed_ends_with_the_right_to_read_it(door, ends
     await office.launch(run)
     await office.write(run, b"first\n")
     headers, _ = await door.cookie("viewer")
-    await office.services.people.change_user(ADMIN, "the viewer", {"grants": grants})
+    await office.services.users.change_user(
+        ADMIN, UserUpdate(name="the viewer", body={"grants": grants})
+    )
     path = f"/api/v1/runs/{run}/log?follow=true"
     answer = await door.ask("GET", path, role=None, headers=headers | {"Accept": accept})
     while b"first" not in await answer.content.readline():

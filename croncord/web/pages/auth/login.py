@@ -10,6 +10,7 @@ from croncord.errors import (
     NotFound,
     OutcomeUnknown,
 )
+from croncord.operations.auth import UserRef
 from croncord.web import auth
 from croncord.web.forms import form_of
 from croncord.web.pages.auth.resubmit import carried_in
@@ -138,8 +139,8 @@ class LoginPages:
         note = "You are signed out."
         try:
             if post.get("everywhere"):
-                await self._frame.services.people.end_sessions(
-                    caller, caller.name.removeprefix("user:")
+                await self._frame.services.users.end_sessions(
+                    caller, UserRef(name=caller.name.removeprefix("user:"))
                 )
                 note = "You are signed out in every browser."
             else:

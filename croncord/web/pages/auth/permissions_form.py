@@ -10,8 +10,6 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-import msgspec
-
 from croncord.domain.auth.credentials import Grant
 from croncord.errors import FieldError, Invalid
 from croncord.text.parsing import parse_list
@@ -29,16 +27,16 @@ def grants_from(text: str) -> list[dict[str, Any]]:
         if not line.strip():
             continue
         match = _LINE.fullmatch(" ".join(line.split()))
-        words = parse_list(match["tags"]) if match else []
-        if match is None or not words:
+        tags = parse_list(match["tags"]) if match else []
+        if match is None or not tags:
             message = (
                 f"line {number} is not a valid grant; use a format such as `operator: team-a, team-b`, `viewer: *` or "
                 "`operator: team-a; as deploy; on team=a`"
             )
             raise Invalid([FieldError("grants", message)])
         grant: dict[str, Any] = {"role": match[1]}
-        if words != [_EVERY]:
-            grant["tags"] = words
+        if tags != [_EVERY]:
+            grant["tags"] = tags
         if match["users"]:
             grant["run_as"] = parse_list(match["users"])
         if match["labels"]:
@@ -47,24 +45,18 @@ def grants_from(text: str) -> list[dict[str, Any]]:
     return found
 
 
-def grants_text(grants: Iterable[Mapping[str, Any]]) -> str:
+def grants_text(grants: Iterable[Grant]) -> str:
     """Format grants for the form."""
     return "\n".join(map(_line, grants))
 
 
-def _line(grant: Mapping[str, Any]) -> str:
-    line = f"{grant['role']}: {', '.join(grant['tags']) or _EVERY}"
-    if grant["run_as"]:
-        line += f"; as {', '.join(grant['run_as'])}"
-    if grant["run_on"]:
-        line += f"; on {', '.join(grant['run_on'])}"
+def _line(grant: Grant) -> str:
+    line = f"{grant.role}: {', '.join(grant.tags) or _EVERY}"
+    if grant.run_as:
+        line += f"; as {', '.join(grant.run_as)}"
+    if grant.run_on:
+        line += f"; on {', '.join(grant.run_on)}"
     return line
-
-
-def grants_summary(holder: Mapping[str, Any]) -> str:
-    """Summarize the permissions of a user or token."""
-    grants = [msgspec.convert(grant, Grant).words() for grant in holder["grants"]]
-    return "; ".join(grants) or str(holder["role"])
 
 
 def permissions_from(post: Mapping[str, Any]) -> dict[str, Any]:

@@ -1,30 +1,27 @@
-"""The settings page: users, API tokens, secrets, label limits and the user's own account."""
+"""The settings page: users, API tokens, label limits and the user's own account."""
 
 from collections.abc import Awaitable, Callable, Mapping
 from datetime import timedelta
+from functools import partial
 from itertools import accumulate
-from typing import Any, Final, get_args
+from typing import Any, Final, NamedTuple, get_args
 from urllib.parse import quote
 
 from aiohttp import web
 
 from croncord.domain.auth.credentials import Role, Scope
-from croncord.domain.auth.offboarding import leftovers
-from croncord.domain.fields import write_fields
 from croncord.errors import Conflict, CronCordError, FieldError, Invalid, NotFound
-from croncord.features.offboarding.service import CreatedCredentialsService
-from croncord.features.secrets.service import SecretService
-from croncord.operations import ReadInput
+from croncord.operations import Input, ReadInput
+from croncord.operations import auth as ops
 from croncord.operations.cluster import LabelLimits, LabelLimitsChange
 from croncord.service import Caller
 from croncord.service.auth.throttle import Throttled
-from croncord.text.parsing import parse_list
 from croncord.web import auth
 from croncord.web.forms import form_of
-from croncord.web.pages.auth.permissions_form import grants_summary, grants_text, permissions_from
-from croncord.web.pages.frame import Frame, see_other
+from croncord.web.pages.auth.permissions_form import grants_text, permissions_from
+from croncord.web.pages.frame import Frame, Slot, see_other
 
-SHOWN_MAX: Final = 1000
+_SHOWN: Final = ops.PageQuery(limit=1000)
 _LIFETIMES: Final = (
     ("", "Never expires"),
     ("1", "1 day"),
@@ -34,10 +31,61 @@ _LIFETIMES: Final = (
 )
 _NAMES_CHARACTERS_MAX: Final = 800
 """Limit per URL-encoded list in a flash message, which is stored in a cookie."""
-_KEPT: Final = ("name", "role", "grants", "tags", "expires", "limits", "scope")
 Post = Mapping[str, Any]
 Change = Callable[[Caller, Post], Awaitable[str]]
 """Applies a form and returns the flash message."""
+
+
+class RejectedForm(NamedTuple):
+    """A form that is shown again with its error. No form was rejected if `section` is empty."""
+
+    section: str = ""
+    error: CronCordError | None = None
+    post: Post | None = None
+
+    def value(self, section: str, name: str) -> str:
+        return str(self.post.get(name, "")) if self.post and section == self.section else ""
+
+
+SETTINGS_SECTIONS: Slot[RejectedForm] = Slot()
+"""Below the API tokens."""
+
+
+def settings_form(frame: Frame, path: str, section: str, change: Change) -> web.RouteDef:
+    """Return a route that makes a change and shows the settings again."""
+
+    async def handler(request: web.Request) -> web.Response:
+        post: dict[str, Any] = {**await form_of(request), **request.match_info}
+        try:
+            note = await change(auth.caller(request), post)
+        except CronCordError as error:
+            if error.status not in {409, 422}:
+                raise
+            return await _show(frame, request, RejectedForm(section, error, post))
+        return see_other(f"/settings#{section}", note)
+
+    return web.post(path, handler)
+
+
+async def _show(frame: Frame, request: web.Request, form: RejectedForm) -> web.Response:
+    caller, services = auth.caller(request), frame.services
+    is_admin = caller.may("admin")
+    context = {
+        "is_admin": is_admin,
+        "form": form,
+        "may": ops.permissions_text,
+        "me": await services.users.me(caller, Input()),
+        "has_password": services.users.has_password(caller),
+        "roles": get_args(Role),
+        "scopes": get_args(Scope),
+        "lifetimes": _lifetimes(services.policy.token_max_age_days),
+        "users": (await services.users.list_users(caller, _SHOWN)).items if is_admin else [],
+        "tokens": (await services.users.list_tokens(caller, _SHOWN)).items if is_admin else [],
+        "sections": await frame.slot(request, SETTINGS_SECTIONS, form),
+        "limits": (await services.cluster.label_limits(caller, ReadInput())).limits,
+    }
+    status = form.error.status if form.error else 200
+    return await frame.page(request, "settings.html", context, status=status)
 
 
 class SettingsPages:
@@ -46,77 +94,28 @@ class SettingsPages:
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
         self._services = frame.services
+        self._users = frame.services.users
 
     def routes(self) -> list[web.RouteDef]:
         token = "/settings/tokens/{id}"  # noqa: S105  # a path
+        form = partial(settings_form, self._frame)
         return [
             web.get("/settings", self.show),
             web.post("/settings/password", self.change_password),
-            self._form("/settings/users", "users", self.add_user),
+            form("/settings/users", "users", self.add_user),
             web.post("/settings/sessions/end", self.sign_out_all),
             web.get("/settings/users/{name}", self.show_user),
             web.post("/settings/users/{name}", self.change_user),
-            self._form("/settings/users/{name}/remove", "users", self.remove_user),
-            self._form("/settings/users/{name}/sign-out", "users", self.sign_out_user),
+            form("/settings/users/{name}/remove", "users", self.remove_user),
+            form("/settings/users/{name}/sign-out", "users", self.sign_out_user),
             web.post("/settings/tokens", self.create_token),
             web.post(f"{token}/rotate", self.rotate_token),
-            self._form(f"{token}/revoke", "tokens", self.revoke_token),
-            self._form("/settings/secrets", "secrets", self.set_secret),
-            self._form("/settings/secrets/{name}/delete", "secrets", self.delete_secret),
-            self._form("/settings/label-limits", "limits", self.set_limits),
+            form(f"{token}/revoke", "tokens", self.revoke_token),
+            form("/settings/label-limits", "limits", self.set_limits),
         ]
 
-    def _form(self, path: str, section: str, change: Change) -> web.RouteDef:
-        """Return a route that makes a change and shows the settings again."""
-
-        async def handler(request: web.Request) -> web.Response:
-            post: dict[str, Any] = {**await form_of(request), **request.match_info}
-            try:
-                note = await change(auth.caller(request), post)
-            except CronCordError as error:
-                if error.status not in {409, 422}:
-                    raise
-                return await self._show(request, section=section, error=error, typed=post)
-            return see_other(f"/settings#{section}", note)
-
-        return web.post(path, handler)
-
     async def show(self, request: web.Request) -> web.Response:
-        """Show all settings that the caller may see."""
-        return await self._show(request)
-
-    async def _show(
-        self,
-        request: web.Request,
-        *,
-        section: str = "",
-        error: CronCordError | None = None,
-        typed: Post | None = None,
-    ) -> web.Response:
-        caller = auth.caller(request)
-        is_admin = caller.may("admin")
-        people, services = self._services.people, self._services
-        context: dict[str, Any] = {
-            "is_admin": is_admin,
-            "section": section,
-            "error": error,
-            "typed": {name: str((typed or {}).get(name, "")) for name in _KEPT},
-            "may": grants_summary,
-            "mine": "; ".join(grant.words() for grant in caller.grants) or caller.role,
-            "has_password": people.has_password(caller),
-            "roles": get_args(Role),
-            "scopes": get_args(Scope),
-            "lasts": _lifetimes(services.policy.token_max_age_days),
-            "users": (await people.users(caller, limit=SHOWN_MAX))["items"] if is_admin else [],
-            "tokens": (await people.tokens(caller, limit=SHOWN_MAX))["items"] if is_admin else [],
-            "secrets": await services.get(SecretService).list(caller)
-            if caller.may_some_job("edit")
-            else [],
-            "limits": (await services.cluster.label_limits(caller, ReadInput())).limits,
-        }
-        return await self._frame.page(
-            request, "settings.html", context, status=error.status if error else 200
-        )
+        return await _show(self._frame, request, RejectedForm())
 
     # Own account
 
@@ -128,7 +127,7 @@ class SettingsPages:
             name = caller.name.removeprefix("user:")
             cookie = await self._services.access.change_password(caller, name, fields)
         except (Invalid, Conflict, Throttled) as error:
-            return await self._show(request, section="you", error=error)
+            return await _show(self._frame, request, RejectedForm("you", error))
         response = see_other(
             "/settings#you", "Password changed. Your other sessions were signed out."
         )
@@ -139,8 +138,10 @@ class SettingsPages:
 
     async def add_user(self, caller: Caller, post: Post) -> str:
         fields = {"name": _text(post, "name"), "password": str(post.get("password", ""))}
-        user = await self._services.people.create_user(caller, fields | permissions_from(post))
-        return f"User {user['name']} created."
+        user = await self._users.create_user(
+            caller, ops.Creation(body=fields | permissions_from(post))
+        )
+        return f"User {user.name} created."
 
     async def show_user(self, request: web.Request) -> web.Response:
         return await self._user(request, await self._known_user(request))
@@ -154,59 +155,59 @@ class SettingsPages:
             fields: dict[str, Any] = {"grants": []} | permissions_from(post)
             if password := str(post.get("password", "")):
                 fields["password"] = password
-            await self._services.people.change_user(caller, user["name"], fields)
+            await self._users.change_user(caller, ops.UserUpdate(name=user.name, body=fields))
         except Invalid as error:
             return await self._user(request, user, error=error, typed=typed)
-        return see_other("/settings#users", f"User {user['name']} updated.")
+        return see_other("/settings#users", f"User {user.name} updated.")
 
     async def remove_user(self, caller: Caller, post: Post) -> str:
         left = await self._leftovers(caller, f"user:{post['name']}")
-        await self._services.people.remove_user(caller, str(post["name"]))
+        await self._users.remove_user(caller, ops.UserRef(name=str(post["name"])))
         return f"User {post['name']} removed and signed out.{left}"
 
     async def _leftovers(self, caller: Caller, creator: str) -> str:
-        created = write_fields(
-            await self._services.get(CreatedCredentialsService).of(caller, creator)
+        created = await self._services.offboarding.created_by(
+            caller, ops.CreatorQuery(created_by=creator)
         )
-        groups = leftovers(created, creator)
+        groups = created.summary(creator)
         return "".join(f" {heading}: {_first_names(names)}." for heading, names in groups)
 
     async def sign_out_user(self, caller: Caller, post: Post) -> str:
-        await self._services.people.end_sessions(caller, str(post["name"]))
+        await self._users.end_sessions(caller, ops.UserRef(name=str(post["name"])))
         return f"User {post['name']} signed out of all sessions."
 
     async def sign_out_all(self, request: web.Request) -> web.Response:
         """End all sessions, including the caller's."""
-        await self._services.people.end_all_sessions(auth.caller(request))
+        await self._users.end_all_sessions(auth.caller(request), Input())
         response = see_other("/login", "All users were signed out, including you.")
         auth.end_session(request, response)
         return response
 
-    async def _known_user(self, request: web.Request) -> dict[str, Any]:
+    async def _known_user(self, request: web.Request) -> ops.UserAnswer:
         name = request.match_info["name"]
-        users = await self._services.people.users(auth.caller(request), limit=SHOWN_MAX)
-        user = next((it for it in users["items"] if it["name"] == name), None)
+        users = await self._users.list_users(auth.caller(request), _SHOWN)
+        user = next((it for it in users.items if it.name == name), None)
         if user is None:
             raise NotFound(
                 f"user {name[:128]!r} not found", hint="The Settings page lists all users."
             )
-        return dict(user)
+        return user
 
     async def _user(
         self,
         request: web.Request,
-        user: dict[str, Any],
+        user: ops.UserAnswer,
         *,
         error: CronCordError | None = None,
         typed: dict[str, str] | None = None,
     ) -> web.Response:
         context = {
             "user": user,
-            "may": grants_summary,
+            "may": ops.permissions_text,
             "error": error,
             "roles": get_args(Role),
-            "typed": typed or {"role": user["role"], "grants": grants_text(user["grants"])},
-            "path": f"/settings/users/{quote(user['name'], safe='')}",
+            "typed": typed or {"role": user.role, "grants": grants_text(user.grants)},
+            "path": f"/settings/users/{quote(user.name, safe='')}",
         }
         return await self._frame.page(
             request, "user.html", context, status=error.status if error else 200
@@ -224,11 +225,11 @@ class SettingsPages:
                 fields["scopes"] = scopes
             if days := _text(post, "expires"):
                 fields["expires_at"] = self._in_days(days)
-            token = await self._services.people.create_token(caller, fields)
+            token = await self._users.create_token(caller, fields)
         except Invalid as error:
-            return await self._show(request, section="tokens", error=error, typed=post)
+            return await _show(self._frame, request, RejectedForm("tokens", error, post))
         return await self._frame.page(
-            request, "token.html", {"token": token, "may": grants_summary}
+            request, "token.html", {"token": token, "may": ops.permissions_text}
         )
 
     def _in_days(self, text: str) -> str:
@@ -239,36 +240,20 @@ class SettingsPages:
 
     async def rotate_token(self, request: web.Request) -> web.Response:
         """Rotate a token and show the new secret, once only."""
-        token = await self._services.people.rotate_token(
-            auth.caller(request), request.match_info["id"]
+        token = await self._users.rotate_token(
+            auth.caller(request), ops.TokenRef(id=request.match_info["id"])
         )
         return await self._frame.page(
-            request, "token.html", {"token": token, "may": grants_summary}
+            request, "token.html", {"token": token, "may": ops.permissions_text}
         )
 
     async def revoke_token(self, caller: Caller, post: Post) -> str:
         token = self._services.replica.state.tokens.get(str(post["id"]))
         left = await self._leftovers(caller, f"token:{token.name}") if token else ""
-        await self._services.people.revoke_token(caller, str(post["id"]))
+        await self._users.revoke_token(caller, ops.TokenRef(id=str(post["id"])))
         return f"Token revoked.{left}"
 
-    # Secrets and limits
-
-    async def set_secret(self, caller: Caller, post: Post) -> str:
-        fields = {
-            "value": str(post.get("value", "")).replace("\r\n", "\n"),
-            "tags": parse_list(_text(post, "tags")),
-            "all_jobs": bool(post.get("all_jobs")),
-        }
-        secret = await self._services.get(SecretService).put(caller, _text(post, "name"), fields)
-        whom = f"jobs tagged {' or '.join(secret['tags'])}" if secret["tags"] else "all jobs"
-        return f"Secret {secret['name']} saved for {whom}. New runs will use this value."
-
-    async def delete_secret(self, caller: Caller, post: Post) -> str:
-        await self._services.get(SecretService).delete(
-            caller, str(post["name"]), force=bool(post.get("force"))
-        )
-        return f"Secret {post['name']} deleted."
+    # Label limits
 
     async def set_limits(self, caller: Caller, post: Post) -> str:
         limits: dict[str, int] = {}

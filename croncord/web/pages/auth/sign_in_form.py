@@ -1,14 +1,25 @@
 """Rendering of the sign-in page, which can also interrupt a form submission."""
 
 from collections.abc import Mapping
+from typing import NamedTuple
 
 from aiohttp import web
 
 from croncord.errors import CronCordError
-from croncord.features.sso.service import ProviderSignIn
 from croncord.web.pages.auth.resubmit import Carried
-from croncord.web.pages.frame import Frame
+from croncord.web.pages.frame import Frame, Slot
 from croncord.web.query import local_path
+
+
+class AfterSignIn(NamedTuple):
+    """The page to open or the form to resubmit."""
+
+    next: str
+    carried: Carried | None
+
+
+SIGN_IN_METHODS: Slot[AfterSignIn] = Slot()
+"""Above the password form."""
 
 
 async def show_sign_in(
@@ -21,15 +32,16 @@ async def show_sign_in(
 ) -> web.Response:
     """Show the sign-in page. `carried` is a form to resubmit afterwards."""
     typed = typed or {}
+    next_path = local_path(typed.get("next") or request.query.get("next", ""))
     context = {
         "error": error,
         "name": typed.get("name", ""),
         "by_token": "token" in typed,
-        "next": local_path(typed.get("next") or request.query.get("next", "")),
+        "next": next_path,
         "link": typed.get("link") or ("" if carried else request.query.get("token", "")),
         "carried": carried,
         "password_sign_in": frame.services.policy.password_sign_in,
-        "provider": frame.services.get(ProviderSignIn).name,
+        "methods": await frame.slot(request, SIGN_IN_METHODS, AfterSignIn(next_path, carried)),
     }
     status = error.status if error else web.HTTPUnauthorized.status_code if carried else 200
     return await frame.page(request, "login.html", context, status=status)

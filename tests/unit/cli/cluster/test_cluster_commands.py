@@ -172,7 +172,7 @@ def test_a_person_is_added_with_a_password_from_standard_input(
     assert node.state.users["ada"].role == "viewer"
     assert croncord("user", "list")[1].splitlines()[1].startswith("ada   viewer")
     ada = Caller("user:ada", "admin", "")
-    node.do(node.office.services.people.create_token(ada, {"name": "hers"}))
+    node.do(node.office.services.users.create_token(ada, {"name": "hers"}))
     assert (
         croncord("user", "remove", "ada")[2]
         == "API tokens created by this user remain valid: hers.\n"

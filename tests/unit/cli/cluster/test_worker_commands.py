@@ -19,6 +19,7 @@ from sample_workers import (
 
 from croncord.cli.cluster import node_trust
 from croncord.features.secrets.key_rotation import reseal
+from croncord.features.secrets.operations import SecretDefinition
 from croncord.node.vault import SecretVault
 from croncord.service.state_client import StateClient
 from croncord.state.cluster.nodes import PutNode, RemoveNode
@@ -229,7 +230,9 @@ def test_deregistering_does_not_clear_the_list_of_secrets(croncord, as_json, nod
 
 @pytest.mark.parametrize("kind", ["member", "no key", "exchanged", "secret file", "level 3"])
 def test_node_that_had_the_cluster_secret_has_all_secrets(croncord, node, kind):
-    node.do(node.office.secrets.put(ADMIN, "DB", {"value": "long enough"}))
+    node.do(
+        node.office.secrets.put(ADMIN, SecretDefinition(secret="DB", body={"value": "long enough"}))
+    )
     name = "n2" if kind == "member" else "w1"
     if kind == "secret file":
         node.do(join(node.office, name))

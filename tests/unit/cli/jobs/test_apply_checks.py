@@ -50,11 +50,11 @@ def test_the_order_of_jobs_in_the_file_does_not_matter(apply, node):
 
 def test_a_limited_token_is_checked_against_its_grants(apply, node):
     grants = [{"role": "operator", "tags": ["a"], "run_as": ["*"]}]
-    made = node.do(node.office.services.people.create_token(ADMIN, {"name": "t", "grants": grants}))
+    made = node.do(node.office.services.users.create_token(ADMIN, {"name": "t", "grants": grants}))
     ours = [job("second", "first", tags=["a"]), job("first", tags=["a"])]
-    assert apply([*ours, job("other", tags=["b"])], "--token", made["token"])[0] == 4
+    assert apply([*ours, job("other", tags=["b"])], "--token", made.token)[0] == 4
     assert names(node) == []
-    assert apply(ours, "--token", made["token"])[0] == 0
+    assert apply(ours, "--token", made.token)[0] == 0
 
 
 def test_an_operator_can_describe_a_job_that_admins_approve(apply, node):
@@ -152,13 +152,13 @@ def test_run_rejects_a_key_that_was_used_with_other_parameters(croncord, node):
 
 def test_dry_runs_of_importers_report_what_the_cluster_would_refuse(croncord, node, tmp_path):
     grants = [{"role": "operator", "tags": ["a"], "run_as": ["*"]}]
-    made = node.do(node.office.services.people.create_token(ADMIN, {"name": "t", "grants": grants}))
+    made = node.do(node.office.services.users.create_token(ADMIN, {"name": "t", "grants": grants}))
     dkron = {"name": "a", "schedule": "@daily", "executor": "shell"}
     (tmp_path / "dkron").write_text(json.dumps([dkron | {"executor_config": {"command": "true"}}]))
     (tmp_path / "crontab").write_text("5 4 * * * true\n")
     for *command, file in (("import", "dkron", "dkron"), ("crontab", "import", "crontab")):
         arguments = (*command, str(tmp_path / file), "--dry-run")
         assert croncord(*arguments)[0] == 0
-        status, out, _ = croncord(*arguments, "--token", made["token"])
+        status, out, _ = croncord(*arguments, "--token", made.token)
         assert status == 1
         assert "requires the operator role" in out

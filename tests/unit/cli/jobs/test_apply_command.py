@@ -181,11 +181,11 @@ def test_prune_deletes_only_what_the_caller_may_edit(croncord, node, jobs_file):
     ):
         node.do(node.office.job(name, tags=[tag], user=user))
     grants = [{"role": "operator", "tags": ["team-a"], "run_as": ["www"]}, {"role": "viewer"}]
-    made = node.do(node.office.services.people.create_token(ADMIN, {"name": "a", "grants": grants}))
+    made = node.do(node.office.services.users.create_token(ADMIN, {"name": "a", "grants": grants}))
     jobs_file.write_text(
         '[[jobs]]\nname = "new"\nscript = "true"\ntags = ["team-a"]\nuser = "www"\n'
     )
-    apply = ("--token", made["token"], "job", "apply", "-f", str(jobs_file), "--prune", "--yes")
+    apply = ("--token", made.token, "job", "apply", "-f", str(jobs_file), "--prune", "--yes")
     status, out, _ = croncord(*apply)
     assert (status, out.splitlines()[:2]) == (0, ["+ create new", "- delete old"])
     assert {job.name for job in node.state.jobs.values()} == {"new", "theirs", "ours, as another"}

@@ -28,6 +28,7 @@ from croncord.domain.model import Node
 from croncord.errors import ConfigError, Forbidden
 from croncord.features.backups.operations import BackupOrder
 from croncord.features.notifications.operations import ChannelDefinition
+from croncord.features.secrets.operations import SecretDefinition
 from croncord.logs.history.audit_log import AuditLog
 from croncord.logs.history.run_history import RunLedger
 from croncord.logs.log_store import LogStore
@@ -55,7 +56,9 @@ async def taken(path, *, output=True, secret=False, worker=False, channel=False)
     await office.job("backup", schedule="* * * * *")
     await office.job("report")
     if secret:
-        await office.secrets.put(ADMIN, "DB_PASSWORD", {"value": "hunter22"})
+        await office.secrets.put(
+            ADMIN, SecretDefinition(secret="DB_PASSWORD", body={"value": "hunter22"})
+        )
     if channel:
         fields = {"kind": "webhook", "url": "https://example.com/hook"}
         await office.notification_service.put_channel(

@@ -8,6 +8,8 @@ import pytest
 from sample_services import ADMIN
 from test_reach import introduce
 
+from croncord.operations.auth import Creation
+
 AUDIT = "/api/v1/audit"
 SECRET = "long enough secret"
 JOB = {"name": "backup", "script": f"echo {SECRET}\n", "environment": {"KEY": SECRET}}
@@ -85,7 +87,9 @@ async def test_it_is_exported_as_lines_and_as_a_table(busy):
 
 
 async def test_a_name_is_no_formula_in_a_spreadsheet(busy):
-    await busy.office.services.people.create_user(ADMIN, {"name": "=1+1", "password": SECRET})
+    await busy.office.services.users.create_user(
+        ADMIN, Creation(body={"name": "=1+1", "password": SECRET})
+    )
     await busy.office.add_user("x")
     answer = await busy.ask("GET", f"{AUDIT}?format=csv&action=user.create")
     assert "user:=1+1" in await answer.text()

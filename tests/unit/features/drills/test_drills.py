@@ -53,8 +53,8 @@ async def test_a_node_is_frozen_while_the_rest_is_a_majority(office):
         node="n3", seconds=7
     )
     assert office.frozen == [("http://n3:1", 7, "user:ada")]
-    (entry,) = (await office.audit_service.page(ADMIN, AuditFilter(action="node.freeze")))["items"]
-    assert (entry["subject"], entry["by"], entry["detail"]) == ("node:n3", "user:ada", "7 s")
+    (entry,) = (await office.audit_service.page(ADMIN, AuditFilter(action="node.freeze"))).items
+    assert (entry.subject, entry.by, entry.detail) == ("node:n3", "user:ada", "7 s")
     at, term = office.clock.now(), office.replica.state.term
     await office.do(MarkNodes(at=at, term=term, down=("n2",)))
     with pytest.raises(

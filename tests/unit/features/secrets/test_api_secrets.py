@@ -5,6 +5,7 @@ from sample_services import ADMIN
 from test_reach import introduce
 
 from croncord.node.vault import SecretVault
+from croncord.operations import Input
 
 VALUE = "s3cr3t-value"
 PATH = "/api/v1/secrets/TOKEN"
@@ -117,5 +118,5 @@ async def test_a_team_cannot_reach_for_another_team_s_secret(kept):
 async def test_a_secret_sealed_under_another_key_is_told_as_such(kept):
 
     kept.office.secrets._vault = SecretVault(b"a new cluster secret")
-    (listed,) = await kept.office.secrets.list(ADMIN)
-    assert not listed["is_readable"]
+    (listed,) = (await kept.office.secrets.list_secrets(ADMIN, Input())).items
+    assert not listed.is_readable

@@ -20,6 +20,7 @@ from croncord.domain.notifications.model import (
 from croncord.errors import Forbidden
 from croncord.features.notifications.operations import ChannelDefinition
 from croncord.features.secrets.key_rotation import WorkerKeyRotation, reseal
+from croncord.features.secrets.operations import SecretDefinition
 from croncord.features.secrets.service import SecretService
 from croncord.node.vault import SecretVault
 from croncord.state.calendars import PutCalendar
@@ -36,7 +37,9 @@ async def kept(office, monkeypatch):
     old = SecretVault(OLD)
     for service in (office.secrets, office.notification_service):
         monkeypatch.setattr(service, "_vault", old)
-    await office.secrets.put(ADMIN, "TOKEN", {"value": "a value", "tags": ["a"]})
+    await office.secrets.put(
+        ADMIN, SecretDefinition(secret="TOKEN", body={"value": "a value", "tags": ["a"]})
+    )
     await office.notification_service.put_channel(
         ADMIN, ChannelDefinition(channel="chat", body={"kind": "webhook", "url": URL})
     )
@@ -97,7 +100,9 @@ async def test_what_cannot_be_opened_stays_and_is_named(kept):
 
 async def test_a_value_that_was_set_meanwhile_is_not_overwritten(kept):
     old = kept.replica.state.secrets["TOKEN"].sealed
-    await kept.services.get(SecretService).put(ADMIN, "TOKEN", {"value": "set meanwhile"})
+    await kept.services.get(SecretService).put(
+        ADMIN, SecretDefinition(secret="TOKEN", body={"value": "set meanwhile"})
+    )
     values = (Resealed(name="TOKEN", old=old, new=b"x"), Resealed(name="GONE", old=b"", new=b""))
     assert await kept.do(Reseal(at=NOON, key_id="k", values=values)) == 0
     assert SecretVault(OLD).open("TOKEN", kept.replica.state.secrets["TOKEN"].sealed) == (

@@ -18,6 +18,7 @@ from yarl import URL
 from croncord.domain.audit.entry import AuditFilter
 from croncord.domain.auth.credentials import Grant
 from croncord.errors import Conflict
+from croncord.operations.auth import UserRef, UserUpdate
 from croncord.state.notifications.channels import SetPublicUrl
 
 CALLBACK = "/login/oidc/callback"
@@ -78,9 +79,9 @@ async def test_who_agrees_at_the_provider_lands_where_they_wanted(visitor, compa
     assert '<strong class="wrap">ada</strong>' in await visitor.text("/jobs?q=night")
     assert (await come_in(visitor))[0] == 200  # again, which is no change and needs no command
     where = AuditFilter(action="user.admit")
-    (entry,) = (await visitor.office.audit_service.page(ADMIN, where))["items"]
-    assert (entry["by"], entry["subject"]) == ("provider:localhost", "user:ada")
-    assert entry["detail"] == f"identity provider {company.issuer}; role operator"
+    (entry,) = (await visitor.office.audit_service.page(ADMIN, where)).items
+    assert (entry.by, entry.subject) == ("provider:localhost", "user:ada")
+    assert entry.detail == f"identity provider {company.issuer}; role operator"
 
 
 async def test_another_node_may_answer_the_way_back(visitor, company, tmp_path):
@@ -138,11 +139,11 @@ async def test_a_name_that_somebody_has_here_stays_theirs(visitor, company):
 
 
 async def test_who_is_removed_is_out_and_comes_again_as_somebody_new(visitor):
-    people, access = visitor.office.services.people, visitor.office.services.access
+    users, access = visitor.office.services.users, visitor.office.services.access
     await come_in(visitor)
     cookie = next(c.value for c in visitor.client.session.cookie_jar)
     assert access.session(cookie, "").name == "user:ada"
-    await people.remove_user(ADMIN, "ada")
+    await users.remove_user(ADMIN, UserRef(name="ada"))
     assert (await visitor.get("/jobs")).status == 303
     await come_in(visitor)
     assert (await visitor.get("/jobs")).status == 200
@@ -153,7 +154,9 @@ async def test_who_has_no_password_here_signs_in_with_none_and_is_given_none(vis
     await come_in(visitor)
     assert (await visitor.post("/login", name="ada", password="")).status == 401
     with pytest.raises(Conflict, match="managed by the identity provider"):
-        await visitor.office.services.people.change_user(ADMIN, "ada", {"password": PASSWORD})
+        await visitor.office.services.users.change_user(
+            ADMIN, UserUpdate(name="ada", body={"password": PASSWORD})
+        )
     assert "Change your password" not in await visitor.text("/settings")
     await visitor.sign_in("admin")
     for path in ("/settings", "/settings/users/ada"):
@@ -164,7 +167,7 @@ async def test_who_has_no_password_here_signs_in_with_none_and_is_given_none(vis
 
 async def test_a_form_whose_session_had_ended_waits_in_its_tab(visitor):
     await come_in(visitor)
-    await visitor.office.services.people.end_sessions(ADMIN, "ada")
+    await visitor.office.services.users.end_sessions(ADMIN, UserRef(name="ada"))
     page = await (await visitor.post("/jobs/new", JOB)).text()
     check_html(page)
     assert "Sign in with Example &amp; Co in a new tab" in page

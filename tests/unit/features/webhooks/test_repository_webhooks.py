@@ -261,7 +261,7 @@ async def test_user_who_can_only_run_the_job_can_rerun_a_delivery(door):
     await door.office.launch(first)
     await door.office.finish(first, "failed")
     fields = {"name": "runner", "role": "operator", "scopes": ["run"]}
-    token = (await door.office.services.people.create_token(ADMIN, fields))["token"]
+    token = (await door.office.services.users.create_token(ADMIN, fields)).token
     headers = {"Authorization": f"Bearer {token}"}
     answer = await door.ask("POST", f"/api/v1/runs/{first}/continue", headers=headers, json={})
     assert answer.status < 300, await answer.text()

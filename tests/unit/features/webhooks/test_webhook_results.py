@@ -96,7 +96,7 @@ async def test_workflow_with_a_skipped_step_is_no_success(door):
 
 async def test_hidden_steps_count_but_are_not_named(door):
     fields = {"name": "web", "role": "viewer", "grants": [{"role": "operator", "tags": ["web"]}]}
-    token = (await door.office.services.people.create_token(ADMIN, fields))["token"]
+    token = (await door.office.services.users.create_token(ADMIN, fields)).token
     path = await webhook(door, {"tags": ["web"]}, {"Authorization": f"Bearer {token}"})
     await door.office.job("payroll", after=[{"job": "deploy"}], tags=["hr"])
     await door.office.job("announce", after=[{"job": "payroll"}], tags=["web"])

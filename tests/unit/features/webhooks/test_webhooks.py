@@ -9,6 +9,7 @@ import pytest
 from sample_services import ADMIN
 from waiting import eventually
 
+from croncord.operations.auth import UserRef, UserUpdate
 from croncord.service.auth.throttle import SHARED_FREE_FAILURES
 from croncord.state.snapshot import encode_state
 
@@ -134,11 +135,11 @@ async def test_it_is_worth_nothing_once_who_made_it_may_not_run_the_job(door, lo
     )
     path = urlsplit((await answer.json())["url"]).path
     assert (await start(door, path))[0] == 202
-    people, name = door.office.services.people, "the operator"
+    users, name = door.office.services.users, "the operator"
     if loss == "viewer":
-        await people.change_user(ADMIN, name, {"role": "viewer"})
+        await users.change_user(ADMIN, UserUpdate(name=name, body={"role": "viewer"}))
     else:
-        await people.remove_user(ADMIN, name)
+        await users.remove_user(ADMIN, UserRef(name=name))
     if loss == "another person of that name":
         await door.office.add_user(name)
     status, told = await start(door, path)

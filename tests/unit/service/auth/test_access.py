@@ -10,6 +10,7 @@ from solo_replica import SoloReplica
 from croncord.clock import SystemClock
 from croncord.config.security_policy import SecurityPolicy
 from croncord.errors import Conflict, Forbidden, Invalid, NotFound, NotReady, Unauthenticated
+from croncord.operations.auth import Creation, PageQuery, TokenRef, UserRef, UserUpdate
 from croncord.service.auth.authentication import AccessService
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.sessions import SESSION_SECONDS
@@ -43,30 +44,30 @@ async def test_an_unknown_token_opens_nothing(office, token):
 
 
 async def test_a_token_is_shown_once_and_kept_as_a_digest(office):
-    access, people = office.services.access, office.services.people
-    made = await people.create_token(ADMIN, {"name": "deploy", "role": "operator"})
-    caller = await access.authenticate_token(made["token"], HERE)
+    access, users = office.services.access, office.services.users
+    made = await users.create_token(ADMIN, {"name": "deploy", "role": "operator"})
+    caller = await access.authenticate_token(made.token, HERE)
     assert (caller.name, caller.role) == ("token:deploy", "operator")
-    (listed,) = (await people.tokens(ADMIN))["items"]
+    (listed,) = (await users.list_tokens(ADMIN, PageQuery())).items
     assert "token" not in listed
-    assert made["token"] not in str(office.replica.state.tokens.copy_entries())
-    await people.revoke_token(ADMIN, made["id"])
+    assert made.token not in str(office.replica.state.tokens.copy_entries())
+    await users.revoke_token(ADMIN, TokenRef(id=made.id))
     with pytest.raises(Unauthenticated):
-        await access.authenticate_token(made["token"], HERE)
+        await access.authenticate_token(made.token, HERE)
     with pytest.raises(NotFound):
-        await people.revoke_token(ADMIN, made["id"])
+        await users.revoke_token(ADMIN, TokenRef(id=made.id))
 
 
 async def test_a_token_ends_when_it_was_said_to(timed):
-    access, people = timed.services.access, timed.services.people
+    access, users = timed.services.access, timed.services.users
     ends = (timed.clock.now() + timedelta(hours=1)).isoformat()
-    made = await people.create_token(ADMIN, {"name": "deploy", "expires_at": ends})
-    await access.authenticate_token(made["token"], HERE)
+    made = await users.create_token(ADMIN, {"name": "deploy", "expires_at": ends})
+    await access.authenticate_token(made.token, HERE)
     await timed.clock.advance(3600)
     with pytest.raises(Unauthenticated, match="expired"):
-        await access.authenticate_token(made["token"], HERE)
+        await access.authenticate_token(made.token, HERE)
     with pytest.raises(Invalid, match="expires_at: must be in the future"):
-        await people.create_token(ADMIN, {"name": "old", "expires_at": ends})
+        await users.create_token(ADMIN, {"name": "old", "expires_at": ends})
 
 
 @pytest.mark.parametrize(
@@ -81,20 +82,20 @@ async def test_a_token_ends_when_it_was_said_to(timed):
 )
 async def test_a_wrong_token_is_refused_with_the_field(office, fields, field):
     with pytest.raises(Invalid) as caught:
-        await office.services.people.create_token(ADMIN, fields)
+        await office.services.users.create_token(ADMIN, fields)
     assert [e.field for e in caught.value.errors] == [field]
 
 
 async def test_only_admins_see_and_change_who_may_come_in(office):
-    access, people = office.services.access, office.services.people
+    access, users = office.services.access, office.services.users
     for caller in (VIEWER, OPERATOR):
         for ask in (
-            people.tokens(caller),
-            people.create_token(caller, {"name": "a"}),
-            people.revoke_token(caller, "x"),
-            people.users(caller),
-            people.create_user(caller, {"name": "a", "password": PASSWORD}),
-            people.remove_user(caller, "a"),
+            users.list_tokens(caller, PageQuery()),
+            users.create_token(caller, {"name": "a"}),
+            users.revoke_token(caller, TokenRef(id="x")),
+            users.list_users(caller, PageQuery()),
+            users.create_user(caller, Creation(body={"name": "a", "password": PASSWORD})),
+            users.remove_user(caller, UserRef(name="a")),
             access.make_link(caller, "setup"),
         ):
             with pytest.raises(Forbidden):
@@ -154,7 +155,7 @@ async def test_a_session_follows_its_user(office):
     assert office.services.access.session(cookie, HERE) is None, "the password was changed"
     _, cookie = await office.services.access.sign_in("eve", "another password", HERE)
     assert office.services.access.session(cookie, HERE).role == "viewer"
-    await office.services.people.remove_user(ADMIN, "eve")
+    await office.services.users.remove_user(ADMIN, UserRef(name="eve"))
     assert office.services.access.session(cookie, HERE) is None, "the user was removed"
 
 
@@ -199,7 +200,7 @@ async def test_who_guesses_keeps_nobody_out_who_knows_the_password(timed):
 
 
 async def test_a_setup_link_makes_one_admin_and_signs_in(office):
-    access, people = office.services.access, office.services.people
+    access, users = office.services.access, office.services.users
     secret = await access.make_link(None, "setup")
     assert access.link_purpose(secret) == "setup"
     for name, password, field in (("ada", "short", "password"), ("a/b", PASSWORD, "name")):
@@ -211,7 +212,7 @@ async def test_a_setup_link_makes_one_admin_and_signs_in(office):
     assert access.session(cookie, HERE) == caller
     with pytest.raises(NotFound, match="already used"):
         await access.set_up(secret, "bob", PASSWORD, HERE)
-    assert [user["name"] for user in (await people.users(ADMIN))["items"]] == ["ada"]
+    assert [user.name for user in (await users.list_users(ADMIN, PageQuery())).items] == ["ada"]
 
 
 async def test_a_taken_name_does_not_use_the_link_up(office):
@@ -272,16 +273,18 @@ async def test_nothing_is_signed_before_the_cluster_has_its_key(office):
 )
 async def test_a_wrong_user_is_refused_with_the_field(office, fields, field):
     with pytest.raises(Invalid) as caught:
-        await office.services.people.create_user(ADMIN, fields)
+        await office.services.users.create_user(ADMIN, Creation(body=fields))
     assert [e.field for e in caught.value.errors] == [field]
 
 
 async def test_users_are_created_once_and_their_passwords_never_shown(office):
-    access, people = office.services.access, office.services.people
-    made = await people.create_user(ADMIN, {"name": "zoe", "password": PASSWORD, "role": "viewer"})
+    access, users = office.services.access, office.services.users
+    made = await users.create_user(
+        ADMIN, Creation(body={"name": "zoe", "password": PASSWORD, "role": "viewer"})
+    )
     assert set(made) == {"name", "role", "grants", "created_at", "provider"}
     with pytest.raises(Conflict):
-        await people.create_user(ADMIN, {"name": "zoe", "password": PASSWORD})
+        await users.create_user(ADMIN, Creation(body={"name": "zoe", "password": PASSWORD}))
     await access.sign_in("zoe", PASSWORD, HERE)
     assert PASSWORD not in str(office.replica.state.users.copy_entries())
 
@@ -326,74 +329,76 @@ async def test_ended_sessions_are_forgotten_when_their_cookies_have_expired(time
 async def test_signing_out_everywhere_ends_all_sessions_of_that_user_only(office):
     for name in ("eve", "bob"):
         await office.add_user(name)
-    access, people = office.services.access, office.services.people
+    access, users = office.services.access, office.services.users
     eve, mine = await access.sign_in("eve", PASSWORD, HERE)
     _, also_mine = await access.sign_in("eve", PASSWORD, HERE)
     bob, his = await access.sign_in("bob", PASSWORD, HERE)
     with pytest.raises(Forbidden):
-        await people.end_sessions(bob, "eve")
-    await people.end_sessions(eve, "eve")
+        await users.end_sessions(bob, UserRef(name="eve"))
+    await users.end_sessions(eve, UserRef(name="eve"))
     assert access.session(mine, HERE) is None
     assert access.session(also_mine, HERE) is None
     assert access.session(his, HERE)
     _, again = await access.sign_in("eve", PASSWORD, HERE)
     assert access.session(again, HERE)
-    await people.end_sessions(ADMIN, "eve")
+    await users.end_sessions(ADMIN, UserRef(name="eve"))
     assert access.session(again, HERE) is None
     with pytest.raises(NotFound):
-        await people.end_sessions(ADMIN, "nobody")
+        await users.end_sessions(ADMIN, UserRef(name="nobody"))
 
 
 async def test_a_rotated_token_has_a_new_secret_and_the_same_reach(office):
-    access, people = office.services.access, office.services.people
+    access, users = office.services.access, office.services.users
     grants = [{"role": "operator", "tags": ["team-a"]}]
-    made = await people.create_token(ADMIN, {"name": "ci", "grants": grants, "scopes": ["run"]})
-    _, cookie = await access.sign_in_token(made["token"], HERE)
-    again = await people.rotate_token(ADMIN, made["id"])
-    assert again["token"] != made["token"]
-    assert again["token"].startswith(again["prefix"])
-    assert again["rotated_at"]
+    made = await users.create_token(ADMIN, {"name": "ci", "grants": grants, "scopes": ["run"]})
+    _, cookie = await access.sign_in_token(made.token, HERE)
+    again = await users.rotate_token(ADMIN, TokenRef(id=made.id))
+    assert again.token != made.token
+    assert again.token.startswith(again.prefix)
+    assert again.rotated_at
     with pytest.raises(Unauthenticated):
-        await access.authenticate_token(made["token"], HERE)
+        await access.authenticate_token(made.token, HERE)
     assert access.session(cookie, HERE) is None, "the old secret began it"
-    caller = await access.authenticate_token(again["token"], HERE)
+    caller = await access.authenticate_token(again.token, HERE)
     assert (caller.grants[0].tags, caller.scopes) == (("team-a",), ("run",))
     with pytest.raises(NotFound):
-        await people.rotate_token(ADMIN, "nope")
+        await users.rotate_token(ADMIN, TokenRef(id="nope"))
 
 
 async def test_a_user_s_role_grants_and_password_change_at_once(office):
-    access, people = office.services.access, office.services.people
+    access, users = office.services.access, office.services.users
     await office.add_user("eve", "operator")
     _, cookie = await access.sign_in("eve", PASSWORD, HERE)
     grants = [{"role": "viewer", "tags": ["team-a"]}]
-    await people.change_user(ADMIN, "eve", {"grants": grants})
+    await users.change_user(ADMIN, UserUpdate(name="eve", body={"grants": grants}))
     assert not sees_all(access.session(cookie, HERE))
     assert not access.session(cookie, HERE).may_some_job("run")
-    ended = await people.change_user(ADMIN, "eve", {"role": "viewer", "grants": []})
-    assert (ended["role"], not ended["grants"]) == ("viewer", True)
-    await people.change_user(ADMIN, "eve", {"role": "admin"})
+    ended = await users.change_user(
+        ADMIN, UserUpdate(name="eve", body={"role": "viewer", "grants": []})
+    )
+    assert (ended.role, not ended.grants) == ("viewer", True)
+    await users.change_user(ADMIN, UserUpdate(name="eve", body={"role": "admin"}))
     assert access.session(cookie, HERE).may("admin")
-    await people.change_user(ADMIN, "eve", {"password": "another password"})
+    await users.change_user(ADMIN, UserUpdate(name="eve", body={"password": "another password"}))
     assert access.session(cookie, HERE) is None
     for fields in ({"role": "admin", "grants": grants}, {"password": "short"}, {"name": "x"}):
         with pytest.raises(Invalid):
-            await people.change_user(ADMIN, "eve", fields)
+            await users.change_user(ADMIN, UserUpdate(name="eve", body=fields))
     with pytest.raises(NotFound):
-        await people.change_user(ADMIN, "nobody", {"role": "viewer"})
+        await users.change_user(ADMIN, UserUpdate(name="nobody", body={"role": "viewer"}))
 
 
 async def test_long_lists_of_tokens_and_users_come_in_pages(office):
-    people = office.services.people
+    users = office.services.users
     for number in range(5):
-        await people.create_token(ADMIN, {"name": f"t{number}"})
+        await users.create_token(ADMIN, {"name": f"t{number}"})
         await office.add_user(f"u{number}")
-    for ask in (people.tokens, people.users):
-        first = await ask(ADMIN, limit=3)
-        rest = await ask(ADMIN, limit=3, cursor=first["next_cursor"])
-        names = [it["name"][1:] for it in first["items"] + rest["items"]]
+    for ask in (users.list_tokens, users.list_users):
+        first = await ask(ADMIN, PageQuery(limit=3))
+        rest = await ask(ADMIN, PageQuery(limit=3, cursor=first.next_cursor))
+        names = [it.name[1:] for it in first.items + rest.items]
         assert names == ["0", "1", "2", "3", "4"]
-        assert (first["total"], rest["next_cursor"]) == (5, None)
+        assert (first.total, rest.next_cursor) == (5, None)
 
 
 async def test_a_user_changes_their_own_password_with_the_present_one(office):
@@ -445,8 +450,8 @@ async def test_before_there_is_a_cluster_nobody_is_refused_for_good():
     replica = SoloReplica("n1")
     await replica.start()
     state_client, policy = StateClient(replica, SystemClock()), SecurityPolicy()
-    people = UserService(state_client, policy)
-    access = AccessService(state_client, people, None, "", lambda: "no leader", policy=policy)
+    users = UserService(state_client, policy)
+    access = AccessService(state_client, users, None, "", lambda: "no leader", policy=policy)
     for _ in range(9):  # and no wrong password is counted
         with pytest.raises(NotReady):
             await access.sign_in("ada", PASSWORD, "")

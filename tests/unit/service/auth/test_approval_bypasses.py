@@ -13,6 +13,7 @@ from croncord.errors import Conflict, Forbidden
 from croncord.features.backfills.service import BackfillService
 from croncord.features.heartbeats.service import Body
 from croncord.features.webhooks.service import WebhookService
+from croncord.operations.auth import TokenRef, UserRef, UserUpdate
 from croncord.operations.jobs import ChangesCheck, JobChanges, JobFields
 from croncord.operations.runs import RunKill, RunRef, RunRejection
 from croncord.service import Caller
@@ -39,12 +40,12 @@ async def ci(office):
 
 
 async def token(office, creator, name, **fields):
-    made = await office.services.people.create_token(creator, {"name": name, **fields})
-    return await office.services.access.authenticate_token(made["token"], "")
+    made = await office.services.users.create_token(creator, {"name": name, **fields})
+    return await office.services.access.authenticate_token(made.token, "")
 
 
 async def revoke(office, caller):
-    await office.services.people.revoke_token(ADMIN, caller.session.token)
+    await office.services.users.revoke_token(ADMIN, TokenRef(id=caller.session.token))
 
 
 def after(*names, on="success"):
@@ -287,7 +288,7 @@ async def test_an_approved_delayed_run_waits_again_only_for_a_higher_role(
     ],
 )
 async def test_a_delayed_run_is_skipped_if_its_requester_lost_access(office, ci, cause):
-    people = office.services.people
+    users = office.services.users
     await office.job("deploy")
     await office.job("cleanup", after=after("deploy", on="always"))
     await start(office, ci if "ci" in cause else OPERATOR, "deploy", at=DUE.isoformat())
@@ -296,9 +297,11 @@ async def test_a_delayed_run_is_skipped_if_its_requester_lost_access(office, ci,
         await revoke(office, ci)
         await token(office, ADMIN, "ci", scopes=["run"])
     elif "removed" in cause:
-        await people.remove_user(ADMIN, "bob")
+        await users.remove_user(ADMIN, UserRef(name="bob"))
     else:
-        await people.change_user(ADMIN, "bob", {"grants": [{"role": "operator", "tags": ["b"]}]})
+        await users.change_user(
+            ADMIN, UserUpdate(name="bob", body={"grants": [{"role": "operator", "tags": ["b"]}]})
+        )
     await office.wait(600)
     (run,) = office.runs("deploy")
     assert (run.state, run.reason) == (RunState.SKIPPED, Reason.PERMISSION_REVOKED)
@@ -319,7 +322,9 @@ async def test_the_variables_of_a_delayed_run_need_an_editor_when_it_is_due(offi
         await office.services.jobs.patch(ADMIN, "deploy", {"user": "root"})
     elif change == "grant":
         grants = [{"role": "operator", "tags": ["a"], "run_as": ["other"]}]
-        await office.services.people.change_user(ADMIN, "tim", {"grants": grants})
+        await office.services.users.change_user(
+            ADMIN, UserUpdate(name="tim", body={"grants": grants})
+        )
     await office.wait(600)
     plain, with_code = sorted(office.runs("deploy"), key=lambda it: "BASH_ENV" in it.environment)
     assert plain.state is RunState.RUNNING
@@ -350,8 +355,8 @@ async def test_a_token_counts_as_its_creator(office, way):
         await revoke(office, middle)
     elif way == "rotated":
         theirs = await token(office, SECOND_ADMIN, "theirs", role="admin")
-        rotated = await office.services.people.rotate_token(ADMIN, theirs.session.token)
-        approver = await access.authenticate_token(rotated["token"], "")
+        rotated = await office.services.users.rotate_token(ADMIN, TokenRef(id=theirs.session.token))
+        approver = await access.authenticate_token(rotated.token, "")
     elif way == "local":
         requester = await access.authenticate_token(ADMIN_TOKEN, "")
         approver = await token(office, requester, "third", role="admin")

@@ -10,6 +10,7 @@ from croncord.domain.auth.credentials import Grant
 from croncord.domain.jobs.eligibility import may_run
 from croncord.domain.model import JobRights, JoinToken
 from croncord.errors import Conflict, Forbidden, Invalid
+from croncord.features.secrets.operations import SecretDefinition
 from croncord.operations.jobs import ChangesCheck, JobChanges, JobFields, JobQuery, WhyQuery
 from croncord.operations.runs import RunKill
 from croncord.protocol.vitals import NodeReport, Vitals
@@ -44,7 +45,9 @@ def saved(office, name="grab"):
 
 
 async def put_secret(office, **more):
-    await office.secrets.put(ADMIN, "DB", {"value": "only-for-b"} | more)
+    await office.secrets.put(
+        ADMIN, SecretDefinition(secret="DB", body={"value": "only-for-b"} | more)
+    )
 
 
 # Secrets

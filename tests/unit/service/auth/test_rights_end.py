@@ -6,6 +6,8 @@ from sample_services import ADMIN, ADMIN_TOKEN, PASSWORD
 
 from croncord.errors import Conflict, Forbidden, NotFound, Unauthenticated
 from croncord.features.saved_views.operations import ViewBody, ViewDefinition
+from croncord.operations import Input
+from croncord.operations.auth import TokenRef, UserRef, UserUpdate
 from croncord.operations.jobs import JobsQuery
 from croncord.service.auth.authentication import AccessService
 from croncord.service.state_client import StateClient, caller_check
@@ -20,7 +22,7 @@ async def test_a_session_of_the_node_s_own_token_ends_when_the_file_is_replaced(
     assert access.session(cookie, HERE).may("admin")
     replaced = AccessService(
         access._state_client,
-        office.services.people,
+        office.services.users,
         office.services.audit_events,
         "0" * 64,
         policy=access._policy,
@@ -29,7 +31,7 @@ async def test_a_session_of_the_node_s_own_token_ends_when_the_file_is_replaced(
 
 
 async def test_a_link_signs_in_as_who_made_it_and_ends_with_them(office):
-    access, people = office.services.access, office.services.people
+    access, users = office.services.access, office.services.users
     await office.add_user("ada", "admin")
     ada, _ = await access.sign_in("ada", PASSWORD, HERE)
     used, unused = await access.make_link(ada, "signin"), await access.make_link(ada, "signin")
@@ -37,7 +39,7 @@ async def test_a_link_signs_in_as_who_made_it_and_ends_with_them(office):
     assert (caller.name, caller.role) == ("user:ada", "admin")
     assert access.session(cookie, HERE) == caller
     setup = await access.make_link(ada, "setup")
-    await people.remove_user(ADMIN, "ada")
+    await users.remove_user(ADMIN, UserRef(name="ada"))
     assert access.session(cookie, HERE) is None
     with pytest.raises(NotFound, match="no longer has admin access"):
         await access.use_link(unused, HERE)
@@ -47,14 +49,14 @@ async def test_a_link_signs_in_as_who_made_it_and_ends_with_them(office):
 
 
 async def test_an_admin_ends_all_sessions_and_links_at_once(office):
-    access, people = office.services.access, office.services.people
+    access, users = office.services.access, office.services.users
     await office.add_user("eve", "viewer")
     admin, of_file = await access.sign_in_token(ADMIN_TOKEN, HERE)
     eve, of_eve = await access.sign_in("eve", PASSWORD, HERE)
     links = [await access.make_link(maker, "setup") for maker in (admin, None)]
     with pytest.raises(Forbidden):
-        await people.end_all_sessions(eve)
-    await people.end_all_sessions(admin)
+        await users.end_all_sessions(eve, Input())
+    await users.end_all_sessions(admin, Input())
     assert [access.session(cookie, HERE) for cookie in (of_file, of_eve)] == [None, None]
     with pytest.raises(Unauthenticated, match="no longer valid"):
         access.confirm(eve)
@@ -66,23 +68,23 @@ async def test_an_admin_ends_all_sessions_and_links_at_once(office):
 
 
 async def lowered(office, _token):
-    await office.services.people.change_user(ADMIN, "eve", {"role": "viewer"})
+    await office.services.users.change_user(ADMIN, UserUpdate(name="eve", body={"role": "viewer"}))
 
 
 async def removed(office, _token):
-    await office.services.people.remove_user(ADMIN, "eve")
+    await office.services.users.remove_user(ADMIN, UserRef(name="eve"))
 
 
 async def signed_out(office, _token):
-    await office.services.people.end_sessions(ADMIN, "eve")
+    await office.services.users.end_sessions(ADMIN, UserRef(name="eve"))
 
 
 async def revoked(office, token):
-    await office.services.people.revoke_token(ADMIN, token["id"])
+    await office.services.users.revoke_token(ADMIN, TokenRef(id=token.id))
 
 
 async def rotated(office, token):
-    await office.services.people.rotate_token(ADMIN, token["id"])
+    await office.services.users.rotate_token(ADMIN, TokenRef(id=token.id))
 
 
 @pytest.mark.parametrize(
@@ -98,11 +100,11 @@ async def rotated(office, token):
 async def test_a_request_under_way_is_refused_once_its_reason_has_ended(office, by, ends, error):
     access = office.services.access
     await office.add_user("eve", "operator")
-    token = await office.services.people.create_token(ADMIN, {"name": "t", "role": "operator"})
+    token = await office.services.users.create_token(ADMIN, {"name": "t", "role": "operator"})
     if by == "password":
         caller, _ = await access.sign_in("eve", PASSWORD, HERE)
     else:
-        caller = await access.authenticate_token(token["token"], HERE)
+        caller = await access.authenticate_token(token.token, HERE)
     job = {"name": "late", "script": "true\n"}
     await ends(office, token)
     before = office.replica.state.digest()
@@ -121,17 +123,17 @@ async def test_a_request_under_way_is_refused_once_its_reason_has_ended(office, 
 
 
 async def test_tokens_of_one_name_are_told_apart_and_leave_nothing_to_the_next(office):
-    people, access = office.services.people, office.services.access
-    made = [await people.create_token(ADMIN, {"name": name}) for name in ("ci", "ci", "admin")]
-    assert [token["name"] for token in made] == ["ci", "ci (2)", "admin (2)"]
-    first = await access.authenticate_token(made[0]["token"], HERE)
+    users, access = office.services.users, office.services.access
+    made = [await users.create_token(ADMIN, {"name": name}) for name in ("ci", "ci", "admin")]
+    assert [token.name for token in made] == ["ci", "ci (2)", "admin (2)"]
+    first = await access.authenticate_token(made[0].token, HERE)
     await office.views.put(
         first, ViewDefinition(listing="jobs", view="mine", body=ViewBody(query="state=failed"))
     )
-    await people.revoke_token(ADMIN, made[0]["id"])
-    again = await people.create_token(ADMIN, {"name": "ci"})
-    assert again["name"] == "ci"
-    heir = await access.authenticate_token(again["token"], HERE)
+    await users.revoke_token(ADMIN, TokenRef(id=made[0].id))
+    again = await users.create_token(ADMIN, {"name": "ci"})
+    assert again.name == "ci"
+    heir = await access.authenticate_token(again.token, HERE)
     assert office.replica.state.views.get(heir.name) is None
 
 

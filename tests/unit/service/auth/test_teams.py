@@ -7,7 +7,9 @@ from croncord.domain.audit.entry import AuditFilter
 from croncord.domain.auth.credentials import Grant
 from croncord.errors import Conflict, Forbidden, Invalid
 from croncord.features.audit.service import AuditService
-from croncord.operations import ReadInput
+from croncord.features.secrets.operations import SecretDefinition
+from croncord.operations import Input, ReadInput
+from croncord.operations.auth import Creation
 from croncord.operations.jobs import JobRef, JobsQuery, WhyQuery
 from croncord.operations.runs import RunsQuery
 from croncord.service import Caller
@@ -48,7 +50,7 @@ async def test_a_refusal_names_no_job_that_the_caller_does_not_see(shared):
     with pytest.raises(Conflict, match=f"{HIDDEN} depends on 'grab'"):
         await jobs.delete(ADMIN, "grab")
     seen = await shared.services.get(AuditService).page(TEAM_A, AuditFilter())
-    outcomes = [entry["outcome"] for entry in seen["items"]]
+    outcomes = [entry.outcome for entry in seen.items]
     assert outcomes[:2] == ["reason hidden because it may name jobs that you cannot access"] * 2
     assert HIDDEN not in str(seen)
     await shared.job("follower", tags=["team-a"], after=[{"job": "grab"}])
@@ -141,15 +143,17 @@ async def test_numbers_are_of_jobs_in_reach(office):
 
 
 async def test_a_secret_for_two_teams_serves_both_and_no_third(office):
-    await office.secrets.put(ADMIN, "DB", {"value": "long enough", "tags": ["a", "b"]})
+    await office.secrets.put(
+        ADMIN, SecretDefinition(secret="DB", body={"value": "long enough", "tags": ["a", "b"]})
+    )
     for team in ("a", "b"):
         caller = operator(tags=(team,))
         job = {"name": team, "script": "true\n", "tags": [team], "secrets": ["DB"]}
         assert (await office.services.jobs.create(caller, job)).secrets == ["DB"]
-        (told,) = await office.secrets.list(caller)
-        assert (told["jobs"], told["tags"]) == ([team], [team])
+        (told,) = (await office.secrets.list_secrets(caller, Input())).items
+        assert (told.jobs, told.tags) == ([team], [team])
     third = operator(tags=("c",))
-    assert await office.secrets.list(third) == []
+    assert (await office.secrets.list_secrets(third, Input())).items == []
     with pytest.raises(Invalid, match="no secret is named 'DB'"):
         await office.services.jobs.create(third, job | {"name": "c", "tags": ["c", "a"]})
 
@@ -194,6 +198,6 @@ async def test_a_grant_says_as_whom_and_where_a_team_s_jobs_run(office, caller, 
 async def test_a_viewer_has_no_jobs_to_limit(office):
     grants = [{"role": "viewer", "tags": ["team-a"], "run_as": ["deploy"]}]
     with pytest.raises(Invalid, match="only to operator grants"):
-        await office.services.people.create_user(
-            ADMIN, {"name": "zoe", "password": PASSWORD, "grants": grants}
+        await office.services.users.create_user(
+            ADMIN, Creation(body={"name": "zoe", "password": PASSWORD, "grants": grants})
         )

@@ -8,6 +8,8 @@ from croncord.domain.auth.credentials import Grant
 from croncord.domain.jobs.validation import read_job
 from croncord.domain.model import Job
 from croncord.errors import Conflict, Forbidden, Invalid
+from croncord.features.secrets.operations import SecretDefinition
+from croncord.operations.auth import Creation, UserUpdate
 from croncord.operations.jobs import JobFields
 from croncord.service import Caller
 from croncord.state.jobs import PutJob
@@ -31,23 +33,27 @@ STARTER = Caller("token:ci", "operator", HERE, scopes=("run",))
     ],
 )
 async def test_a_token_without_a_role_is_a_viewer_s(office, fields, role):
-    made = await office.services.people.create_token(ADMIN, {"name": "t", **fields})
-    assert (made["role"], not made["grants"]) == (role, True)
+    made = await office.services.users.create_token(ADMIN, {"name": "t", **fields})
+    assert (made.role, not made.grants) == (role, True)
 
 
 async def test_a_new_person_is_a_viewer(office):
-    made = await office.services.people.create_user(ADMIN, {"name": "carol", "password": PASSWORD})
-    assert made["role"] == "viewer"
+    made = await office.services.users.create_user(
+        ADMIN, Creation(body={"name": "carol", "password": PASSWORD})
+    )
+    assert made.role == "viewer"
 
 
 async def test_an_empty_list_of_grants_alone_is_refused(office):
-    people = office.services.people
+    users = office.services.users
     grants = (Grant(role="operator", tags=("team-a",)),)
     await office.add_user("eve", "viewer", grants=grants)
     for asked in (
-        people.create_token(ADMIN, {"name": "t", "grants": []}),
-        people.create_user(ADMIN, {"name": "dan", "password": PASSWORD, "grants": []}),
-        people.change_user(ADMIN, "eve", {"grants": []}),
+        users.create_token(ADMIN, {"name": "t", "grants": []}),
+        users.create_user(
+            ADMIN, Creation(body={"name": "dan", "password": PASSWORD, "grants": []})
+        ),
+        users.change_user(ADMIN, UserUpdate(name="eve", body={"grants": []})),
     ):
         with pytest.raises(Invalid) as refused:
             await asked
@@ -56,25 +62,35 @@ async def test_an_empty_list_of_grants_alone_is_refused(office):
 
 
 async def test_an_empty_list_of_tags_is_no_grant_for_all_jobs(office):
-    people = office.services.people
+    users = office.services.users
     everything = [{"role": "operator", "tags": []}]
     await office.add_user("eve", "viewer")
     for asked in (
-        people.create_token(ADMIN, {"name": "t", "grants": everything}),
-        people.create_user(ADMIN, {"name": "dan", "password": PASSWORD, "grants": everything}),
-        people.change_user(ADMIN, "eve", {"grants": everything}),
+        users.create_token(ADMIN, {"name": "t", "grants": everything}),
+        users.create_user(
+            ADMIN, Creation(body={"name": "dan", "password": PASSWORD, "grants": everything})
+        ),
+        users.change_user(ADMIN, UserUpdate(name="eve", body={"grants": everything})),
     ):
         with pytest.raises(Invalid, match="matches no jobs; omit the list to match all jobs"):
             await asked
-    told = await people.change_user(ADMIN, "eve", {"grants": [{"role": "viewer"}]})
-    assert (await people.change_user(ADMIN, "eve", {"grants": told["grants"]})) == told
+    told = await users.change_user(
+        ADMIN, UserUpdate(name="eve", body={"grants": [{"role": "viewer"}]})
+    )
+    assert (
+        await users.change_user(ADMIN, UserUpdate(name="eve", body={"grants": told.grants}))
+    ) == told
 
 
 async def test_a_secret_keeps_its_tags_until_they_are_said_to_end(office):
     secrets = office.secrets
 
     async def tags(**fields):
-        return (await secrets.put(ADMIN, "DB", {"value": "long enough", **fields}))["tags"]
+        return (
+            await secrets.put(
+                ADMIN, SecretDefinition(secret="DB", body={"value": "long enough", **fields})
+            )
+        ).tags
 
     assert await tags() == []
     assert await tags(tags=["team-b"]) == ["team-b"]
@@ -84,8 +100,8 @@ async def test_a_secret_keeps_its_tags_until_they_are_said_to_end(office):
     with pytest.raises(Invalid):
         await tags(tags=["team-c"], all_jobs=True)
     assert await tags(all_jobs=True) == []
-    told = (await office.audit_service.page(ADMIN, AuditFilter(action="secret.put")))["items"]
-    assert [entry["detail"] for entry in told[:2]] == ["for all jobs", "for team-c"]
+    told = (await office.audit_service.page(ADMIN, AuditFilter(action="secret.put"))).items
+    assert [entry.detail for entry in told[:2]] == ["for all jobs", "for team-c"]
 
 
 async def test_who_may_start_a_job_sets_the_variables_that_it_names(office):

@@ -10,6 +10,7 @@ from croncord.domain.auth.credentials import Grant
 from croncord.domain.jobs.dependency_order import upstream_first
 from croncord.errors import Conflict, CronCordError, Invalid
 from croncord.features.imports.operations import ImportWish, JobImport
+from croncord.features.secrets.operations import SecretDefinition
 from croncord.operations.jobs import ChangesCheck, JobChanges, JobFields, JobQuery
 from croncord.protocol.ports import AuditFilter
 from croncord.service import Caller
@@ -52,7 +53,9 @@ async def check(office, *save, caller=ADMIN, **changes):
     ],
 )
 async def test_all_checks_agree_with_saving(office, caller, fields, message):
-    await office.secrets.put(ADMIN, "OF_B", {"value": "a value", "tags": ["b"]})
+    await office.secrets.put(
+        ADMIN, SecretDefinition(secret="OF_B", body={"value": "a value", "tags": ["b"]})
+    )
     await office.job(**job("waiting", "x", tags=["b"]))
     (checked,) = await check(office, fields, caller=caller)
     report = await office.services.jobs.checks.validate(caller, JobFields(body=fields))
@@ -102,7 +105,7 @@ async def test_warnings_consider_the_other_jobs_of_the_file(office):
 
 
 async def test_a_viewer_gets_the_other_checks_and_learns_nothing_about_secrets(office):
-    await office.secrets.put(ADMIN, "REAL", {"value": "a value"})
+    await office.secrets.put(ADMIN, SecretDefinition(secret="REAL", body={"value": "a value"}))
     real, missing, calendar = await check(
         office,
         job("a", secrets=["REAL"]),

@@ -57,5 +57,5 @@ async def test_a_run_says_whom_it_waits_for_and_a_repeated_one_waits_again(offic
     )
     again = await office.services.reruns.rerun(ADMIN, run.id)
     assert again.approval.asked_by == ADMIN.name
-    entries = (await office.audit_service.page(ADMIN, AuditFilter()))["items"]
-    assert [entry["action"] for entry in entries][:2] == ["job.run", "run.refuse"]
+    entries = (await office.audit_service.page(ADMIN, AuditFilter())).items
+    assert [entry.action for entry in entries][:2] == ["job.run", "run.refuse"]

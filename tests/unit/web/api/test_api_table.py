@@ -19,6 +19,7 @@ from croncord.features.notifications.operations import ChannelDefinition
 from croncord.features.notifications.service import NotificationService
 from croncord.features.saved_views.operations import ViewBody, ViewDefinition
 from croncord.features.saved_views.service import SavedViewService
+from croncord.features.secrets.operations import SecretDefinition
 from croncord.features.secrets.service import SecretService
 from croncord.features.web import ENDPOINTS
 from croncord.features.webhooks.service import Started, WebhookService
@@ -100,7 +101,9 @@ async def address(door, endpoint):
     await door.office.job(schedule="@daily")
     await door.office.add_user("zed")
     services = door.office.services
-    await services.get(SecretService).put(ADMIN, "DB_PASSWORD", {"value": "long enough"})
+    await services.get(SecretService).put(
+        ADMIN, SecretDefinition(secret="DB_PASSWORD", body={"value": "long enough"})
+    )
     await services.get(CalendarService).put(
         OPERATOR, CalendarDefinition(calendar="holidays", body={"dates": ["12-25"]})
     )
@@ -119,7 +122,7 @@ async def address(door, endpoint):
         backfill = (
             await services.get(BackfillService).start(OPERATOR, "backup", since=since, until=until)
         ).id
-    token = await door.office.services.people.create_token(
+    token = await door.office.services.users.create_token(
         (await door.office.services.access.authenticate_token(door.tokens["admin"], "")),
         {"name": "old"},
     )
@@ -154,7 +157,7 @@ async def address(door, endpoint):
         path="sub/report",
         flow=run,
         name=name,
-        id=token["id"],
+        id=token.id,
         calendar="holidays",
         secret="DB_PASSWORD",
         address=made.id,

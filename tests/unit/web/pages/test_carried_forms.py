@@ -9,6 +9,7 @@ from aiohttp import FormData
 from page_visitor import check_html, visiting
 from sample_services import ADMIN, PASSWORD
 
+from croncord.operations.auth import UserRef
 from croncord.web.pages.auth.resubmit import CHARACTERS_MAX
 
 SCRIPT = "#!/bin/bash\necho \"<é> & 'quotes'\"\n\n  indented\n"
@@ -23,7 +24,7 @@ async def visitor(office):
 
 
 async def end_session(visitor):
-    await visitor.office.services.people.end_sessions(ADMIN, "the-operator")
+    await visitor.office.services.users.end_sessions(ADMIN, UserRef(name="the-operator"))
 
 
 def fields_of(page, action):

@@ -299,10 +299,10 @@ def test_errors_go_to_their_fields_in_the_order_of_the_form():
 )
 async def test_a_refusal_stands_at_the_field_that_leads_out_of_reach(office, tags, field):
     grants = [{"role": "operator", "tags": ["team-a"], "run_as": ["*"], "run_on": ["team=a"]}]
-    made = await office.services.people.create_token(ADMIN, {"name": "t", "grants": grants})
+    made = await office.services.users.create_token(ADMIN, {"name": "t", "grants": grants})
     sent = {"name": "x", "script": "true", "schedule": "@daily", "tags": tags}
     async with visiting(office) as visitor:
-        headers = {"Authorization": f"Bearer {made['token']}"}
+        headers = {"Authorization": f"Bearer {made.token}"}
         answer = await visitor.client.post("/jobs/new", data=sent, headers=headers)
         assert answer.status == 403
         assert re.findall(r'id="f-([a-z-]+)-error"', await answer.text()) == [field]

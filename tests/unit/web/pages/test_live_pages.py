@@ -12,6 +12,7 @@ from sample_services import ADMIN, PASSWORD
 
 from croncord.domain.auth.credentials import Grant
 from croncord.features.saved_views.operations import ViewBody, ViewDefinition
+from croncord.operations.auth import UserRef
 from croncord.operations.nodes import NodeRef
 from croncord.service import live_pages
 from croncord.web.pages import live
@@ -155,7 +156,7 @@ async def test_an_old_rendering_and_a_plain_load_are_not_shared(sign_in, rendere
 async def test_a_removed_user_gets_no_shared_page(office, sign_in):
     ada, bo = await sign_in("ada"), await sign_in("bo")
     await ada.refresh()
-    await office.services.people.remove_user(ADMIN, "bo")
+    await office.services.users.remove_user(ADMIN, UserRef(name="bo"))
     await bo.refresh(index=1, status=303)
 
 

@@ -7,6 +7,7 @@ from page_visitor import check_html
 from sample_services import ADMIN, ADMIN_TOKEN, PASSWORD
 from yarl import URL
 
+from croncord.operations.auth import PageQuery, TokenRef
 from croncord.operations.runs import RunsQuery
 
 FRAME_BUTTONS = {
@@ -90,8 +91,8 @@ async def test_any_token_signs_in_with_its_role_until_it_is_revoked(visitor, rol
     assert f'token a {role}</strong><span class="soft small">{role}<' in page
     assert ("Pause the whole cluster?" in page) == (role == "admin")
     assert (await visitor.get("/jobs/new")).status == (403 if role == "viewer" else 200)
-    tokens = (await visitor.office.services.people.tokens(ADMIN))["items"]
-    await visitor.office.services.people.revoke_token(ADMIN, tokens[0]["id"])
+    tokens = (await visitor.office.services.users.list_tokens(ADMIN, PageQuery())).items
+    await visitor.office.services.users.revoke_token(ADMIN, TokenRef(id=tokens[0].id))
     assert (await visitor.get("/cluster")).status == 303
 
 

@@ -131,9 +131,9 @@ def test_the_last_line_leaves_out_the_path_that_a_shell_calls_the_script_by():
 async def test_who_may_start_a_job_that_failed_is_offered_to(office, reach, may):
     await office.job(tags=["team-a"])
     await office.ran(state="failed")
-    made = await office.services.people.create_token(ADMIN, {"name": "t", **reach})
+    made = await office.services.users.create_token(ADMIN, {"name": "t", **reach})
     async with visiting(office) as visitor:
-        answer = await visitor.get("/", headers={"Authorization": f"Bearer {made['token']}"})
+        answer = await visitor.get("/", headers={"Authorization": f"Bearer {made.token}"})
         page = await answer.text()
         assert "Needs attention" in page
         assert ("Run again" in page) == may

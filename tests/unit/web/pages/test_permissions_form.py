@@ -4,9 +4,9 @@ import msgspec
 import pytest
 
 from croncord.domain.auth.credentials import Grant
-from croncord.domain.fields import write_fields
 from croncord.errors import Invalid
-from croncord.web.pages.auth.permissions_form import grants_from, grants_summary, grants_text
+from croncord.operations.auth import MeAnswer, permissions_text
+from croncord.web.pages.auth.permissions_form import grants_from, grants_text
 
 LINES = [
     ("viewer: *", Grant(), "viewer of all jobs"),
@@ -35,11 +35,10 @@ LINES = [
 
 @pytest.mark.parametrize(("line", "grant", "words"), LINES)
 def test_a_line_is_a_grant_and_back(line, grant, words):
-    fields = [write_fields(grant)]
     (read,) = grants_from(f"\n{line}\n")
     assert msgspec.convert(read, Grant) == grant
-    assert grants_text(fields) == line
-    assert grants_summary({"grants": fields, "role": "viewer"}) == words
+    assert grants_text([grant]) == line
+    assert permissions_text(MeAnswer(name="", role="viewer", grants=[grant], scopes=[])) == words
 
 
 @pytest.mark.parametrize("line", ["king: *", "operator", "operator:", "operator: ; as deploy"])

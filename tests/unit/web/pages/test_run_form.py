@@ -8,6 +8,8 @@ from aiohttp import FormData
 from page_visitor import check_html
 from sample_services import ADMIN
 
+from croncord.operations.auth import UserUpdate
+
 
 async def test_a_job_is_started_with_other_values(visitor):
     await visitor.sign_in("operator")
@@ -39,7 +41,9 @@ async def test_a_job_is_started_with_other_values(visitor):
 async def test_form_offers_only_the_variables_that_the_user_may_set(visitor):
     grants = [{"role": "operator", "tags": ["web"]}]
     await visitor.sign_in("viewer")
-    await visitor.office.services.people.change_user(ADMIN, "the-viewer", {"grants": grants})
+    await visitor.office.services.users.change_user(
+        ADMIN, UserUpdate(name="the-viewer", body={"grants": grants})
+    )
     await visitor.office.job("report", environment={"REGION": "eu", "PATH": "/bin"}, tags=["web"])
     page = await visitor.text("/jobs/report/run")
     assert ("environment.REGION" in page, "environment.PATH" in page) == (True, False)

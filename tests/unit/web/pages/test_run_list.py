@@ -129,8 +129,8 @@ async def test_what_runs_can_be_killed_wherever_it_is_shown(visitor, path):
     check_html(html)
     assert f'popovertarget="kill-{run.id}" aria-haspopup="dialog" aria-label="Kill: long"' in html
     assert f'action="/runs/{run.id}/kill"' in html.partition(f'id="kill-{run.id}"')[2]
-    made = await office.services.people.create_token(ADMIN, {"name": "t", "role": "viewer"})
-    looking = {"Authorization": f"Bearer {made['token']}"}
+    made = await office.services.users.create_token(ADMIN, {"name": "t", "role": "viewer"})
+    looking = {"Authorization": f"Bearer {made.token}"}
     assert "kill-" not in await (await visitor.get(path, headers=looking)).text()
     if path != "/jobs":  # its short rows do not say whether somebody asked
         await office.services.runs.kill(ADMIN, RunKill(run=run.id))

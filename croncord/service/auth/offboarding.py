@@ -3,59 +3,37 @@
 from collections import defaultdict
 
 from croncord.clock.pacing import paced
-from croncord.domain.auth.credentials import AddressPurpose, Token
-from croncord.operations import View
-from croncord.service import Services
+from croncord.config.security_policy import SecurityPolicy
+from croncord.domain.auth.credentials import Token
+from croncord.operations import auth as ops
+from croncord.service.auth.authentication import AccessService
 from croncord.service.auth.job_permissions import webhook_problem
 from croncord.service.auth.rbac import Caller
+from croncord.service.implements import implements
+from croncord.service.state_client import StateClient
 
 
-class CreatedToken(View, frozen=True, kw_only=True):
-    """An API token that has not expired."""
-
-    id: str
-    name: str
-    created_by: str
-
-
-class CreatedWebhook(View, frozen=True, kw_only=True):
-    """A working webhook (`purpose` is `start`) or ping URL (`purpose` is `report`)."""
-
-    id: str
-    name: str
-    job: str
-    purpose: AddressPurpose
-    created_by: str
-
-
-class CreatedCredentials(View, frozen=True, kw_only=True):
-    """The working credentials that a user or API token created, directly or through other tokens.
-
-    Tokens keep working when their creator is removed. Webhooks and ping URLs stop working with the
-    user or token in their `created_by`.
-    """
-
-    tokens: list[CreatedToken]
-    webhooks: list[CreatedWebhook]
-
-
-class CreatedCredentialsService:
+class OffboardingService:
     """Follows `created_by` from a user or token."""
 
-    def __init__(self, services: Services) -> None:
-        self._state_client = services.state_client
-        self._access = services.access
-        self._policy = services.policy
+    def __init__(
+        self, state_client: StateClient, access: AccessService, policy: SecurityPolicy
+    ) -> None:
+        self._state_client = state_client
+        self._access = access
+        self._policy = policy
 
-    async def of(self, caller: Caller, creator: str) -> CreatedCredentials:
+    @implements(ops.LIST_CREDENTIALS)
+    async def created_by(self, caller: Caller, query: ops.CreatorQuery) -> ops.CreatedCredentials:
         """Return what `user:NAME` or `token:NAME` created, even if it no longer exists."""
         caller.require("admin")
+        creator = query.created_by or caller.name
         state = await self._state_client.read()
         now = self._state_client.now()
         tokens = _descendants(list(state.tokens.values()), creator)
         creators = {creator, *(f"token:{token.name}" for token in tokens)}
         webhooks = [
-            CreatedWebhook.of(address, job=job.name)
+            ops.CreatedWebhook.of(address, job=job.name)
             async for job_id, addresses in paced(list(state.addresses.items()))
             for address in addresses
             if address.created_by in creators
@@ -64,8 +42,10 @@ class CreatedCredentialsService:
                 job, address, self._access.maker(address.created_by, address.created_at)
             )
         ]
-        return CreatedCredentials(
-            tokens=[CreatedToken.of(it) for it in tokens if not self._policy.is_expired(it, now)],
+        return ops.CreatedCredentials(
+            tokens=[
+                ops.CreatedToken.of(it) for it in tokens if not self._policy.is_expired(it, now)
+            ],
             webhooks=sorted(webhooks, key=lambda it: (it.job, it.name)),
         )
 

@@ -1,1 +1,0 @@
-"""The credentials that a user or API token created, for offboarding."""

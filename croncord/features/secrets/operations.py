@@ -1,0 +1,103 @@
+"""API operations for secrets. Values are write-only."""
+
+from typing import Annotated
+
+import msgspec
+
+from croncord.domain.auth.credentials import Tags
+from croncord.domain.model import Value
+from croncord.operations import NO_CONTENT, Input, Json, Operation, Time, View
+
+CHARACTERS_MAX = 32_768
+
+
+class SecretBody(Value, frozen=True, kw_only=True):
+    """Request to set a secret.
+
+    `tags` restricts the secret to jobs with one of those tags, and `all_jobs` removes that
+    restriction. If you omit both, an existing secret keeps its tags, and a new secret is available
+    to all jobs.
+    """
+
+    value: Annotated[str, msgspec.Meta(max_length=CHARACTERS_MAX)]
+    tags: Tags = ()
+    """Restricts the secret to jobs with one of these tags. If empty, existing tags are kept."""
+    all_jobs: bool = False
+
+
+class SecretRef(Input, frozen=True, kw_only=True):
+    secret: Annotated[str, msgspec.Meta(title="NAME", description="secret name")]
+
+
+class SecretDefinition(SecretRef, frozen=True, kw_only=True):
+    body: Json
+
+
+class SecretDeletion(SecretRef, frozen=True, kw_only=True):
+    force: bool = False
+    """Delete it even if jobs use it. Their runs then fail to start."""
+
+
+class SecretView(View, frozen=True, kw_only=True):
+    """A secret's metadata. The API never returns the value."""
+
+    name: str
+    tags: list[str]
+    """Only the tags whose jobs the caller can see."""
+    jobs: list[str]
+    """Names of the jobs that use the secret."""
+    is_readable: bool
+    """Whether this node has the key to decrypt it. If not, the secret must be set again."""
+    updated_at: Time
+    updated_by: str
+
+
+class SecretList(View, frozen=True, kw_only=True):
+    """Secrets, sorted by name, without their values."""
+
+    items: list[SecretView]
+
+
+class ResealReport(View, frozen=True, kw_only=True):
+    """Result of re-encrypting the stored secrets, channel and calendar URLs, and passwords.
+
+    `resealed` counts the re-encrypted values, and `current` counts those that already used the
+    current cluster secret. `unreadable` lists values that could not be decrypted and must be set
+    again. The keys of workers are reported separately: `resealed_worker_keys` counts the re-encrypted
+    ones, and `unreadable_workers` names the workers whose key could not be decrypted.
+    """
+
+    resealed: int
+    current: int
+    unreadable: list[str]
+    resealed_worker_keys: int
+    unreadable_workers: list[str]
+
+
+LIST_SECRETS = Operation(
+    "GET /api/v1/secrets", Input, SecretList, "List secrets, without their values", role="operator"
+)
+PUT_SECRET = Operation(
+    "PUT /api/v1/secrets/{secret}",
+    SecretDefinition,
+    SecretView,
+    "Create or replace a secret",
+    role="admin",
+    body_schema=SecretBody,
+)
+RESEAL_SECRETS = Operation(
+    "POST /api/v1/secrets:reseal",
+    Input,
+    ResealReport,
+    "Re-encrypt all stored secrets after a rotation of the cluster secret. The "
+    "encryption key comes from this node's current cluster secret",
+    role="admin",
+)
+DELETE_SECRET = Operation(
+    "DELETE /api/v1/secrets/{secret}",
+    SecretDeletion,
+    NO_CONTENT,
+    "Delete a secret. Fails if a job uses the secret, unless you set `force`",
+    role="admin",
+    status=204,
+)
