@@ -143,7 +143,7 @@ async def test_maximum_age_applies_to_existing_tokens_until_they_are_rotated(off
     node = restarted(office, token_max_age_days=30)
     access = node.services.access
     _, cookie = await access.sign_in_token(token.token, SHARED)
-    assert (await listed_token(node))["expires_at"].startswith(str((NOON + timedelta(30)).date()))
+    assert (await listed_token(node)).expires_at.startswith(str((NOON + timedelta(30)).date()))
     await office.clock.advance(1)
     with pytest.raises(Unauthenticated, match="expired") as refusal:
         await access.authenticate_token(token.token, SHARED)
@@ -191,7 +191,7 @@ async def test_token_cannot_schedule_a_run_beyond_its_maximum_age(office):
 
 async def test_token_use_is_replicated_once_a_day_without_an_audit_entry(office):
     secret = (await create_token(office)).token
-    assert (await listed_token(office))["last_used_on"] is None
+    assert (await listed_token(office)).last_used_on is None
     commands = []
     office.replica.subscribe(lambda _index, command, _outcome: commands.append(command))
     entries = await office.audit_service.page(ADMIN, AuditFilter())
@@ -201,7 +201,7 @@ async def test_token_use_is_replicated_once_a_day_without_an_audit_entry(office)
             await access.authenticate_token(secret, SHARED)
         for access in nodes:
             await access.token_usage.flush()
-        assert (await listed_token(office))["last_used_on"] == str(day.date())
+        assert (await listed_token(office)).last_used_on == str(day.date())
         await office.clock.advance(DAY)
     assert [type(it) for it in commands] == [RecordTokenUse] * 2
     assert await office.audit_service.page(ADMIN, AuditFilter()) == entries
@@ -228,7 +228,7 @@ async def test_removing_a_user_lists_the_credentials_that_still_work(office):
     services = office.services
     await office.job("deploy")
     parent = await create_token(office, "parent")
-    as_parent = await services.access.authenticate_token(parent["token"], SHARED)
+    as_parent = await services.access.authenticate_token(parent.token, SHARED)
     await create_token(office, "child", as_parent)
     await create_token(office, "expired", expires_at=(NOON + timedelta(seconds=1)).isoformat())
     await services.get(WebhookService).create(ADMIN, "deploy", {"name": "own"}, "")

@@ -2,6 +2,7 @@
 
 from datetime import UTC, datetime, timedelta
 
+import msgspec
 import pytest
 from manual_clock import ManualClock
 from sample_services import ADMIN, ADMIN_TOKEN, OPERATOR, PASSWORD, VIEWER, Office, fast_directory
@@ -49,7 +50,7 @@ async def test_a_token_is_shown_once_and_kept_as_a_digest(office):
     caller = await access.authenticate_token(made.token, HERE)
     assert (caller.name, caller.role) == ("token:deploy", "operator")
     (listed,) = (await users.list_tokens(ADMIN, PageQuery())).items
-    assert "token" not in listed
+    assert "token" not in msgspec.to_builtins(listed)
     assert made.token not in str(office.replica.state.tokens.copy_entries())
     await users.revoke_token(ADMIN, TokenRef(id=made.id))
     with pytest.raises(Unauthenticated):
@@ -282,7 +283,7 @@ async def test_users_are_created_once_and_their_passwords_never_shown(office):
     made = await users.create_user(
         ADMIN, Creation(body={"name": "zoe", "password": PASSWORD, "role": "viewer"})
     )
-    assert set(made) == {"name", "role", "grants", "created_at", "provider"}
+    assert set(msgspec.to_builtins(made)) == {"name", "role", "grants", "created_at", "provider"}
     with pytest.raises(Conflict):
         await users.create_user(ADMIN, Creation(body={"name": "zoe", "password": PASSWORD}))
     await access.sign_in("zoe", PASSWORD, HERE)

@@ -1,5 +1,6 @@
 """What is left out changes nothing, what is empty gives nothing: more is said explicitly."""
 
+import msgspec
 import pytest
 from sample_services import ADMIN, PASSWORD
 
@@ -78,7 +79,12 @@ async def test_an_empty_list_of_tags_is_no_grant_for_all_jobs(office):
         ADMIN, UserUpdate(name="eve", body={"grants": [{"role": "viewer"}]})
     )
     assert (
-        await users.change_user(ADMIN, UserUpdate(name="eve", body={"grants": told.grants}))
+        await users.change_user(
+            ADMIN,
+            UserUpdate(
+                name="eve", body={"grants": msgspec.json.decode(msgspec.json.encode(told.grants))}
+            ),
+        )
     ) == told
 
 
