@@ -113,3 +113,6 @@ class Operation(Generic[I, O_co]):
     def body(self) -> Any:
         """The published type of the request body; None if there is no body."""
         return self.body_schema or field_types(self.input).get("body")
+
+
+AnyOperation = Operation[Any, Any]

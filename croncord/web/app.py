@@ -8,7 +8,7 @@ from croncord.clock.pacing import ReadBudget
 from croncord.net.addresses import Network
 from croncord.service import Services
 from croncord.web.api.body import JSON_BYTES_MAX
-from croncord.web.api.endpoint import Endpoint
+from croncord.web.api.endpoint import Endpoints, route
 from croncord.web.api.metrics import REQUESTS, RequestTally
 from croncord.web.api.waiting import end_waits_on_shutdown
 from croncord.web.app_keys import SERVICES, SITE, Site
@@ -31,7 +31,7 @@ FORM_OVERHEAD_BYTES = 64 * 1024
 
 def create_app(
     services: Services,
-    endpoints: Iterable[Endpoint],
+    endpoints: Endpoints,
     *,
     tls: bool = False,
     allowed_hosts: Collection[str] = (),
@@ -71,6 +71,6 @@ def create_app(
     app.on_response_prepare.append(set_headers)
     end_streams_on_shutdown(app)
     end_waits_on_shutdown(app)
-    api = (endpoint.route() for endpoint in endpoints)
+    api = (route(operation, handler) for operation, handler in endpoints.items())
     app.add_routes(with_any_names([*api, *peer_routes, *extra_routes]))
     return app

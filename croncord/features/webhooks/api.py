@@ -137,7 +137,7 @@ async def _read_body(
     if names and request.content_type != "application/json":
         return await _form_or_file(request, names)
     if request.content_type not in auth.FORMS:
-        return await call.body(StartBody, optional=True), {}
+        return await call.optional_body(StartBody), {}
     data = await read_bytes(request, at_most=request.client_max_size, what="the form")
     return StartBody(environment=_once(_pairs(data))), {}
 

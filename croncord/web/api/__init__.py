@@ -1,1 +1,1 @@
-"""The HTTP API, `/api/v1`: one module per resource, each ending with its endpoint table."""
+"""The HTTP API, `/api/v1`: routing, OpenAPI, and the handlers that need control over HTTP."""

@@ -1,7 +1,4 @@
-"""Endpoint definitions: path, required role, and request and response types.
-
-The routes and the OpenAPI document are generated from the same endpoint table, so they match.
-"""
+"""HTTP endpoints: the route of an operation, which parses its input and calls its handler."""
 
 import inspect
 import re
@@ -9,16 +6,15 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cache
 from types import ModuleType
-from typing import Any, Generic, Literal, TypeVar, get_origin
+from typing import Any, Generic, TypeVar, get_origin
 
 import msgspec
 from aiohttp import web
 
-from croncord.domain.auth.credentials import Role
 from croncord.domain.fields import field_types, read_fields
 from croncord.domain.model import Value
 from croncord.errors import Malformed
-from croncord.operations import NO_CONTENT, Input, Operation
+from croncord.operations import AnyOperation, Input, Operation
 from croncord.service import Caller, Services
 from croncord.service.idempotency import RepeatableRequest, note_content, repeatable
 from croncord.web import auth
@@ -26,7 +22,6 @@ from croncord.web.api.body import JSON_BYTES_MAX, read_object
 from croncord.web.app_keys import SERVICES
 from croncord.web.query import Pairs, single_valued
 
-Q = TypeVar("Q", bound=Value)
 I = TypeVar("I", bound=Input)  # noqa: E741
 S = TypeVar("S", bound=msgspec.Struct)
 
@@ -35,104 +30,52 @@ _CONDITIONS = ("If-Match", "If-None-Match")
 _PLUS_LOST = re.compile(r"T\d\d:\d\d[\d:.]* \d\d:\d\d$")
 
 
-class NoQuery(Value, frozen=True, kw_only=True):
-    """The query of an endpoint that takes no parameters."""
-
-
-class ReadQuery(Value, frozen=True, kw_only=True):
-    """Base query for reads. `stale=allow` permits a response from the node's local state."""
-
-    stale: Literal["", "allow"] = ""
-
-
 @dataclass(frozen=True)
-class Call(Generic[Q]):
+class Call(Generic[I]):
     """A request to an endpoint, with its parsed input."""
 
     request: web.Request
     services: Services
-    input: Q
-
-    @property
-    def query(self) -> Q:
-        return self.input
+    input: I
 
     @property
     def caller(self) -> Caller:
         """The authenticated caller. Raises Unauthenticated."""
         return auth.caller(self.request)
 
-    def part(self, name: str) -> str:
-        """Return a path parameter."""
-        return self.request.match_info[name]
-
-    async def fields(
-        self, *, optional: bool = False, at_most: int = JSON_BYTES_MAX
-    ) -> dict[str, Any]:
-        """Return the body's JSON object; see `read_object`."""
-        return await read_object(self.request, optional=optional, at_most=at_most)
-
-    async def body(
-        self, kind: type[S], *, optional: bool = False, at_most: int = JSON_BYTES_MAX
-    ) -> S:
-        """Return the body as a `kind`. Raises Malformed, Invalid."""
-        return read_fields(kind, await self.fields(optional=optional, at_most=at_most))
+    async def optional_body(self, kind: type[S]) -> S:
+        """Return the JSON body as a `kind`. Raises Malformed, Invalid."""
+        return read_fields(kind, await read_object(self.request, optional=True))
 
 
 HandlerOf = Callable[[Call[I]], Awaitable[web.StreamResponse]]
 Handler = HandlerOf[Any]
+Endpoints = Mapping[AnyOperation, Handler]
 _fields = cache(msgspec.structs.fields)
 
 
-@dataclass(frozen=True, kw_only=True)
-class Endpoint:
-    """One HTTP method on one path."""
+def route(operation: AnyOperation, handler: Handler) -> web.RouteDef:
+    """Return the aiohttp route. A GET route also serves HEAD."""
 
-    operation: Operation[Any, Any] | None = None
-    method: str
-    path: str
-    handler: Handler
-    summary: str
-    role: Role | None = "viewer"
-    """None for endpoints without authentication."""
-    query: type[Value] = NoQuery
-    body: Any = None
-    """Type of the JSON body; `bytes` for raw ones."""
-    form: Literal["run", "webhook"] | None = None
-    """The form accepted instead of JSON: the format of `read_start`, or that of a webhook."""
-    answer: Any = None
-    """Type of the JSON response; `bytes` for a raw body, None for no body."""
-    media: tuple[str, ...] = ()
-    """Media types of the response besides JSON."""
-    status: int = 200
-    other_status: int | None = None
-    """Alternative success status, such as 201 if a resource was created."""
-    is_lenient: bool = False
-    """For clients that never read an error: unknown query parameters and a trailing slash are
-    ignored, and a raw body is optional."""
-
-    def route(self) -> web.RouteDef:
-        """Return the aiohttp route. A GET route also serves HEAD."""
-        path = self.path + ("{slash:/?}" if self.is_lenient else "")
-        if self.method == "GET":
-            return web.get(path, self._handle, allow_head=True)
-        return web.route(self.method, path, self._handle)
-
-    async def _handle(self, request: web.Request) -> web.StreamResponse:
-        if self.role is not None:
-            auth.caller(request).require_some(self.role)
-        given: Pairs = request.query.items()
-        if self.is_lenient:
-            given = [pair for pair in given if pair[0] in self.query.__struct_fields__]
-        query = read_fields(self.query, _parameters(given, self.query), from_text=True)
+    async def handle(request: web.Request) -> web.StreamResponse:
+        if operation.role is not None:
+            auth.caller(request).require_some(operation.role)
+        pairs: Pairs = request.query.items()
+        if operation.is_lenient:
+            pairs = [pair for pair in pairs if pair[0] in operation.query.__struct_fields__]
+        query = read_fields(operation.query, _parameters(pairs, operation.query), from_text=True)
         token = repeatable.set(_repeatable(request))
         try:
             note_content([ascii(request.headers.get(name)) for name in _CONDITIONS])
-            if self.operation is not None:
-                query = await _read_input(self.operation, request, query)
-            return await self.handler(Call(request, request.app[SERVICES], query))
+            given = await _read_input(operation, request, query)
+            return await handler(Call(request, request.app[SERVICES], given))
         finally:
             repeatable.reset(token)
+
+    path = operation.path + ("{slash:/?}" if operation.is_lenient else "")
+    if operation.method == "GET":
+        return web.get(path, handle, allow_head=True)
+    return web.route(operation.method, path, handle)
 
 
 def handles(operation: Operation[I, Any]) -> Callable[[HandlerOf[I]], HandlerOf[I]]:
@@ -145,28 +88,17 @@ def handles(operation: Operation[I, Any]) -> Callable[[HandlerOf[I]], HandlerOf[
     return mark
 
 
-def endpoints_in(module: ModuleType) -> Iterator[Endpoint]:
+def endpoints_in(module: ModuleType) -> Iterator[tuple[AnyOperation, Handler]]:
     """Yield an endpoint for each `@handles` function and `@implements` method that a module defines."""
-    yield from getattr(module, "ENDPOINTS", ())
     for member in vars(module).values():
         if getattr(member, "__module__", None) != module.__name__:
             continue
         if inspect.isclass(member):
             for method in vars(member).values():
                 if inspect.isfunction(method) and "operation" in vars(method):
-                    yield _endpoint(vars(method)["operation"], _service_handler(member, method))
+                    yield vars(method)["operation"], _service_handler(member, method)
         elif inspect.isfunction(member):
-            yield from (_endpoint(it, member) for it in vars(member).get("operations", ()))
-
-
-def _endpoint(operation: Operation[Any, Any], handler: Handler) -> Endpoint:
-    same = ("method", "path", "summary", "role", "query", "body", "form", "media", "status")
-    return Endpoint(
-        operation=operation,
-        handler=handler,
-        answer=None if operation.output is NO_CONTENT else operation.output,
-        **{name: getattr(operation, name) for name in (*same, "other_status", "is_lenient")},
-    )
+            yield from ((it, member) for it in vars(member).get("operations", ()))
 
 
 def _service_handler(service: type, method: Any) -> Handler:

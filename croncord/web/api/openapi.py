@@ -1,9 +1,9 @@
-"""`/api/v1/openapi.json`: the OpenAPI document, generated from the endpoint table."""
+"""`/api/v1/openapi.json`: the OpenAPI document, generated from the operations."""
 
 import asyncio
 import re
 import typing
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable
 from functools import cache
 from typing import Any
 
@@ -15,8 +15,8 @@ from croncord.domain.fields import field_types
 from croncord.domain.jobs.parameters import JSON_FIELD
 from croncord.domain.jobs.schema import one_or_many
 from croncord.domain.model import JobSpec
-from croncord.operations import Json, job_definition
-from croncord.web.api.endpoint import KEY_CHARACTERS_MAX, Call, Endpoint, NoQuery, json_response
+from croncord.operations import NO_CONTENT, AnyOperation, Input, Json, Operation, job_definition
+from croncord.web.api.endpoint import KEY_CHARACTERS_MAX, Call, Endpoints, json_response
 from croncord.web.errors import Problem
 from croncord.web.forms import MULTIPART
 
@@ -32,30 +32,26 @@ _IDEMPOTENCY_KEY = {
     "on imports or on requests that generate a secret.",
     "schema": {"type": "string", "maxLength": KEY_CHARACTERS_MAX},
 }
+_GET_OPENAPI = Operation(
+    "GET /api/v1/openapi.json", Input, Json, "Get the OpenAPI document for this API"
+)
 
 
-def openapi_endpoint(others: Sequence[Endpoint]) -> Endpoint:
-    """Return the endpoint that serves the OpenAPI document for `others` and itself."""
+def with_openapi(endpoints: Endpoints) -> Endpoints:
+    """Add the endpoint that serves the OpenAPI document for `endpoints` and itself."""
 
-    async def openapi(call: Call[NoQuery]) -> web.Response:  # noqa: ARG001  # as all handlers
+    async def openapi(_call: Call[Input]) -> web.Response:
         return json_response(await asyncio.to_thread(published))
 
     @cache
     def published() -> Json:
-        return describe((*others, endpoint))
+        return describe((*endpoints, _GET_OPENAPI))
 
-    endpoint = Endpoint(
-        method="GET",
-        path="/api/v1/openapi.json",
-        handler=openapi,
-        summary="Get the OpenAPI document for this API",
-        answer=dict[str, Any],
-    )
-    return endpoint
+    return {**endpoints, _GET_OPENAPI: openapi}
 
 
-def describe(endpoints: Sequence[Endpoint]) -> Json:
-    types = _types(endpoints)
+def describe(operations: Collection[AnyOperation]) -> Json:
+    types = _types(operations)
     _, components = msgspec.json.schema_components(types, ref_template=_REF)
     components = dict(components)
     fields = components["JobSpec"]["properties"]
@@ -79,8 +75,8 @@ def describe(endpoints: Sequence[Endpoint]) -> Json:
         "properties": {name: _patch_of(field, components) for name, field in fields.items()},
     }
     paths: Json = {}
-    for endpoint in endpoints:
-        paths.setdefault(endpoint.path, {})[endpoint.method.lower()] = _operation(endpoint)
+    for operation in operations:
+        paths.setdefault(operation.path, {})[operation.method.lower()] = _operation(operation)
     return {
         "openapi": "3.1.0",
         "info": {"title": "CronCord", "version": __version__},
@@ -104,24 +100,24 @@ def _patch_of(schema: Json, components: Json) -> Json:
     return {"anyOf": [found, {"type": "null"}]}
 
 
-def _types(endpoints: Iterable[Endpoint]) -> list[Any]:
+def _types(operations: Iterable[AnyOperation]) -> list[Any]:
     found: list[Any] = [Problem, JobSpec]
-    for endpoint in endpoints:
-        for kind in (endpoint.body, endpoint.answer):
-            if kind not in (None, bytes) and kind not in found:
+    for operation in operations:
+        for kind in (operation.body, operation.output):
+            if kind not in (None, NO_CONTENT, bytes) and kind not in found:
                 found.append(kind)
     return found
 
 
-def _operation(endpoint: Endpoint) -> Json:
-    operation: Json = {
-        "summary": endpoint.summary,
-        "operationId": _operation_id(endpoint),
-        "parameters": [*_path_parameters(endpoint.path), *_query_parameters(endpoint)],
+def _operation(operation: AnyOperation) -> Json:
+    entry: Json = {
+        "summary": operation.summary,
+        "operationId": _operation_id(operation),
+        "parameters": [*_path_parameters(operation), *_query_parameters(operation)],
         "responses": {
             **{
-                str(it): _response(endpoint, it)
-                for it in (endpoint.status, endpoint.other_status)
+                str(it): _response(operation, it)
+                for it in (operation.status, operation.other_status)
                 if it
             },
             "default": {
@@ -130,32 +126,32 @@ def _operation(endpoint: Endpoint) -> Json:
             },
         },
     }
-    if endpoint.method != "GET" and (endpoint.role is not None or endpoint.form):
-        operation["parameters"].append(_IDEMPOTENCY_KEY)
-    if endpoint.role is None:
-        operation["security"] = []
+    if operation.method != "GET" and (operation.role is not None or operation.form):
+        entry["parameters"].append(_IDEMPOTENCY_KEY)
+    if operation.role is None:
+        entry["security"] = []
     else:
-        operation["description"] = f"Requires the {endpoint.role} role."
-    if endpoint.body is bytes:
-        operation["requestBody"] = {
+        entry["description"] = f"Requires the {operation.role} role."
+    if operation.body is bytes:
+        entry["requestBody"] = {
             "content": _raw("application/octet-stream"),
-            "required": not endpoint.is_lenient,
+            "required": not operation.is_lenient,
         }
-    elif endpoint.body is not None:
-        media, schema = "application/json", _schema(endpoint.body)
-        if endpoint.method == "PATCH":
+    elif operation.body is not None:
+        media, schema = "application/json", _schema(operation.body)
+        if operation.method == "PATCH":
             media = "application/merge-patch+json"
-            schema = {"$ref": _REF.format(name=CHANGE)} if endpoint.body is JobSpec else schema
-        operation["requestBody"] = {
-            "content": {media: {"schema": schema}} | _forms(endpoint),
-            "required": any(field.required for field in msgspec.structs.fields(endpoint.body)),
+            schema = {"$ref": _REF.format(name=CHANGE)} if operation.body is JobSpec else schema
+        entry["requestBody"] = {
+            "content": {media: {"schema": schema}} | _forms(operation),
+            "required": any(field.required for field in msgspec.structs.fields(operation.body)),
         }
-    return operation
+    return entry
 
 
-def _forms(endpoint: Endpoint) -> Json:
+def _forms(operation: AnyOperation) -> Json:
     """Describe the bodies that can carry parameter values and input files instead of JSON."""
-    if endpoint.form is None:
+    if operation.form is None:
         return {}
     text, file = {"type": "string"}, {"type": "string", "format": "binary"}
     parts = {
@@ -163,10 +159,10 @@ def _forms(endpoint: Endpoint) -> Json:
         "description": "One part per parameter, with its name. An input file needs a file name.",
         "additionalProperties": {"anyOf": [file, text]},
     }
-    if endpoint.form == "run":
+    if operation.form == "run":
         return {
             MULTIPART: {
-                "schema": parts | {"properties": {JSON_FIELD: _schema(endpoint.body)}},
+                "schema": parts | {"properties": {JSON_FIELD: _schema(operation.body)}},
                 "encoding": {JSON_FIELD: {"contentType": "application/json"}},
             }
         }
@@ -177,20 +173,20 @@ def _forms(endpoint: Endpoint) -> Json:
     } | _raw("application/octet-stream")
 
 
-def _operation_id(endpoint: Endpoint) -> str:
-    words = re.findall(r"[a-z]+", endpoint.path.removeprefix("/api/v1"))
-    return "_".join((endpoint.method.lower(), *words))
+def _operation_id(operation: AnyOperation) -> str:
+    words = re.findall(r"[a-z]+", operation.path.removeprefix("/api/v1"))
+    return "_".join((operation.method.lower(), *words))
 
 
-def _path_parameters(path: str) -> list[Json]:
+def _path_parameters(operation: AnyOperation) -> list[Json]:
     return [
         {"name": name, "in": "path", "required": True, "schema": {"type": "string"}}
-        for name in re.findall(r"{(\w+)}", path)
+        for name in operation.path_parameters
     ]
 
 
-def _query_parameters(endpoint: Endpoint) -> list[Json]:
-    required = {f.name for f in msgspec.structs.fields(endpoint.query) if f.required}
+def _query_parameters(operation: AnyOperation) -> list[Json]:
+    required = {f.name for f in msgspec.structs.fields(operation.query) if f.required}
     return [
         {
             "name": name,
@@ -198,17 +194,17 @@ def _query_parameters(endpoint: Endpoint) -> list[Json]:
             "required": name in required,
             "schema": msgspec.json.schema(annotation),
         }
-        for name, annotation in field_types(endpoint.query).items()
+        for name, annotation in field_types(operation.query).items()
     ]
 
 
-def _response(endpoint: Endpoint, status: int) -> Json:
-    if endpoint.answer is None or status == 204:
+def _response(operation: AnyOperation, status: int) -> Json:
+    if operation.output is NO_CONTENT or status == 204:
         return {"description": "Success"}
     content: Json = {}
-    if endpoint.answer is not bytes:
-        content["application/json"] = {"schema": _schema(endpoint.answer)}
-    return {"description": "Success", "content": content | _raw(*endpoint.media)}
+    if operation.output is not bytes:
+        content["application/json"] = {"schema": _schema(operation.output)}
+    return {"description": "Success", "content": content | _raw(*operation.media)}
 
 
 def _raw(*media: str) -> Json:

@@ -23,7 +23,7 @@ async def read_start(call: Call[Any], kind: type[B]) -> tuple[B, Files]:
     Invalid, TooLarge.
     """
     if call.request.content_type != MULTIPART:
-        return await call.body(kind, optional=True), {}
+        return await call.optional_body(kind), {}
     form = await form_of(call.request)
     fields = object_in(str(form.get(JSON_FIELD, "{}")))
     if isinstance(given := fields.get("parameters", {}), dict):

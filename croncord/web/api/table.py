@@ -8,13 +8,13 @@ from types import ModuleType
 from croncord import operations, service
 from croncord.operations import Operation
 from croncord.web import api
-from croncord.web.api.endpoint import Endpoint, endpoints_in
-from croncord.web.api.openapi import openapi_endpoint
+from croncord.web.api.endpoint import Endpoints, endpoints_in
+from croncord.web.api.openapi import with_openapi
 
 
 def all_endpoints(
     declarations: Iterable[ModuleType], implementations: Iterable[ModuleType]
-) -> tuple[Endpoint, ...]:
+) -> Endpoints:
     """Return the endpoints of the core and of these modules, in the order of declaration.
 
     Raises ValueError unless each operation has exactly one implementation.
@@ -27,13 +27,13 @@ def all_endpoints(
     )
     modules = (*_modules_of(service), *_modules_of(api), *implementations)
     found = [endpoint for module in modules for endpoint in endpoints_in(module)]
-    endpoints = [it for it in found if it.operation is None]
+    endpoints = {}
     for operation in declared:
-        implemented = [it for it in found if it.operation is operation]
-        if len(implemented) != 1:
-            raise ValueError(f"{operation.route} has {len(implemented)} implementations, not one")
-        endpoints += implemented
-    return (*endpoints, openapi_endpoint(endpoints))
+        handlers = [handler for it, handler in found if it is operation]
+        if len(handlers) != 1:
+            raise ValueError(f"{operation.route} has {len(handlers)} implementations, not one")
+        endpoints[operation] = handlers[0]
+    return with_openapi(endpoints)
 
 
 def _modules_of(package: ModuleType) -> Iterator[ModuleType]:
