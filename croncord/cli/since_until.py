@@ -5,9 +5,9 @@ from datetime import datetime
 
 from croncord.cli.parser import SingleValue, moment
 from croncord.client.http import Client
-from croncord.client.wire import path_of
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.errors import NotFound
+from croncord.operations.jobs import GET_JOB, JobQuery
 from croncord.schedule import instant_in
 
 NAMES = ("since", "until")
@@ -48,6 +48,6 @@ async def since_and_until(client: Client, args: argparse.Namespace) -> dict[str,
 async def _zone_of(client: Client, job: str) -> str | None:
     """Return the job's time zone; None if the job no longer exists."""
     try:
-        return str((await client.get(path_of("jobs", job)))["timezone"])
+        return (await client.call(GET_JOB, JobQuery(job=job))).value.timezone
     except NotFound:
         return None

@@ -9,6 +9,7 @@ import ssl
 import time
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
@@ -20,7 +21,7 @@ from croncord import __version__
 from croncord.client.connection import Connection, is_this_machine
 from croncord.client.problem import error_of, is_problem
 from croncord.client.typed import I, Listing, Reply, T, path_for, query_for
-from croncord.client.wire import Answer, Query, Request, target
+from croncord.client.wire import Answer, Request, target
 from croncord.domain.fields import field_types
 from croncord.errors import CronCordError, NotReady, OutcomeUnknown, Unreachable
 from croncord.net.http_client import ProxyError, client_session, proxy_refusal
@@ -100,11 +101,8 @@ class Client:
         `is_idempotent` says that this request is safe to repeat although the operation is not.
         """
         is_replacement = operation.method in ("GET", "PUT", "PATCH") and if_match is None
-        request = Request(
-            method=operation.method,
-            path=path_for(operation, given),
-            query=query_for(operation, given),
-            body=getattr(given, "body", body),
+        request = replace(
+            _request(operation, given, body),
             form=form,
             if_match=if_match,
             repeatable=is_replacement or operation.is_idempotent or is_idempotent,
@@ -117,10 +115,17 @@ class Client:
         self, operation: Operation[I, T], given: I, *, at_most: int | None = None
     ) -> AsyncIterator[Reply[T]]:
         """Yield the pages of a list, up to `at_most` items in total."""
-        async for page in self.pages(
-            path_for(operation, given), query_for(operation, given), at_most=at_most
-        ):
+        request = _request(operation, given)
+        count, cursor = 0, ""
+        while at_most is None or count < at_most:
+            limit = _PAGE if at_most is None else min(_PAGE, at_most - count)
+            query = {**request.query, "limit": limit, "cursor": cursor}
+            page = (await self._call(replace(request, query=query, repeatable=True))).json()
             yield Reply(page, operation.output)
+            count += len(page["items"])
+            cursor = page.get("next_cursor") or ""
+            if not cursor:
+                return
 
     async def call_all(
         self, operation: Operation[I, Listing[T]], given: I, *, at_most: int | None = None
@@ -131,88 +136,27 @@ class Client:
         output: Any = operation.output
         return Reply(items, field_types(output)["items"])
 
-    async def get(
-        self, path: str, query: Query | None = None, *, retry_unreachable_seconds: float = 0
-    ) -> Any:
-        """Return the JSON at `path`. Retry for `retry_unreachable_seconds` if no node is reachable."""
-        request = Request(method="GET", path=path, query=query, repeatable=True)
-        return (await self._call(request, retry_unreachable_seconds)).json()
-
-    async def post(
-        self,
-        path: str,
-        body: Any = None,
-        *,
-        form: Mapping[str, str | Path] | None = None,
-        repeatable: bool = False,
-    ) -> Any:
-        """Send the JSON `body`, or `form` if given. Set `repeatable` if it is idempotent."""
-        request = Request(method="POST", path=path, body=body, form=form, repeatable=repeatable)
-        return (await self._call(request)).json()
-
-    async def put(self, path: str, body: Any, *, if_match: int | None = None) -> Any:
-        request = Request(
-            method="PUT", path=path, body=body, if_match=if_match, repeatable=if_match is None
-        )
-        return (await self._call(request)).json()
-
-    async def patch(self, path: str, body: Any, *, if_match: int | None = None) -> Any:
-        """Apply a JSON merge patch, only to version `if_match` if that is given."""
-        request = Request(
-            method="PATCH", path=path, body=body, if_match=if_match, repeatable=if_match is None
-        )
-        return (await self._call(request)).json()
-
-    async def delete(
-        self, path: str, query: Query | None = None, *, if_match: int | None = None
-    ) -> None:
-        await self._call(Request(method="DELETE", path=path, query=query, if_match=if_match))
-
-    async def items(
-        self, path: str, query: Query | None = None, *, at_most: int | None = None
-    ) -> list[dict[str, Any]]:
-        """Return the items of all pages of a list, or the first `at_most`."""
-        pages = self.pages(path, query, at_most=at_most)
-        return [item async for page in pages for item in page["items"]]
-
-    async def pages(
-        self, path: str, query: Query | None = None, *, at_most: int | None = None
-    ) -> AsyncIterator[dict[str, Any]]:
-        """Yield the pages of a list, up to `at_most` items in total."""
-        count, cursor = 0, ""
-        while at_most is None or count < at_most:
-            limit = _PAGE if at_most is None else min(_PAGE, at_most - count)
-            page = await self.get(path, {**(query or {}), "limit": limit, "cursor": cursor or None})
-            yield page
-            count += len(page["items"])
-            cursor = page.get("next_cursor") or ""
-            if not cursor:
-                return
-
     @asynccontextmanager
     async def stream(
         self,
-        path: str,
-        query: Query,
+        operation: Operation[I, Any],
+        given: I,
         *,
-        headers: Mapping[str, str],
         quiet_seconds: float,
-        method: str = "GET",
-        body: Any = None,
+        headers: Mapping[str, str] | None = None,
     ) -> AsyncIterator[AsyncIterator[bytes]]:
         """Stream a response body from the first node that responds with 200.
 
         Also raises Unreachable if the connection is lost during reading, or is idle for
         `quiet_seconds`.
         """
-        request = Request(method=method, path=path, query=query, body=body)
-        response = await self._open_stream(request, headers, quiet_seconds)
+        response = await self._open_stream(_request(operation, given), headers or {}, quiet_seconds)
         try:
             yield response.content.iter_any()
         except (aiohttp.ClientError, TimeoutError) as e:
-            os_error_text = str(e) or "no more data was received"
+            reason = str(e) or "no more data was received"
             raise Unreachable(
-                f"the connection to {response.url.origin()} was lost: {os_error_text}"
+                f"the connection to {response.url.origin()} was lost: {reason}"
             ) from e
         finally:
             response.close()
@@ -340,6 +284,15 @@ class Client:
         age = answer.headers.get("Croncord-Stale")
         if age is not None:
             self.stale = (answer.headers.get("Croncord-Node", str(answer.url)), age)
+
+
+def _request(operation: Operation[I, Any], given: I, body: Any = None) -> Request:
+    return Request(
+        method=operation.method,
+        path=path_for(operation, given),
+        query=query_for(operation, given),
+        body=getattr(given, "body", body),
+    )
 
 
 def _system_trust() -> ssl.SSLContext:

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Any
-from urllib.parse import quote, urlencode
+from urllib.parse import urlencode
 
 import aiohttp
 import msgspec
@@ -26,7 +26,7 @@ class Request:
 
     method: str
     path: str
-    query: Query | None = None
+    query: Query
     body: Any = None
     form: Mapping[str, str | Path] | None = None
     """Form fields and files, sent instead of `body`."""
@@ -79,15 +79,10 @@ class Answer:
             ) from None
 
 
-def path_of(*parts: str) -> str:
-    """Return the API path with each part percent-encoded: `path_of("jobs", "a b")`."""
-    return "/api/v1/" + "/".join(quote(part, safe="") for part in parts)
-
-
-def target(url: URL, path: str, query: Query | None) -> URL:
+def target(url: URL, path: str, query: Query) -> URL:
     """Return the full URL of a path and query on a node."""
     wanted: list[tuple[str, object]] = []
-    for name, given in (query or {}).items():
+    for name, given in query.items():
         listed = given if isinstance(given, list | tuple) else [given]
         values = [it for it in dict.fromkeys(listed) if it not in (None, "")]
         wanted += [(name + SEVERAL if len(values) > 1 else name, it) for it in values]

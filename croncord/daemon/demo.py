@@ -21,7 +21,10 @@ from croncord.client.http import Client
 from croncord.errors import CronCordError, NotReady
 from croncord.net.addresses import HTTP_PORT
 from croncord.node.process.cleanup import end_runs
+from croncord.operations import Input, jobs
+from croncord.operations.auth import CREATE_SIGNIN_LINK
 from croncord.operations.nodes import LIST_NODES, NodesQuery
+from croncord.operations.runs import LIST_RUNS, RunsQuery
 
 NODES_MAX = 7
 START_SECONDS = 60.0
@@ -196,16 +199,16 @@ class _DemoCluster:
         """Create the sample jobs and start some of them."""
         async with self._client() as client:
             for sample in SAMPLES:
-                await client.put(f"/api/v1/jobs/{sample['name']}", sample)
+                await client.call(jobs.PUT_JOB, jobs.JobUpdate(job=sample["name"], body=sample))
             for name in ("nightly-report", "slow-import", "disk-check"):
-                await client.post(f"/api/v1/jobs/{name}/run", {})
+                await client.call(jobs.RUN_JOB, jobs.JobStart(job=name))
 
     async def announce(self) -> None:
         async with self._client() as client:
-            link = await client.post("/api/v1/signin-link", {})
+            link = await client.call(CREATE_SIGNIN_LINK, Input())
         _say("")
         _say(f"CronCord is running on {', '.join(self._urls)}")
-        _say(f"One-time sign-in link:  {link['url']}")
+        _say(f"One-time sign-in link:  {link.value.url}")
         _say(
             f"To use the CLI:         export CRONCORD_URL={self._urls[0]} CRONCORD_TOKEN={self._token}"
         )
@@ -235,8 +238,8 @@ class _DemoCluster:
             # This fails without a quorum; the scripts are still killed below.
             async with self._client() as client, asyncio.timeout(STOP_SECONDS / 2):
                 for name in [sample["name"] for sample in SAMPLES]:
-                    await client.delete(f"/api/v1/jobs/{name}", {"kill": "true"})
-                while (await client.get("/api/v1/runs", {"state": "running"}))["items"]:
+                    await client.call(jobs.DELETE_JOB, jobs.JobDeletion(job=name, kill=True))
+                while (await client.call(LIST_RUNS, RunsQuery(state=("running",)))).value.items:
                     await asyncio.sleep(0.2)
         for process in self._processes:
             with contextlib.suppress(ProcessLookupError):

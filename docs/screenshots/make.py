@@ -20,6 +20,8 @@ from yarl import URL
 
 from croncord.client.connection import Connection
 from croncord.client.http import Client
+from croncord.features.backfills.operations import START_BACKFILL, BackfillBody, BackfillStart
+from croncord.operations.jobs import PUT_JOB, JobUpdate
 
 HERE = Path(__file__).parent
 FLAGS = [
@@ -91,15 +93,14 @@ async def _next(demo: asyncio.subprocess.Process, pattern: bytes) -> list[str]:
 
 
 async def _fill(access: list[str]) -> None:
-    """Create the jobs and have them run for the ticks of the last twelve hours."""
-    since = f"{datetime.now(UTC) - timedelta(hours=12):%Y-%m-%dT%H:%M:%SZ}"
-    until = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
+    """Create the jobs and backfill their last twelve hours."""
+    until = datetime.now(UTC).replace(microsecond=0)
+    backfill = BackfillBody(since=until - timedelta(hours=12), until=until, max_parallel=2)
     async with Client(Connection(urls=(URL(access[0]),), token=access[1])) as client:
         for name, (schedule, script) in JOBS.items():
-            job = f"/api/v1/jobs/{name}"
-            await client.put(job, {"schedule": schedule, "script": script, "tags": ["shop"]})
-            body = {"since": since, "until": until, "max_parallel": 2}
-            await client.post(f"{job}/backfill", body)
+            job = {"schedule": schedule, "script": script, "tags": ["shop"]}
+            await client.call(PUT_JOB, JobUpdate(job=name, body=job))
+            await client.call(START_BACKFILL, BackfillStart(job=name, body=backfill))
 
 
 async def _shoot(browser: Browser, link: str) -> None:

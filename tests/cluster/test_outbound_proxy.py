@@ -27,6 +27,7 @@ from croncord.client.http import Client
 from croncord.errors import OutcomeUnknown, Unreachable
 from croncord.features.notifications.channels.webhook import DeliveryError, post_json
 from croncord.net import http_client
+from croncord.operations import Input, Operation
 
 pytestmark = pytest.mark.cluster
 
@@ -216,10 +217,10 @@ async def test_proxy_failures_name_the_proxy_but_no_secret(
         await post_json(f"{url}/secret-path", {})
     async with Client(find_connection(url, TOKEN, os.environ)) as client:
         with pytest.raises(Unreachable, match=cause) as cli:
-            await client.get("/secret-path")
+            await client.call(Operation("GET /secret-path", Input, dict, ""), Input())
         may_have_arrived = scheme == "http" and cause.startswith("HTTP 5")
         with pytest.raises(OutcomeUnknown if may_have_arrived else Unreachable, match=cause):
-            await client.post("/secret-path")
+            await client.call(Operation("POST /secret-path", Input, dict, ""), Input())
     for message in (str(notification.value), cli.value.message):
         assert "the proxy http://127.0.0.1:" in message
         assert f"({variable})" in message

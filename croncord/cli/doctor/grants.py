@@ -1,47 +1,43 @@
 """The `doctor` check for grants that do not isolate teams on the nodes."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
 
 from croncord.client.http import Client
-from croncord.client.wire import path_of
-from croncord.domain.auth.credentials import ANY_USER
+from croncord.domain.auth.credentials import ANY_USER, Grant
 from croncord.domain.health import HealthCheck
 from croncord.errors import CronCordError
+from croncord.operations.auth import LIST_TOKENS, LIST_USERS, PageQuery
 from croncord.operations.nodes import LIST_NODES, NodesQuery, NodeView
-
-Row = Mapping[str, Any]
 
 
 async def grant_checks(client: Client) -> list[HealthCheck]:
     """Check the Unix users that operator grants allow, if the token may list users and tokens."""
     try:
-        holders = {
-            f"{kind}:{it['name']}": it["grants"]
-            for kind in ("user", "token")
-            for it in await client.items(path_of(f"{kind}s"))
-        }
+        users = (await client.call_all(LIST_USERS, PageQuery())).value
+        tokens = (await client.call_all(LIST_TOKENS, PageQuery())).value
         nodes = (await client.call(LIST_NODES, NodesQuery())).value.items
     except CronCordError:
         return []
+    holders = {f"user:{it.name}": it.grants for it in users}
+    holders |= {f"token:{it.name}": it.grants for it in tokens}
     return list(_checks(holders, nodes))
 
 
 def _checks(
-    holders: Mapping[str, Sequence[Row]], nodes: Sequence[NodeView]
+    holders: Mapping[str, Sequence[Grant]], nodes: Sequence[NodeView]
 ) -> Iterator[HealthCheck]:
     grants = [
         (holder, grant)
         for holder, own in holders.items()
         for grant in own
-        if grant["role"] == "operator" and any(map(grant.get, ("tags", "run_as", "run_on")))
+        if grant.role == "operator" and (grant.tags or grant.run_as or grant.run_on)
     ]
     privileged = [
         f"{holder} (as {', '.join(users)})"
         for holder, grant in grants
         if (users := _privileged_users(grant, nodes))
     ]
-    unnamed = list(dict.fromkeys(holder for holder, grant in grants if not grant.get("run_as")))
+    unnamed = list(dict.fromkeys(holder for holder, grant in grants if not grant.run_as))
     advice = (
         "To keep teams apart, run the daemon as root and give each grant its team's own Unix user: "
         "--run-as USER"
@@ -62,11 +58,11 @@ def _checks(
         yield HealthCheck("grants", "ok", "no restricted grant allows root or the daemon's user")
 
 
-def _privileged_users(grant: Row, nodes: Sequence[NodeView]) -> list[str]:
+def _privileged_users(grant: Grant, nodes: Sequence[NodeView]) -> list[str]:
     """Return the grant's users that are root, or the daemon's user on one of the grant's nodes."""
     privileged = {ANY_USER, "root"}
     for node in nodes:
         labels = {f"{key}={value}" for key, value in node.labels.items()}
-        if labels.issuperset(grant.get("run_on", ())):
+        if labels.issuperset(grant.run_on):
             privileged.add(node.daemon_user or "root")
-    return [user for user in grant.get("run_as", ()) if user in privileged]
+    return [user for user in grant.run_as if user in privileged]

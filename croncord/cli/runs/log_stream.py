@@ -18,7 +18,7 @@ from croncord.cli.runs.wait import OUTAGE_SECONDS
 from croncord.client.http import PATIENCE_SECONDS, Client
 from croncord.client.problem import error_of
 from croncord.client.sse import Event, read_events
-from croncord.client.typed import path_for, query_for
+from croncord.client.typed import path_for
 from croncord.errors import CronCordError, NoLeader, NotReady, Unreachable
 from croncord.operations.runs import GET_LOG, LogQuery
 
@@ -80,16 +80,13 @@ async def _events(
     headers = {"Accept": "text/event-stream"}
     if position.last_id:
         headers["Last-Event-ID"] = position.last_id
-    path = path_for(GET_LOG, query)
-    opened = client.stream(
-        path, query_for(GET_LOG, query), headers=headers, quiet_seconds=_QUIET_SECONDS
-    )
+    opened = client.stream(GET_LOG, query, headers=headers, quiet_seconds=_QUIET_SECONDS)
     async with opened as body, aclosing(read_events(body)) as events:
         retry_window.connected()
         async for event in events:
             if event.kind == "problem":
                 problem = msgspec.json.decode(event.data)
-                raise error_of(problem["status"], event.data.encode(), path)
+                raise error_of(problem["status"], event.data.encode(), path_for(GET_LOG, query))
             yield event
 
 

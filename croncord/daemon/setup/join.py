@@ -14,7 +14,6 @@ from typing import Any, Final, get_args
 
 from croncord.cli.output import note
 from croncord.cli.parser import Nouns
-from croncord.client.wire import path_of
 from croncord.clock import SystemClock
 from croncord.config.settings import Settings, read_key_file
 from croncord.daemon.cluster_entry import ask_to_join, store_answer
@@ -30,7 +29,12 @@ from croncord.daemon.setup.host import (
 )
 from croncord.domain.model import NodeRole
 from croncord.errors import ConfigError, Conflict, CronCordError, NodeRemoved, Unreachable
+from croncord.features.secrets.operations import LIST_SECRETS
 from croncord.net.addresses import HTTP_PORT, with_scheme
+from croncord.operations import Input
+from croncord.operations.auth import LIST_USERS, PageQuery
+from croncord.operations.jobs import LIST_JOBS, JobsQuery
+from croncord.operations.nodes import LIST_NODES, NodesQuery
 from croncord.protocol.join import JoinAnswer
 from croncord.raft.invitation import id_of_token, pinned_ca
 
@@ -194,14 +198,16 @@ async def _contents(host: HostSetup) -> str:
         return unknown
     try:
         async with host.local_client() as client:
-            used = [
-                name
-                for name, unused in (("jobs", 0), ("users", 0), ("secrets", 0), ("nodes", 1))
-                if len((await client.get(path_of(name)))["items"]) > unused
-            ]
+            contents = {
+                "jobs": (await client.call(LIST_JOBS, JobsQuery())).value.items,
+                "users": (await client.call(LIST_USERS, PageQuery())).value.items,
+                "secrets": (await client.call(LIST_SECRETS, Input())).value.items,
+                "other nodes": (await client.call(LIST_NODES, NodesQuery())).value.items[1:],
+            }
     except CronCordError as error:
         return f"and its contents cannot be checked ({error.message})"
-    return f"and it has {' and '.join(used).replace('nodes', 'other nodes')}" if used else ""
+    used = [name for name, items in contents.items() if items]
+    return f"and it has {' and '.join(used)}" if used else ""
 
 
 def _joining_changes(host: HostSetup, urls: list[str], token: str) -> Changes:

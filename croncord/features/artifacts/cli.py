@@ -12,7 +12,6 @@ from croncord.cli.calling import connected
 from croncord.cli.output import Column, echo, note, print_json, print_table
 from croncord.cli.parser import Verbs, add_old_name, add_verb, whole_number
 from croncord.client.http import Client
-from croncord.client.typed import path_for, query_for
 from croncord.errors import ConfigError, NotFound, Unreachable
 from croncord.features.artifacts.operations import (
     DOWNLOAD_ARTIFACT,
@@ -88,10 +87,7 @@ async def _download(client: Client, args: argparse.Namespace, file: KeptFile) ->
         destination.parent.mkdir(parents=True, exist_ok=True)
         with temporary.open("wb") as target:
             async with client.stream(
-                path_for(DOWNLOAD_ARTIFACT, query),
-                query_for(DOWNLOAD_ARTIFACT, query),
-                headers={},
-                quiet_seconds=_QUIET_SECONDS,
+                DOWNLOAD_ARTIFACT, query, quiet_seconds=_QUIET_SECONDS
             ) as pieces:
                 async for piece in pieces:
                     digest.update(piece)

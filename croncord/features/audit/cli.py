@@ -12,7 +12,7 @@ from croncord.cli.output import Column, note, print_bytes, print_table
 from croncord.cli.parser import Nouns, SingleValue, add_verb, at_least_one
 from croncord.cli.since_until import add_since_and_until, since_and_until
 from croncord.client.http import Client
-from croncord.client.typed import Reply, query_for
+from croncord.client.typed import Reply
 from croncord.features.audit import operations as ops
 from croncord.features.audit.cli_verify import add_verify
 
@@ -73,10 +73,7 @@ async def show_audit(client: Client, args: argparse.Namespace) -> None:
     query = msgspec.convert(filters | await since_and_until(client, args), ops.AuditQuery)
     if args.export:
         opened = client.stream(
-            ops.LIST_AUDIT.path,
-            query_for(ops.LIST_AUDIT, replace(query, format=args.export)),
-            headers={},
-            quiet_seconds=_QUIET_SECONDS,
+            ops.LIST_AUDIT, replace(query, format=args.export), quiet_seconds=_QUIET_SECONDS
         )
         async with opened as body:
             async for data in body:

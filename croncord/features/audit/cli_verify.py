@@ -13,7 +13,7 @@ from croncord.cli.calling import connected
 from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import SingleValue, Verbs, add_verb
 from croncord.client.http import Client
-from croncord.client.typed import Reply, query_for
+from croncord.client.typed import Reply
 from croncord.domain.audit.entry import AuditEntry
 from croncord.domain.audit.json_format import parse_entry
 from croncord.domain.audit.verification import Anchor, ChainCheck, ChainReport, parse_anchor
@@ -77,11 +77,8 @@ def verify(args: argparse.Namespace) -> int:
 
 
 async def _verify_cluster(client: Client, args: argparse.Namespace) -> int:
-    path, query = (
-        ops.VERIFY_AUDIT.path,
-        query_for(ops.VERIFY_AUDIT, ops.VerifyQuery(anchor=tuple(args.anchor))),
-    )
-    async with client.stream(path, query, headers={}, quiet_seconds=_ANSWER_SECONDS) as body:
+    query = ops.VerifyQuery(anchor=tuple(args.anchor))
+    async with client.stream(ops.VERIFY_AUDIT, query, quiet_seconds=_ANSWER_SECONDS) as body:
         document = json.loads(b"".join([data async for data in body]))
     result: ops.Verification = Reply(document, ops.Verification).value
     reports = [member.report for member in result.members if member.report]

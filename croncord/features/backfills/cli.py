@@ -6,10 +6,10 @@ from typing import Any
 
 from croncord.cli import format as fmt
 from croncord.cli.calling import connected, print_reply
+from croncord.cli.jobs.checks import get_job
 from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import SingleValue, Verbs, add_verb, at_least_one, moment
 from croncord.client.http import Client
-from croncord.client.wire import path_of
 from croncord.domain.fields import utc_milliseconds
 from croncord.errors import FieldError, Invalid
 from croncord.features.backfills import operations as ops
@@ -72,7 +72,7 @@ async def backfill(client: Client, args: argparse.Namespace) -> None:
                     for name in missing
                 ]
             )
-        zone = (await client.get(path_of("jobs", args.job)))["timezone"]
+        zone = (await get_job(client, args.job)).value.timezone
         body = ops.BackfillBody(
             since=utc_milliseconds(instant_in(args.since, zone, field="since")),
             until=utc_milliseconds(instant_in(args.until, zone, field="until")),

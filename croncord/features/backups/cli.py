@@ -16,7 +16,7 @@ from croncord.client.http import Client
 from croncord.domain.backup_format import BackupReader, Header
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.errors import ConfigError, Conflict
-from croncord.features.backups.operations import BACK_UP, BackupOrder
+from croncord.features.backups.operations import BACK_UP, BackupOrder, BackupRequest
 
 _QUIET_SECONDS: Final = 300
 """The stream can stall while the node fetches logs from other nodes."""
@@ -51,12 +51,7 @@ async def take_backup(client: Client, args: argparse.Namespace) -> None:
     order = BackupOrder(ledger=args.ledger or args.output, output=args.output)
     with _atomic_write(path, replace=args.force) as file, Progress("backup") as progress:
         async with client.stream(
-            BACK_UP.path,
-            {},
-            headers={},
-            quiet_seconds=_QUIET_SECONDS,
-            method=BACK_UP.method,
-            body=order,
+            BACK_UP, BackupRequest(body=order), quiet_seconds=_QUIET_SECONDS
         ) as pieces:
             async for piece in pieces:
                 for _frame in reader.feed(piece):

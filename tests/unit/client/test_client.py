@@ -16,7 +16,10 @@ from yarl import URL
 from croncord import errors
 from croncord.client.connection import Connection, find_connection
 from croncord.client.http import Client
-from croncord.client.wire import path_of, target
+from croncord.client.typed import path_for
+from croncord.client.wire import target
+from croncord.operations import Input, Operation
+from croncord.operations.jobs import LIST_JOBS, PUT_JOB, RUN_JOB, JobsQuery, JobStart, JobUpdate
 from croncord.web.listen import listen
 
 
@@ -79,10 +82,16 @@ def client_of(*urls, token=TOKEN, patience_seconds=HANG_SECONDS):
     return Client(Connection(urls=urls, token=token), patience_seconds=patience_seconds)
 
 
+async def send(client, method, **options):
+    return (await client.call(Operation(f"{method} /x", Input, dict, ""), Input(), **options)).json
+
+
 async def test_the_token_and_the_body_arrive(start):
     node = await start(OK)
     async with client_of(node.url) as client:
-        assert await client.put("/api/v1/jobs/a", {"name": "a"}, if_match=3) == {"fine": True}
+        assert (
+            await client.call(PUT_JOB, JobUpdate(job="a", body={"name": "a"}), if_match=3)
+        ).json == {"fine": True}
     (asked,) = node.asked
     assert asked.headers["Authorization"] == "Bearer secret"
     assert asked.headers["If-Match"] == '"3"'
@@ -92,35 +101,35 @@ async def test_the_token_and_the_body_arrive(start):
 async def test_without_a_token_none_is_sent(start):
     node = await start(OK)
     async with client_of(node.url, token="") as client:
-        await client.get("/x")
+        await send(client, "GET")
     assert "Authorization" not in node.asked[0].headers
 
 
 async def test_a_dead_node_is_passed_over_and_not_tried_again(start, dead_url):
     node = await start(OK)
     async with client_of(dead_url, node.url) as client:
-        await client.post("/x")
+        await send(client, "POST")
         assert client._urls[0] == node.url
 
 
 async def test_no_node_at_all_is_told_at_once_with_every_address(dead_url):
     async with client_of(dead_url) as client:
         with pytest.raises(errors.Unreachable, match=str(dead_url)) as caught:
-            await client.get("/x")
+            await send(client, "GET")
     assert "croncord serve" in caught.value.hint
 
 
 async def test_an_election_is_outlasted_even_by_a_change(start):
     node = await start(NO_LEADER, NO_LEADER, OK)
     async with client_of(node.url) as client:
-        assert await client.post("/x") == {"fine": True}
+        assert await send(client, "POST") == {"fine": True}
     assert len(node.asked) == 3
 
 
 async def test_a_node_without_a_leader_is_followed_by_one_that_has_one(start):
     lonely, node = await start(NO_LEADER), await start(OK)
     async with client_of(lonely.url, node.url) as client:
-        await client.post("/x")
+        await send(client, "POST")
     assert (len(lonely.asked), len(node.asked)) == (1, 1)
 
 
@@ -128,34 +137,34 @@ async def test_patience_ends(start):
     node = await start(NO_LEADER)
     async with client_of(node.url, patience_seconds=0.3) as client:
         with pytest.raises(errors.NoLeader, match="it is No leader"):
-            await client.get("/x")
+            await send(client, "GET")
 
 
 async def test_a_read_whose_answer_got_lost_is_repeated(start):
     node = await start("break", OK)
     async with client_of(node.url) as client:
-        assert await client.get("/x") == {"fine": True}
+        assert await send(client, "GET") == {"fine": True}
 
 
 async def test_a_change_whose_answer_got_lost_is_not_repeated(start):
     node = await start("break", OK)
     async with client_of(node.url) as client:
         with pytest.raises(errors.OutcomeUnknown, match="may or may not"):
-            await client.post("/x")
+            await send(client, "POST")
     assert len(node.asked) == 1
 
 
 async def test_a_change_that_is_harmless_to_repeat_is_repeated(start):
     node = await start("break", problem(504, "Outcome unknown", outcome="unknown"), OK)
     async with client_of(node.url) as client:
-        assert await client.post("/x", {"idempotency_key": "k"}, repeatable=True) == {"fine": True}
+        assert await send(client, "POST", is_idempotent=True) == {"fine": True}
 
 
 async def test_a_change_without_a_known_outcome_is_told_as_that(start):
     node = await start(problem(504, "Outcome unknown", outcome="unknown"))
     async with client_of(node.url) as client:
         with pytest.raises(errors.OutcomeUnknown):
-            await client.post("/x")
+            await send(client, "POST")
     assert len(node.asked) == 1
 
 
@@ -172,7 +181,9 @@ async def test_a_wait_outlasts_a_restart_of_the_only_node(dead_url):
     async with client_of(dead_url) as client:
         with mock.patch.object(client, "_once", wraps=client._once) as attempts:
             starting = asyncio.create_task(come_up_late())
-            assert await client.get("/x", retry_unreachable_seconds=HANG_SECONDS) == {"fine": True}
+            assert await send(client, "GET", retry_unreachable_seconds=HANG_SECONDS) == {
+                "fine": True
+            }
     await (await starting).cleanup()
 
 
@@ -185,7 +196,7 @@ async def test_all_pages_of_a_list_are_read(start):
 
     node = await start(page)
     async with client_of(node.url) as client:
-        assert await client.items("/x", {"q": "w o", "tag": None}) == ["a", "b", "c"]
+        assert (await client.call_all(LIST_JOBS, JobsQuery(q="w o"))).json == ["a", "b", "c"]
         assert node.asked[0].query == {"q": "w o", "limit": "100"}
 
 
@@ -195,7 +206,7 @@ async def test_no_more_items_are_asked_for_than_wanted(start):
 
     node = await start(page)
     async with client_of(node.url) as client:
-        assert len(await client.items("/x", at_most=130)) == 130
+        assert len((await client.call_all(LIST_JOBS, JobsQuery(), at_most=130)).json) == 130
     assert [asked.query["limit"] for asked in node.asked] == ["100", "30"]
 
 
@@ -205,7 +216,7 @@ async def test_an_old_copy_is_remembered_as_such(start):
 
     node = await start(stale)
     async with client_of(node.url) as client:
-        await client.get("/x")
+        await send(client, "GET")
         assert client.stale == ("n2", "12.5")
 
 
@@ -216,7 +227,7 @@ async def test_another_program_that_answers_is_not_mistaken_for_a_node(start):
     node = await start(page)
     async with client_of(node.url) as client:
         with pytest.raises(errors.ConfigError, match="does not appear to be a CronCord node"):
-            await client.get("/x")
+            await send(client, "GET")
 
 
 async def test_a_redirect_is_not_followed_with_the_token(start):
@@ -228,13 +239,13 @@ async def test_a_redirect_is_not_followed_with_the_token(start):
     node = await start(elsewhere)
     async with client_of(node.url) as client:
         with pytest.raises(errors.ConfigError):
-            await client.get("/x")
+            await send(client, "GET")
     assert other.asked == []
 
 
 @pytest.mark.parametrize("name", ["a b", "ä/ö", "50%", "?q=1", "#", "..", "a&b", "日本"])
 def test_any_name_arrives_as_one_part_of_the_path(name):
-    path = target(URL("http://h:1"), path_of("jobs", name, "run"), None)
+    path = target(URL("http://h:1"), path_for(RUN_JOB, JobStart(job=name)), {})
     assert len(path.raw_path.split("/")) == 6
     assert path.parts[-2:] == (name.replace("/", "/"), "run") or name == "ä/ö"
 
@@ -256,7 +267,7 @@ async def https(tmp_path, authority):
         return web.json_response(OK[1])
 
     app = web.Application()
-    app.add_routes([web.get("/api/v1/cluster", fine)])
+    app.add_routes([web.get("/x", fine)])
     port, tls = free_port(), node_tls(tmp_path, authority=authority)
     async with contextlib.AsyncExitStack() as stack:
         stack.push_async_callback(await listen(app, "127.0.0.1", port, tls))
@@ -266,7 +277,7 @@ async def https(tmp_path, authority):
 async def ask(url, tls=None):
     connection = Connection(urls=(URL(url),), token=TOKEN, tls=tls)
     async with Client(connection) as client:
-        return await client.get(path_of("cluster"))
+        return await send(client, "GET")
 
 
 async def test_a_node_whose_authority_is_trusted_answers(https):

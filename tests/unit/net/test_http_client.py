@@ -21,6 +21,7 @@ from croncord.errors import Unreachable
 from croncord.features.notifications.channels.command import run_command
 from croncord.features.notifications.channels.webhook import DeliveryError
 from croncord.net.http_client import CallError, call, read_body, tls_context
+from croncord.operations import Input, Operation
 from croncord.tls.trust import with_common_rules
 
 MIB = 2**20
@@ -105,7 +106,7 @@ async def test_a_proxy_that_never_responds_is_named(monkeypatch):
         await get(url, seconds=0.05)
     async with Client(find_connection(url, "t", os.environ)) as client:
         with pytest.raises(Unreachable, match=r"through the proxy .* NO_PROXY"):
-            await client.post("/")
+            await client.call(Operation("POST /", Input, dict, ""), Input())
     proxy.close()
     for connection in connections:
         connection.close()
