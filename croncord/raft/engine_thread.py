@@ -101,7 +101,6 @@ class EngineThread:
         self._transport.hints = self._members.copy()
         self._handed: deque[LoopItem] = deque()
         self._posted: deque[Callable[[Engine], object]] = deque()
-        self._draining = threading.Lock()
         self._drain_scheduled = False
         self._thread: threading.Thread | None = None
         self._stopping = False

@@ -142,12 +142,13 @@ class Services:
             policy=policy,
             vault=vault,
         )
-        self.job_checks = self.jobs.checks
         self.trials = TrialService(state_client, self.runs, patterns)
         self.why = WhyService(state_client, ledger, node_reports)
         self.metrics = MetricsService(state_client, self.cluster, ledger, name)
         self.timeline = TimelineService(state_client, ledger)
-        self._by_class: dict[Any, Any] = {type(it): it for it in vars(self).values()}
+        self._by_class: dict[Any, Any] = {
+            type(it): it for it in (*vars(self).values(), self.jobs.checks)
+        }
 
     def get(self, kind: type[T]) -> T:
         """Return the service of that class. A feature's service is built on first use: `kind(self)`."""

@@ -59,7 +59,7 @@ class Command(
         """
         if not self.is_audited or not self.is_requested:
             return None
-        action = re.sub(r"(?<!^)(?=[A-Z])", "-", type(self).__name__).lower()
+        action = re.sub(r"(?<!^)(?=[A-Z])", "-", str(self.__struct_config__.tag)).lower()
         name = getattr(self, "name", "")
         return AuditText(action, str(name) if isinstance(name, str) else "")
 

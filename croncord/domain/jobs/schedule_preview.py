@@ -63,3 +63,7 @@ def preview(
 def iso_utc(instant: datetime) -> str:
     """Format a time as the API does: 2026-11-24T10:00:00.000Z."""
     return instant.astimezone(UTC).isoformat(timespec="milliseconds").removesuffix("+00:00") + "Z"
+
+
+def iso_or_none(instant: datetime | None) -> str | None:
+    return None if instant is None else iso_utc(instant)

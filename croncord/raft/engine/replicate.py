@@ -25,7 +25,6 @@ class Replicate(PySyncObjBase):
         self.probe = 0
         """Sequence number of the newest leadership probe. Followers echo it."""
         self.probed: dict[Node, int] = {}
-        self._next_appends = 0.0
 
     def tick(self, timeout: float) -> None:
         """Advance the commit index before pysyncobj does so one entry at a time."""

@@ -10,6 +10,7 @@ import msgspec
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.auth.credentials import Grant, Grants, Role, Scope, Scopes, Token, User
 from croncord.domain.fields import read_fields
+from croncord.domain.jobs.schedule_preview import iso_or_none
 from croncord.domain.jobs.validation import look_alike_errors, name_errors
 from croncord.errors import Conflict, FieldError, Forbidden, Invalid, NotFound
 from croncord.operations import Input, Json
@@ -18,7 +19,6 @@ from croncord.service.auth.passwords import hash_password
 from croncord.service.auth.rbac import Caller
 from croncord.service.implements import implements
 from croncord.service.paging import page
-from croncord.service.schemas import iso
 from croncord.service.state_client import StateClient
 from croncord.state.auth.sessions import EndAllSessions, EndSessions
 from croncord.state.auth.tokens import PutToken, RevokeToken, RotateToken
@@ -96,7 +96,7 @@ class UserService:
         return ops.TokenAnswer.of(
             token,
             grants=_published(token.grants),
-            expires_at=iso(self._policy.expiry_of(token)),
+            expires_at=iso_or_none(self._policy.expiry_of(token)),
             last_used_on=token.last_used_on or None,
             token=secret,
         )

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Sequence
 
+from croncord.domain.jobs.schedule_preview import iso_or_none
 from croncord.domain.model import RemovedNode
 from croncord.errors import NotFound
 from croncord.operations.nodes import (
@@ -15,7 +16,6 @@ from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
 from croncord.service.cluster.join_tokens import token_view
 from croncord.service.implements import implements
-from croncord.service.schemas import iso
 from croncord.service.state_client import StateClient
 from croncord.state.cluster.workers import removal_record, worker_policy
 from croncord.state.state import ClusterState
@@ -61,7 +61,7 @@ class NodeSecretsService:
             token = None
         return NodeSecretsView(
             name=name,
-            removed_at=iso(None if node else latest.at),
+            removed_at=iso_or_none(None if node else latest.at),
             cluster_secret=known,
             secrets=sorted(secrets),
             join_token=token_view(token) if token else None,

@@ -8,14 +8,13 @@ from collections.abc import Callable, Mapping, Sequence
 from datetime import timedelta
 
 from croncord.clock import to_milliseconds
-from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.jobs.schedule_preview import iso_or_none, iso_utc
 from croncord.domain.model import Node
 from croncord.domain.runs.lifecycle import RunState
 from croncord.operations.cluster import Elsewhere
 from croncord.operations.nodes import NodeView, Space
 from croncord.protocol.peer_status import PeerAnswer
 from croncord.protocol.vitals import NodeReport, Vitals
-from croncord.service.schemas import iso
 from croncord.service.state_client import StateClient
 from croncord.state.cluster.worker_orders import is_worker
 from croncord.state.cluster.workers import identity_of
@@ -130,7 +129,7 @@ class NodeWatch:
             max_runs=node.max_runs,
             joined_at=iso_utc(node.joined_at),
             changed_at=iso_utc(node.changed_at),
-            last_seen=iso(last_seen),
+            last_seen=iso_or_none(last_seen),
             clock_offset_ms=seen.clock_offset_ms if seen else None,
             cpu_percent=vitals.cpu_percent if vitals else None,
             load_1m=vitals.load_1m if vitals else None,
@@ -145,11 +144,11 @@ class NodeWatch:
             groups_lack=vitals.groups_lack if vitals else None,
             daemon_user=(vitals and vitals.daemon_user) or None,
             checks=vitals.checks if vitals else (),
-            certificate_expires_at=iso(vitals.certificate_expires_at) if vitals else None,
+            certificate_expires_at=iso_or_none(vitals.certificate_expires_at) if vitals else None,
             log_level=None if is_over else node.log_level or None,
-            log_level_until=None if is_over else iso(until),
+            log_level_until=None if is_over else iso_or_none(until),
             credential="key" if key else "cluster_secret" if is_worker(node) else None,
-            key_issued_at=iso(key.issued_at) if key else None,
+            key_issued_at=iso_or_none(key.issued_at) if key else None,
             has_cluster_secret=_has_cluster_secret(node, vitals, has_key=key is not None),
             requested_labels=node.requested_labels,
             only_for=node.only_for,

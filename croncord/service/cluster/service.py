@@ -11,6 +11,7 @@ import msgspec
 
 from croncord import __version__
 from croncord.domain.health import Health
+from croncord.domain.jobs.schedule_preview import iso_or_none
 from croncord.domain.jobs.scheduled_times import undecided_ticks
 from croncord.domain.model import Job
 from croncord.domain.notifications.delay_alert import WINDOW_MINUTES
@@ -58,7 +59,6 @@ from croncord.service.implements import implements
 from croncord.service.jobs.attention import FailingJobs
 from croncord.service.lookup import open_runs_of
 from croncord.service.runs.overdue import stranded_runs
-from croncord.service.schemas import iso
 from croncord.service.state_client import StateClient
 from croncord.state.cluster.nodes import DrainNode, SetLogLevel
 from croncord.state.cluster.settings import PauseCluster, SetLabelLimits
@@ -92,7 +92,7 @@ def _behind(job: Job, now: datetime, waiting: int) -> CatchUp:
     return CatchUp(
         job=job.name,
         job_id=job.id,
-        oldest=iso(ticks[0]) if ticks else None,
+        oldest=iso_or_none(ticks[0]) if ticks else None,
         undecided=len(ticks),
         launches=_launches(job, ticks, now),
         waiting=waiting,
@@ -120,7 +120,7 @@ def cluster_delay(state: ClusterState, now: datetime) -> ClusterDelay:
     return ClusterDelay(
         minutes=len(delays.recent(now)),
         window_minutes=WINDOW_MINUTES,
-        alerted_at=iso(delays.alerted_at) if delays.alerted_at else None,
+        alerted_at=iso_or_none(delays.alerted_at) if delays.alerted_at else None,
     )
 
 

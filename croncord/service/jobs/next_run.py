@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 
+from croncord.domain.jobs.schedule_preview import iso_or_none
 from croncord.domain.model import Job
 from croncord.domain.runs.explanation import Step, actor, span, when
 from croncord.domain.runs.lifecycle import RunState
@@ -12,7 +13,6 @@ from croncord.protocol.vitals import NodeReport
 from croncord.service.jobs.matching_nodes import placement
 from croncord.service.jobs.next_allowed_time import OpenTicks, next_manual_run
 from croncord.service.runs.pending_reason import waits_for
-from croncord.service.schemas import iso
 from croncord.state.state import ClusterState
 
 _RUNS_SHOWN = 20
@@ -38,7 +38,7 @@ def next_view(state: ClusterState, job: Job) -> NextView:
         else:
             on = f"on one of {names} (selected by the {target.strategy} strategy)"
         text = f"The next run is scheduled for {when(due)}, {on}; {where.text}."
-    return NextView(at=iso(due), placement=where, text=text)
+    return NextView(at=iso_or_none(due), placement=where, text=text)
 
 
 def explain_job_status(

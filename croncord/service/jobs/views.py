@@ -10,7 +10,7 @@ import msgspec
 from croncord.domain.feature_level import drop_unset
 from croncord.domain.fields import write_fields
 from croncord.domain.jobs.result import JobResult
-from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.jobs.schedule_preview import iso_or_none, iso_utc
 from croncord.domain.model import Job, JobSpec, script_sha256
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.outcome import describe_states, group_outcome
@@ -19,7 +19,6 @@ from croncord.operations import Json
 from croncord.operations.job_definition import JobDefinition
 from croncord.operations.jobs import JobAnswer, LastRun, PlacementView
 from croncord.service.jobs.next_allowed_time import next_manual_run
-from croncord.service.schemas import iso
 from croncord.state.state import ClusterState
 
 _LISTED_MAX: Final = 500
@@ -37,7 +36,7 @@ def spec_json(spec: JobSpec, *, script: bool = True) -> Json:
         fields["parameters"] = [
             {**it, "choices": list(it["choices"])} for it in fields["parameters"]
         ]
-    fields["start_at"], fields["end_at"] = iso(spec.start_at), iso(spec.end_at)
+    fields["start_at"], fields["end_at"] = iso_or_none(spec.start_at), iso_or_none(spec.end_at)
     if not script:
         del fields["script"]
     return fields
@@ -122,7 +121,9 @@ def job_view(
         id=job.id,
         version=job.version,
         state=job_state(state, job),
-        next_run=iso(min(filter(None, (next_run, next_manual_run(state, job))), default=None)),
+        next_run=iso_or_none(
+            min(filter(None, (next_run, next_manual_run(state, job))), default=None)
+        ),
         last_run=_last_run(state.result_of(job.id), runs),
         running=len(runs),
         created_at=iso_utc(job.created_at),

@@ -7,7 +7,7 @@ from typing import NamedTuple
 import msgspec
 
 from croncord.clock import to_milliseconds
-from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.jobs.schedule_preview import iso_or_none, iso_utc
 from croncord.domain.jobs.scheduled_times import first_tick, job_schedule
 from croncord.domain.model import Job
 from croncord.domain.runs.explanation import RULES, Step, explain_run, when
@@ -24,7 +24,6 @@ from croncord.service.implements import implements
 from croncord.service.jobs.next_run import explain_job_status, next_view
 from croncord.service.lookup import find_job
 from croncord.service.runs.views import run_view
-from croncord.service.schemas import iso
 from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
 
@@ -146,7 +145,7 @@ class WhyService:
             job=job.name,
             job_id=job.id,
             asked=iso_utc(requested_time),
-            tick=iso(explanation.tick),
+            tick=iso_or_none(explanation.tick),
             kind=explanation.kind,
             reason=next((str(reason) for reason in reasons if reason), None),
             summary=_summary(explanation.steps, explanation.runs),

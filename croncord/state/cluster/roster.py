@@ -43,9 +43,6 @@ class Roster(msgspec.Struct, frozen=True):
         )
 
 
-EMPTY_ROSTER = Roster({}, {}, {})
-
-
 def roster_of(
     nodes: Mapping[str, Node], removed: Mapping[str, RemovedNode], level: int = 1
 ) -> Roster:

@@ -4,21 +4,12 @@ from typing import Any, Final
 
 from aiohttp import web
 
-from croncord.domain.model import Value
-from croncord.operations.runs import WaitSeconds
 from croncord.service import Services
 from croncord.web.api.endpoint import Call
 from croncord.web.app_keys import has_disconnected
 
 _PAUSE_SECONDS: Final = 0.2
 _CLOSING: web.AppKey[list[bool]] = web.AppKey("closing", list)
-
-
-class WaitQuery(Value, frozen=True, kw_only=True):
-    """Query with a timeout for long polling."""
-
-    wait: WaitSeconds = 0
-    """Respond when the run has finished, after this many seconds at most."""
 
 
 async def wait_for_end(
