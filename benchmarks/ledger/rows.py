@@ -26,8 +26,8 @@ from pathlib import Path
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import LogInfo, Run, run_id
-from croncord.logs.history.job_limits import Keep
-from croncord.logs.history.run_history import RunLedger
+from croncord.logs.history.job_limits import RetentionLimits
+from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.log_store import LogStore
 from croncord.logs.retention import Retention
 from croncord.protocol.ports import RunFilter
@@ -144,7 +144,7 @@ def timed(deed: Callable[[], object], times: int) -> list[float]:
     return found
 
 
-async def write(ledger: RunLedger, count: int) -> None:
+async def write(ledger: RunHistoryStore, count: int) -> None:
     """Put all rows as the agreed commands do, some thousand at a time."""
     begun = last = time.perf_counter()
     batch: list[Run] = []
@@ -169,7 +169,7 @@ async def write(ledger: RunLedger, count: int) -> None:
     )
 
 
-def pages(ledger: RunLedger) -> None:
+def pages(ledger: RunHistoryStore) -> None:
     """Newest-first pages of each filter, and of the awkward pairs."""
     rng = random.Random(2)
 
@@ -212,7 +212,7 @@ def pages(ledger: RunLedger) -> None:
     told("one row by its id", timed(lambda: ledger.get(next(wanted)), 1000))
 
 
-def why(ledger: RunLedger) -> None:
+def why(ledger: RunHistoryStore) -> None:
     """Look for the tick nearest to a time, as `why` does."""
     rng = random.Random(3)
     state = ClusterState()
@@ -243,7 +243,7 @@ def why(ledger: RunLedger) -> None:
     told("why: the nearest tick and its row", timed(ask, 200))
 
 
-async def compare(ledger: RunLedger) -> None:
+async def compare(ledger: RunHistoryStore) -> None:
     """Count and check each day, as nodes do to find what they lack."""
     found = []
     async with watched() as watch:
@@ -255,13 +255,13 @@ async def compare(ledger: RunLedger) -> None:
     told("compare: count and checksum of each day", found, note)
 
 
-async def delete(ledger: RunLedger, logs: LogStore, count: int) -> None:
+async def delete(ledger: RunHistoryStore, logs: LogStore, count: int) -> None:
     """Retention: first by number per job, then by age."""
     limit = count // JOBS * 4 // 5
     for what, keep in (
-        (f"delete: over {limit} rows a job", Keep(runs_per_job=limit, days=10_000)),
-        ("delete: older than 40 days", Keep(runs_per_job=10**9, days=DAYS // 2)),
-        ("delete: nothing to do", Keep(runs_per_job=10**9, days=DAYS // 2)),
+        (f"delete: over {limit} rows a job", RetentionLimits(runs_per_job=limit, days=10_000)),
+        ("delete: older than 40 days", RetentionLimits(runs_per_job=10**9, days=DAYS // 2)),
+        ("delete: nothing to do", RetentionLimits(runs_per_job=10**9, days=DAYS // 2)),
     ):
         before = sum(n for n, _ in (await ledger.days()).values())
         retention = Retention(logs.local, ledger, ManualClock(NOW), keep)
@@ -277,7 +277,7 @@ async def delete(ledger: RunLedger, logs: LogStore, count: int) -> None:
 async def run(count: int, directory: Path) -> None:
     """Measure everything."""
     echo(f"load average {os.getloadavg()[0]:.1f} on {os.cpu_count()} processors")
-    ledger = await RunLedger.start(directory / "ledger")
+    ledger = await RunHistoryStore.start(directory / "ledger")
     logs = await LogStore.start(directory / "logs")
     before = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
     await write(ledger, count)
@@ -296,7 +296,7 @@ async def run(count: int, directory: Path) -> None:
     echo(f"file {size / 2**20:,.0f} MiB after deleting (it does not shrink, pages are used again)")
     await ledger.stop()
     begun = time.perf_counter()
-    ledger = await RunLedger.start(directory / "ledger")
+    ledger = await RunHistoryStore.start(directory / "ledger")
     told("open again", [time.perf_counter() - begun])
     await ledger.stop()
     await logs.stop()

@@ -21,8 +21,8 @@ from pathlib import Path
 
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import LogInfo, Run, run_id
-from croncord.logs.history.job_limits import Keep
-from croncord.logs.history.run_history import RunLedger
+from croncord.logs.history.job_limits import RetentionLimits
+from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.log_store import LogStore
 from croncord.logs.retention import Retention
 from croncord.protocol.log_frames import END, STDOUT, encode_frame
@@ -69,13 +69,13 @@ def live_bytes(store: LogStore) -> int:
 
 
 async def churn(
-    root: Path, runs: int, *, spans: int, span: timedelta, passes: int, keep: Keep
+    root: Path, runs: int, *, spans: int, span: timedelta, passes: int, keep: RetentionLimits
 ) -> None:
     """Spread runs over so many spans of time, with so many passes of retention in each."""
     chance = random.Random(6)
     clock = ManualClock(START)
     store = await LogStore.start(root / "logs")
-    ledger = await RunLedger.start(root / "ledger")
+    ledger = await RunHistoryStore.start(root / "ledger")
     retention = Retention(store.local, ledger, clock, keep)
     raw = n = 0
     print(
@@ -137,10 +137,10 @@ def main() -> None:
     parser.add_argument("--days", type=int, default=0)
     arguments = parser.parse_args()
     if arguments.days:
-        keep = Keep(days=2, runs_per_job=10**9)
+        keep = RetentionLimits(days=2, runs_per_job=10**9)
         how = {"spans": arguments.days, "span": timedelta(days=1), "passes": 24}
     else:
-        keep = Keep(runs_per_job=arguments.keep)
+        keep = RetentionLimits(runs_per_job=arguments.keep)
         how = {"spans": 24, "span": timedelta(hours=1), "passes": 60}
     with tempfile.TemporaryDirectory() as name:
         asyncio.run(churn(Path(name), arguments.runs, keep=keep, **how))

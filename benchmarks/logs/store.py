@@ -24,7 +24,7 @@ from peer_server import Member  # noqa: E402 - from the tests' folder
 
 from croncord.domain.runs.lifecycle import RunState, Trigger  # noqa: E402
 from croncord.domain.runs.record import Run, run_id  # noqa: E402
-from croncord.logs.history.run_history import RunLedger  # noqa: E402
+from croncord.logs.history.run_history import RunHistoryStore  # noqa: E402
 from croncord.logs.log_store import LogStore  # noqa: E402
 from croncord.protocol.log_frames import END, STDOUT, encode_frame  # noqa: E402
 from croncord.protocol.ports import LogKey, LogSearchRequest, RunFilter  # noqa: E402
@@ -192,7 +192,7 @@ def a_row(n: int) -> Run:
 
 async def ledger_page(root: Path) -> float:
     """Milliseconds of a page of 50 runs of a job among 20,000."""
-    ledger = await RunLedger.start(root)
+    ledger = await RunHistoryStore.start(root)
     for start in range(0, 20_000, 1000):
         ledger.put([a_row(n) for n in range(start, start + 1000)])
         await ledger.flush()

@@ -24,7 +24,7 @@ from typing import NamedTuple
 
 from croncord.domain.model import JobSpec, Node
 from croncord.domain.runs.lifecycle import RunState
-from croncord.logs.history.run_history import RunLedger
+from croncord.logs.history.run_history import RunHistoryStore
 from croncord.scheduler.planner import plan
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
 from croncord.state.apply import apply
@@ -125,7 +125,7 @@ class Leader:
 
 async def ledger_times(directory: Path, size: int, rounds: int) -> list[float]:
     """Return milliseconds per row, put twenty at a time into a ledger of that size."""
-    ledger = await RunLedger.start(directory)
+    ledger = await RunHistoryStore.start(directory)
     coming = rows(size + rounds * DUE_EACH_SECOND)
     while batch := list(islice(coming, min(2000, size))):
         ledger.put(batch)

@@ -24,7 +24,6 @@ from croncord.operations.jobs import JobsQuery
 from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.service import JobService
 from croncord.service.patterns import PatternChecker
-from croncord.service.runs.input_files import GivenFilesService
 from croncord.service.runs.service import RunService
 from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
@@ -49,7 +48,7 @@ async def page_times(state: ClusterState, where: dict[str, Any], pages: int) -> 
         replica.state.put_job(job)
     runs, files = (
         cast("RunService", None),
-        cast("GivenFilesService", None),
+        cast("InputFileService", None),
     )  # a list asks for neither
     jobs = JobService(
         StateClient(replica, SystemClock()),

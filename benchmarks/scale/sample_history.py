@@ -16,7 +16,7 @@ from sample_jobs import DAILY, VERSIONS, SampleJob
 
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import LogInfo, Run, milliseconds, run_id
-from croncord.logs.history.run_history import RunLedger
+from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.log_store import LogStore
 from croncord.logs.output.disk import Batch
 from croncord.logs.output.keys import LogRow, pack
@@ -126,7 +126,7 @@ async def write_history(directory: Path, jobs: Sequence[SampleJob], until: int) 
         for number, job in enumerate(jobs)
         for due, result in kept_runs(job, until)
     )
-    ledger = await RunLedger.start(directory / "ledger")
+    ledger = await RunHistoryStore.start(directory / "ledger")
     logs = await LogStore.start(directory / "logs")
     try:
         short_logs = await _short_logs(logs, datetime.fromtimestamp(until, UTC))

@@ -35,7 +35,7 @@ from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import LogInfo, Run, run_id
 from croncord.features.web import ENDPOINTS, PAGE_MODULES
 from croncord.logs.history.audit_log import AuditLog
-from croncord.logs.history.run_history import RunLedger
+from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.log_store import LogStore
 from croncord.node.vault import SecretVault
 from croncord.protocol.log_frames import STDOUT, encode_frame
@@ -71,7 +71,7 @@ class House:
     """One node's parts, without the processes around them."""
 
     def __init__(
-        self, services: Services, ledger: RunLedger, logs: LogStore, replica: SoloReplica
+        self, services: Services, ledger: RunHistoryStore, logs: LogStore, replica: SoloReplica
     ) -> None:
         self.services = services
         self.ledger = ledger
@@ -171,7 +171,7 @@ async def house(directory: Path) -> AsyncIterator[House]:
     """Open the parts in that directory."""
     replica = SoloReplica("n1")
     await replica.start()
-    ledger = await RunLedger.start(directory / "ledger")
+    ledger = await RunHistoryStore.start(directory / "ledger")
     logs = await LogStore.start(directory / "logs", node="n1")
     audit = await AuditLog.start(directory / "audit")
     replica.subscribe(AuditWriter(audit, "n1", prints=False))

@@ -29,7 +29,7 @@ from croncord.tls.node_certificate import NodeTls
 log = logging.getLogger(__name__)
 
 
-class Place(msgspec.Struct, frozen=True, kw_only=True):
+class ReplicaSetup(msgspec.Struct, frozen=True, kw_only=True):
     """The secrets, peers and role with which a node starts its replica."""
 
     secret: bytes
@@ -42,7 +42,7 @@ class Place(msgspec.Struct, frozen=True, kw_only=True):
     """Whether it joined an existing cluster. A founding node sets up the initial credentials."""
 
 
-async def resolve_membership(settings: Settings, node_dir: DataDir, clock: Clock) -> Place:
+async def resolve_membership(settings: Settings, node_dir: DataDir, clock: Clock) -> ReplicaSetup:
     """Return this node's membership, joining the cluster first if necessary.
 
     Raises ConfigError if the node was removed or is not admitted.
@@ -77,7 +77,7 @@ async def resolve_membership(settings: Settings, node_dir: DataDir, clock: Clock
     if secret is None:
         secret = node_dir.make_secret()
     alone = {settings.name: settings.raft_address}
-    return Place(
+    return ReplicaSetup(
         secret=secret,
         accepted=accepted,
         members=founders or others or alone,
@@ -219,7 +219,7 @@ def identity_of(settings: Settings) -> NodeIdentity:
 
 def make_replica(
     settings: Settings,
-    place: Place,
+    place: ReplicaSetup,
     tls: NodeTls | None,
     *,
     on_failure: Callable[[CronCordError], None],

@@ -56,8 +56,8 @@ from croncord.features.sso.oidc import OidcProvider
 from croncord.features.web import ENDPOINTS, PAGE_MODULES
 from croncord.logs.age_clock import AgeClock
 from croncord.logs.history.audit_log import AuditLog
-from croncord.logs.history.audit_sync import AuditFiller
-from croncord.logs.history.run_history import RunLedger
+from croncord.logs.history.audit_sync import AuditSync
+from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.log_store import LogStore
 from croncord.metrics import Measure
 from croncord.net.addresses import split_address
@@ -223,7 +223,7 @@ class Daemon(BackgroundTasks):
     async def _open_stores(self) -> None:
         data_dir, name = self._settings.data_dir, self._settings.name
         if self._tls is not None:
-            self._measures.append(self._renewal.figures)
+            self._measures.append(self._renewal.metric_families)
             self._in_background("certificate", self._renewal.watch_expiry())
         self._peers = HttpPeers(self._place.secret, clock=self._clock, tls=self._tls)
         self._on_stop(self._peers.stop)
@@ -235,7 +235,7 @@ class Daemon(BackgroundTasks):
             disk_bytes=self._settings.output_bytes,
         )
         self._on_stop(self._logs.stop)
-        self._ledger = await RunLedger.start(data_dir / "ledger")
+        self._ledger = await RunHistoryStore.start(data_dir / "ledger")
         self._on_stop(self._ledger.stop)
         self._audit = await AuditLog.start(data_dir / "audit")
         self._on_stop(self._audit.stop)
@@ -289,8 +289,12 @@ class Daemon(BackgroundTasks):
         self._on_stop(outputs.stop)
         for name, work in outputs.start():
             self._in_background(name, work)
-        self._measures += [outputs.figures, self._replica.figures, OwnProcess().figures]
-        audit_filler = AuditFiller(
+        self._measures += [
+            outputs.metric_families,
+            self._replica.metric_families,
+            OwnProcess().metric_families,
+        ]
+        audit_filler = AuditSync(
             self._audit,
             self._peers,
             clock=self._ages,

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from croncord.clock.pacing import paced
 from croncord.domain.runs.record import Run
 from croncord.errors import StoreError
-from croncord.logs.history.run_history import RunLedger
+from croncord.logs.history.run_history import RunHistoryStore
 from croncord.state.command import Command
 from croncord.state.port import Replica
 from croncord.state.state import Outcome
@@ -20,7 +20,7 @@ class HistoryWriter:
     so they are compared in the background and written only if they differ.
     """
 
-    def __init__(self, ledger: RunLedger, replica: Replica) -> None:
+    def __init__(self, ledger: RunHistoryStore, replica: Replica) -> None:
         self._ledger = ledger
         self._replica = replica
         self._snapshots: deque[tuple[Mapping[str, Sequence[Run]], set[str]]] = deque()

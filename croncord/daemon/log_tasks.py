@@ -6,19 +6,19 @@ from typing import Any, Final
 from croncord.clock import Clock
 from croncord.errors import CronCordError
 from croncord.logs.health import LogHealth
-from croncord.logs.history.future_records import TakenBackRows
-from croncord.logs.history.run_history import RunLedger
-from croncord.logs.history.run_sync import LedgerFiller
+from croncord.logs.history.future_records import RetractedRecords
+from croncord.logs.history.run_history import RunHistoryStore
+from croncord.logs.history.run_sync import RunHistorySync
 from croncord.logs.log_store import LogStore
 from croncord.logs.replication.absence import Locator
-from croncord.logs.replication.copying import Reach
-from croncord.logs.replication.durability import Confirming
-from croncord.logs.replication.lost_logs import OutputCloser
-from croncord.logs.replication.rejoined_node import Returning
+from croncord.logs.replication.copying import PeerAccess
+from croncord.logs.replication.durability import DurabilityTracker
+from croncord.logs.replication.lost_logs import LostLogCloser
+from croncord.logs.replication.rejoined_node import RejoinReconciler
 from croncord.logs.replication.replicator import Replicator
-from croncord.logs.replication.required_copies import CopyKeeper
+from croncord.logs.replication.required_copies import RequiredCopies
 from croncord.logs.replication.survey import Survey
-from croncord.logs.retention import Retention, wishes
+from croncord.logs.retention import Retention, overrides_of
 from croncord.logs.scrub import Scrub
 from croncord.metrics import Family, Sample, counter, gauge
 from croncord.node.peers.client import HttpPeers
@@ -37,7 +37,7 @@ class LogMaintenance:
         name: str,
         replica: Replica,
         store: LogStore,
-        ledger: RunLedger,
+        ledger: RunHistoryStore,
         peers: HttpPeers,
         clock: Clock,
         ages: Clock,
@@ -55,7 +55,7 @@ class LogMaintenance:
         common: dict[str, Any] = {"name": name, "replica": replica, "local": local, "clock": clock}
         reach: dict[str, Any] = {"peers": peers, "address_of": address_of}
         self._replicator = Replicator(local, peers, node=name, address_of=address_of)
-        self._keeper = CopyKeeper(
+        self._keeper = RequiredCopies(
             name=name, replica=replica, ledger=ledger, follower=self._replicator, held=local
         )
         self._survey = Survey(
@@ -63,33 +63,33 @@ class LogMaintenance:
             ledger=ledger,
             keeper=self._keeper,
             replicator=self._replicator,
-            locator=Locator(Reach(peers, address_of)),
+            locator=Locator(PeerAccess(peers, address_of)),
         )
-        self._closer = OutputCloser(**common, **reach)
-        self._returning = Returning(**common, follower=self._replicator)
-        self._confirming = Confirming(**common, **reach)
+        self._closer = LostLogCloser(**common, **reach)
+        self._returning = RejoinReconciler(**common, follower=self._replicator)
+        self._confirming = DurabilityTracker(**common, **reach)
         self._retention = Retention(
             local,
             ledger,
             ages,
-            wishes=lambda: wishes(replica.state.jobs.values()),
+            overrides=lambda: overrides_of(replica.state.jobs.values()),
             stop_copying=self._replicator.drop,
             active_runs=lambda: replica.state.open_runs.values(),  # noqa: PLW0108 - a snapshot replaces the state
         )
-        self._filler = LedgerFiller(
+        self._filler = RunHistorySync(
             ledger,
             peers,
             clock=clock,
             addresses=other_addresses,
             oldest=self._retention.oldest,
         )
-        self._taken_back = TakenBackRows(ledger, clock, replica)
+        self._taken_back = RetractedRecords(ledger, clock, replica)
         self._scrub = Scrub(local, ledger, clock=clock)
         self.health = LogHealth(local=local, clock=clock)
         self._stop_keeping: Callable[[], None] = lambda: None
         self._local = local
 
-    def figures(self) -> Iterable[Family]:
+    def metric_families(self) -> Iterable[Family]:
         """Return the run log metrics."""
         gaps = self._local.gaps.totals
         copying = self._replicator.fetching | self._replicator.missing

@@ -143,7 +143,7 @@ class Renewal:
                 "could not reload the TLS certificate; keeping the old one: %s", _error_text(error)
             )
 
-    def figures(self) -> Iterable[Family]:
+    def metric_families(self) -> Iterable[Family]:
         """Return the certificate expiry metric; empty without a certificate."""
         if self._tls is None:
             return ()

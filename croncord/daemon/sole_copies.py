@@ -7,7 +7,7 @@ from typing import Final
 from croncord.domain.runs.record import Run
 from croncord.errors import Conflict, CronCordError
 from croncord.logs.history.audit_log import AuditLog
-from croncord.logs.history.run_history import RunLedger
+from croncord.logs.history.run_history import RunHistoryStore
 from croncord.node.peers.client import HttpPeers
 from croncord.protocol.ports import LogKey, LogStatus, RunFilter, RunLogs
 from croncord.state.port import Replica
@@ -26,7 +26,7 @@ class SoleCopyCheck:
         self,
         replica: Replica,
         logs: RunLogs,
-        ledger: RunLedger,
+        ledger: RunHistoryStore,
         audit: AuditLog,
         peers: HttpPeers,
         *,

@@ -40,7 +40,7 @@ from croncord.node.process.runner import ProcessRunner
 from croncord.node.shim.kill import boot_id
 from croncord.node.worker.connection import Attachment
 from croncord.node.worker.credentials import WorkerCredentials
-from croncord.node.worker.remote_logs import OutputsAtMembers
+from croncord.node.worker.remote_logs import RemoteLogs
 from croncord.protocol.ports import Vault
 from croncord.protocol.vitals import Vitals
 from croncord.protocol.worker import Attach, Dismissed
@@ -179,11 +179,11 @@ class Worker:
             clock=self._clock,
             urls=(*self._record.urls, *settings.join),
             tls=self._context_for,
-            in_hand=lambda: {*self._runner.in_hand(), *self._journal.keys()},
+            active_attempts=lambda: {*self._runner.active_attempts(), *self._journal.keys()},
             on_members=self._store_member_urls,
             on_dismissed=self._leave,
         )
-        self._outputs = OutputsAtMembers(self._attachment)
+        self._outputs = RemoteLogs(self._attachment)
         runs = settings.data_dir / "runs"
         groups = find_home(label_of(runs))
         self._runner = ProcessRunner(runs, self._outputs, self._clock, groups=groups)
@@ -337,7 +337,7 @@ class Worker:
 
     def _status_line(self) -> str:
         link = self._attachment.link
-        runs = len(self._runner.in_hand())
+        runs = len(self._runner.active_attempts())
         # The Ansible role matches on "connected to ".
         failure = self._attachment.refusal or "cannot reach any member"
         status = f"connected to {link.url}" if link else failure

@@ -108,7 +108,7 @@ class GroupWriter(Generic[Batch]):
                 await self._gather()
                 await self._write_once()
             await self._write_once()
-        except Exception as error:  # noqa: BLE001 - logged, and told to everybody who waits
+        except Exception as error:  # noqa: BLE001 - logged, and raised in every waiter
             # After a bug or a final write failure, nothing more can be written. Producers see
             # `failure` and continue without the disk.
             _log.exception("%s stopped", self._name)

@@ -18,7 +18,7 @@ from croncord.logs.output.reading import (
 )
 from croncord.logs.output.search import LocalSearch
 from croncord.logs.replication.absence import Locator, Query
-from croncord.logs.replication.copying import Reach
+from croncord.logs.replication.copying import PeerAccess
 from croncord.logs.replication.shared_follow import Upstream
 from croncord.protocol.peers import Peers
 from croncord.protocol.ports import (
@@ -124,7 +124,7 @@ class LogStore:
             return None
         others = [name for name in holders if name != self._node]
         query = Query(others, closed, self.is_deleted(key) if self._node in holders else None)
-        found = await Locator(Reach(self._peers, self._address_of)).absences({key: query})
+        found = await Locator(PeerAccess(self._peers, self._address_of)).absences({key: query})
         return found.get(key)
 
     def is_deleted(self, key: LogKey) -> bool:

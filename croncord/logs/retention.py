@@ -24,9 +24,9 @@ from croncord.domain import model
 from croncord.domain.model import Job
 from croncord.domain.runs.record import Run
 from croncord.errors import StoreError
-from croncord.logs.history.job_limits import Keep
+from croncord.logs.history.job_limits import RetentionLimits
 from croncord.logs.history.keys import first_id
-from croncord.logs.history.run_history import RunLedger
+from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.output.disk_budget import EARLY
 from croncord.logs.output.keys import day_of, day_start
 from croncord.logs.output.local import DELETED_AT_ONCE, LocalLogs
@@ -45,7 +45,7 @@ RetentionOverrides = Mapping[str, model.Retention]
 """Retention overrides by job ID."""
 
 
-def wishes(jobs: Iterable[Job]) -> RetentionOverrides:
+def overrides_of(jobs: Iterable[Job]) -> RetentionOverrides:
     """Return the retention settings of the jobs that have any."""
     default = model.Retention()
     return {job.id: job.spec.retention for job in jobs if job.spec.retention != default}
@@ -57,10 +57,10 @@ class Retention:
     def __init__(
         self,
         local: LocalLogs,
-        ledger: RunLedger,
+        ledger: RunHistoryStore,
         clock: Clock,
-        keep: Keep | None = None,
-        wishes: Callable[[], RetentionOverrides] = lambda: MappingProxyType({}),
+        keep: RetentionLimits | None = None,
+        overrides: Callable[[], RetentionOverrides] = lambda: MappingProxyType({}),
         *,
         stop_copying: Callable[[LogKey], None] = lambda _: None,
         active_runs: Callable[[], Iterable[Run]] = tuple,
@@ -68,8 +68,8 @@ class Retention:
         self._local = local
         self._ledger = ledger
         self._clock = clock
-        self._keep = keep or Keep()
-        self._overrides = wishes
+        self._keep = keep or RetentionLimits()
+        self._overrides = overrides
         self._stop_copying = stop_copying
         self._active_runs = active_runs
         self._applied: RetentionOverrides | None = None

@@ -21,7 +21,7 @@ from croncord.clock import Clock, SystemClock
 from croncord.errors import StoreError
 from croncord.logs.check import OUTPUT
 from croncord.logs.file_integrity import CHECK, shows_damage
-from croncord.logs.history.run_history import RunLedger
+from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.output.days import DAMAGED
 from croncord.logs.output.keys import day_of, day_start, unpack
 from croncord.logs.output.local import LocalLogs
@@ -48,7 +48,7 @@ class Scrub:
     def __init__(
         self,
         local: LocalLogs,
-        ledger: RunLedger | None = None,
+        ledger: RunHistoryStore | None = None,
         *,
         clock: Clock | None = None,
         first_pause_seconds: float = FIRST_PAUSE_SECONDS,

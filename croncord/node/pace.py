@@ -13,7 +13,7 @@ HUNG_SECONDS: Final = 0.05
 slot."""
 
 
-class Pace:
+class FifoThrottle:
     """First-in, first-out throttle for tasks and threads."""
 
     def __init__(self) -> None:

@@ -81,7 +81,7 @@ class Peers(ABC):
     """Ask the leader to transfer leadership, and wait until it has stepped down."""
     freeze = PeerCall[[FreezeOrder], None]("POST", "freeze", body="freeze request")
 
-    # These call the methods of `RunLogs`, `LedgerPages` and `AuditPages` on the other node.
+    # These call the methods of `RunLogs`, `HistoryPages` and `AuditPages` on the other node.
     log_status = PeerCall[[LogKey], LogStatus | None](
         "GET", f"{LOG_PATH}/status", is_none_if_missing=True
     )

@@ -218,7 +218,7 @@ class RunFilter(msgspec.Struct, frozen=True, kw_only=True):
     """False excludes runs skipped because the job was paused, unless `reason` is set."""
 
 
-class Ledger(Protocol):
+class RunHistory(Protocol):
     """The run history on this node's disk: the records of all finished runs."""
 
     def put(self, rows: Sequence[Run]) -> None:
@@ -248,7 +248,7 @@ class Ledger(Protocol):
         """Wait until all written records are on disk."""
 
 
-class AuditTrail(Protocol):
+class AuditStore(Protocol):
     """The audit log on this node's disk."""
 
     def put(self, entries: Sequence[AuditEntry]) -> None:
@@ -280,7 +280,7 @@ class AuditPages(Protocol):
         """Return a few hundred entries of a day, oldest first, and the next cursor."""
 
 
-class LedgerPages(Protocol):
+class HistoryPages(Protocol):
     """Read access to the run history for other nodes that fill gaps in their copies."""
 
     def get(self, run_id: str) -> Run | None:

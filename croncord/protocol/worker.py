@@ -116,11 +116,11 @@ def masked(key: bytes, secret: bytes, label: str) -> bytes:
 # Worker requests
 
 
-class Question(msgspec.Struct, frozen=True, kw_only=True, tag=True):
+class WorkerRequest(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     """Base class of a worker's requests."""
 
 
-class Attach(Question, frozen=True, kw_only=True):
+class Attach(WorkerRequest, frozen=True, kw_only=True):
     """The first request, which identifies the worker. The response is None, and `Orders` follow."""
 
     name: str
@@ -140,34 +140,34 @@ class Attach(Question, frozen=True, kw_only=True):
     """See `cluster_secret_proof`."""
 
 
-class RenewKey(Question, frozen=True, kw_only=True):
+class RenewKey(WorkerRequest, frozen=True, kw_only=True):
     """Request the next key. The response is `NextKey`."""
 
 
-class Propose(Question, frozen=True, kw_only=True):
+class Propose(WorkerRequest, frozen=True, kw_only=True):
     """Commit a command. The response is `Decided`, and any resulting `Orders` arrive before it."""
 
     command: bytes
 
 
-class CatchUp(Question, frozen=True, kw_only=True):
+class CatchUp(WorkerRequest, frozen=True, kw_only=True):
     """Wait for the `Orders` that reflect everything committed so far."""
 
 
-class Report(Question, frozen=True, kw_only=True):
+class Report(WorkerRequest, frozen=True, kw_only=True):
     """A heartbeat. The response is the leader's time."""
 
     vitals: Vitals
 
 
-class OpenOutput(Question, frozen=True, kw_only=True):
+class OpenOutput(WorkerRequest, frozen=True, kw_only=True):
     """Start or resume writing a log on the member. The response is the offset to continue at."""
 
     key: LogKey
     started_at: datetime
 
 
-class AppendOutput(Question, frozen=True, kw_only=True):
+class AppendOutput(WorkerRequest, frozen=True, kw_only=True):
     """Append to a log. The response is the new size."""
 
     key: LogKey
@@ -175,19 +175,19 @@ class AppendOutput(Question, frozen=True, kw_only=True):
     frames: bytes
 
 
-class CloseOutput(Question, frozen=True, kw_only=True):
+class CloseOutput(WorkerRequest, frozen=True, kw_only=True):
     """Finalize a log. The response is its `LogInfo`."""
 
     key: LogKey
 
 
-class DeleteOutput(Question, frozen=True, kw_only=True):
+class DeleteOutput(WorkerRequest, frozen=True, kw_only=True):
     """Delete logs on the member."""
 
     keys: tuple[LogKey, ...]
 
 
-class ReadOutput(Question, frozen=True, kw_only=True):
+class ReadOutput(WorkerRequest, frozen=True, kw_only=True):
     """Read another run's artifacts from any node that has them. The response is `Pieces`."""
 
     key: LogKey
@@ -195,7 +195,7 @@ class ReadOutput(Question, frozen=True, kw_only=True):
     offset: int
 
 
-class Asked(msgspec.Struct, frozen=True):
+class NumberedRequest(msgspec.Struct, frozen=True):
     """A request with its sequence number."""
 
     number: int
@@ -315,7 +315,7 @@ def error_of(failure: Failure) -> CronCordError:
 # Framing
 
 
-class Seal:
+class MessageSigner:
     """Signs or verifies the messages of one direction, in the order in which they are sent."""
 
     def __init__(self, secret: bytes, *, worker_nonce: str, member_nonce: str, of: str) -> None:

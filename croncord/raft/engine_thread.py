@@ -18,20 +18,20 @@ from croncord.metrics import Family
 from croncord.raft.disk_retry import DiskRetryPolicy
 from croncord.raft.engine import Engine
 from croncord.raft.engine.membership import founding_entry, voter
-from croncord.raft.engine.proposals import Proposal, Sequel
+from croncord.raft.engine.proposals import FollowUp, Proposal
 from croncord.raft.engine.pysyncobj_base import CANDIDATE, LEADER, NO_OP
 from croncord.raft.engine_settings import EngineSettings
 from croncord.raft.journal import LmdbJournal
 from croncord.raft.loop_watch import LoopWatch
 from croncord.raft.metrics import stall_transfers, storage_metrics
 from croncord.raft.snapshotfile import SnapshotFiles
-from croncord.raft.wakeup import Bell
+from croncord.raft.wakeup import WakeupSocket
 from croncord.raft.wire.transport import WireTransport
 from croncord.state.cluster.roster import Roster, disk_name
 from croncord.state.commands import decode_command
 from croncord.state.envelope import unseal
 from croncord.state.image import Restored
-from croncord.state.port import ReplicaStatus, Unreached
+from croncord.state.port import DisconnectedNode, ReplicaStatus
 from croncord.state.runs.manual import TriggerRun
 from croncord.tls.node_certificate import NodeTls
 
@@ -105,7 +105,7 @@ class EngineThread:
         self._thread: threading.Thread | None = None
         self._stopping = False
         self._stopped = threading.Event()
-        self._bell: Bell | None = None
+        self._bell: WakeupSocket | None = None
         self._quiet_index = 0
         self._topology = -1
         self.restored_index = 0
@@ -181,7 +181,7 @@ class EngineThread:
             self._transport.addNode(node)
         engine.addOnTickCallback(self._transport.on_tick)
         engine.addOnTickCallback(self._publish)
-        self._bell = bell = Bell()
+        self._bell = bell = WakeupSocket()
         self._transport.poller.subscribe(
             bell.fileno(), lambda _descriptor, _events: bell.silence(), EVENTS.READ
         )
@@ -285,7 +285,7 @@ class EngineThread:
             or time.monotonic() - self._ticked_at <= within_seconds
         )
 
-    def figures(self) -> Iterable[Family]:
+    def metric_families(self) -> Iterable[Family]:
         """Return the Raft metrics, which are empty before the start."""
         engine = self._engine
         if engine is None:
@@ -309,7 +309,7 @@ class EngineThread:
             self._engine.submit(proposal)
             self._wake()
 
-    def submit_forwarded(self, entry: bytes, sequel: Sequel | None) -> None:
+    def submit_forwarded(self, entry: bytes, sequel: FollowUp | None) -> None:
         """Queue an entry that another node forwarded, with its follow-up (`sequel`)."""
         if self._engine is not None:
             self._engine.submit_forwarded(entry, sequel)
@@ -433,10 +433,13 @@ class EngineThread:
             refusal="" if refusal is None else refusal.message,
         )
 
-    def _unreached(self) -> dict[str, Unreached]:
+    def _unreached(self) -> dict[str, DisconnectedNode]:
         now = time.monotonic()
         failures = self._transport.unreached()
-        return {name: Unreached(reason, now - since) for name, (reason, since) in failures.items()}
+        return {
+            name: DisconnectedNode(reason, now - since)
+            for name, (reason, since) in failures.items()
+        }
 
     # The `Machine` interface, called on the engine thread
 

@@ -25,7 +25,7 @@ from croncord.errors import (
 )
 from croncord.metrics import Family
 from croncord.raft.applier import Applier
-from croncord.raft.engine.proposals import Proposal, Sequel
+from croncord.raft.engine.proposals import FollowUp, Proposal
 from croncord.raft.engine_settings import EngineSettings
 from croncord.raft.engine_thread import EngineThread
 from croncord.raft.scratch_file import ScratchFile
@@ -144,8 +144,8 @@ class RaftReplica:
     def status(self) -> ReplicaStatus:
         return self._engine.status(self._applier.applied_index)
 
-    def figures(self) -> Iterable[Family]:
-        return self._engine.figures()
+    def metric_families(self) -> Iterable[Family]:
+        return self._engine.metric_families()
 
     def watch_event_loop(self) -> None:
         """From now on, give up leadership when the event loop stalls. Call it when startup is over."""
@@ -337,14 +337,14 @@ class RaftReplica:
                 hint="Check that the other nodes are running and have caught up, then try again.",
             ) from None
 
-    def _sequel_of(self, command: Command) -> Sequel | None:
+    def _sequel_of(self, command: Command) -> FollowUp | None:
         own = self._applier.applied_index + 1
         if not isinstance(command, TriggerRun) or not self._engine.is_free(own):
             return None
         following = self._what_follows(command)
         entries = tuple(seal(os.urandom(REQUEST_ID_BYTES), encode_command(it)) for it in following)
         node = next((it.node for it in following if isinstance(it, ClaimRuns)), "")
-        return Sequel(entries, own + 1, node) if entries else None
+        return FollowUp(entries, own + 1, node) if entries else None
 
     # Callbacks from the engine
 

@@ -7,7 +7,7 @@ from typing import Final
 _READ_BYTES: Final = 4096
 
 
-class Bell:
+class WakeupSocket:
     """A wakeup socket pair: the poller watches one end, and other threads write to the other."""
 
     def __init__(self) -> None:

@@ -122,7 +122,7 @@ def _like(word: str, among: dict[str, str] | dict[str, list[str]]) -> list[str]:
     return difflib.get_close_matches(word, among, n=3, cutoff=0.8)
 
 
-class Stretch(NamedTuple):
+class OffsetInterval(NamedTuple):
     """An interval [`start`, `end`) of constant UTC offset."""
 
     start: int
@@ -147,7 +147,7 @@ class _Table:
         ends = (*self.starts[1:], high)
         offsets = tuple(offset for _, offset in changes)
         befores = (offsets[0], *offsets[:-1])
-        self.stretches = tuple(map(Stretch, self.starts, ends, offsets, befores))
+        self.stretches = tuple(map(OffsetInterval, self.starts, ends, offsets, befores))
 
 
 class Zone:
@@ -164,7 +164,7 @@ class Zone:
         self.fixed = info.key in {"UTC", "Etc/UTC"}
         self._table = _Table(0, 0, ((0, self._offset(0)),))
 
-    def stretch(self, instant: int) -> Stretch:
+    def stretch(self, instant: int) -> OffsetInterval:
         """Return the interval that contains `instant`. It may be truncated, never too long."""
         table = self._table
         if not table.low <= instant < table.high:

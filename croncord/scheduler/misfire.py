@@ -12,7 +12,7 @@ from croncord.domain.jobs.scheduled_times import ticks_after
 from croncord.domain.model import Job, Misfire
 from croncord.domain.runs.lifecycle import Reason, Trigger
 from croncord.domain.runs.record import Run
-from croncord.logs.history.job_limits import Keep
+from croncord.logs.history.job_limits import RetentionLimits
 
 _RECORDS_MAX: Final = 5000
 """Maximum run records for missed ticks, regardless of retention: writing them delays the job's next
@@ -79,7 +79,7 @@ def first_with_row(job: Job, lateness: Lateness, *, has_calendars: bool) -> date
     if not lateness.is_late(job.next_due):
         return job.next_due
     limit = _max_catch_ups(job.spec.misfire)
-    rows = min(Keep().of(job.spec.retention).runs_per_job, _RECORDS_MAX)
+    rows = min(RetentionLimits().of(job.spec.retention).runs_per_job, _RECORDS_MAX)
     behind = lateness.after
     if limit is None or has_calendars:  # any tick in the window may run
         behind = max(behind, timedelta(seconds=job.spec.misfire.window_seconds))

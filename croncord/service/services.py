@@ -11,7 +11,7 @@ from croncord.domain.model import FreezeOrder
 from croncord.protocol.join import Invitations
 from croncord.protocol.peer_status import PeerAnswer
 from croncord.protocol.peers import Peers
-from croncord.protocol.ports import AuditTrail, Ledger, RunLogs, Vault
+from croncord.protocol.ports import AuditStore, RunHistory, RunLogs, Vault
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.audit_events import AuditEvents
 from croncord.service.auth.authentication import AccessService
@@ -29,17 +29,17 @@ from croncord.service.cluster.worker_keys import WorkerKeys
 from croncord.service.events import EventFeed, EventListener
 from croncord.service.jobs.check import SyntaxCheck
 from croncord.service.jobs.service import JobService
-from croncord.service.jobs.test_runs import TrialService
+from croncord.service.jobs.test_runs import JobTestService
 from croncord.service.jobs.timeline import TimelineService
 from croncord.service.jobs.why import WhyService
 from croncord.service.live_pages import LivePages
 from croncord.service.metrics.service import MetricsService
 from croncord.service.patterns import PatternChecker
 from croncord.service.runs.approvals import ApprovalService
-from croncord.service.runs.input_files import GivenFilesService
+from croncord.service.runs.input_files import InputFileService
 from croncord.service.runs.reruns import RerunService
 from croncord.service.runs.service import RunService
-from croncord.service.runs.workflows import FlowService
+from croncord.service.runs.workflows import WorkflowService
 from croncord.service.state_client import StateClient
 from croncord.state.port import Replica
 
@@ -57,14 +57,14 @@ class Services:
         name: str,
         replica: Replica,
         clock: Clock,
-        ledger: Ledger,
+        ledger: RunHistory,
         logs: RunLogs,
         peers: Peers | None,
         node_reports: Callable[[], Sequence[NodeReport]],
         admin_token_sha256: str,
         check_syntax: SyntaxCheck | None = None,
         invitations: Invitations | None = None,
-        audit: AuditTrail | None = None,
+        audit: AuditStore | None = None,
         vault: Vault | None = None,
         authority: Callable[[], str] = str,
         ca_with_key: str = "",
@@ -117,7 +117,7 @@ class Services:
         self.node_secrets = NodeSecretsService(state_client, vault, node_reports)
         keys = WorkerKeys(replica, vault, state_client.now) if vault else None
         self.admission = AdmissionService(state_client, invitations, keys, authority, ca_with_key)
-        given_files = GivenFilesService(state_client, logs, name)
+        given_files = InputFileService(state_client, logs, name)
         self.patterns = patterns = PatternChecker()
         self.runs = RunService(
             state_client,
@@ -128,7 +128,7 @@ class Services:
             node_reports=node_reports,
         )
         self.approvals = ApprovalService(state_client, self.runs)
-        self.flows = FlowService(state_client, ledger, self.runs, node_reports)
+        self.flows = WorkflowService(state_client, ledger, self.runs, node_reports)
         self.reruns = RerunService(
             state_client, ledger, self.runs, vault, given_files=given_files, patterns=patterns
         )
@@ -142,7 +142,7 @@ class Services:
             policy=policy,
             vault=vault,
         )
-        self.trials = TrialService(state_client, self.runs, patterns)
+        self.trials = JobTestService(state_client, self.runs, patterns)
         self.why = WhyService(state_client, ledger, node_reports)
         self.metrics = MetricsService(state_client, self.cluster, ledger, name)
         self.timeline = TimelineService(state_client, ledger)

@@ -14,7 +14,7 @@ from croncord.state.runs.manual import TriggerRun
 from croncord.state.state import ClusterState, Outcome
 
 
-class Unreached(msgspec.Struct, frozen=True):
+class DisconnectedNode(msgspec.Struct, frozen=True):
     """A node to which this one has no Raft connection."""
 
     reason: str
@@ -50,7 +50,7 @@ class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True):
     members: tuple[str, ...]
     reachable: tuple[str, ...]
     """Members this node has a working Raft connection to, itself included."""
-    unreached: Mapping[str, Unreached] = {}
+    unreached: Mapping[str, DisconnectedNode] = {}
     """Nodes that it has tried to reach and has no connection to, by name."""
     refused_copies: Mapping[str, RefusedCopy] = {}
     """Copies of other members that this node has refused, by name."""

@@ -41,7 +41,7 @@ class History(Protocol):
         """Check whether an attempt's logs were restored."""
 
 
-class Beginning(msgspec.Struct, frozen=True, kw_only=True):
+class RestoreParameters(msgspec.Struct, frozen=True, kw_only=True):
     """Initial parameters of the restored cluster."""
 
     at: Instant
@@ -62,7 +62,7 @@ class Beginning(msgspec.Struct, frozen=True, kw_only=True):
 class Restoring:
     """Converts the state of a backup in place."""
 
-    def __init__(self, state: ClusterState, beginning: Beginning, history: History) -> None:
+    def __init__(self, state: ClusterState, beginning: RestoreParameters, history: History) -> None:
         self._state = state
         self._beginning = beginning
         self._history = history
@@ -149,13 +149,13 @@ class Restoring:
         return fresh
 
 
-def _with_local_replicas(row: Run, beginning: Beginning, history: History) -> Run:
+def _with_local_replicas(row: Run, beginning: RestoreParameters, history: History) -> Run:
     newer = history.row(row.id)
     return newer or on_disk_of(row, beginning.nodes[0].name, history.holds)
 
 
 def _skipped_records(
-    state: ClusterState, job: Job, tick: datetime, beginning: Beginning
+    state: ClusterState, job: Job, tick: datetime, beginning: RestoreParameters
 ) -> Iterator[Run]:
     """Yield the skipped record for a scheduled time, one per node for an every-node job."""
     targets = _targets(state, job)
@@ -200,7 +200,7 @@ def _pass_over_known(state: ClusterState, job: Job, history: History) -> None:
     state.put_job(msgspec.structs.replace(job, next_due=None))
 
 
-def _take_over(state: ClusterState, beginning: Beginning) -> None:
+def _take_over(state: ClusterState, beginning: RestoreParameters) -> None:
     """Set the cluster's new identity and members, and permanently ban the old disks."""
     for node in state.nodes.values():
         if node.disk:

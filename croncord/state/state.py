@@ -19,7 +19,7 @@ from croncord.domain.audit.entry import AuditEntry
 from croncord.domain.audit.hash_chain import ChainHead
 from croncord.domain.auth.credentials import Account, JobAddress, Link, Secret, Token, User
 from croncord.domain.model import Calendar, Job, JoinToken, Node, RemovedNode, SavedView
-from croncord.domain.runs.record import Flow, Run
+from croncord.domain.runs.record import Run, WorkflowState
 from croncord.domain.workers import WorkerIdentity, WorkerPolicy
 from croncord.state.discovery import module_globals
 from croncord.state.tables.job_versions import JobVersions, needed_versions
@@ -103,7 +103,7 @@ class ClusterState(OpenRuns):
         """Idempotency keys of manual runs to run ids, oldest first."""
         self.request_digests = Table(str)
         """For those of these keys that have one, the digest of the request that used the key."""
-        self.flows = Table(Flow)
+        self.flows = Table(WorkflowState)
         """Workflow runs that have a join, by the ID of their first run, oldest first."""
         self.calendars = Table(Calendar)
         self.secrets = Table(Secret)

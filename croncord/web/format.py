@@ -20,7 +20,7 @@ _LINE_SHOWN = 160
 _SHELL_PREFIX = re.compile(r"^/\S+/script: (?=line \d+: )")
 
 
-class Look(NamedTuple):
+class StateStyle(NamedTuple):
     """Display style of a state: label, icon name and CSS tone."""
 
     word: str
@@ -30,24 +30,24 @@ class Look(NamedTuple):
 
 LOOKS = MappingProxyType(
     {
-        "succeeded": Look("Succeeded", "succeeded", "ok"),
-        "failed": Look("Failed", "failed", "bad"),
-        "timed_out": Look("Timed out", "timed-out", "bad"),
-        "killed": Look("Killed", "killed", "warn"),
-        "running": Look("Running", "running", "run"),
-        "pending": Look("Queued", "pending", "run"),
-        "waiting": Look("Waiting", "waiting", "mute"),
-        "incomplete": Look("Incomplete", "missed", "warn"),
-        "not_run": Look("Not run yet", "waiting", "mute"),
-        "paused": Look("Paused", "paused", "warn"),
-        "skipped": Look("Skipped", "skipped", "mute"),
-        "missed": Look("Missed", "missed", "warn"),
-        "lost": Look("Lost", "lost", "lost"),
-        "up": Look("Up", "up", "ok"),
-        "down": Look("Down", "failed", "bad"),
-        "draining": Look("Draining", "draining", "warn"),
-        "joining": Look("Joining", "waiting", "run"),
-        "left": Look("Left", "skipped", "mute"),
+        "succeeded": StateStyle("Succeeded", "succeeded", "ok"),
+        "failed": StateStyle("Failed", "failed", "bad"),
+        "timed_out": StateStyle("Timed out", "timed-out", "bad"),
+        "killed": StateStyle("Killed", "killed", "warn"),
+        "running": StateStyle("Running", "running", "run"),
+        "pending": StateStyle("Queued", "pending", "run"),
+        "waiting": StateStyle("Waiting", "waiting", "mute"),
+        "incomplete": StateStyle("Incomplete", "missed", "warn"),
+        "not_run": StateStyle("Not run yet", "waiting", "mute"),
+        "paused": StateStyle("Paused", "paused", "warn"),
+        "skipped": StateStyle("Skipped", "skipped", "mute"),
+        "missed": StateStyle("Missed", "missed", "warn"),
+        "lost": StateStyle("Lost", "lost", "lost"),
+        "up": StateStyle("Up", "up", "ok"),
+        "down": StateStyle("Down", "failed", "bad"),
+        "draining": StateStyle("Draining", "draining", "warn"),
+        "joining": StateStyle("Joining", "waiting", "run"),
+        "left": StateStyle("Left", "skipped", "mute"),
     }
 )
 
@@ -133,9 +133,9 @@ _cached = lru_cache(maxsize=4096)
 """An open page formats the same times again every few seconds."""
 
 
-def look(state: str) -> Look:
+def look(state: str) -> StateStyle:
     """Return a state's display style. An unknown state is labeled with its name."""
-    return LOOKS.get(state) or Look(state.replace("_", " ").capitalize(), "info", "mute")
+    return LOOKS.get(state) or StateStyle(state.replace("_", " ").capitalize(), "info", "mute")
 
 
 def job_state(job: JobAnswer) -> str:

@@ -11,7 +11,7 @@ from aiohttp.http_exceptions import BadHttpMessage
 from multidict import MultiDict, MultiDictProxy
 
 from croncord.errors import Malformed, StoreError, TooLarge
-from croncord.service.runs.input_files import BYTES_MAX, GivenFile, file_name
+from croncord.service.runs.input_files import BYTES_MAX, InputFile, file_name
 from croncord.text.os_errors import os_error_text
 
 MULTIPART: Final = "multipart/form-data"
@@ -102,10 +102,10 @@ def starts_run(request: web.Request) -> bool:
     return resource is not None and resource.canonical in _STARTS_RUN
 
 
-def files_of(form: Form, prefix: str = "") -> dict[str, GivenFile]:
+def files_of(form: Form, prefix: str = "") -> dict[str, InputFile]:
     """Return the input files whose field name starts with `prefix`, by the rest of the name."""
     return {
-        name.removeprefix(prefix): GivenFile(file_name(value.filename), pieces_of(value.file))
+        name.removeprefix(prefix): InputFile(file_name(value.filename), pieces_of(value.file))
         for name, value in form.items()
         if isinstance(value, Upload) and value.file is not None and name.startswith(prefix)
     }

@@ -33,7 +33,7 @@ from croncord.protocol.peer_status import PeerStatus
 from croncord.protocol.peers import LOG_PATH, PREFIX, P, PeerCall, Peers, R
 from croncord.protocol.ports import (
     AuditPages,
-    LedgerPages,
+    HistoryPages,
     LogKey,
     LogStatus,
     RunLogs,
@@ -89,7 +89,7 @@ def peer_routes(
     receive_vitals: Callable[[Vitals], Sequence[NodeReport]],
     hand_over: Callable[[], Awaitable[None]],
     freeze: Callable[[FreezeOrder], Awaitable[None]] | None = None,
-    ledger: LedgerPages | None = None,
+    ledger: HistoryPages | None = None,
     audit: AuditPages | None = None,
     verify_audit: VerifyAudit | None = None,
     wants_certificate: bool = False,

@@ -21,7 +21,7 @@ from croncord.web.app_keys import SERVICES, SITE
 _WHOLE_SITE: Final = re.compile(r"; Path=/(?=;|$)")
 
 
-class Visit(NamedTuple):
+class RequestOrigin(NamedTuple):
     """The base URL that a browser requested."""
 
     origin: str
@@ -47,15 +47,15 @@ class ForwardedInfo(NamedTuple):
     scheme: str
 
 
-_VISIT: web.RequestKey[Visit] = web.RequestKey("visit", Visit)
+_VISIT: web.RequestKey[RequestOrigin] = web.RequestKey("visit", RequestOrigin)
 
 
-def visit_of(request: web.Request) -> Visit:
-    found: Visit | None = request.get(_VISIT)
+def visit_of(request: web.Request) -> RequestOrigin:
+    found: RequestOrigin | None = request.get(_VISIT)
     if found is not None:
         return found
     host = request.headers.get("Host", "")
-    return Visit(f"{request.scheme}://{host}", host, request.app[SITE].tls)
+    return RequestOrigin(f"{request.scheme}://{host}", host, request.app[SITE].tls)
 
 
 def site_of(request: web.Request) -> str:
@@ -82,7 +82,7 @@ def install_proxy_handling(server: web.Server, app: web.Application) -> None:
 def resolve_proxies(
     request: web.Request, public: PublicAddress | None, trusted: Sequence[Network], *, is_tls: bool
 ) -> web.Request:
-    """Return the request with the client's IP address, its `Visit` and no path prefix."""
+    """Return the request with the client's IP address, its `RequestOrigin` and no path prefix."""
     proxied = forwarded_info(request, trusted) if trusted else None
     if proxied is None and public is None:
         return request
@@ -98,11 +98,13 @@ def resolve_proxies(
     if public and proxied and not proxied.host:
         host = public.host  # the Host header has the proxy's internal name for this node
     if public and public.is_at(host, with_port=proxied is None):
-        visit = Visit(public.origin, host, public.scheme == "https", public.path, is_public=True)
+        visit = RequestOrigin(
+            public.origin, host, public.scheme == "https", public.path, is_public=True
+        )
     else:
         scheme = (proxied and proxied.scheme) or request.scheme
         is_https = scheme == "https" if proxied and proxied.scheme else is_tls
-        visit = Visit(f"{scheme}://{host}", host, is_https, root)
+        visit = RequestOrigin(f"{scheme}://{host}", host, is_https, root)
     sent = request.clone(**changes) if changes else request
     sent[_VISIT] = visit
     return sent
@@ -172,7 +174,7 @@ def _is_trusted(address: str, trusted: Sequence[Network]) -> bool:
     return bool(plain) and any(ipaddress.ip_address(plain) in network for network in trusted)
 
 
-def add_path_prefix(visit: Visit, headers: CIMultiDict[str]) -> None:
+def add_path_prefix(visit: RequestOrigin, headers: CIMultiDict[str]) -> None:
     """Add the path prefix to redirects and cookie paths."""
     if not visit.root:
         return

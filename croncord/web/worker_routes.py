@@ -24,13 +24,13 @@ from croncord.protocol.worker import (
     KEY_HEADER,
     NONCE_BYTES,
     Answer,
-    Asked,
     Attach,
     KeyClaim,
     MemberMessage,
+    MessageSigner,
+    NumberedRequest,
     RevocationNotice,
     Revoked,
-    Seal,
     failure_of,
     length_of,
 )
@@ -51,7 +51,7 @@ ASKED_MAX: Final = 256
 """Limit for concurrent requests from one worker."""
 
 _encode = msgspec.msgpack.Encoder().encode
-_decode_asked = msgspec.msgpack.Decoder(Asked).decode
+_decode_asked = msgspec.msgpack.Decoder(NumberedRequest).decode
 _log = logging.getLogger(__name__)
 
 
@@ -150,22 +150,22 @@ class _Connection:
         self._response = response
         self._nonces = {"worker_nonce": request.headers.get(NONCE, ""), "member_nonce": nonce}
         self._writing = asyncio.Lock()
-        self._incoming: Seal
-        self._outgoing: Seal | None = None
+        self._incoming: MessageSigner
+        self._outgoing: MessageSigner | None = None
 
-    async def first(self, credentials: Sequence[bytes]) -> tuple[bytes, Asked]:
+    async def first(self, credentials: Sequence[bytes]) -> tuple[bytes, NumberedRequest]:
         """Return the credential that signed the first message, and the message.
 
         The connection uses that credential from then on.
         """
         code, body = await self._read()
         for secret in credentials:
-            self._incoming = Seal(secret, **self._nonces, of="worker")
+            self._incoming = MessageSigner(secret, **self._nonces, of="worker")
             try:
                 self._incoming.check(code, body)
             except Unauthenticated:
                 continue
-            self._outgoing = Seal(secret, **self._nonces, of="member")
+            self._outgoing = MessageSigner(secret, **self._nonces, of="member")
             return secret, _decoded(body)
         raise Unauthenticated("the worker's first message has an invalid signature")
 
@@ -193,7 +193,7 @@ class _Connection:
         orders.add_done_callback(self._close)
         answers: set[asyncio.Task[None]] = set()
 
-        async def reply(asked: Asked) -> None:
+        async def reply(asked: NumberedRequest) -> None:
             # In both cases the connection ends, which `_read` notices.
             with suppress(OSError, AccessEnded):
                 await self.send(await worker.answer(asked))
@@ -231,7 +231,7 @@ def _certificate_end(request: web.Request) -> datetime | None:
     return datetime.fromtimestamp(ssl.cert_time_to_seconds(certificate["notAfter"]), UTC)
 
 
-def _decoded(body: bytes) -> Asked:
+def _decoded(body: bytes) -> NumberedRequest:
     try:
         return _decode_asked(body)
     except (msgspec.MsgspecError, ValueError) as error:

@@ -21,7 +21,7 @@ from rows import rows
 from stage import footprint
 
 from croncord.domain.model import JobSpec, Node, Target
-from croncord.logs.history.run_history import RunLedger
+from croncord.logs.history.run_history import RunHistoryStore
 from croncord.protocol.ports import RunFilter
 from croncord.service.jobs.sorting import follow
 from croncord.service.paging import page_in_order
@@ -147,7 +147,7 @@ def test_a_snapshot_costs_the_same_per_job_in_a_large_table(states):
 async def test_a_page_of_the_ledger_costs_the_same_in_an_old_one(tmp_path):
     ledgers = []
     for size in (FEW_ROWS, MANY_ROWS):
-        ledger = await RunLedger.start(tmp_path / str(size))
+        ledger = await RunHistoryStore.start(tmp_path / str(size))
         coming = rows(size)
         while batch := list(islice(coming, 2000)):
             ledger.put(batch)

@@ -8,7 +8,7 @@ from cluster_raft import Member
 from msgspec import structs
 
 from croncord.domain.runs.lifecycle import RunState
-from croncord.logs.history.run_sync import LedgerFiller
+from croncord.logs.history.run_sync import RunHistorySync
 from croncord.node.agent import agent
 from croncord.scheduler import lock_queue, pending_runs, ticks
 from croncord.state.cluster import nodes
@@ -146,7 +146,7 @@ def a_ledger_is_never_filled(patch: Patch) -> None:
     async def idle(_self) -> None:
         await asyncio.sleep(1e9)
 
-    patch(LedgerFiller, "run", idle)
+    patch(RunHistorySync, "run", idle)
 
 
 @bug("double")

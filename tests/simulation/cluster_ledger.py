@@ -1,6 +1,6 @@
 """The ledger of a simulated node: rows on a disk that loses what was not committed.
 
-It has the calls of `croncord.logs.history.run_history.RunLedger` that the real `LedgerFiller` and the services
+It has the calls of `croncord.logs.history.run_history.RunHistoryStore` that the real `RunHistorySync` and the services
 need, so filling a ledger from other nodes is the product's own code.
 """
 

@@ -30,8 +30,8 @@ from croncord.domain.model import Node
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.errors import NoLeader, NotFound, OutcomeUnknown, Unreachable
-from croncord.logs.history.job_limits import Keep
-from croncord.logs.history.run_sync import LedgerFiller
+from croncord.logs.history.job_limits import RetentionLimits
+from croncord.logs.history.run_sync import RunHistorySync
 from croncord.logs.retention import oldest_kept
 from croncord.node.agent.agent import Agent
 from croncord.node.peers.clock_watch import ClockWatch
@@ -253,16 +253,16 @@ class SimulatedNode:
             measure=self._measure,
             is_caught_up=self.agent.is_caught_up,
         )
-        filler = LedgerFiller(
+        filler = RunHistorySync(
             self.ledger,
             peers,
             clock=self.clock,
             addresses=self._other_addresses,
-            oldest=lambda: oldest_kept(self.clock.now(), Keep().days),
+            oldest=lambda: oldest_kept(self.clock.now(), RetentionLimits().days),
         )
         self._spawn(life, "daemon", self._serve(reporter, filler))
 
-    async def _serve(self, reporter: Reporter, filler: LedgerFiller) -> None:
+    async def _serve(self, reporter: Reporter, filler: RunHistorySync) -> None:
         member, ledger = self.member, self.ledger
         member.subscribe(lambda _index, _command, outcome: ledger.put(outcome.rows))
         member.on_restored(self._took_over)

@@ -8,7 +8,7 @@ from croncord.domain.runs import outcome
 from croncord.domain.runs.lifecycle import Reason
 from croncord.scheduler import lock_queue, pending_runs, ticks
 from croncord.service.runs.request import RunRequest
-from croncord.service.runs.workflows import FlowService, run_record
+from croncord.service.runs.workflows import WorkflowService, run_record
 from croncord.state.state import ClusterState
 from croncord.state.workflows import reruns
 
@@ -25,7 +25,7 @@ def wait_result_is_that_of_one_node(patch) -> None:
         run = run_record(self._state_client.state, self._ledger, run_id)
         return outcome.group_outcome([structs.replace(run, shard_count=1)])
 
-    patch(FlowService, "group", group)
+    patch(WorkflowService, "group", group)
 
 
 def workflow_succeeds_with_steps_missing(patch) -> None:

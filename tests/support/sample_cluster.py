@@ -15,7 +15,7 @@ from croncord.features.secrets.operations import SecretDefinition
 from croncord.features.secrets.service import SecretService
 from croncord.operations.runs import RunKill
 from croncord.protocol.ports import LogKey
-from croncord.service.runs.input_files import GivenFile
+from croncord.service.runs.input_files import InputFile
 from croncord.state.calendars import PutCalendar
 
 ASKED = [
@@ -69,7 +69,7 @@ async def fill(office):
     await office.job("restore", approver="operator", parameters=wishes)
     for name in ("asked", "asked_too"):
         values = {"CUSTOMER": "4712", "PASSWORD": "geheim"}
-        files = {"LIST": GivenFile("customers.csv", _pieces(b"4711\n"))}
+        files = {"LIST": InputFile("customers.csv", _pieces(b"4711\n"))}
         run = await office.services.jobs.run(OPERATOR, "restore", parameters=values, files=files)
         office.run_ids[name] = run.id
 

@@ -34,7 +34,7 @@ from croncord.features.search.service import SearchService
 from croncord.features.secrets.service import SecretService
 from croncord.features.webhooks.service import WebhookService
 from croncord.logs.history.audit_log import AuditLog
-from croncord.logs.history.run_history import RunLedger
+from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.log_store import LogStore
 from croncord.node.vault import SecretVault
 from croncord.protocol.log_frames import STDERR, STDOUT, encode_frame
@@ -132,7 +132,7 @@ class Office:
         clock = clock or SystemClock()
         replica = replica or SoloReplica("n1")
         await replica.start()
-        ledger = await RunLedger.start(path / "ledger")
+        ledger = await RunHistoryStore.start(path / "ledger")
         logs = await LogStore.start(path / "logs", node="n1")
         replica.subscribe(lambda _index, _command, outcome: ledger.put(outcome.rows))
         audit = await AuditLog.start(path / "audit")

@@ -20,7 +20,7 @@ from croncord.node.vault import SecretVault
 from croncord.node.worker.connection import Attachment
 from croncord.node.worker.credentials import WorkerCredentials
 from croncord.node.worker.member_link import Route, connect
-from croncord.node.worker.remote_logs import OutputsAtMembers
+from croncord.node.worker.remote_logs import RemoteLogs
 from croncord.node.worker.session_secrets import OrderSecrets
 from croncord.protocol.ports import LogKey
 from croncord.protocol.vitals import Vitals
@@ -113,7 +113,7 @@ class Site:
     def vitals(self, **fields):
         return msgspec.structs.replace(vitals(0, 0), **fields)
 
-    async def connect(self, credentials=None, *, url="", on_told=lambda _: None, **fields):
+    async def connect(self, credentials=None, *, url="", on_message=lambda _: None, **fields):
         """Open a connection as the worker would, without an agent behind it."""
         credentials, greeting = credentials or self.credentials(), self.greeting(**fields)
         link = await connect(
@@ -122,7 +122,7 @@ class Site:
             secret=credentials.secret,
             claim=credentials.claim(greeting),
             now_ms=0,
-            on_told=on_told,
+            on_message=on_message,
         )
         self.links.append(link)
         return link
@@ -163,11 +163,11 @@ class Site:
             clock=self.clock,
             urls=[self.server.url, *urls],
             tls=lambda _: None,
-            in_hand=lambda: list(self.machine.parts),
+            active_attempts=lambda: list(self.machine.parts),
             on_members=lambda _: None,
             on_dismissed=lambda _: self.dismissed.set(),
         )
-        outputs = OutputsAtMembers(self.attachment)
+        outputs = RemoteLogs(self.attachment)
         agent = Agent(
             name=ME,
             replica=self.attachment,

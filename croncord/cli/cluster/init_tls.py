@@ -32,10 +32,10 @@ class _AddHosts(argparse.Action):
         values: str | Sequence[Any] | None,
         option_string: str | None = None,
     ) -> None:
-        if not namespace.wishes:
+        if not namespace.requests:
             parser.error(f"{option_string} must follow the --name of its node")
-        *others, (name, hosts) = namespace.wishes
-        namespace.wishes = [*others, (name, (*hosts, *(values or ())))]
+        *others, (name, hosts) = namespace.requests
+        namespace.requests = [*others, (name, (*hosts, *(values or ())))]
 
 
 def add_init_tls(verbs: Verbs[Any]) -> None:
@@ -55,7 +55,7 @@ def add_init_tls(verbs: Verbs[Any]) -> None:
     )
     verb.add_argument(
         "--name",
-        dest="wishes",
+        dest="requests",
         action="append",
         type=lambda name: (name, ()),
         default=[],
@@ -94,13 +94,15 @@ def init_tls(args: argparse.Namespace) -> int:
     from croncord.tls.directory import Directory, NodeCertRequest  # noqa: PLC0415 - see above
 
     directory = Directory(args.dir, SystemClock().now())
-    named = args.wishes or [(name, ()) for name in directory.names()]
-    wishes = [NodeCertRequest(name, hosts) for name, hosts in named]
-    if not wishes:
+    named = args.requests or [(name, ()) for name in directory.names()]
+    requests = [NodeCertRequest(name, hosts) for name, hosts in named]
+    if not requests:
         raise ConfigError(
             "no node specified", hint="Specify each node with --name NODE --host HOST."
         )
-    files = directory.provide(wishes, renew=args.renew, days_left=args.renew_within, days=args.days)
+    files = directory.provide(
+        requests, renew=args.renew, days_left=args.renew_within, days=args.days
+    )
     if args.json:
         print_json({"ca": str(directory.ca), "ca_made": directory.made_authority, "nodes": files})
         return 0

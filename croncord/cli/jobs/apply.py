@@ -12,7 +12,7 @@ import msgspec
 from croncord.cli import format as fmt
 from croncord.cli.auth.permissions import may_edit
 from croncord.cli.calling import connected
-from croncord.cli.jobs.batch_save import Saving
+from croncord.cli.jobs.batch_save import BatchSave
 from croncord.cli.jobs.checks import (
     Verdict,
     check_changes,
@@ -198,7 +198,7 @@ async def _save(
     as_json: bool,
 ) -> int:
     """Apply the checked changes. One can still fail if the cluster changes meanwhile."""
-    saving = Saving([(change.name, _step(client, change)) for change in ordered])
+    saving = BatchSave([(change.name, _step(client, change)) for change in ordered])
     try:
         await saving.run("applying")
     finally:

@@ -26,7 +26,7 @@ _ABOUT_ONE_JOB = (Invalid, Conflict, NotFound, TooLarge)
 _NOT_APPLIED = (Forbidden, Unauthenticated, Malformed, NoLeader, NotReady)
 
 
-class Saving:
+class BatchSave:
     """A sequence of steps and their results."""
 
     def __init__(self, steps: Sequence[Step]) -> None:
@@ -71,8 +71,8 @@ class Saving:
 
 
 async def save_each(doing: str, steps: Sequence[Step]) -> dict[str, CronCordError]:
-    """Run the steps with `Saving.run` and return the errors of rejected jobs by name."""
-    saving = Saving(steps)
+    """Run the steps with `BatchSave.run` and return the errors of rejected jobs by name."""
+    saving = BatchSave(steps)
     await saving.run(doing)
     return saving.refused
 

@@ -35,10 +35,10 @@ from croncord.domain.model import Node
 from croncord.domain.workers import WORKER_KEY_SEAL
 from croncord.errors import ConfigError, Conflict, StoreError
 from croncord.features.backups.cli import described, print_backup
-from croncord.logs.history.job_limits import Keep
+from croncord.logs.history.job_limits import RetentionLimits
 from croncord.node.vault import SecretVault
 from croncord.raft.installing import install
-from croncord.state.restoring import BY, Beginning, Restoring
+from croncord.state.restoring import BY, RestoreParameters, Restoring
 from croncord.state.secrets import SealedValue, put_sealed, sealed_values
 from croncord.state.state import ClusterState
 
@@ -279,13 +279,13 @@ async def _make(
         with Progress("restore") as progress:
             await unpacking.unpack(file, progress.tell)
         now = to_milliseconds(SystemClock().now())
-        beginning = Beginning(
+        beginning = RestoreParameters(
             at=now,
             backup_at=header.at,
             cluster_id=secrets.token_hex(8),
             session_key=secrets.token_bytes(32),
             nodes=tuple(_nodes(settings, now)),
-            rows_per_job=Keep().runs_per_job,
+            rows_per_job=RetentionLimits().runs_per_job,
             catch_up=args.catch_up,
             paused=args.paused,
         )

@@ -15,7 +15,7 @@ from croncord.domain.backup_format import BackupReader, Frame, Header, OutputPie
 from croncord.domain.runs.record import Run
 from croncord.errors import StoreError
 from croncord.logs.history.audit_log import AuditLog
-from croncord.logs.history.run_history import RunLedger
+from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.log_store import LogStore
 from croncord.protocol.ports import LogKey
 from croncord.state.audit import chained
@@ -117,7 +117,7 @@ class Unpacking:
     async def open(self) -> None:
         """Create the stores. Raises StoreError."""
         self._logs = await LogStore.start(self._data_dir / "logs", disk_bytes=self._output_bytes)
-        self._ledger = await RunLedger.start(self._data_dir / "ledger")
+        self._ledger = await RunHistoryStore.start(self._data_dir / "ledger")
         self._audit = await AuditLog.start(self._data_dir / "audit")
 
     async def close(self) -> None:

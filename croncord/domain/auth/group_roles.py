@@ -23,7 +23,7 @@ class GroupRole(NamedTuple):
     run_on: tuple[str, ...] = ()
 
 
-class Reach(NamedTuple):
+class Permissions(NamedTuple):
     """A role and grants, as stored for users and tokens."""
 
     role: Role
@@ -61,18 +61,18 @@ def _split_list(text: str | None) -> tuple[str, ...]:
 
 def reach_of(
     groups: Collection[str], rules: Iterable[GroupRole], default: Role | None
-) -> Reach | None:
+) -> Permissions | None:
     """Combine the permissions of the groups and the default role; None means no access."""
     met = [rule for rule in rules if rule.group in groups]
     plain = {rule.role for rule in met if not rule.tags} | ({default} if default else set())
     for role in ("admin", "operator"):
         if role in plain:
-            return Reach(role)
+            return Permissions(role)
     if "viewer" in plain:
         grants = _grants(met, "operator")
-        return Reach("viewer", (*grants, Grant()) if grants else ())
+        return Permissions("viewer", (*grants, Grant()) if grants else ())
     grants = tuple(grant for role in get_args(JobRole) for grant in _grants(met, role))
-    return Reach("viewer", grants) if grants else None
+    return Permissions("viewer", grants) if grants else None
 
 
 def _grants(rules: Iterable[GroupRole], role: JobRole) -> Grants:

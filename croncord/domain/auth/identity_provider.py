@@ -33,7 +33,7 @@ class AuthRequest(NamedTuple):
     """PKCE code verifier. The provider sees only its digest until the sign-in is completed."""
 
 
-class Person(NamedTuple):
+class ProviderUser(NamedTuple):
     """A user that the provider has authenticated."""
 
     account: Account
@@ -53,7 +53,7 @@ class IdentityProvider(Protocol):
     async def address(self, auth_request: AuthRequest) -> str:
         """Return the authorization URL to redirect the browser to. Raises ProviderFailed."""
 
-    async def person(self, auth_request: AuthRequest, code: str) -> Person:
+    async def person(self, auth_request: AuthRequest, code: str) -> ProviderUser:
         """Exchange an authorization code for the user.
 
         Raises ProviderFailed, Unauthenticated if the provider's response cannot be trusted, and

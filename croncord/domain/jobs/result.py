@@ -19,7 +19,7 @@ from croncord.domain.runs.outcome import counted_runs, describe_runs, slots_over
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
 
-TROUBLES: Final = (RunState.FAILED, RunState.TIMED_OUT, RunState.LOST, RunState.MISSED)
+FAILURE_STATES: Final = (RunState.FAILED, RunState.TIMED_OUT, RunState.LOST, RunState.MISSED)
 """The states after which a job is failing until it succeeds."""
 _ON_PURPOSE: Final = frozenset(
     {
@@ -94,7 +94,7 @@ class JobResult(Value, frozen=True, kw_only=True):
     latest: dict[str, RunEntry] = msgspec.field(default_factory=dict)
     """The runs of the newest due time: the newest one for each workflow run and `Run.slot`."""
     conclusive: dict[str, RunEntry] = msgspec.field(default_factory=dict)
-    """By scope, the newest run that succeeded or is in `TROUBLES`."""
+    """By scope, the newest run that succeeded or is in `FAILURE_STATES`."""
     dropped: dict[str, RunEntry] = msgspec.field(default_factory=dict)
     """By scope, the last run that was skipped or replaced unintentionally, after the conclusive one."""
     succeeded_at: datetime | None = None
@@ -134,12 +134,12 @@ class JobResult(Value, frozen=True, kw_only=True):
     def has_problems(self) -> bool:
         """Whether any run in it failed or was dropped."""
         entries = (*self.current, *self.conclusive.values())
-        return bool(self.dropped) or any(it.state in TROUBLES for it in entries)
+        return bool(self.dropped) or any(it.state in FAILURE_STATES for it in entries)
 
     def failures(self, job: Job, nodes: Mapping[str, Node]) -> list[RunEntry]:
-        """Return the runs in `TROUBLES` that no success on their node has followed."""
-        found = {it.id: it for it in self.current if it.state in TROUBLES}
-        found |= {it.id: it for it in self.conclusive.values() if it.state in TROUBLES}
+        """Return the runs in `FAILURE_STATES` that no success on their node has followed."""
+        found = {it.id: it for it in self.current if it.state in FAILURE_STATES}
+        found |= {it.id: it for it in self.conclusive.values() if it.state in FAILURE_STATES}
         scopes = ((overlap_scope(job.spec.target, it.target), it) for it in found.values())
         return [it for scope, it in scopes if is_current_scope(scope, job, nodes)]
 
@@ -185,7 +185,7 @@ def with_run(result: JobResult, run: Run, job: Job, nodes: Mapping[str, Node]) -
             {key: it for key, it in entries.items() if is_current_scope(key, job, nodes)}
             for entries in (conclusive, dropped)
         )
-    if run.state is RunState.SUCCEEDED or run.state in TROUBLES:
+    if run.state is RunState.SUCCEEDED or run.state in FAILURE_STATES:
         conclusive = _with_newer(conclusive, scope, entry, replaces=[""])
         dropped = {
             key: it

@@ -12,7 +12,7 @@ import msgspec
 
 from croncord.domain.model import Job
 from croncord.domain.notifications.model import JobKind, Watch
-from croncord.domain.notifications.routing import KIND_OF, Judgement
+from croncord.domain.notifications.routing import KIND_OF, AlertDecision
 from croncord.domain.runs.gates import Gates, Source, gates_of, source_of
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.placement import overlap_scope
@@ -37,7 +37,7 @@ def judge_run(
     wanted: Sequence[JobKind],
     others: Iterable[Run],
     at: datetime,
-) -> Judgement:
+) -> AlertDecision:
     """Return the notifications for a finished run, and the job's alert state after it.
 
     `others` are the job's active and recent runs. They are read only if the decision needs them.
@@ -58,9 +58,9 @@ def judge_run(
             kind = "missed"
             watch = msgspec.structs.replace(watch, skipping=(*watch.skipping, scope))
     if kind is None:
-        return Judgement((), watch)
+        return AlertDecision((), watch)
     watch = with_alert(watch, scope, kind, due=min(run.nominal_time, at), wanted=wanted)
-    return Judgement((kind,) if kind in wanted else (), watch)
+    return AlertDecision((kind,) if kind in wanted else (), watch)
 
 
 def with_alert(
@@ -152,7 +152,7 @@ def _judge_success(
     wanted: Sequence[JobKind],
     others: Iterable[Run],
     at: datetime,
-) -> Judgement:
+) -> AlertDecision:
     # An alert without a node, such as a skipped step of an every-node job, ends on any node.
     scopes = {"", overlap_scope(job.spec.target, run.target)} & watch.trouble.keys()
     is_current = not is_outdated(run, others)
@@ -179,7 +179,7 @@ def _judge_success(
     is_open |= watch.is_late and "late" in wanted
     is_recovery = was_alerted and not is_open and "recovery" in wanted
     kind: JobKind = "recovery" if is_recovery else "success"
-    return Judgement((kind,) if kind in wanted else (), watch, leaves_alert_open=is_open)
+    return AlertDecision((kind,) if kind in wanted else (), watch, leaves_alert_open=is_open)
 
 
 def _resolves(run: Run, due: datetime | None, at: datetime, *, is_current: bool) -> bool:

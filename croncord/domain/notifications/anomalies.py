@@ -20,7 +20,7 @@ SECONDS: Final = 60.0
 _LINES: Final = 10
 
 
-class Usual(NamedTuple):
+class Baseline(NamedTuple):
     """The baseline range of a value, without the lowest and highest, which may be outliers."""
 
     low: float
@@ -86,15 +86,15 @@ def seconds_of(run: Run, now: datetime | None = None) -> float | None:
     return max(0.0, (ended - began).total_seconds())
 
 
-def _usual(values: Sequence[float]) -> Usual:
+def _usual(values: Sequence[float]) -> Baseline:
     ordered = sorted(values)
     count = len(ordered)
     if count < ENOUGH:
-        return Usual(ordered[0], ordered[-1], f"the last {count}")
-    return Usual(ordered[1], ordered[-2], f"{count - 2} of the last {count}")
+        return Baseline(ordered[0], ordered[-1], f"the last {count}")
+    return Baseline(ordered[1], ordered[-2], f"{count - 2} of the last {count}")
 
 
-def _took(usual: Usual) -> str:
+def _took(usual: Baseline) -> str:
     low, high = _span(usual.low), _span(usual.high)
     if low == high:
         return f"{usual.of} took {high}"
@@ -102,7 +102,7 @@ def _took(usual: Usual) -> str:
     return f"{usual.of} took {number if high.endswith(f' {unit}') else low} to {high}"
 
 
-def _printed(usual: Usual) -> str:
+def _printed(usual: Baseline) -> str:
     low, high = f"{usual.low:,.0f}", f"{usual.high:,.0f}"
     return f"{usual.of} printed {high if low == high else f'{low} to {high}'} lines"
 

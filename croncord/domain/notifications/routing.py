@@ -31,7 +31,7 @@ KIND_OF: dict[RunState, JobKind] = {
 }
 
 
-class Judgement(msgspec.Struct, frozen=True):
+class AlertDecision(msgspec.Struct, frozen=True):
     """The notifications and the new alert state that result from a finished run."""
 
     kinds: tuple[JobKind, ...]
@@ -57,7 +57,7 @@ def _fits(job: Job, route: Route) -> bool:
     return job.name.startswith(route.prefix)
 
 
-def judge(row: Run, before: Watch, job: Job, settings: NotifySettings) -> Judgement:
+def judge(row: Run, before: Watch, job: Job, settings: NotifySettings) -> AlertDecision:
     """Return the notifications and alert state for a finished run below feature level 4.
 
     Killed and skipped runs neither open nor end an alert. `judge_run` is the current rule.
@@ -89,7 +89,7 @@ def judge(row: Run, before: Watch, job: Job, settings: NotifySettings) -> Judgem
         since=since,
         is_late=is_late,
     )
-    return Judgement(tuple(kind for kind in kinds if kind in wanted), watch)
+    return AlertDecision(tuple(kind for kind in kinds if kind in wanted), watch)
 
 
 def is_overdue(job: Job, watch: Watch, now: datetime) -> bool:

@@ -45,12 +45,12 @@ def choose_node(
     return candidates[stable_hash(run_id) % len(candidates)]
 
 
-def spread_loads(in_hand: Mapping[str, int], last: Sequence[str]) -> dict[str, int]:
+def spread_loads(assigned: Mapping[str, int], last: Sequence[str]) -> dict[str, int]:
     """Return loads that prefer the fewest runs of the job, then the least recently used node.
 
-    `in_hand` counts the job's assigned runs per node. `last` lists the nodes of its recent runs,
+    `assigned` counts the job's assigned runs per node. `last` lists the nodes of its recent runs,
     newest last.
     """
     rank = {name: place for place, name in enumerate(last, 1)}
-    names = in_hand.keys() | rank.keys()
-    return {name: in_hand.get(name, 0) * (len(last) + 1) + rank.get(name, 0) for name in names}
+    names = assigned.keys() | rank.keys()
+    return {name: assigned.get(name, 0) * (len(last) + 1) + rank.get(name, 0) for name in names}

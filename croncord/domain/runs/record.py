@@ -54,7 +54,7 @@ NO_FILES: Final = RunFiles()
 encoding, which older nodes rely on."""
 
 
-class GivenFiles(Value, frozen=True, kw_only=True):
+class InputFiles(Value, frozen=True, kw_only=True):
     """The input files of a run; see `croncord.service.runs.input_files`."""
 
     run: str
@@ -164,7 +164,7 @@ class Inherited(Value, frozen=True, kw_only=True):
     changed_in: dict[str, int] = msgspec.field(default_factory=dict)
     """For each of the `values` that a rerun changed, the generation of that rerun."""
     secrets: tuple[GivenSecret, ...] = ()
-    given: GivenFiles | None = None
+    given: InputFiles | None = None
     withheld: tuple[str, ...] = ()
     """The secret and file parameters that an earlier step could not pass on."""
     lane: str = ""
@@ -213,7 +213,7 @@ class Run(Value, frozen=True, kw_only=True):
     """Its parameters, and variables for this run only."""
     secrets: Annotated[tuple[GivenSecret, ...], since(2)] = ()
     """Its secret parameters."""
-    given: Annotated[GivenFiles | None, since(2)] = None
+    given: Annotated[InputFiles | None, since(2)] = None
     approval: Annotated[Approval | None, since(2)] = None
     target: str = ""
     """The node that it must run on; empty for any matching node."""
@@ -336,7 +336,7 @@ class StepEnd(Value, frozen=True, kw_only=True):
     decided_at: datetime | None = None
 
 
-class FlowEnd(Value, frozen=True, kw_only=True):
+class UpstreamResult(Value, frozen=True, kw_only=True):
     """The result of an upstream job in a workflow run, stored for joins."""
 
     run: str
@@ -349,10 +349,10 @@ class FlowEnd(Value, frozen=True, kw_only=True):
     """The data that those runs pass on."""
 
 
-class Flow(Value, frozen=True, kw_only=True):
+class WorkflowState(Value, frozen=True, kw_only=True):
     """The state of a workflow run for joins: jobs that wait for all of their upstream jobs."""
 
-    ends: dict[str, FlowEnd] = msgspec.field(default_factory=dict)
+    ends: dict[str, UpstreamResult] = msgspec.field(default_factory=dict)
     """By job id."""
     decided: tuple[str, ...] = ()
     """IDs of the joins that were started or skipped, which happens only once."""

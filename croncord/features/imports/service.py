@@ -21,7 +21,7 @@ from croncord.domain.model import JobSpec, Origin
 from croncord.errors import ConfigError, CronCordError, FieldError, Invalid, NoLeader, NotReady
 from croncord.features.imports.crontab import CRONS, Entry, cron_of
 from croncord.features.imports.crontab.conversion import ImportedLine, read_lines
-from croncord.features.imports.crontab.origin import UNNAMED, Crontab, Home, as_0_1
+from croncord.features.imports.crontab.origin import UNNAMED, Crontab, ImportOrigin, as_0_1
 from croncord.features.imports.crontab.pam.settings import NOT_CONSIDERED
 from croncord.features.imports.crontab.sync import compare as compare_crontabs
 from croncord.features.imports.existing_jobs import ExistingJobs
@@ -260,7 +260,7 @@ def _crontab(
     )
     place = f"crontab of {user}" if user else request.file or UNNAMED
     crontab = Crontab(request.file or UNNAMED, text, system, user, cron, place)
-    home = Home(request.node, request.prefix)
+    home = ImportOrigin(request.node, request.prefix)
     lines = read_lines(
         [crontab],
         home=home,

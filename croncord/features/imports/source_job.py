@@ -14,7 +14,7 @@ _FORBIDDEN = re.compile(r"[/\x00-\x1f\x7f]+")
 NAME_MAX = 128
 
 
-class OldTimes(Protocol):
+class SourceTimes(Protocol):
     """A job's run times by the rules of the source scheduler."""
 
     def after(self, moment: datetime) -> Iterator[datetime]:
@@ -33,7 +33,7 @@ class Found:
     """Differences in behaviour, and required manual steps."""
     refusal: str = ""
     """Why the job cannot be imported."""
-    times: OldTimes | None = None
+    times: SourceTimes | None = None
     """None if the job has no schedule or its run times cannot be predicted."""
 
 

@@ -12,13 +12,13 @@ from typing import Final
 import msgspec
 
 from croncord.clock import Clock
-from croncord.domain.jobs.result import TROUBLES
+from croncord.domain.jobs.result import FAILURE_STATES
 from croncord.domain.notifications.model import WEEKDAYS, ReportPlan
 from croncord.domain.runs.explanation import span
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.errors import CronCordError
-from croncord.protocol.ports import Ledger, RunFilter
+from croncord.protocol.ports import RunFilter, RunHistory
 from croncord.schedule.zones import zone_info
 from croncord.state.failing_jobs import failure_of
 from croncord.state.leader_task import LeaderTask
@@ -56,7 +56,7 @@ class Tally(msgspec.Struct):
     def add(self, row: Run) -> None:
         """Count a run. Runs must be added newest first."""
         self.runs += 1
-        if row.state in TROUBLES:
+        if row.state in FAILURE_STATES:
             self.failed += 1
             self.last_failure = self.last_failure or row
         elif row.state is RunState.SUCCEEDED and row.started_at and row.finished_at:
@@ -140,7 +140,7 @@ def _time(instant: datetime) -> str:
 class WeeklyReport(LeaderTask):
     interval_seconds = 30.0
 
-    def __init__(self, *, name: str, replica: Replica, clock: Clock, ledger: Ledger) -> None:
+    def __init__(self, *, name: str, replica: Replica, clock: Clock, ledger: RunHistory) -> None:
         super().__init__(replica, clock)
         self._by = f"node:{name}"
         self._ledger = ledger

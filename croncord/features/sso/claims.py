@@ -6,20 +6,20 @@ from typing import Any
 from croncord.config.settings import Settings
 from croncord.domain.auth.credentials import Account
 from croncord.domain.auth.group_roles import reach_of
-from croncord.domain.auth.identity_provider import Person
+from croncord.domain.auth.identity_provider import ProviderUser
 from croncord.errors import Forbidden
 
 _NAME_CLAIMS = ("preferred_username", "email")
 
 
 def is_complete(claims: Mapping[str, Any], settings: Settings) -> bool:
-    """Check whether all claims that `person_from` needs are present."""
+    """Check whether all claims that `user_from` needs are present."""
     names = (settings.oidc_name_claim,) if settings.oidc_name_claim else _NAME_CLAIMS
     has_groups = not settings.oidc_group or settings.oidc_groups_claim in claims
     return has_groups and any(name in claims for name in names)
 
 
-def person_from(claims: Mapping[str, Any], settings: Settings) -> Person:
+def user_from(claims: Mapping[str, Any], settings: Settings) -> ProviderUser:
     """Return the user. Raises Forbidden if there is no valid name or no role."""
     name = _name(claims, settings.oidc_name_claim)
     claimed_groups = claims.get(settings.oidc_groups_claim, ())
@@ -38,7 +38,7 @@ def person_from(claims: Mapping[str, Any], settings: Settings) -> Person:
             hint="Ask a CronCord administrator to grant a role to one of your groups.",
         )
     account = Account(issuer=settings.oidc_issuer, subject=claims["sub"])
-    return Person(account, name, reach.role, reach.grants)
+    return ProviderUser(account, name, reach.role, reach.grants)
 
 
 def _name(claims: Mapping[str, Any], claim: str) -> str:

@@ -10,8 +10,8 @@ from yarl import URL
 
 from croncord.clock import Clock
 from croncord.config.settings import Settings, read_secret
-from croncord.domain.auth.identity_provider import AuthRequest, Person, ProviderFailed
-from croncord.features.sso.claims import is_complete, person_from
+from croncord.domain.auth.identity_provider import AuthRequest, ProviderFailed, ProviderUser
+from croncord.features.sso.claims import is_complete, user_from
 from croncord.features.sso.entra import all_groups, has_too_many_groups
 from croncord.features.sso.id_token import Key, read_id_token, read_signed
 from croncord.features.sso.requests import ask, require_private
@@ -83,7 +83,7 @@ class OidcProvider:
             )
         )
 
-    async def person(self, auth_request: AuthRequest, code: str) -> Person:
+    async def person(self, auth_request: AuthRequest, code: str) -> ProviderUser:
         """Exchange the authorization code and return the user.
 
         Raises ProviderFailed, Unauthenticated, Forbidden.
@@ -104,7 +104,7 @@ class OidcProvider:
             claims[groups_claim] = await all_groups(metadata.graph, tokens.access_token)
         if metadata.userinfo_endpoint and not is_complete(claims, self._settings):
             claims = await self._with_userinfo(metadata, tokens, claims, keys)
-        return person_from(claims, self._settings)
+        return user_from(claims, self._settings)
 
     async def _discover(self) -> _Metadata:
         now = self._clock.monotonic()

@@ -22,7 +22,7 @@ from croncord.features.webhooks.operations import (
 from croncord.features.webhooks.repository_deliveries import read_delivery, sender_of
 from croncord.features.webhooks.repository_events import FORGE_NAMES, why_ignored
 from croncord.features.webhooks.service import Started, Webhook, WebhookService
-from croncord.service.runs.input_files import Files, GivenFile
+from croncord.service.runs.input_files import Files, InputFile
 from croncord.web import auth
 from croncord.web.api.body import read_bytes
 from croncord.web.api.endpoint import Call, handles, json_response
@@ -155,7 +155,7 @@ async def _form_or_file(request: web.Request, names: Sequence[str]) -> tuple[Sta
             f"the job has several file parameters; send a multipart form with {' and '.join(names)}"
         )
         raise Invalid([FieldError("", message)], hint=f"curl -F {names[0]}=@PATH")
-    return StartBody(), {names[0]: GivenFile("file", pieces_of(file))}
+    return StartBody(), {names[0]: InputFile("file", pieces_of(file))}
 
 
 def _pairs(data: bytes) -> list[tuple[str, str]]:

@@ -21,7 +21,7 @@ from croncord.features.webhooks.repository_events import (
     gitlab_event,
 )
 from croncord.service.idempotency import canonical
-from croncord.service.runs.input_files import GivenFile
+from croncord.service.runs.input_files import InputFile
 from croncord.web.api.body import object_in, read_bytes
 from croncord.web.forms import pieces_of
 
@@ -40,7 +40,7 @@ class Delivery(NamedTuple):
     """An authenticated delivery."""
 
     event: RepositoryEvent
-    payload: GivenFile
+    payload: InputFile
     idempotency_key: str
     """The same for a redelivery; empty if the sender did not identify the delivery."""
 
@@ -72,7 +72,7 @@ async def read_delivery(request: web.Request, sender: Forge, secret: str) -> Del
     _check(event, sender)
     # Events that trigger each other share one X-Gitlab-Event-UUID.
     key = hashlib.sha256(canonical([ascii(delivery_id), event.variables()])).hexdigest()
-    payload = GivenFile("payload.json", pieces_of(io.BytesIO(body)))
+    payload = InputFile("payload.json", pieces_of(io.BytesIO(body)))
     return Delivery(event, payload, key if delivery_id else "")
 
 

@@ -34,7 +34,7 @@ from croncord.service.auth.users import sha256
 from croncord.service.idempotency import handling_repetition
 from croncord.service.implements import implements
 from croncord.service.lookup import find_job
-from croncord.service.runs.input_files import Files, GivenFile
+from croncord.service.runs.input_files import Files, InputFile
 from croncord.service.state_client import caller_check
 from croncord.state.webhooks import PutJobAddress, WithdrawJobAddress
 
@@ -201,7 +201,7 @@ class WebhookService:
         webhook: Webhook,
         remote: str,
         event: RepositoryEvent,
-        payload: GivenFile,
+        payload: InputFile,
         idempotency_key: str,
     ) -> Started:
         """Start the webhook's job for an authenticated GitHub or GitLab event."""

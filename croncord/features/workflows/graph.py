@@ -22,7 +22,7 @@ class Box(NamedTuple):
     part: FlowPart
 
 
-class Picture(NamedTuple):
+class GraphLayout(NamedTuple):
     """Template data for the graph."""
 
     width: int
@@ -52,7 +52,7 @@ class _Place(NamedTuple):
         return BOX_WIDTH if self.is_box else _PASSING
 
 
-def flow_picture(parts: Sequence[FlowPart]) -> Picture | None:
+def flow_picture(parts: Sequence[FlowPart]) -> GraphLayout | None:
     """Lay out steps given in topological order. Return None for one step or too many."""
     if not 1 < len(parts) <= PARTS_MAX:
         return None
@@ -84,7 +84,7 @@ def flow_picture(parts: Sequence[FlowPart]) -> Picture | None:
             else:
                 lines.append(f"M{middle} {y}v{BOX_HEIGHT}")
     height = len(rows) * (BOX_HEIGHT + _DROP) - _DROP
-    return Picture(width, height, tuple(boxes), tuple(lines))
+    return GraphLayout(width, height, tuple(boxes), tuple(lines))
 
 
 def _rows(parts: Sequence[FlowPart]) -> list[list[_Place]]:

@@ -7,7 +7,7 @@ from croncord.web import auth
 from croncord.web.pages.frame import Frame, see_other
 
 
-class FlowPage:
+class WorkflowPage:
     """Handlers for `/flows/{flow}` and for retrying a step."""
 
     def __init__(self, frame: Frame) -> None:
@@ -34,4 +34,4 @@ class FlowPage:
         )
 
 
-PAGES = (FlowPage,)
+PAGES = (WorkflowPage,)

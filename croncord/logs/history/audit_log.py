@@ -1,4 +1,4 @@
-"""On-disk audit log of this node; implements the `AuditTrail` port.
+"""On-disk audit log of this node; implements the `AuditStore` port.
 
 Table `entry`: time in milliseconds (8 bytes), index (8 bytes) -> entry.
 
@@ -41,7 +41,7 @@ _log = logging.getLogger(__name__)
 
 
 class AuditLog(DayStore[AuditEntry]):
-    """Implements `AuditTrail` and `AuditPages`."""
+    """Implements `AuditStore` and `AuditPages`."""
 
     NAME = "audit log"
     TABLE = _TABLE
@@ -54,7 +54,7 @@ class AuditLog(DayStore[AuditEntry]):
     def page(
         self, where: AuditFilter, *, limit: int, before: str = ""
     ) -> tuple[list[AuditEntry], str]:
-        """Return at most `limit` entries, newest first, and the cursor; see `AuditTrail`."""
+        """Return at most `limit` entries, newest first, and the cursor; see `AuditStore`."""
         low = _bound(where.since) if where.since is not None else b""
         high = _bound(where.until) if where.until is not None else _AFTER_ALL
         if before:

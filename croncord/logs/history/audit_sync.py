@@ -13,13 +13,13 @@ from croncord.domain.audit.entry import KEPT_DAYS
 from croncord.domain.audit.hash_chain import ChainHead
 from croncord.domain.audit.verification import defect
 from croncord.logs.history.audit_log import AuditLog
-from croncord.logs.history.peer_sync import Filler
+from croncord.logs.history.peer_sync import PeerSync
 from croncord.protocol.peers import Peers
 
 PAUSE_SECONDS: Final = 3600.0
 
 
-class AuditFiller(Filler):
+class AuditSync(PeerSync):
     """Compares this node's audit log with the other members' at startup and every hour."""
 
     def __init__(

@@ -17,7 +17,7 @@ from croncord.domain.model import Job, SetBack
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import Run
 from croncord.errors import StoreError
-from croncord.logs.history.run_history import RunLedger
+from croncord.logs.history.run_history import RunHistoryStore
 from croncord.protocol.ports import RunFilter
 from croncord.state.port import Replica
 
@@ -32,10 +32,10 @@ _NEVER_RAN: Final = frozenset({RunState.SKIPPED, RunState.MISSED})
 _TICKS: Final = frozenset({Trigger.SCHEDULE, Trigger.CATCH_UP, Trigger.EVERY_NODE})
 
 
-class TakenBackRows:
+class RetractedRecords:
     """Removes retracted run records. Each node cleans its own run history."""
 
-    def __init__(self, ledger: RunLedger, clock: Clock, replica: Replica) -> None:
+    def __init__(self, ledger: RunHistoryStore, clock: Clock, replica: Replica) -> None:
         self._ledger = ledger
         self._clock = clock
         self._replica = replica

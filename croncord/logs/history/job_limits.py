@@ -26,7 +26,7 @@ _NEVER_STARTED: Final = (RunState.SKIPPED, RunState.MISSED)
 _STARTED: Final = tuple(state for state in RunState if state not in _NEVER_STARTED)
 
 
-class Keep(msgspec.Struct, frozen=True, kw_only=True):
+class RetentionLimits(msgspec.Struct, frozen=True, kw_only=True):
     """Retention limits. The defaults apply to a job that sets none."""
 
     days: int = 90
@@ -37,12 +37,12 @@ class Keep(msgspec.Struct, frozen=True, kw_only=True):
     bytes_per_job: int = 10 * 1024**3
     """Bytes of logs and artifacts, before compression."""
 
-    def of(self, override: model.Retention | None) -> "Keep":
+    def of(self, override: model.Retention | None) -> "RetentionLimits":
         """Return these limits with a job's overrides applied."""
         if override is None:
             return self
         failures = override.failures
-        return Keep(
+        return RetentionLimits(
             days=override.days or self.days,
             runs_per_job=override.runs or self.runs_per_job,
             failures_per_job=self.failures_per_job if failures is None else failures,
@@ -50,7 +50,9 @@ class Keep(msgspec.Struct, frozen=True, kw_only=True):
         )
 
 
-def excess_records(reading: Reading, job_id: str, keep: Keep, until: bytes) -> list[bytes]:
+def excess_records(
+    reading: Reading, job_id: str, keep: RetentionLimits, until: bytes
+) -> list[bytes]:
     """Return the keys of the records to delete. Records from the key `until` on do not count.
 
     The counts must be complete. Raises DamagedError if they are corrupted.

@@ -22,7 +22,7 @@ RETRY_SECONDS: Final = 5.0
 _log = logging.getLogger(__name__)
 
 
-class Filler(ABC):
+class PeerSync(ABC):
     """Syncs in rounds: periodically, and whenever records are known to be missing."""
 
     def __init__(

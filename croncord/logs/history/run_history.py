@@ -38,7 +38,7 @@ from croncord.logs.history.counts import (
     stored_parts,
 )
 from croncord.logs.history.day_store import DayStore
-from croncord.logs.history.job_limits import Keep, excess_records
+from croncord.logs.history.job_limits import RetentionLimits, excess_records
 from croncord.logs.history.keys import (
     INDEXED,
     PAIR,
@@ -73,7 +73,7 @@ _COMPLETE = b"\0"
 _log = logging.getLogger(__name__)
 
 
-class RunLedger(DayStore[Run | None]):
+class RunHistoryStore(DayStore[Run | None]):
     """The run history. A pending write of None deletes a record."""
 
     NAME = "run history"
@@ -233,7 +233,7 @@ class RunLedger(DayStore[Run | None]):
         changed, self._changed_jobs = self._changed_jobs, set()
         return changed
 
-    async def excess(self, limits: Mapping[str, Keep], until: datetime) -> list[str]:
+    async def excess(self, limits: Mapping[str, RetentionLimits], until: datetime) -> list[str]:
         """Return the IDs of the records on disk that exceed these jobs' limits on runs and bytes.
 
         Records scheduled at or after `until` do not count. Missing counts are built first.

@@ -14,19 +14,19 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.errors import NotFound
 from croncord.logs.history.keys import day_ids, stored_bytes
-from croncord.logs.history.peer_sync import Filler
-from croncord.logs.history.run_history import RunLedger
+from croncord.logs.history.peer_sync import PeerSync
+from croncord.logs.history.run_history import RunHistoryStore
 from croncord.protocol.peers import Peers
 
 PAUSE_SECONDS: Final = 6 * 3600.0
 
 
-class LedgerFiller(Filler):
+class RunHistorySync(PeerSync):
     """Compares this node's run history with the other members' at startup and periodically."""
 
     def __init__(
         self,
-        ledger: RunLedger,
+        ledger: RunHistoryStore,
         peers: Peers,
         *,
         clock: Clock,

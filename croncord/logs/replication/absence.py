@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from croncord.domain.runs.record import LogInfo
 from croncord.errors import CronCordError, NotFound
 from croncord.logs.output.counters import is_same_output
-from croncord.logs.replication.copying import Reach
+from croncord.logs.replication.copying import PeerAccess
 from croncord.protocol.ports import Absence, LogKey
 
 KEYS_AT_ONCE: Final = 500
@@ -29,7 +29,7 @@ class Query(NamedTuple):
 class Locator:
     """Queries each node for many logs per request."""
 
-    def __init__(self, reach: Reach) -> None:
+    def __init__(self, reach: PeerAccess) -> None:
         self._reach = reach
         self._skipped_until: dict[str, float] = {}
 

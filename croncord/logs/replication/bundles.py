@@ -15,7 +15,7 @@ from croncord.domain.runs.record import LogInfo
 from croncord.errors import CronCordError
 from croncord.logs.output.disk import INLINE_BYTES_MAX
 from croncord.logs.output.local import LocalLogs
-from croncord.logs.replication.copying import CopyRequest, Reach
+from croncord.logs.replication.copying import CopyRequest, PeerAccess
 from croncord.protocol.ports import LogKey
 
 GATHER_SECONDS: Final = 0.1
@@ -29,7 +29,11 @@ class Bundles:
     """Fetches small logs in batches from the nodes that wrote them. Event loop only."""
 
     def __init__(
-        self, local: LocalLogs, reach: Reach, *, one_by_one: Callable[[LogKey, CopyRequest], None]
+        self,
+        local: LocalLogs,
+        reach: PeerAccess,
+        *,
+        one_by_one: Callable[[LogKey, CopyRequest], None],
     ) -> None:
         """`one_by_one` is called for each log that a batch did not deliver."""
         self._local = local

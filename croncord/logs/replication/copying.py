@@ -40,7 +40,7 @@ class CopyRequest(NamedTuple):
     """Whether to reopen a copy that was closed while its writer was unreachable."""
 
 
-class Reach(NamedTuple):
+class PeerAccess(NamedTuple):
     """The client and address lookup for calling other nodes."""
 
     peers: Peers
@@ -51,7 +51,7 @@ class Copying:
     """Copies one log until it is complete. Start `run` as a separate task."""
 
     def __init__(
-        self, key: LogKey, copy_request: CopyRequest, local: LocalLogs, reach: Reach
+        self, key: LogKey, copy_request: CopyRequest, local: LocalLogs, reach: PeerAccess
     ) -> None:
         self.key = key
         self.copy_request = copy_request

@@ -22,7 +22,7 @@ LOOK_SECONDS: Final = 1.0
 AT_ONCE: Final = 500
 
 
-class Confirming:
+class DurabilityTracker:
     """Tracks the confirmed byte count of each log that this node writes."""
 
     def __init__(

@@ -37,7 +37,7 @@ AT_ONCE: Final = 100
 _log = logging.getLogger(__name__)
 
 
-class OutputCloser(LeaderTask):
+class LostLogCloser(LeaderTask):
     """Closes the logs of lost attempts."""
 
     interval_seconds = 1.0

@@ -30,7 +30,7 @@ TAKE_UP_SECONDS: Final = 20.0
 _log = logging.getLogger(__name__)
 
 
-class Returning:
+class RejoinReconciler:
     """Reconciles the logs that this node wrote with the versions that recovery committed."""
 
     def __init__(

@@ -18,7 +18,7 @@ from typing import Final
 from croncord.domain.runs.record import LogInfo
 from croncord.logs.output.local import LocalLogs
 from croncord.logs.replication.bundles import Bundles
-from croncord.logs.replication.copying import Copying, CopyRequest, Reach
+from croncord.logs.replication.copying import Copying, CopyRequest, PeerAccess
 from croncord.logs.replication.start_polling import StartPoller
 from croncord.protocol.peers import Peers
 from croncord.protocol.ports import LogKey
@@ -49,7 +49,7 @@ class Replicator:
         initial backoff after a round in which no source had new data.
         """
         self._local = local
-        self._reach = Reach(peers, address_of)
+        self._reach = PeerAccess(peers, address_of)
         self._node = node
         self._pause_seconds = pause_seconds
         self._limits = {

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple, Protocol
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.log_replicas import keepers
 from croncord.domain.runs.record import LogInfo, Run
-from croncord.protocol.ports import Ledger, LogKey, LogStatus
+from croncord.protocol.ports import LogKey, LogStatus, RunHistory
 from croncord.state.cluster.worker_orders import members_of
 from croncord.state.command import Command
 from croncord.state.heartbeats import AttachPingLog
@@ -56,7 +56,7 @@ class Follower(Protocol):
         """The logs that are still being copied."""
 
 
-class Held(Protocol):
+class StoredLogs(Protocol):
     """The logs stored on this node; see `LocalLogs`."""
 
     def status(self, key: LogKey) -> LogStatus | None:
@@ -72,7 +72,7 @@ class Held(Protocol):
         """Call `listener` whenever a log is found to be corrupted."""
 
 
-class Need(NamedTuple):
+class MissingCopy(NamedTuple):
     """A closed log that this node must hold and has no complete copy of."""
 
     key: LogKey
@@ -82,11 +82,17 @@ class Need(NamedTuple):
     """This node wrote it and may still have more than was committed, so it must not be fetched yet."""
 
 
-class CopyKeeper:
+class RequiredCopies:
     """Requests copies from the follower as runs are claimed and end."""
 
     def __init__(
-        self, *, name: str, replica: Replica, ledger: Ledger, follower: Follower, held: Held
+        self,
+        *,
+        name: str,
+        replica: Replica,
+        ledger: RunHistory,
+        follower: Follower,
+        held: StoredLogs,
     ) -> None:
         self._name = name
         self._replica = replica
@@ -136,7 +142,7 @@ class CopyKeeper:
             again=back is not None and back.at >= (run.claimed_at or run.due_at),
         )
 
-    def needs(self, run: Run, members: Sequence[str]) -> Iterator[Need]:
+    def needs(self, run: Run, members: Sequence[str]) -> Iterator[MissingCopy]:
         """Yield the closed logs and files of a run that this node must hold and lacks."""
         for key, replicas, closed in _closed_logs(run):
             is_own = replicas[:1] == (self._name,)
@@ -152,7 +158,7 @@ class CopyKeeper:
                 # writes are not part of the log, so it is no longer a source.
                 sources = sources[1:]
             is_deferred = is_own and bool(closed.recovered) and self._may_have_more(key)
-            yield Need(key, sources, closed, is_deferred)
+            yield MissingCopy(key, sources, closed, is_deferred)
 
     def _may_have_more(self, key: LogKey) -> bool:
         """Check whether the run is still lost or this node is still writing the log."""

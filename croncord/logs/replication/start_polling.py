@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from croncord.domain.runs.record import LogInfo
 from croncord.errors import CronCordError
-from croncord.logs.replication.copying import CopyRequest, Reach
+from croncord.logs.replication.copying import CopyRequest, PeerAccess
 from croncord.protocol.ports import LogKey, LogStatus
 
 LOOK_SECONDS: Final = 0.5
@@ -45,7 +45,7 @@ class _Watched(NamedTuple):
 class StartPoller:
     """Watches other nodes' active runs until their logs start. Event loop only."""
 
-    def __init__(self, reach: Reach, *, begun: Callable[[LogKey, CopyRequest], None]) -> None:
+    def __init__(self, reach: PeerAccess, *, begun: Callable[[LogKey, CopyRequest], None]) -> None:
         """`begun` is called when a log is ready to follow, or its writer does not respond."""
         self._reach = reach
         self._begun = begun

@@ -19,12 +19,12 @@ from croncord.clock.pacing import paced
 from croncord.domain.runs.record import Run
 from croncord.errors import StoreError
 from croncord.logs.health import ALARM_TIME
-from croncord.logs.history.run_history import RunLedger
+from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.output.local import LocalLogs
 from croncord.logs.replication.absence import Locator, Query
 from croncord.logs.replication.gaps import Gap, Progress, RunGaps
 from croncord.logs.replication.replicator import Replicator
-from croncord.logs.replication.required_copies import CopyKeeper, Need
+from croncord.logs.replication.required_copies import MissingCopy, RequiredCopies
 from croncord.protocol.ports import Absence, LogKey, RunFilter
 from croncord.state.cluster.worker_orders import members_of
 from croncord.state.port import Replica
@@ -52,9 +52,9 @@ class Survey:
         *,
         name: str,
         replica: Replica,
-        ledger: RunLedger,
+        ledger: RunHistoryStore,
         local: LocalLogs,
-        keeper: CopyKeeper,
+        keeper: RequiredCopies,
         replicator: Replicator,
         locator: Locator,
         clock: Clock,
@@ -225,7 +225,7 @@ class Survey:
 
     async def _absences(
         self,
-        needs: Iterable[tuple[Run, Need]],
+        needs: Iterable[tuple[Run, MissingCopy]],
         known: Mapping[str, RunGaps],
         ask_again: Absence | None,
     ) -> dict[LogKey, Absence]:
@@ -257,7 +257,7 @@ class Survey:
             absent[key] = Absence.LOST if is_unconfirmed else reason
         return absent
 
-    def _needs_source(self, need: Need) -> bool:
+    def _needs_source(self, need: MissingCopy) -> bool:
         """Check whether another node is needed.
 
         A partial or recovered log may just need sealing.
@@ -265,14 +265,14 @@ class Survey:
         has_digest = bool(need.closed.sha256)
         return has_digest and not need.closed.recovered and self._local.status(need.key) is None
 
-    def _request(self, run: Run, need: Need) -> None:
+    def _request(self, run: Run, need: MissingCopy) -> None:
         if need.closed.sha256:
             self._unfinished.add(run.id)
         # While the sources were asked, the record may have changed or been deleted.
         if not need.is_deferred and run == self._record(run.id):
             self._replicator.want(need.key, need.sources, need.closed)
 
-    def _time_of(self, run: Run, need: Need, known: RunGaps) -> datetime | None:
+    def _time_of(self, run: Run, need: MissingCopy, known: RunGaps) -> datetime | None:
         if known:
             return next(iter(known.values())).at
         return self._clock.now() if self._local.is_damaged(need.key) else run.finished_at

@@ -22,7 +22,7 @@ class _Unmasked(msgspec.Struct, frozen=True):
     secrets: tuple[str, ...]
 
 
-class TrueOutputs(NamedTuple):
+class UnmaskedOutputs(NamedTuple):
     """The outputs of a run, as its script printed them."""
 
     values: dict[str, str]
@@ -57,12 +57,12 @@ def sealed_messages(
 
 def true_outputs(
     run: Run, vault: Vault | None, tags: Collection[str], *, may_be_masked: bool
-) -> TrueOutputs:
+) -> UnmaskedOutputs:
     """Decrypt the outputs of a run for a job with these tags.
 
     `may_be_masked` is false if the run is known to have no secrets.
     """
-    found = TrueOutputs({}, set(), {})
+    found = UnmaskedOutputs({}, set(), {})
     for name, visible in run.messages.outputs.items():
         sealed = run.messages.sealed_outputs.get(name)
         if sealed is not None and vault is not None:

@@ -19,7 +19,7 @@ from croncord.errors import CronCordError, StoreError
 from croncord.node.agent.inputs import Inputs, InputSource, NotStarted, attempt_environment
 from croncord.node.agent.journal import AgentJournal, Note
 from croncord.node.agent.result_queue import unstarted
-from croncord.node.pace import Pace
+from croncord.node.pace import FifoThrottle
 from croncord.protocol.ports import LaunchRequest, LogKey, Runner, Vault
 from croncord.state.port import ReplicatedState
 from croncord.state.runs.results import RunResult
@@ -80,7 +80,7 @@ class Starter:
             ended_run=ended_run,
             is_killed=lambda key: self._current(key).kill is not None,
         )
-        self._pace = Pace()
+        self._pace = FifoThrottle()
 
     def starts_at_once(self, run: Run | None) -> bool:
         """Check whether the run can start as soon as it is claimed."""

@@ -8,7 +8,7 @@ import msgspec
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
-from croncord.node.agent.encrypted_outputs import TrueOutputs, true_outputs
+from croncord.node.agent.encrypted_outputs import UnmaskedOutputs, true_outputs
 from croncord.protocol.ports import Vault
 from croncord.state.state import ClusterState
 
@@ -23,7 +23,7 @@ class UpstreamInputs:
     ) -> None:
         self._spec = spec
         self._runs = runs
-        self._outputs: dict[str, TrueOutputs] = {}
+        self._outputs: dict[str, UnmaskedOutputs] = {}
         self._missing: list[tuple[Run, str]] = []
         for run in runs:
             outputs = true_outputs(

@@ -45,7 +45,7 @@ class OwnProcess:
     def __init__(self) -> None:
         self._process = psutil.Process()
 
-    def figures(self) -> Iterable[Family]:
+    def metric_families(self) -> Iterable[Family]:
         with self._process.oneshot():
             spent, memory = self._process.cpu_times(), self._process.memory_info()
             began, threads = self._process.create_time(), self._process.num_threads()

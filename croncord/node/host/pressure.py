@@ -15,7 +15,7 @@ DISK_BYTES: Final = 1024**3
 THREADS_SHARE: Final = 0.05
 
 
-class Room(msgspec.Struct, frozen=True, kw_only=True):
+class Resources(msgspec.Struct, frozen=True, kw_only=True):
     """Free and total resources of a host."""
 
     memory_bytes: int
@@ -26,7 +26,7 @@ class Room(msgspec.Struct, frozen=True, kw_only=True):
     threads_total: int
 
 
-def pressure(room: Room) -> str:
+def pressure(room: Resources) -> str:
     """Return a phrase such as "low on memory (…)", or "" if the host is not under pressure."""
     short = []
     if room.memory_bytes < MEMORY_SHARE * room.memory_total_bytes:

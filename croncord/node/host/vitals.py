@@ -9,7 +9,7 @@ import psutil
 
 from croncord.clock import Clock
 from croncord.domain.health import HealthCheck
-from croncord.node.host.pressure import Room, pressure
+from croncord.node.host.pressure import Resources, pressure
 from croncord.node.process.cgroup_root import CgroupRoot
 from croncord.node.process.launch_spec import find_account
 from croncord.protocol.vitals import Vitals
@@ -71,7 +71,7 @@ class VitalsProbe:
         memory = psutil.virtual_memory()
         disk = psutil.disk_usage(str(self._directory))
         threads, threads_total = _threads() if self._counts_threads else (0, 0)
-        room = Room(
+        room = Resources(
             memory_bytes=memory.available,
             memory_total_bytes=memory.total,
             disk_bytes=disk.free,

@@ -14,7 +14,7 @@ PATIENCE_SECONDS: Final = 4.0
 """How long after their due time the started scripts wait for the others."""
 
 
-class Crowd:
+class Burst:
     """The scripts that are due at one instant of this host's monotonic clock."""
 
     def __init__(self, instant: float) -> None:
@@ -23,11 +23,11 @@ class Crowd:
         self._released = asyncio.Event()
         self._timer: asyncio.TimerHandle | None = None
 
-    def joined_by(self, instant: float) -> "Crowd":
+    def joined_by(self, instant: float) -> "Burst":
         """Add a script and return its burst: this one or a new one."""
         is_open = not self._released.is_set() and abs(instant - self._instant) < TOGETHER_SECONDS
         if not is_open:
-            return Crowd(instant).joined_by(instant)
+            return Burst(instant).joined_by(instant)
         self._unstarted += 1
         return self
 

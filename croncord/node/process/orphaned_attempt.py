@@ -16,7 +16,7 @@ from typing import Any
 from croncord.domain.runs.record import milliseconds
 from croncord.node.shim import rundir
 from croncord.node.shim.cgroup import Cgroup, group_of
-from croncord.node.shim.kill import Ending, Process, boot_id, find_processes, marks_of, send
+from croncord.node.shim.kill import KillSequence, Process, boot_id, find_processes, marks_of, send
 from croncord.protocol.ports import LogKey
 
 
@@ -77,8 +77,8 @@ async def end_shim(directory: Path, shim: Process, key: LogKey, grace_seconds: i
 
 async def _end(
     find: Callable[[], Iterator[Process]], grace_seconds: float, group: Cgroup | None
-) -> Ending:
-    ending = Ending(find, grace_seconds, group)
+) -> KillSequence:
+    ending = KillSequence(find, grace_seconds, group)
     while not ending.is_over:
         await asyncio.sleep(max(0.0, ending.next_step_at - time.monotonic()))
         ending.step()

@@ -17,9 +17,9 @@ from typing import Any, Final, NamedTuple
 from croncord.clock import Clock
 from croncord.domain.runs.record import Run, milliseconds
 from croncord.errors import Conflict, CronCordError, NotFound
-from croncord.node.pace import Pace
+from croncord.node.pace import FifoThrottle
 from croncord.node.process import launch_spec, upstream_artifacts
-from croncord.node.process.burst import Crowd
+from croncord.node.process.burst import Burst
 from croncord.node.process.cgroup_root import NO_GROUPS, CgroupRoot
 from croncord.node.process.forker import Meta
 from croncord.node.process.launcher import Answer, Launcher, plan_of
@@ -74,11 +74,11 @@ class ProcessRunner:
         self._groups = groups
         self._forker = Launcher(python, runs)
         self._attempts: dict[LogKey, _Attempt] = {}
-        self._burst = Crowd(0.0)
-        self._pace = Pace()
+        self._burst = Burst(0.0)
+        self._pace = FifoThrottle()
         self._watch: asyncio.Task[None] | None = None
 
-    def in_hand(self) -> list[LogKey]:
+    def active_attempts(self) -> list[LogKey]:
         """Return all attempts that have a run directory, including those from before a restart."""
         names = [path.name for path in self._runs.iterdir()] if self._runs.is_dir() else []
         return [key for key in map(launch_spec.key_of, names) if key is not None]
@@ -227,7 +227,7 @@ class ProcessRunner:
         self, request: LaunchRequest, supervision: Supervision, launched: asyncio.Event
     ) -> ProcessEnd:
         now_ms = milliseconds(self._clock.now())
-        crowd = self._burst = self._burst.joined_by(request.not_before)
+        burst = self._burst = self._burst.joined_by(request.not_before)
         try:
             try:
                 ordering = partial(self._order, request, now_ms, supervision)
@@ -235,7 +235,7 @@ class ProcessRunner:
                 supervision.shim.meta = await answer()
             finally:
                 launched.set()
-                crowd.note_start()
+                burst.note_start()
         except (StartRefused, OSError) as error:
             reason = (
                 error
@@ -250,7 +250,7 @@ class ProcessRunner:
             except OSError:  # report the result even if the disk is full
                 return process_end(request.key, result)
         await asyncio.sleep(BEGINNING_SECONDS)
-        await crowd.all_started()
+        await burst.all_started()
         await self._pace.turn()
         return await supervision.supervise()
 

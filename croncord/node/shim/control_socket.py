@@ -84,14 +84,14 @@ class Control:
         with contextlib.suppress(BlockingIOError, ConnectionError):
             listener, _ = self._server.accept()
             # It may have missed data written before it was accepted, so it is owed a notification.
-            self.welcome(listener, is_told=True, is_owed=True)
+            self.welcome(listener, is_notified=True, is_owed=True)
 
-    def welcome(self, listener: socket.socket, *, is_told: bool, is_owed: bool) -> None:
+    def welcome(self, listener: socket.socket, *, is_notified: bool, is_owed: bool) -> None:
         """Start serving a connected listener."""
         listener.setblocking(False)
         number = listener.fileno()
         self._listeners[number] = listener
-        if is_told:
+        if is_notified:
             self._notified.add(number)
         if is_owed:
             self._owed.add(number)

@@ -291,7 +291,7 @@ def _signal_group(group: int, signum: int) -> None:
             os.killpg(group, signum)
 
 
-class Ending:
+class KillSequence:
     """Kills a run in steps, so that the caller can keep reading its logs in between.
 
     `find` yields the run's live processes, and `group` is its cgroup, if any. `first` returns the

@@ -23,7 +23,7 @@ from typing import Any, Final, NamedTuple, NoReturn
 from croncord.node.shim import rundir
 from croncord.node.shim.cgroup import Cgroup, group_of
 from croncord.node.shim.control_socket import Control, PollLoop, listen_at
-from croncord.node.shim.kill import Ending, Process, boot_id, find_processes, look, marks_of
+from croncord.node.shim.kill import KillSequence, Process, boot_id, find_processes, look, marks_of
 from croncord.node.shim.launch import JoinError, Launched, LaunchError, launch
 from croncord.node.shim.log_capture import STDERR, STDOUT, Capture
 from croncord.node.shim.output_record import OutputRecorder
@@ -85,7 +85,7 @@ def set_process_name() -> None:
 def redirect_descriptors() -> None:
     """Redirect stdin to /dev/null, and stdout and stderr to the shim's error file."""
     null_device = os.open(os.devnull, os.O_RDONLY)
-    error_file = os.open(rundir.TROUBLE, os.O_CREAT | os.O_WRONLY | os.O_APPEND, 0o600)
+    error_file = os.open(rundir.ERRORS_FILE, os.O_CREAT | os.O_WRONLY | os.O_APPEND, 0o600)
     for wanted, file in enumerate((null_device, error_file, error_file)):
         os.dup2(file, wanted)
     os.close(null_device)
@@ -148,7 +148,7 @@ class Shim:
         self._cpu_seconds = 0.0
         self._max_rss_bytes = 0
         self._outcome = "exited"
-        self._ending: Ending | None = None
+        self._ending: KillSequence | None = None
         self._signalled_ms: int | None = None
         self._notes: list[str] = []
         self._is_inside = is_inside
@@ -192,9 +192,9 @@ class Shim:
             room=handoff["room"],
             missing=handoff["missing"],
         )
-        for listener, is_told, is_owed in handoff["listeners"]:
+        for listener, is_notified, is_owed in handoff["listeners"]:
             connected = socket.socket(fileno=listener)
-            self._control.welcome(connected, is_told=bool(is_told), is_owed=bool(is_owed))
+            self._control.welcome(connected, is_notified=bool(is_notified), is_owed=bool(is_owed))
         for name, stream in (("stdout", STDOUT), ("stderr", STDERR)):
             if handoff[name] >= 0:
                 self._follow(handoff[name], stream)
@@ -392,7 +392,7 @@ class Shim:
         if self._status is None:
             self._outcome = outcome
         self._signalled_ms = self._milliseconds(boottime())
-        self._ending = Ending(self._find, grace_seconds, self._group, self._first)
+        self._ending = KillSequence(self._find, grace_seconds, self._group, self._first)
 
     def _milliseconds(self, at: float) -> int:
         """Convert `boottime` to Unix milliseconds, so that clock changes do not skew durations."""

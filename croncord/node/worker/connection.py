@@ -33,10 +33,10 @@ from croncord.protocol.worker import (
     NextKey,
     Orders,
     Propose,
-    Question,
     RenewKey,
     Report,
     Revoked,
+    WorkerRequest,
 )
 from croncord.state.cluster.worker_orders import state_of
 from croncord.state.command import Command
@@ -79,13 +79,13 @@ class Attachment:
         clock: Clock,
         urls: Iterable[str],
         tls: Callable[[str], ssl.SSLContext | None],
-        in_hand: Callable[[], Iterable[LogKey]],
+        active_attempts: Callable[[], Iterable[LogKey]],
         on_members: Callable[[Mapping[str, str]], None],
         on_dismissed: Callable[[Dismissed], None],
     ) -> None:
         """`urls` are the members' URLs; `tls` returns the TLS context for a URL.
 
-        `in_hand` returns the attempts that this worker tracks. `on_members` receives the members'
+        `active_attempts` returns the attempts that this worker tracks. `on_members` receives the members'
         URLs by name when they change. `on_dismissed` is called when this worker is removed.
         """
         self._name, self._disk = greeting.name, greeting.disk
@@ -94,7 +94,7 @@ class Attachment:
         self._clock = clock
         self._urls = tuple(urls)
         self._tls = tls
-        self._active_attempts = in_hand
+        self._active_attempts = active_attempts
         self._on_members = on_members
         self._on_dismissed = on_dismissed
         self._state = ClusterState()
@@ -163,7 +163,7 @@ class Attachment:
         self._listeners.append(listener)
         return lambda: self._listeners.remove(listener)
 
-    async def _ask(self, question: Question, kind: type[T]) -> T:
+    async def _ask(self, question: WorkerRequest, kind: type[T]) -> T:
         """Send a request to the member, waiting briefly for a connection if there is none."""
         with suppress(TimeoutError):
             async with asyncio.timeout(CONNECTION_SECONDS):
@@ -246,7 +246,7 @@ class Attachment:
         return await self._connect(url, greeting, lambda _: None)
 
     async def _connect(
-        self, url: str, greeting: Attach, on_told: Callable[[MemberMessage], None]
+        self, url: str, greeting: Attach, on_message: Callable[[MemberMessage], None]
     ) -> MemberLink:
         known = (*self.members.values(), *self._urls)
         hosts = dict.fromkeys(filter(None, (urlsplit(it).hostname for it in known)))
@@ -258,7 +258,7 @@ class Attachment:
                 secret=credentials.secret,
                 claim=credentials.claim(greeting),
                 now_ms=milliseconds(self._clock.now()) - self.ahead_of_leader_ms(),
-                on_told=on_told,
+                on_message=on_message,
             )
         except Unreachable:
             self.unreachable.add(url)

@@ -24,14 +24,14 @@ from croncord.protocol.worker import (
     NONCE_BYTES,
     PATH,
     Answer,
-    Asked,
     Attach,
     KeyClaim,
     MemberMessage,
-    Question,
+    MessageSigner,
+    NumberedRequest,
     RevocationNotice,
     Revoked,
-    Seal,
+    WorkerRequest,
     error_of,
     length_of,
     revocation_of,
@@ -60,9 +60,9 @@ class MemberLink:
         reader: "_Chunks",
         writer: asyncio.StreamWriter,
         *,
-        incoming: Seal,
-        outgoing: Seal,
-        on_told: Callable[[MemberMessage], None],
+        incoming: MessageSigner,
+        outgoing: MessageSigner,
+        on_message: Callable[[MemberMessage], None],
     ) -> None:
         self.url = url
         self._reader = reader
@@ -72,9 +72,11 @@ class MemberLink:
         self._numbers = itertools.count(1)
         self._waiting: dict[int, asyncio.Future[Answer]] = {}
         self._is_given_up = False
-        self._listening = asyncio.create_task(self._listen(on_told))
+        self._listening = asyncio.create_task(self._listen(on_message))
 
-    async def ask(self, question: Question, kind: type[T], *, seconds: float = ANSWER_SECONDS) -> T:
+    async def ask(
+        self, question: WorkerRequest, kind: type[T], *, seconds: float = ANSWER_SECONDS
+    ) -> T:
         """Send a request and return the response.
 
         Raises the member's error, Unreachable or OutcomeUnknown. A timeout closes the connection,
@@ -84,7 +86,7 @@ class MemberLink:
             raise Unreachable(f"not connected to {self.url}")
         number = next(self._numbers)
         waiting = self._waiting[number] = asyncio.get_running_loop().create_future()
-        body = self._outgoing.wrap(_encode(Asked(number, question)))  # type: ignore[arg-type]
+        body = self._outgoing.wrap(_encode(NumberedRequest(number, question)))  # type: ignore[arg-type]
         try:
             async with asyncio.timeout(seconds):
                 self._writer.write(b"%x\r\n%b\r\n" % (len(body), body))
@@ -117,7 +119,7 @@ class MemberLink:
         self._listening.cancel()
         await asyncio.wait([self._listening])
 
-    async def _listen(self, on_told: Callable[[MemberMessage], None]) -> None:
+    async def _listen(self, on_message: Callable[[MemberMessage], None]) -> None:
         reason = "the connection was closed"
         try:
             while True:
@@ -126,7 +128,7 @@ class MemberLink:
                 self._incoming.check(code, body)
                 received = _decode_message(body)
                 if not isinstance(received, Answer):
-                    on_told(received)
+                    on_message(received)
                 elif (waiting := self._waiting.get(received.number)) and not waiting.done():
                     waiting.set_result(received)
         except (OSError, EOFError) as error:
@@ -156,9 +158,9 @@ async def connect(
     secret: bytes,
     claim: KeyClaim | None,
     now_ms: int,
-    on_told: Callable[[MemberMessage], None],
+    on_message: Callable[[MemberMessage], None],
 ) -> MemberLink:
-    """Connect to a member and authenticate. `on_told` receives unsolicited messages.
+    """Connect to a member and authenticate. `on_message` receives unsolicited messages.
 
     `secret` is the worker key that `claim` names, or else the cluster secret. Raises CronCordError:
     Unreachable, Revoked, or the error with which the member rejects the worker.
@@ -192,9 +194,9 @@ async def connect(
         url,
         chunks,
         writer,
-        incoming=Seal(secret, **nonces, of="member"),
-        outgoing=Seal(secret, **nonces, of="worker"),
-        on_told=on_told,
+        incoming=MessageSigner(secret, **nonces, of="member"),
+        outgoing=MessageSigner(secret, **nonces, of="worker"),
+        on_message=on_message,
     )
     try:
         await link.ask(greeting, type(None))

@@ -24,8 +24,8 @@ from croncord.protocol.worker import (
     DeleteOutput,
     OpenOutput,
     Pieces,
-    Question,
     ReadOutput,
+    WorkerRequest,
 )
 
 RETRY_SECONDS: Final = 1.0
@@ -47,7 +47,7 @@ class _Upload:
         """Number of bytes that the member has stored."""
 
 
-class OutputsAtMembers:
+class RemoteLogs:
     """Implements `croncord.protocol.ports.ScriptOutputs`. Calls block until a member responds."""
 
     def __init__(self, attachment: Attachment) -> None:
@@ -116,7 +116,7 @@ class OutputsAtMembers:
             await link.close()
         self._links.clear()
 
-    async def _ask(self, key: LogKey, upload: _Upload, question: Question, kind: type[T]) -> T:
+    async def _ask(self, key: LogKey, upload: _Upload, question: WorkerRequest, kind: type[T]) -> T:
         while True:
             if upload.link is None or upload.link.is_closed:
                 had = upload.end

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import Final
 
 from croncord.raft.engine.append import Append
-from croncord.raft.engine.pysyncobj_base import LEADER, AroundPoller
+from croncord.raft.engine.pysyncobj_base import LEADER, HookedPoller
 from croncord.raft.engine.replicate import Replicate
 
 STALLED_TIMEOUTS: Final = 3
@@ -88,7 +88,7 @@ class Durable(Replicate, Append):
     def recover(self) -> None:
         """Wrap pysyncobj's poller with the syncs."""
         super().recover()
-        self._poller = AroundPoller(self.transport.poller, self._before_poll, self._after_poll)
+        self._poller = HookedPoller(self.transport.poller, self._before_poll, self._after_poll)
 
     def tick(self, timeout: float) -> None:
         """Sync the local log before it counts toward a quorum."""

@@ -28,7 +28,7 @@ FORWARD_BYTES = 1024 * 1024
 ENTRIES_PER_TICK = 4096
 
 
-class HandOver(PySyncObjBase):
+class CommitDelivery(PySyncObjBase):
     """Passes each committed entry to the state machine exactly once, in order.
 
     Fixes scenarios s5 (an exception is retried on every tick forever) and s6 (an exception in a
@@ -57,7 +57,7 @@ class HandOver(PySyncObjBase):
         return False
 
 
-class Sequel(NamedTuple):
+class FollowUp(NamedTuple):
     """Follow-up entries that are valid only directly after another entry."""
 
     entries: tuple[bytes, ...]
@@ -77,7 +77,7 @@ class Proposal:
         self,
         request_id: bytes,
         entry: bytes,
-        sequel: Sequel | None = None,
+        sequel: FollowUp | None = None,
         *,
         term: int = 0,
         drop: Callable[[], object] = lambda: None,
@@ -107,13 +107,13 @@ class Proposal:
             return not self.withdrawn
 
 
-class Proposals(HandOver):
+class Proposals(CommitDelivery):
     """Appends proposals on the leader, forwards them on followers, and resends after a change."""
 
     def prepare(self) -> None:
         super().prepare()
         self._waiting: deque[Proposal] = deque()
-        self._forwarded: deque[tuple[bytes, Sequel | None]] = deque()
+        self._forwarded: deque[tuple[bytes, FollowUp | None]] = deque()
         """Entries forwarded by other nodes and since processed by the event loop."""
         self.outstanding: dict[bytes, Proposal] = {}
         """Proposals that were sent but not applied yet, by request ID."""
@@ -126,7 +126,7 @@ class Proposals(HandOver):
         """Queue a proposal. Thread-safe."""
         self._waiting.append(proposal)
 
-    def submit_forwarded(self, entry: bytes, sequel: Sequel | None) -> None:
+    def submit_forwarded(self, entry: bytes, sequel: FollowUp | None) -> None:
         """Queue an entry forwarded by another node, which resends it if needed. Thread-safe."""
         self._forwarded.append((entry, sequel))
 
@@ -163,7 +163,7 @@ class Proposals(HandOver):
         if sequel is not None and self.log.last_index > after + 1:
             self.errand = TargetedEntries(sequel.node, after, self.log.last_index)
 
-    def _append_command(self, entry: bytes, sequel: Sequel | None = None) -> None:
+    def _append_command(self, entry: bytes, sequel: FollowUp | None = None) -> None:
         self.log.add(REGULAR + entry, self.log.last_index + 1, self.term)
         if sequel is not None and sequel.at == self.log.last_index + 1:
             for index, following in enumerate(sequel.entries, sequel.at):

@@ -31,7 +31,7 @@ class TargetedEntries(NamedTuple):
     last: int
 
 
-class Machine(Protocol):
+class StateMachine(Protocol):
     """The state machine. Receives committed entries in order, each once per process."""
 
     def committed(self, index: int, term: int, entry: bytes) -> None:
@@ -93,7 +93,7 @@ class PySyncObjBase(SyncObj):  # type: ignore[misc]  # pysyncobj ships no types
         *,
         conf: SyncObjConf,
         log: EntryLog,
-        machine: Machine,
+        machine: StateMachine,
         transport: Any,
         snapshots: SnapshotStore,
     ) -> None:
@@ -366,7 +366,7 @@ class PySyncObjBase(SyncObj):  # type: ignore[misc]  # pysyncobj ships no types
             self.machine.committed(entry[1], entry[2], command[1:])
 
 
-class AroundPoller:
+class HookedPoller:
     """Wraps pysyncobj's poller with hooks that run before and after each poll."""
 
     def __init__(self, poller: Any, before: Callable[[], bool], after: Callable[[], None]) -> None:

@@ -14,7 +14,7 @@ import msgspec
 
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.auth.credentials import Link, Role, Token, User
-from croncord.domain.auth.identity_provider import Person
+from croncord.domain.auth.identity_provider import ProviderUser
 from croncord.domain.fields import read_fields
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.validation import look_alike_errors, name_errors
@@ -199,7 +199,7 @@ class AccessService:
         )
         return self._begin(changed, caller.address)[1]
 
-    async def admit(self, person: Person, address: str) -> tuple[Caller, str]:
+    async def admit(self, person: ProviderUser, address: str) -> tuple[Caller, str]:
         """Start a session for an SSO user. Return the caller and the cookie value.
 
         The first sign-in creates the user, and each sign-in updates the permissions from the

@@ -10,7 +10,7 @@ from croncord.domain.model import Dependency, Job, JobSpec, join_names
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Run
 from croncord.errors import Conflict, FieldError, Invalid
-from croncord.protocol.ports import Ledger
+from croncord.protocol.ports import RunHistory
 from croncord.service.auth.dependency_permissions import suspended_by_deletion
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees, sees_all, sees_job_id
@@ -53,7 +53,7 @@ def _hidden_upstream(state: ClusterState, caller: Caller, job: Job) -> tuple[Dep
     return tuple(entry for entry, found in upstream if not sees(caller, found))
 
 
-def redact_run(state: ClusterState, ledger: Ledger, caller: Caller, run: Run) -> Run:
+def redact_run(state: ClusterState, ledger: RunHistory, caller: Caller, run: Run) -> Run:
     """Return the run without references to hidden upstream runs and lock holders."""
     if sees_all(caller):
         return run
@@ -73,7 +73,7 @@ def redact_run(state: ClusterState, ledger: Ledger, caller: Caller, run: Run) ->
     return msgspec.structs.replace(run, upstream=upstream, joined=joined, flow=flow, detail=detail)
 
 
-def redact_text(state: ClusterState, ledger: Ledger, caller: Caller, text: str) -> str:
+def redact_text(state: ClusterState, ledger: RunHistory, caller: Caller, text: str) -> str:
     """Return the text without the IDs of runs that the caller cannot see."""
 
     def redact(found: re.Match[str]) -> str:
@@ -83,7 +83,7 @@ def redact_text(state: ClusterState, ledger: Ledger, caller: Caller, text: str) 
     return text if sees_all(caller) else _RUN.sub(redact, text)
 
 
-def _sees_run(state: ClusterState, ledger: Ledger, caller: Caller, run_id: str) -> bool:
+def _sees_run(state: ClusterState, ledger: RunHistory, caller: Caller, run_id: str) -> bool:
     run = state.run(run_id) or ledger.get(run_id)
     return run is not None and sees_job_id(state, caller, run.job_id)
 

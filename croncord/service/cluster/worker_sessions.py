@@ -23,7 +23,6 @@ from croncord.protocol.worker import (
     KEY_BYTES,
     Answer,
     AppendOutput,
-    Asked,
     Attach,
     CatchUp,
     CloseOutput,
@@ -33,15 +32,16 @@ from croncord.protocol.worker import (
     DuplicateNode,
     MemberMessage,
     NextKey,
+    NumberedRequest,
     OpenOutput,
     Orders,
     OwnKey,
     Pieces,
     Propose,
-    Question,
     ReadOutput,
     RenewKey,
     Report,
+    WorkerRequest,
     cluster_secret_proof,
     failure_of,
     masked,
@@ -364,7 +364,7 @@ class ConnectedWorker:
             return True
         return node.disk not in {"", self._greeting.disk}
 
-    async def answer(self, asked: Asked) -> Answer:
+    async def answer(self, asked: NumberedRequest) -> Answer:
         """Handle a request from the worker. Raises AccessEnded."""
         if self._access_error() is not None:
             raise AccessEnded
@@ -374,7 +374,7 @@ class ConnectedWorker:
             return Answer(number=asked.number, failure=failure_of(error))
         return Answer(number=asked.number, value=msgspec.Raw(msgspec.msgpack.encode(value)))
 
-    async def _dispatch(self, question: Question) -> object:
+    async def _dispatch(self, question: WorkerRequest) -> object:
         match question:
             case Report():
                 vitals = own_vitals(
@@ -441,7 +441,7 @@ class ConnectedWorker:
                 )
             )
 
-    async def _dispatch_log_request(self, question: Question) -> object:
+    async def _dispatch_log_request(self, question: WorkerRequest) -> object:
         logs = self._sessions.logs
         match question:
             case OpenOutput():

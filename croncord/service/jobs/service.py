@@ -54,7 +54,7 @@ from croncord.service.jobs.views import (
 from croncord.service.lookup import find_job, job_ids_with_tags, jobs_of
 from croncord.service.paging import page, page_in_order
 from croncord.service.patterns import PatternChecker
-from croncord.service.runs.input_files import Files, GivenFilesService
+from croncord.service.runs.input_files import Files, InputFileService
 from croncord.service.runs.parameters import run_values
 from croncord.service.runs.request import RepeatedRuns, RunRequest
 from croncord.service.runs.service import RunService
@@ -95,7 +95,7 @@ class JobService:
         check_syntax: SyntaxCheck | None,
         node_reports: Callable[[], Sequence[NodeReport]],
         *,
-        given_files: GivenFilesService,
+        given_files: InputFileService,
         patterns: PatternChecker,
         policy: SecurityPolicy,
         vault: Vault | None = None,

@@ -30,7 +30,7 @@ _START_SECONDS: Final = 30
 _MANUAL_ONLY: Final[Json] = {"schedule": "@manual", "after": [], "calendars": []}
 
 
-class TrialService:
+class JobTestService:
     """Starts test runs of unsaved job definitions."""
 
     def __init__(

@@ -16,7 +16,7 @@ from croncord.domain.auth.credentials import Grant
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.operations import Input
 from croncord.operations import timeline as ops
-from croncord.protocol.ports import Ledger
+from croncord.protocol.ports import RunHistory
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_all, visible_job_ids
 from croncord.service.implements import implements
@@ -75,7 +75,7 @@ _Counts = tuple[CachedValue[ops.PastAnswer], CachedValue[ops.AheadAnswer]]
 class TimelineService:
     """Provides the counts for the timeline charts."""
 
-    def __init__(self, state_client: StateClient, ledger: Ledger) -> None:
+    def __init__(self, state_client: StateClient, ledger: RunHistory) -> None:
         self._state_client = state_client
         self._ledger = ledger
         self._open_ticks = OpenTicks()

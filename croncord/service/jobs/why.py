@@ -15,7 +15,7 @@ from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Run
 from croncord.errors import FieldError, Invalid
 from croncord.operations.jobs import EXPLAIN_JOB, Sentence, WhyAnswer, WhyQuery
-from croncord.protocol.ports import Ledger, RunFilter
+from croncord.protocol.ports import RunFilter, RunHistory
 from croncord.protocol.vitals import NodeReport
 from croncord.schedule import ClockChange, clock_changes, zone_info
 from croncord.service.auth.rbac import Caller
@@ -43,7 +43,7 @@ class Nearest(msgspec.Struct, frozen=True, kw_only=True):
     after: datetime | None
 
 
-def nearest(state: ClusterState, ledger: Ledger, job: Job, at: datetime) -> Nearest:
+def nearest(state: ClusterState, ledger: RunHistory, job: Job, at: datetime) -> Nearest:
     """Search the active runs, the run history and the schedule around `at`."""
     rows = {run.id: run for run in _ledger_rows(ledger, job.id, at)}
     rows |= {run.id: run for run in state.recent.get(job.id, ())}
@@ -67,7 +67,7 @@ def definition_at(state: ClusterState, job: Job, at: datetime) -> Job:
     return state.versions.current_at(job.id, at) or state.versions.get(job.id, (job,))[0]
 
 
-def _ledger_rows(ledger: Ledger, job_id: str, at: datetime) -> list[Run]:
+def _ledger_rows(ledger: RunHistory, job_id: str, at: datetime) -> list[Run]:
     rows = ledger.page(RunFilter(job_id=job_id, until=at + _MILLISECOND), limit=1)
     for seconds in _SPANS:
         until = at + timedelta(seconds=seconds)
@@ -99,7 +99,7 @@ class WhyService:
     def __init__(
         self,
         state_client: StateClient,
-        ledger: Ledger,
+        ledger: RunHistory,
         node_reports: Callable[[], Sequence[NodeReport]] = tuple,
     ) -> None:
         self._state_client = state_client

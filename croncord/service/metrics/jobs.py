@@ -12,7 +12,7 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.outcome import event_order
 from croncord.domain.runs.record import Run
 from croncord.metrics import Family, gauge, gauges
-from croncord.protocol.ports import Ledger, RunFilter
+from croncord.protocol.ports import RunFilter, RunHistory
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import visible_job_ids
 from croncord.state.state import ClusterState
@@ -43,7 +43,7 @@ class JobMetrics:
     Caches each job's last success once it is no longer among its recent runs.
     """
 
-    def __init__(self, ledger: Ledger) -> None:
+    def __init__(self, ledger: RunHistory) -> None:
         self._ledger = ledger
         self._known: dict[str, _Known] = {}
         self._lookups = 0

@@ -10,7 +10,7 @@ from croncord.domain.notifications.delay_alert import LATE_START_SECONDS, WINDOW
 from croncord.domain.runs.lifecycle import OPEN_STATES
 from croncord.metrics import Family, gauge, gauges
 from croncord.operations.nodes import NodeView
-from croncord.protocol.ports import Ledger
+from croncord.protocol.ports import RunHistory
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_all, visible_job_ids
 from croncord.service.cluster.feature_level import level_view
@@ -25,7 +25,7 @@ class MetricsService:
     """Collects metrics from the replicated state, the Raft status and node reports."""
 
     def __init__(
-        self, state_client: StateClient, cluster: ClusterService, ledger: Ledger, name: str
+        self, state_client: StateClient, cluster: ClusterService, ledger: RunHistory, name: str
     ) -> None:
         self._state_client = state_client
         self._cluster = cluster

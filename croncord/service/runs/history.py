@@ -9,7 +9,7 @@ import msgspec
 
 from croncord.domain.runs.lifecycle import OPEN_STATES
 from croncord.domain.runs.record import Run
-from croncord.protocol.ports import Ledger, RunFilter
+from croncord.protocol.ports import RunFilter, RunHistory
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_job_id, visible_job_ids
 from croncord.service.lookup import open_runs_of
@@ -19,7 +19,7 @@ _SAME_TIME_MAX: Final = 100_000
 
 
 async def run_page(
-    state: ClusterState, ledger: Ledger, where: RunFilter, *, limit: int, before: str
+    state: ClusterState, ledger: RunHistory, where: RunFilter, *, limit: int, before: str
 ) -> list[Run]:
     """Return at most `limit` active and finished runs with ids below `before`, newest first."""
     active = state.runs_of_job(where.job_id) if where.job_id else open_runs_of(state, where.job_ids)
@@ -73,7 +73,7 @@ class RunScan:
     def __init__(
         self,
         state: ClusterState,
-        ledger: Ledger,
+        ledger: RunHistory,
         caller: Caller,
         where: RunFilter,
         *,

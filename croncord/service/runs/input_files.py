@@ -14,7 +14,7 @@ import msgspec
 
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.log_replicas import choose_replicas
-from croncord.domain.runs.record import GivenFiles, Run, RunFiles
+from croncord.domain.runs.record import InputFiles, Run, RunFiles
 from croncord.errors import Conflict, CronCordError, OutcomeUnknown, StoreError, TooLarge
 from croncord.protocol.artifacts import PART_BYTES_MAX, FullFrames, KeptFile, Listing, StoredFiles
 from croncord.protocol.ports import LogKey, RunLogs
@@ -26,7 +26,7 @@ BYTES_MAX: Final = 256 * 2**20
 """Limit for all input files of a run together."""
 
 
-class GivenFile(NamedTuple):
+class InputFile(NamedTuple):
     """An uploaded file for a parameter."""
 
     name: str
@@ -34,11 +34,11 @@ class GivenFile(NamedTuple):
     """The content; can be read only once."""
 
 
-Files = Mapping[str, GivenFile]
+Files = Mapping[str, InputFile]
 """Input files by parameter name."""
 
 
-class GivenFilesService:
+class InputFileService:
     """Stores input files on this node, and retrieves those of earlier runs."""
 
     def __init__(self, state_client: StateClient, logs: RunLogs, name: str) -> None:
@@ -47,7 +47,7 @@ class GivenFilesService:
         self._name = name
 
     @asynccontextmanager
-    async def kept_for(self, run_id: str, files: Files) -> AsyncIterator[GivenFiles | None]:
+    async def kept_for(self, run_id: str, files: Files) -> AsyncIterator[InputFiles | None]:
         """Store the files while a run is created, and delete them if it was not.
 
         Raises TooLarge, StoreError, Conflict.
@@ -69,7 +69,7 @@ class GivenFilesService:
         if self._state_client.state.run(key.run_id) is None:
             await self._logs.delete([key])
 
-    async def _keep(self, key: LogKey, files: Files) -> GivenFiles:
+    async def _keep(self, key: LogKey, files: Files) -> InputFiles:
         frames, kept, size = FullFrames(), [], 0
         at = await self._logs.open(key, started_at=self._state_client.now())
         for parameter, file in files.items():
@@ -97,14 +97,14 @@ class GivenFilesService:
             )
         nodes = self._state_client.state.nodes.values()
         up = [node.name for node in nodes if node.up and not is_worker(node)]
-        return GivenFiles(
+        return InputFiles(
             run=key.run_id,
             names={parameter: file.name for parameter, file in files.items()},
             files=RunFiles(count=len(kept), bytes=size, stored=stored),
             replicas=choose_replicas(key.run_id, self._name, up),
         )
 
-    async def checksums(self, given: GivenFiles | None) -> dict[str, str]:
+    async def checksums(self, given: InputFiles | None) -> dict[str, str]:
         """Return the SHA-256 of each stored input file, by `PARAMETER/NAME`."""
         if given is None:
             return {}
@@ -131,12 +131,12 @@ class GivenFilesService:
         for file, at in listing.places():
             parameter, _, name = file.name.partition("/")
             if parameter in wanted:
-                found[parameter] = GivenFile(name, stored.contents(file, at))
+                found[parameter] = InputFile(name, stored.contents(file, at))
         return found
 
 
 async def read_checksums(files: Files) -> dict[str, str]:
-    """Consume files without storing them, and return what `GivenFilesService.checksums` would."""
+    """Consume files without storing them, and return what `InputFileService.checksums` would."""
     found = {}
     for parameter, file in files.items():
         digest = hashlib.sha256()
@@ -147,7 +147,7 @@ async def read_checksums(files: Files) -> dict[str, str]:
     return found
 
 
-def stored_files(logs: RunLogs, given: GivenFiles) -> StoredFiles:
+def stored_files(logs: RunLogs, given: InputFiles) -> StoredFiles:
     """Return a reader for a run's input files."""
     return StoredFiles(logs, LogKey(given.run, 0), given.files, given.replicas)
 

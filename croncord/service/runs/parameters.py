@@ -91,5 +91,5 @@ def _undeclared(name: str, declared: Iterable[str]) -> FieldError:
 
 def _read(parameter: Parameter, value: object) -> str:
     if not isinstance(value, str):
-        raise ValueError("must be a string, a number, true or false")  # noqa: TRY004  # told as others are
+        raise ValueError("must be a string, a number, true or false")  # noqa: TRY004  # reported like the other invalid values
     return read_value(parameter, value)

@@ -7,14 +7,14 @@ from typing import Any, NamedTuple
 from croncord.domain.fields import utc_milliseconds
 from croncord.domain.jobs.parameters import as_text, read_value
 from croncord.domain.model import Job, JobSpec, Parameter
-from croncord.domain.runs.record import PARAMETER_SEAL, GivenFiles, Run
+from croncord.domain.runs.record import PARAMETER_SEAL, InputFiles, Run
 from croncord.errors import CronCordError, StoreError
 from croncord.operations.runs import RunView
 from croncord.protocol.ports import Vault
 from croncord.schedule.instants import instant_in
 from croncord.service.auth.rbac import Caller
 from croncord.service.idempotency import canonical, key_reused
-from croncord.service.runs.input_files import Files, GivenFilesService, read_checksums
+from croncord.service.runs.input_files import Files, InputFileService, read_checksums
 from croncord.service.runs.service import RunService
 from croncord.service.state_client import StateClient
 
@@ -71,7 +71,7 @@ class RepeatedRuns:
         self,
         state_client: StateClient,
         runs: RunService,
-        given_files: GivenFilesService,
+        given_files: InputFileService,
         vault: Vault | None,
     ) -> None:
         self._state_client = state_client
@@ -79,7 +79,7 @@ class RepeatedRuns:
         self._given_files = given_files
         self._vault = vault
 
-    async def digest(self, key: str, request: RunRequest, given: GivenFiles | None) -> str:
+    async def digest(self, key: str, request: RunRequest, given: InputFiles | None) -> str:
         """Return the digest to store with a new key; empty below feature level 4."""
         if not key or self._state_client.state.level < 4:
             return ""

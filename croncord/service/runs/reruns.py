@@ -13,21 +13,21 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.outcome import current_runs, outdated_runs
 from croncord.domain.runs.record import (
     NOTHING_INHERITED,
-    Flow,
-    GivenFiles,
     Inherited,
+    InputFiles,
     Run,
+    WorkflowState,
     backfill_key,
 )
 from croncord.domain.runs.record import run_id as id_of_run
 from croncord.errors import Conflict, Invalid, NotFound
 from croncord.operations.runs import RunView
-from croncord.protocol.ports import Ledger, Vault
+from croncord.protocol.ports import RunHistory, Vault
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_run
 from croncord.service.auth.variable_permissions import require_variables
 from croncord.service.patterns import PatternChecker
-from croncord.service.runs.input_files import Files, GivenFilesService
+from croncord.service.runs.input_files import Files, InputFileService
 from croncord.service.runs.parameters import RunValues, run_values
 from croncord.service.runs.service import RunService
 from croncord.service.runs.workflows import run_record, workflow_runs
@@ -45,11 +45,11 @@ class RerunService:
     def __init__(
         self,
         state_client: StateClient,
-        ledger: Ledger,
+        ledger: RunHistory,
         runs: RunService,
         vault: Vault | None,
         *,
-        given_files: GivenFilesService,
+        given_files: InputFileService,
         patterns: PatternChecker,
     ) -> None:
         self._state_client = state_client
@@ -153,7 +153,7 @@ class RerunService:
     @asynccontextmanager
     async def _inputs(
         self, caller: Caller, job: Job, run: Run, new_id: str, changes: "_Changes"
-    ) -> AsyncIterator[tuple[RunValues, GivenFiles | None]]:
+    ) -> AsyncIterator[tuple[RunValues, InputFiles | None]]:
         """Validate the values of a repetition and store its input files."""
         files = await self._given_files.of_earlier(run, job.spec, changes.files or {})
         values = await run_values(
@@ -174,7 +174,7 @@ class RerunService:
         caller: Caller,
         run: Run,
         values: RunValues,
-        given: GivenFiles | None,
+        given: InputFiles | None,
         *,
         rerun_id: str = "",
         has_uploads: bool = False,
@@ -259,7 +259,7 @@ def _inherited(state: ClusterState, run: Run, values: RunValues, generation: int
     )
 
 
-def _with_files(inherited: Inherited, given: GivenFiles | None, *, has_uploads: bool) -> Inherited:
+def _with_files(inherited: Inherited, given: InputFiles | None, *, has_uploads: bool) -> Inherited:
     """Pass on a repetition's input files, unless they are only a copy of some of the inherited ones."""
     if given is None or (inherited.given is not None and not has_uploads):
         return inherited
@@ -268,7 +268,7 @@ def _with_files(inherited: Inherited, given: GivenFiles | None, *, has_uploads: 
     return msgspec.structs.replace(result, withheld=tuple(sorted(withheld)))
 
 
-def _ends(state: ClusterState, rows: Iterable[Run]) -> Flow | None:
+def _ends(state: ClusterState, rows: Iterable[Run]) -> WorkflowState | None:
     """Return what the state would remember of these runs for joins; None if there is no join."""
     by_job: dict[str, list[Run]] = {}
     for run in current_runs(rows):
@@ -281,4 +281,4 @@ def _ends(state: ClusterState, rows: Iterable[Run]) -> Flow | None:
         and (finished := [run for run in runs if not run.is_open])
     }
     decided = tuple(job_id for job_id, runs in by_job.items() if runs[0].joined)
-    return Flow(ends=ends, decided=decided) if ends else None
+    return WorkflowState(ends=ends, decided=decided) if ends else None

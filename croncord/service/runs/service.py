@@ -29,7 +29,7 @@ from croncord.operations.runs import (
 )
 from croncord.protocol.artifacts import StoredFiles
 from croncord.protocol.peers import Peers
-from croncord.protocol.ports import Absence, Ledger, LogKey, LogStatus, RunFilter, RunLogs
+from croncord.protocol.ports import Absence, LogKey, LogStatus, RunFilter, RunHistory, RunLogs
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_run, redact_text
@@ -61,7 +61,7 @@ class RunService:
     def __init__(
         self,
         state_client: StateClient,
-        ledger: Ledger,
+        ledger: RunHistory,
         logs: RunLogs,
         peers: Peers | None,
         *,

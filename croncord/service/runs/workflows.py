@@ -23,7 +23,7 @@ from croncord.domain.runs.record import Run
 from croncord.domain.runs.summary import RunSummary, summary_of
 from croncord.errors import NotFound
 from croncord.operations.runs import FlowPart, FlowView, RunView
-from croncord.protocol.ports import Ledger, RunFilter
+from croncord.protocol.ports import RunFilter, RunHistory
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job, redact_run, redact_text
@@ -44,13 +44,13 @@ _HISTORIES_MAX: Final = 100
 WAITING, NOT_STARTED = "waiting", "not_started"
 
 
-class FlowService:
+class WorkflowService:
     """Reads workflow runs."""
 
     def __init__(
         self,
         state_client: StateClient,
-        ledger: Ledger,
+        ledger: RunHistory,
         runs: RunService,
         node_reports: Callable[[], Sequence[NodeReport]],
     ) -> None:
@@ -146,7 +146,7 @@ class FlowService:
         return redact_text(state, self._ledger, caller, step.text)
 
 
-def run_record(state: ClusterState, ledger: Ledger, run_id: str) -> Run:
+def run_record(state: ClusterState, ledger: RunHistory, run_id: str) -> Run:
     """Return a run without a permission check. Raises NotFound."""
     run = state.open_runs.get(run_id) or ledger.get(run_id) or state.run(run_id)
     if run is None:
@@ -154,7 +154,9 @@ def run_record(state: ClusterState, ledger: Ledger, run_id: str) -> Run:
     return run
 
 
-def workflow_runs(state: ClusterState, ledger: Ledger, flow_id: str, job_id: str = "") -> list[Run]:
+def workflow_runs(
+    state: ClusterState, ledger: RunHistory, flow_id: str, job_id: str = ""
+) -> list[Run]:
     """Return the runs of a workflow run, or those of one job in it, the newest first."""
     where = RunFilter(flow=flow_id, job_ids=frozenset({job_id}) if job_id else None)
     found = {run.id: run for run in ledger.page(where, limit=_ALL_ROWS)}

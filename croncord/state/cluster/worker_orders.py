@@ -42,11 +42,11 @@ class OrderTracker:
     """Tracks what was sent to one connected worker and computes its updates."""
 
     def __init__(
-        self, name: str, in_hand: Iterable[LogKey], row: Callable[[str], Run | None]
+        self, name: str, active_attempts: Iterable[LogKey], row: Callable[[str], Run | None]
     ) -> None:
-        """`in_hand` are the worker's active attempts. `row` looks up a run in the run history."""
+        """`active_attempts` are the worker's active attempts. `row` looks up a run in the run history."""
         self._name = name
-        self._active_attempts = set(in_hand)
+        self._active_attempts = set(active_attempts)
         self._find_run = row
         self._last_sent: tuple[object, ...] = ()
         self._jobs: set[tuple[str, int]] = set()

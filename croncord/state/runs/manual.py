@@ -12,7 +12,7 @@ from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Instant, Job
 from croncord.domain.runs.gates import QUEUE_MAX, gates_of, outside_dates, stopping_pause
 from croncord.domain.runs.lifecycle import Reason, Trigger
-from croncord.domain.runs.record import GivenFiles, GivenSecret, Run
+from croncord.domain.runs.record import GivenSecret, InputFiles, Run
 from croncord.state.audit import job_audit
 from croncord.state.auth.accounts import find_account, has_expired
 from croncord.state.command import AuditText, Command
@@ -48,7 +48,7 @@ class TriggerRun(Command, frozen=True, kw_only=True, tag="TriggerRun"):
     """ID of the webhook that triggered the run."""
     run_at: Annotated[Instant | None, since(2)] = None
     """Requested start time of a delayed run."""
-    given: Annotated[GivenFiles | None, since(2)] = None
+    given: Annotated[InputFiles | None, since(2)] = None
     request_digest: Annotated[str, since(4)] = ""
     """Identifies the request: a known idempotency key with another digest is refused."""
 
@@ -160,7 +160,7 @@ def describe_inputs(
     job_id: str,
     values: dict[str, str],
     secrets: tuple[GivenSecret, ...],
-    given: GivenFiles | None,
+    given: InputFiles | None,
 ) -> str:
     """Describe a run's inputs for the audit log, with values only for non-secret parameters.
 

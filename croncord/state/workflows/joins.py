@@ -19,7 +19,7 @@ from croncord.domain.runs.outcome import (
     result_of,
     slots_overlap,
 )
-from croncord.domain.runs.record import Flow, FlowEnd, Run, StepEnd
+from croncord.domain.runs.record import Run, StepEnd, UpstreamResult, WorkflowState
 from croncord.state.command import Command
 from croncord.state.state import ClusterState
 from croncord.state.workflows.dependents import decide_step, downstream_result, new_step
@@ -39,7 +39,7 @@ def joins_after(state: ClusterState, job: Job) -> list[Job]:
 
 def note_end(state: ClusterState, ended: Run) -> list[str]:
     """Record a run's result for its joins. Return the IDs of the joins that may be ready."""
-    upstream, flow = state.jobs.get(ended.job_id), state.flows.get(ended.flow_id, Flow())
+    upstream, flow = state.jobs.get(ended.job_id), state.flows.get(ended.flow_id, WorkflowState())
     joins = joins_after(state, upstream) if upstream and ended.fire_dependents else []
     if joins and (state.level >= 4 or result_of(ended) != "skipped"):
         before = flow.ends.get(ended.job_id)
@@ -49,7 +49,7 @@ def note_end(state: ClusterState, ended: Run) -> list[str]:
     return [*flow.waiting, *(job.id for job in joins)]
 
 
-def with_end(before: FlowEnd | None, runs: Sequence[Run]) -> FlowEnd:
+def with_end(before: UpstreamResult | None, runs: Sequence[Run]) -> UpstreamResult:
     """Return the results of a job after one or more of its runs have ended."""
     steps = {step.run: step for step in before.steps or _steps(before)} if before else {}
     for run in runs:
@@ -62,23 +62,23 @@ def with_end(before: FlowEnd | None, runs: Sequence[Run]) -> FlowEnd:
         )
     ordered = sorted(steps.values(), key=lambda it: (it.generation, it.decided_at or _EARLIEST))
     earlier = [before.inherited] if before else []
-    return FlowEnd(
+    return UpstreamResult(
         run=runs[-1].id,
         steps=tuple(newest_in_slots(ordered, lambda step: step.slot)),
         inherited=merged([*earlier, *(run.inherited for run in runs)]),
     )
 
 
-def _old_end(before: FlowEnd | None, ended: Run) -> FlowEnd:
+def _old_end(before: UpstreamResult | None, ended: Run) -> UpstreamResult:
     """Return the results of a job as they are stored below feature level 4."""
     failures = {**before.failed} if before else {}
     failures.pop(ended.target, None)
     if result_of(ended) == "failure":
         failures[ended.target] = ended.id
-    return FlowEnd(run=ended.id, failed=failures)
+    return UpstreamResult(run=ended.id, failed=failures)
 
 
-def _steps(end: FlowEnd) -> Sequence[StepEnd]:
+def _steps(end: UpstreamResult) -> Sequence[StepEnd]:
     """Return the results that count, in either stored form."""
     if end.steps:
         return [step for step in end.steps if step.result != "node_left"] or end.steps
@@ -89,7 +89,7 @@ def _steps(end: FlowEnd) -> Sequence[StepEnd]:
     return failed or [StepEnd(run=end.run, result="success")]
 
 
-def remember(state: ClusterState, flow_id: str, flow: Flow) -> None:
+def remember(state: ClusterState, flow_id: str, flow: WorkflowState) -> None:
     """Store a workflow run's entry as the newest one."""
     state.flows.pop(flow_id, None)
     state.flows[flow_id] = flow
@@ -159,7 +159,7 @@ def _is_active(state: ClusterState, upstream: Collection[Job], flow_id: str) -> 
     return False
 
 
-def _with_joined(state: ClusterState, row: Run, ends: Sequence[FlowEnd]) -> Run:
+def _with_joined(state: ClusterState, row: Run, ends: Sequence[UpstreamResult]) -> Run:
     joined = tuple(
         run
         for end in ends
@@ -178,7 +178,7 @@ def reopen(state: ClusterState, job: Job, run: Run) -> None:
     if flow is None:
         return
     following = _lanes_after(state, job, run.slot)
-    ends: dict[str, FlowEnd] = {}
+    ends: dict[str, UpstreamResult] = {}
     for job_id, end in flow.ends.items():
         if job_id not in following:
             ends[job_id] = end

@@ -11,11 +11,11 @@ from croncord.domain.model import Instant, Job
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import (
     NOTHING_INHERITED,
-    Flow,
-    GivenFiles,
     GivenSecret,
     Inherited,
+    InputFiles,
     Run,
+    WorkflowState,
     run_id,
 )
 from croncord.state.audit import job_audit
@@ -43,7 +43,7 @@ class ContinueFlow(Command, frozen=True, kw_only=True, tag="ContinueFlow"):
     nominal_time: Instant
     environment: dict[str, str] = {}  # noqa: RUF012  # a struct: each gets a copy
     secrets: tuple[GivenSecret, ...] = ()
-    given: GivenFiles | None = None
+    given: InputFiles | None = None
     target: str = ""
     shard_index: int = 0
     shard_count: int = 1
@@ -54,7 +54,7 @@ class ContinueFlow(Command, frozen=True, kw_only=True, tag="ContinueFlow"):
     """ID of the new run, for a rerun. `failed_run` may then have succeeded and can be rerun
     repeatedly."""
     inherited: Annotated[Inherited, since(4)] = NOTHING_INHERITED
-    ends: Annotated[Flow | None, since(4)] = None
+    ends: Annotated[WorkflowState | None, since(4)] = None
     """The results that joins wait for, from the run history, in case the state has forgotten them."""
 
     def apply(self, state: ClusterState) -> Outcome:

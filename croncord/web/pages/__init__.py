@@ -29,7 +29,7 @@ from croncord.web.pages.repeated_parameters import check_repeated_parameters
 from croncord.web.pages.runs.detail import RunPage
 from croncord.web.pages.runs.listing import RunList
 from croncord.web.pages.runs.log_stream import OutputStream
-from croncord.web.pages.runs.start_form import RunWithPage
+from croncord.web.pages.runs.start_form import StartFormPage
 from croncord.web.routes import with_any_names
 
 __all__ = ["render_error", "setup_pages"]
@@ -45,7 +45,7 @@ _CORE_PAGES: tuple[Any, ...] = (
     BulkPages,
     JobEditor,
     JobPage,
-    RunWithPage,
+    StartFormPage,
     VersionPage,
     WhyPage,
     RunList,

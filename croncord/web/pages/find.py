@@ -18,7 +18,7 @@ _JOBS, _NODES = 8, 8
 _RUN_ID = re.compile(r"[0-9a-v]{24}")
 
 
-class Place(NamedTuple):
+class SearchResult(NamedTuple):
     """A search result."""
 
     kind: str
@@ -61,7 +61,7 @@ class FindPage:
         typed = request.query.get("q", "").strip()[:200]
         words = typed.lower().split()
         places = [
-            Place("Page", name, href)
+            SearchResult("Page", name, href)
             for name, href, role in PLACES
             if _may_go(caller, role) and all(word in name.lower() for word in words)
         ]
@@ -72,7 +72,10 @@ class FindPage:
                 caller, JobsQuery(q=typed, limit=_JOBS, stale="allow")
             )
             jobs, total = answer.items, answer.total
-        found = [Place("Job", job.name, job_path(job.name, job.id), job_state(job)) for job in jobs]
+        found = [
+            SearchResult("Job", job.name, job_path(job.name, job.id), job_state(job))
+            for job in jobs
+        ]
         found += places
         if words:
             nodes = await self._frame.services.cluster.nodes(stale=True)
@@ -81,11 +84,11 @@ class FindPage:
                 # With many nodes, this one may not be on the first page of the list.
                 listed = address("/nodes", {}, q=node.name if len(nodes) > NODES_SIZE else "")
                 href = f"{listed}#node-{node.name}"
-                found.append(Place("Node", node.name, href, node.state))
+                found.append(SearchResult("Node", node.name, href, node.state))
             if more := len(fitting[_NODES:]):
-                found.append(Place("Nodes", f"{more} more", address("/nodes", {}, q=typed)))
+                found.append(SearchResult("Nodes", f"{more} more", address("/nodes", {}, q=typed)))
         if _RUN_ID.fullmatch(typed):
-            found.insert(0, Place("Run", typed, f"/runs/{typed}"))
+            found.insert(0, SearchResult("Run", typed, f"/runs/{typed}"))
         context = {
             "typed": typed,
             "found": found,

@@ -203,7 +203,7 @@ class Frame:
             ),
             "csrf": caller.csrf if caller else "",
             "now": now,
-            "pulse": Pulse(self.services.cluster, now, is_public=visit.is_public),
+            "pulse": HeaderStatus(self.services.cluster, now, is_public=visit.is_public),
             "choices": choices,
             "zone": choices.zone,
             "asset": self.assets.url,
@@ -255,7 +255,7 @@ def _known_zone(name: str) -> str:
     return name
 
 
-class Pulse:
+class HeaderStatus:
     """Cluster status for the header and banners, from this node's local state."""
 
     def __init__(self, cluster: ClusterService, now: datetime, *, is_public: bool) -> None:

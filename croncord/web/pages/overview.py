@@ -5,7 +5,7 @@ from datetime import UTC, datetime, timedelta
 from aiohttp import web
 
 from croncord.clock.pacing import checkpoint, paced
-from croncord.domain.jobs.result import TROUBLES
+from croncord.domain.jobs.result import FAILURE_STATES
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.operations import Input, ReadInput
@@ -49,7 +49,7 @@ class Overview:
         running = await services.runs.list(caller, RunsQuery(state=("running",), limit=_RUNNING))
         active = services.runs.active_counts(caller)
         failures: list[Run] = []
-        async for state in paced(TROUBLES):
+        async for state in paced(FAILURE_STATES):
             where = RunFilter(state=state, since=now - FAILURE_WINDOW)
             failures += await services.runs.rows(
                 services.replica.state, caller, where, limit=_LIMIT

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from croncord.daemon.history_writer import HistoryWriter
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import Run, run_id
-from croncord.logs.history.run_history import RunLedger
+from croncord.logs.history.run_history import RunHistoryStore
 from croncord.state.state import ClusterState
 
 
@@ -35,7 +35,7 @@ class FakeReplica:
 
 @pytest.fixture
 async def parts(tmp_path):
-    ledger, replica = await RunLedger.start(tmp_path), FakeReplica()
+    ledger, replica = await RunHistoryStore.start(tmp_path), FakeReplica()
     yield ledger, replica, HistoryWriter(ledger, replica)
     await ledger.stop()
 

@@ -18,7 +18,7 @@ from croncord.domain.audit.entry import AuditEntry, AuditFilter
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import Run, run_id
 from croncord.logs.history.audit_log import AuditLog
-from croncord.logs.history.run_history import RunLedger
+from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.log_store import LogStore
 from croncord.node.agent.journal import FileJournal, Note
 from croncord.protocol.ports import RunFilter
@@ -65,7 +65,7 @@ async def outputs(root, fault):
 
 
 async def rows(root, fault):
-    ledger = await RunLedger.start(root)
+    ledger = await RunHistoryStore.start(root)
     ledger.put([row(1)])
     await ledger.flush()
     fail_once(fault, "/ledger")

@@ -14,9 +14,9 @@ from croncord.domain import model
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import LogInfo, Run, RunFiles, run_id
 from croncord.errors import StoreError, Unreachable
-from croncord.logs.history.job_limits import Keep
-from croncord.logs.history.run_history import RunLedger
-from croncord.logs.history.run_sync import LedgerFiller
+from croncord.logs.history.job_limits import RetentionLimits
+from croncord.logs.history.run_history import RunHistoryStore
+from croncord.logs.history.run_sync import RunHistorySync
 from croncord.logs.output.disk_budget import Budget
 from croncord.logs.retention import Retention
 from croncord.protocol.ports import LogKey, RunFilter
@@ -51,7 +51,7 @@ async def store(tmp_path):
 
 @pytest.fixture
 async def ledger(tmp_path):
-    opened = await RunLedger.start(tmp_path / "ledger")
+    opened = await RunHistoryStore.start(tmp_path / "ledger")
     yield opened
     await opened.stop()
 
@@ -71,7 +71,7 @@ def kept(ledger, **where):
 async def test_days_that_are_too_old_are_removed_with_their_rows(store, ledger, tmp_path):
     old, edge, new = row(12), row(10), row(1)
     await keep(store, ledger, [old, edge, new], lines=3000)
-    retention = Retention(store.local, ledger, ManualClock(NOW), Keep(days=10))
+    retention = Retention(store.local, ledger, ManualClock(NOW), RetentionLimits(days=10))
     await retention.apply()
     assert kept(ledger) == [new.id, edge.id]
     assert store.status(LogKey(old.id, 1)) is None
@@ -83,9 +83,9 @@ async def test_days_that_are_too_old_are_removed_with_their_rows(store, ledger, 
 @pytest.mark.parametrize(
     ("limits", "wishes"),
     [
-        (Keep(days=10), {}),
-        (Keep(), {"j1": model.Retention(days=10)}),
-        (Keep(runs_per_job=1), {}),
+        (RetentionLimits(days=10), {}),
+        (RetentionLimits(), {"j1": model.Retention(days=10)}),
+        (RetentionLimits(runs_per_job=1), {}),
     ],
 )
 async def test_the_upstream_run_of_a_queued_step_is_retained(store, ledger, limits, wishes):
@@ -113,7 +113,7 @@ async def test_each_job_keeps_its_newest_runs_with_all_attempts(store, ledger):
         store.local,
         ledger,
         ManualClock(NOW),
-        Keep(runs_per_job=7),
+        RetentionLimits(runs_per_job=7),
         stop_copying=not_copied.add,
     )
     await retention.apply()
@@ -146,7 +146,7 @@ async def test_each_kind_of_row_has_a_limit_of_its_own(store, ledger, history, s
         for n, letter in enumerate(history)
     ]
     await keep(store, ledger, rows, lines=1)
-    limits = Keep(runs_per_job=3, failures_per_job=2)
+    limits = RetentionLimits(runs_per_job=3, failures_per_job=2)
     for _ in range(2):
         await Retention(store.local, ledger, ManualClock(NOW), limits).apply()
     letters = {state: letter for letter, state in states.items()}
@@ -157,7 +157,7 @@ async def test_each_kind_of_row_has_a_limit_of_its_own(store, ledger, history, s
 async def test_rows_of_a_time_that_has_not_come_push_out_nothing(store, ledger):
     ran, to_come = [row(0, minute=n) for n in range(3)], [row(-2, minute=n) for n in range(5)]
     await keep(store, ledger, [*ran, *to_come])
-    await Retention(store.local, ledger, ManualClock(NOW), Keep(runs_per_job=3)).apply()
+    await Retention(store.local, ledger, ManualClock(NOW), RetentionLimits(runs_per_job=3)).apply()
     assert len(kept(ledger)) == 8
 
 
@@ -165,7 +165,9 @@ async def test_a_loud_job_keeps_so_many_bytes_and_at_least_its_last_run(store, l
     loud = [row(0, minute=n, size=400) for n in range(10)]
     huge = [row(0, job="huge", minute=n, size=5000) for n in range(2)]
     await keep(store, ledger, [*loud, *huge])
-    await Retention(store.local, ledger, ManualClock(NOW), Keep(bytes_per_job=1000)).apply()
+    await Retention(
+        store.local, ledger, ManualClock(NOW), RetentionLimits(bytes_per_job=1000)
+    ).apply()
     assert kept(ledger, job_id="j1") == [run.id for run in loud[:2]]
     assert kept(ledger, job_id="huge") == [huge[0].id]
 
@@ -179,7 +181,9 @@ async def test_files_count_as_output_does_and_go_with_their_run(store, ledger):
     for run in runs:
         for number in (1, 2):
             await leave(store, LogKey(run.id, number), {"report": b"1"})
-    await Retention(store.local, ledger, ManualClock(NOW), Keep(bytes_per_job=1000)).apply()
+    await Retention(
+        store.local, ledger, ManualClock(NOW), RetentionLimits(bytes_per_job=1000)
+    ).apply()
     assert kept(ledger) == [run.id for run in runs[:2]]
     for n, run in enumerate(runs):
         for number in (1, 2):
@@ -220,7 +224,7 @@ class OtherLedger:
 
 
 async def test_an_empty_ledger_is_filled_from_another_node_and_then_left_alone(ledger, tmp_path):
-    full = await RunLedger.start(tmp_path / "full")
+    full = await RunHistoryStore.start(tmp_path / "full")
     rows = [row(days, minute=n) for days in range(3) for n in range(400)]
     ancient = row(200)
     full.put([*rows, ancient])
@@ -228,7 +232,7 @@ async def test_an_empty_ledger_is_filled_from_another_node_and_then_left_alone(l
     lost = msgspec.structs.replace(rows[0], state=RunState.LOST)
     ledger.put([lost])
     other = OtherLedger(full)
-    filler = LedgerFiller(
+    filler = RunHistorySync(
         ledger,
         other,
         clock=ManualClock(NOW),
@@ -270,11 +274,11 @@ async def pass_seconds(clock, seconds):
 
 
 async def test_who_did_not_answer_is_asked_again_until_it_has_told_what_it_has(ledger, tmp_path):
-    full = await RunLedger.start(tmp_path / "full")
+    full = await RunHistoryStore.start(tmp_path / "full")
     full.put([row(0)])
     await full.flush()
     others, clock = Flaky(full), ManualClock(NOW)
-    filler = LedgerFiller(
+    filler = RunHistorySync(
         ledger,
         others,
         clock=clock,
@@ -329,7 +333,7 @@ async def test_a_job_keeps_as_many_runs_days_and_bytes_as_it_says(store, ledger)
     wishes = wishing(few={"runs": 2}, short={"days": 3}, small={"bytes": 1024})
     big = [row(n, job="small", minute=30 + n, size=400) for n in range(6)]
     await keep(store, ledger, big)
-    await Retention(store.local, ledger, ManualClock(NOW), wishes=wishes).apply()
+    await Retention(store.local, ledger, ManualClock(NOW), overrides=wishes).apply()
     counts = {job: len(kept(ledger, job_id=job)) for job in ("few", "short", "small", "j1")}
     assert counts == {"few": 2, "short": 4, "small": 4, "j1": 6}
     for run in rows:
@@ -343,7 +347,7 @@ async def test_a_job_that_keeps_more_days_than_the_rest_does_so_alone(store, led
     rest = [row(days) for days in (1, 80, 100, 300)]
     await keep(store, ledger, [*mine, *rest], lines=3000)
     wishes = wishing(archive={"days": 365})
-    retention = Retention(store.local, ledger, clock, wishes=wishes)
+    retention = Retention(store.local, ledger, clock, overrides=wishes)
     await retention.apply()
     assert kept(ledger) == [run.id for run in (mine[0], rest[0], rest[1], mine[1], mine[2])]
     assert store.status(LogKey(rest[2].id, 1)) is None
@@ -358,7 +362,7 @@ async def test_a_job_that_keeps_more_days_than_the_rest_does_so_alone(store, led
 async def test_a_job_that_changes_its_mind_is_trimmed_with_the_next_pass(store, ledger):
     await keep(store, ledger, [row(0, minute=n) for n in range(6)])
     said = {}
-    retention = Retention(store.local, ledger, ManualClock(NOW), wishes=lambda: dict(said))
+    retention = Retention(store.local, ledger, ManualClock(NOW), overrides=lambda: dict(said))
     await retention.apply()
     said["j1"] = model.Retention(runs=1)
     await retention.apply()
@@ -368,12 +372,12 @@ async def test_a_job_that_changes_its_mind_is_trimmed_with_the_next_pass(store, 
 async def test_a_row_whose_output_was_agreed_on_later_replaces_the_one_held(ledger, tmp_path):
     lost = msgspec.structs.replace(row(0), state=RunState.LOST, log=LogInfo())
     agreed = LogInfo(bytes=5, sha256="a" * 64, recovered="quorum")
-    other = await RunLedger.start(tmp_path / "other")
+    other = await RunHistoryStore.start(tmp_path / "other")
     other.put([msgspec.structs.replace(lost, log=agreed)])
     await other.flush()
     for held, taken in ((lost, agreed), (msgspec.structs.replace(lost, log=agreed), agreed)):
         ledger.put([held])
-        filler = LedgerFiller(
+        filler = RunHistorySync(
             ledger,
             OtherLedger(other),
             clock=ManualClock(NOW),

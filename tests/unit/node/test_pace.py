@@ -9,11 +9,11 @@ import pytest
 from waiting import HANG_SECONDS
 
 from croncord.node import pace
-from croncord.node.pace import Pace
+from croncord.node.pace import FifoThrottle
 
 
 async def test_few_go_on_in_a_round_of_the_loop_and_in_their_order():
-    it, rounds, passed = Pace(), 0, {}
+    it, rounds, passed = FifoThrottle(), 0, {}
 
     async def work(number):
         await it.turn()
@@ -28,7 +28,7 @@ async def test_few_go_on_in_a_round_of_the_loop_and_in_their_order():
 
 
 async def test_who_is_called_off_while_waiting_holds_up_nobody():
-    it = Pace()
+    it = FifoThrottle()
     waiting = [asyncio.create_task(it.turn()) for _ in range(60)]
     for task in waiting[::3]:
         await asyncio.sleep(0)
@@ -57,7 +57,7 @@ async def most_at_once(it):
 
 async def test_few_threads_work_at_once_also_after_some_failed(monkeypatch):
     monkeypatch.setattr(pace, "HUNG_SECONDS", 600)
-    it = Pace()
+    it = FifoThrottle()
     for _ in range(pace.THREADS + 1):
         with pytest.raises(ZeroDivisionError):
             await it.to_thread(lambda: 1 / 0)
@@ -65,7 +65,7 @@ async def test_few_threads_work_at_once_also_after_some_failed(monkeypatch):
 
 
 async def test_threads_that_hang_hold_up_nobody_and_make_way_once(monkeypatch):
-    it, goes_on = Pace(), threading.Event()
+    it, goes_on = FifoThrottle(), threading.Event()
     hung = asyncio.gather(*(it.to_thread(goes_on.wait) for _ in range(pace.THREADS + 1)))
     await asyncio.sleep(0)
     try:

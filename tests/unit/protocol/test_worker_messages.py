@@ -6,7 +6,7 @@ from croncord.errors import Conflict, Malformed, NoLeader, Unauthenticated
 from croncord.protocol.worker import (
     BODY_BYTES_MAX,
     CODE_BYTES,
-    Seal,
+    MessageSigner,
     error_of,
     failure_of,
     length_of,
@@ -23,7 +23,7 @@ def split(message):
 
 
 def test_messages_are_taken_in_their_order():
-    sender, receiver = (Seal(SECRET, **NONCES, of="member") for _ in range(2))
+    sender, receiver = (MessageSigner(SECRET, **NONCES, of="member") for _ in range(2))
     for body in (b"one", b"", b"three"):
         code, received = split(sender.wrap(body))
         receiver.check(code, received)
@@ -33,26 +33,26 @@ def test_messages_are_taken_in_their_order():
 @pytest.mark.parametrize(
     "other",
     [
-        Seal(SECRET, **NONCES, of="worker"),
-        Seal(b"another secret of the cluster", **NONCES, of="member"),
-        Seal(SECRET, worker_nonce="w", member_nonce="n", of="member"),
+        MessageSigner(SECRET, **NONCES, of="worker"),
+        MessageSigner(b"another secret of the cluster", **NONCES, of="member"),
+        MessageSigner(SECRET, worker_nonce="w", member_nonce="n", of="member"),
     ],
     ids=["sent back", "another secret", "another connection"],
 )
 def test_a_message_of_another_kind_is_refused(other):
-    receiver = Seal(SECRET, **NONCES, of="member")
+    receiver = MessageSigner(SECRET, **NONCES, of="member")
     with pytest.raises(Unauthenticated):
         receiver.check(*split(other.wrap(b"an order")))
 
 
 def test_a_message_that_is_changed_repeated_or_left_out_is_refused():
-    sender = Seal(SECRET, **NONCES, of="member")
+    sender = MessageSigner(SECRET, **NONCES, of="member")
     first, second = (split(sender.wrap(body)) for body in (b"one", b"two"))
     with pytest.raises(Unauthenticated):
-        Seal(SECRET, **NONCES, of="member").check(first[0], b"eno")
+        MessageSigner(SECRET, **NONCES, of="member").check(first[0], b"eno")
     with pytest.raises(Unauthenticated):
-        Seal(SECRET, **NONCES, of="member").check(*second)
-    receiver = Seal(SECRET, **NONCES, of="member")
+        MessageSigner(SECRET, **NONCES, of="member").check(*second)
+    receiver = MessageSigner(SECRET, **NONCES, of="member")
     receiver.check(*first)
     with pytest.raises(Unauthenticated):
         receiver.check(*first)

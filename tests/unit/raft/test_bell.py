@@ -4,17 +4,17 @@ import select
 
 import pytest
 
-from croncord.raft.wakeup import Bell
+from croncord.raft.wakeup import WakeupSocket
 
 
 @pytest.fixture
 def bell():
-    made = Bell()
+    made = WakeupSocket()
     yield made
     made.close()
 
 
-def wakes(bell: Bell) -> bool:
+def wakes(bell: WakeupSocket) -> bool:
     return bool(select.select([bell], [], [], 0)[0])
 
 
@@ -52,6 +52,6 @@ def test_who_rings_while_it_is_silenced_does_not_break_it(bell, when):
 
 
 def test_who_rings_too_late_does_no_harm():
-    bell = Bell()
+    bell = WakeupSocket()
     bell.close()
     bell.ring()

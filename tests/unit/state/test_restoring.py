@@ -9,7 +9,7 @@ from builders import NOON, Cluster, at, node
 from croncord.domain.model import Dependency, Misfire, Retention, Retries, Target
 from croncord.domain.runs.lifecycle import RunState
 from croncord.state.cluster.nodes import PutNode
-from croncord.state.restoring import FENCE_STEP, Beginning, Restoring
+from croncord.state.restoring import FENCE_STEP, RestoreParameters, Restoring
 from croncord.state.snapshot import decode_state, encode_state
 
 
@@ -30,7 +30,7 @@ class Disk:
 def restored(cluster, *, minutes=5, history=None, **fields):
     """Return the state after the restore, and the rows that became final."""
     state = decode_state(encode_state(cluster.state))
-    beginning = Beginning(
+    beginning = RestoreParameters(
         at=cluster.now + timedelta(minutes=minutes, seconds=-1),
         backup_at=cluster.now,
         cluster_id="new",

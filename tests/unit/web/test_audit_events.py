@@ -17,7 +17,7 @@ from waiting import eventually
 from croncord.daemon.audit_writer import AuditWriter
 from croncord.domain.audit.entry import AuditFilter
 from croncord.domain.auth.credentials import Account
-from croncord.domain.auth.identity_provider import Person
+from croncord.domain.auth.identity_provider import ProviderUser
 from croncord.domain.model import SavedView
 from croncord.errors import NoLeader, OutcomeUnknown, Unauthenticated
 from croncord.service.auth import audit_events
@@ -40,7 +40,9 @@ async def test_each_kind_of_sign_in_is_recorded_and_failures_are_not(door):
     await access.use_link(await access.make_link(caller, "signin"), "10.0.0.3")
     await access.sign_in_token(ADMIN_TOKEN, "10.0.0.4")
     account = Account(issuer="https://sso.example", subject="7")
-    await access.admit(Person(account=account, name="zoe", role="viewer", grants=()), "10.0.0.5")
+    await access.admit(
+        ProviderUser(account=account, name="zoe", role="viewer", grants=()), "10.0.0.5"
+    )
     head = door.office.replica.state.audit_head
     with pytest.raises(Unauthenticated):
         await access.sign_in("ada", "wrong", "10.0.0.6")

@@ -12,7 +12,7 @@ from waiting import eventually
 
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.auth.credentials import Account
-from croncord.domain.auth.identity_provider import Person
+from croncord.domain.auth.identity_provider import ProviderUser
 from croncord.errors import Conflict, Forbidden, Invalid, Unauthenticated
 from croncord.features.audit.service import AuditFilter
 from croncord.features.webhooks.operations import JobWebhooks
@@ -121,7 +121,7 @@ async def test_sso_tokens_and_webhooks_work_without_passwords(office):
     webhook = await office.webhooks.create(ADMIN, "deploy", {"name": "ci"}, "")
     node = restarted(office, password_sign_in=False)
     account = Account(issuer="https://sso.example.com", subject="7")
-    person = Person(name="sam", account=account, role="admin", grants=())
+    person = ProviderUser(name="sam", account=account, role="admin", grants=())
     _, cookie = await node.services.access.admit(person, SHARED)
     assert node.services.access.session(cookie, SHARED).name == "user:sam"
     async with visiting(node) as visitor:

@@ -34,7 +34,7 @@ from croncord.features.imports.crontab.host_files import (
     find_crontabs,
     machine_zone,
 )
-from croncord.features.imports.crontab.origin import Crontab, Home, as_0_1
+from croncord.features.imports.crontab.origin import Crontab, ImportOrigin, as_0_1
 from croncord.features.imports.crontab.pam.host import HostPam
 from croncord.features.imports.crontab.sync import Stale, compare
 from croncord.features.imports.unmatched_targets import unmatched_warning
@@ -194,7 +194,7 @@ async def _node_of(client: Client, named: str) -> str:
 
 
 async def _compare(
-    client: Client, found: Found, items: Sequence[ImportedLine], home: Home
+    client: Client, found: Found, items: Sequence[ImportedLine], home: ImportOrigin
 ) -> list[Stale]:
     """Record the planned change in each item, and return the jobs whose lines are gone."""
     if await feature_level(client) == 1:
@@ -263,8 +263,8 @@ def _read(found: Found, zone: str, args: argparse.Namespace, here: str) -> list[
     )
 
 
-def _home(args: argparse.Namespace, here: str) -> Home:
-    return Home(here or socket.gethostname(), args.prefix)
+def _home(args: argparse.Namespace, here: str) -> ImportOrigin:
+    return ImportOrigin(here or socket.gethostname(), args.prefix)
 
 
 def _confirm_removal(gone: Sequence[Stale]) -> bool:

@@ -18,7 +18,7 @@ from croncord.features.imports.crontab import (
     job_fields,
     read_crontab,
 )
-from croncord.features.imports.crontab.origin import Crontab, Home, origin_of
+from croncord.features.imports.crontab.origin import Crontab, ImportOrigin, origin_of
 from croncord.features.imports.crontab.pam.settings import PamSettings
 from croncord.jobfiles.plan import JobChange
 
@@ -79,7 +79,7 @@ class ImportedLine:
 def read_lines(
     crontabs: Iterable[Crontab],
     *,
-    home: Home,
+    home: ImportOrigin,
     timezone: str,
     node: str = "",
     is_bound: bool = True,

@@ -57,7 +57,7 @@ class Crontab:
 
 
 @dataclass(frozen=True)
-class Home:
+class ImportOrigin:
     """The host and job name prefix of an import."""
 
     machine: str
@@ -77,7 +77,7 @@ class Home:
 
 
 @dataclass(frozen=True)
-class Known:
+class ExistingJob:
     """An existing job that was imported from a crontab."""
 
     job: Mapping[str, Any]
@@ -147,7 +147,7 @@ def may_come_from(spec: JobSpec, source: str) -> bool:
 class JobsOfCrontabs:
     """A cluster's jobs, indexed by source crontab."""
 
-    def __init__(self, jobs: Iterable[Mapping[str, Any]], home: Home) -> None:
+    def __init__(self, jobs: Iterable[Mapping[str, Any]], home: ImportOrigin) -> None:
         """`home` describes the crontabs being imported."""
         self._home = home
         self._by_source: dict[str, list[Mapping[str, Any]]] = defaultdict(list)
@@ -158,7 +158,7 @@ class JobsOfCrontabs:
             elif m := _DESCRIBED.fullmatch(job["description"]):
                 self._of_0_1[Path(m["file"]).absolute()].append((job, m["line"]))
 
-    def of(self, crontab: Crontab) -> list[Known]:
+    def of(self, crontab: Crontab) -> list[ExistingJob]:
         """Return the jobs that were, or may have been, imported from `crontab`."""
         jobs = [
             (job, _origin(job)["line"]) for job in self._by_source.get(self._home.name(crontab), ())
@@ -171,7 +171,7 @@ class JobsOfCrontabs:
             and (crontab.system or job["user"] in {"", crontab.user})
             and job["target"]["nodes"] in ([], [self._home.machine])
         ]
-        return [Known(job, _entry(line, crontab)) for job, line in jobs]
+        return [ExistingJob(job, _entry(line, crontab)) for job, line in jobs]
 
     def of_lost_files(self, folders: Iterable[str], crontabs: Iterable[Crontab]) -> list[str]:
         """Return the names of jobs whose crontab no longer exists in `folders`."""
@@ -205,14 +205,14 @@ def _same_name(_: Entry | None, name: str) -> Hashable:
 
 
 def pairs(
-    lines: Iterable[tuple[Entry, str]], known: Sequence[Known]
-) -> Iterator[tuple[Entry, Known]]:
+    lines: Iterable[tuple[Entry, str]], known: Sequence[ExistingJob]
+) -> Iterator[tuple[Entry, ExistingJob]]:
     """Match lines, each given with its proposed job name, to existing jobs.
 
     Identical lines match first, then identical commands, then identical names.
     """
     for key in (_same_line, _same_command, _same_name):
-        jobs: dict[Hashable, list[Known]] = defaultdict(list)
+        jobs: dict[Hashable, list[ExistingJob]] = defaultdict(list)
         for job in reversed(known):
             jobs[key(job.entry, job.name)].append(job)
         left, matched = [], set()

@@ -11,9 +11,9 @@ from croncord.features.imports.crontab.conversion import ImportedLine
 from croncord.features.imports.crontab.origin import (
     UNNAMED,
     Crontab,
-    Home,
+    ExistingJob,
+    ImportOrigin,
     JobsOfCrontabs,
-    Known,
     free_name,
     pairs,
     updated,
@@ -43,7 +43,7 @@ class Stale:
 def compare(
     crontabs: Sequence[Crontab],
     items: Sequence[ImportedLine],
-    home: Home,
+    home: ImportOrigin,
     current: Jobs,
     folders: Iterable[str] = (),
     *,
@@ -78,7 +78,7 @@ def compare(
     return stale + [Stale(name, current[name]["version"], _ALL_GONE) for name in lost]
 
 
-def _update(item: ImportedLine, known: Known) -> None:
+def _update(item: ImportedLine, known: ExistingJob) -> None:
     assert item.spec is not None
     assert isinstance(item.line, Entry)
     now = known.definition()
@@ -113,7 +113,7 @@ def _create(item: ImportedLine, owner: str, current: Jobs, taken: set[str]) -> N
     [item.change] = plan([item.spec], {}, prune=False)
 
 
-def _stale(job: Known, crontab: Crontab, lines: Collection[ImportedLine]) -> Stale:
+def _stale(job: ExistingJob, crontab: Crontab, lines: Collection[ImportedLine]) -> Stale:
     command = job.entry.command if job.entry else "\n"
     refused = [
         item.number

@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from croncord.errors import ScheduleError
-from croncord.features.imports.source_job import OldTimes, Refused
+from croncord.features.imports.source_job import Refused, SourceTimes
 from croncord.features.imports.timing import Once, WallTimes
 from croncord.schedule import zone_info
 
@@ -37,12 +37,12 @@ _DURATION_CHARACTERS_MAX = 64
 _DAY, _WEEKDAY = 3, 5
 
 
-class Kept(NamedTuple):
+class ConvertedSchedule(NamedTuple):
     """A Dkron schedule converted for a CronCord job."""
 
     expression: str
     timezone: str
-    times: OldTimes | None
+    times: SourceTimes | None
     remark: str = ""
 
 
@@ -69,13 +69,13 @@ def fill_in(schedule: str, name: str) -> str:
     return f"TZ={zone[1]} {filled}" if zone else filled
 
 
-def read_schedule(text: str, timezone: str) -> Kept:
+def read_schedule(text: str, timezone: str) -> ConvertedSchedule:
     """Convert a Dkron schedule. Raises Refused."""
     text = text.strip()
     if match := _ZONE.fullmatch(text):
         timezone, text = match[1], match[2].strip()
     if text in ("", "@manually"):
-        return Kept("@manual", timezone, None)
+        return ConvertedSchedule("@manual", timezone, None)
     word, _, rest = text.partition(" ")
     if word == "@every":
         seconds = go_seconds(rest)
@@ -84,7 +84,7 @@ def read_schedule(text: str, timezone: str) -> Kept:
                 f"@every {rest}: the interval must be a whole number of seconds, at least 1"
             )
         remark = "the @every interval counts from the time of the import, not from the time when Dkron started"
-        return Kept(f"@every {int(seconds)}s", timezone, None, remark)
+        return ConvertedSchedule(f"@every {int(seconds)}s", timezone, None, remark)
     if word in ("@at", "@after"):
         return _once(word, rest, timezone)
     if text.startswith("@"):
@@ -94,7 +94,7 @@ def read_schedule(text: str, timezone: str) -> Kept:
     return _cron(text, timezone)
 
 
-def _once(word: str, rest: str, timezone: str) -> Kept:
+def _once(word: str, rest: str, timezone: str) -> ConvertedSchedule:
     moment, _, grace = rest.strip().partition(" ")
     try:
         at = datetime.fromisoformat(moment)
@@ -108,7 +108,7 @@ def _once(word: str, rest: str, timezone: str) -> Kept:
         if grace
         else ""
     )
-    return Kept(f"@at {timestamp}", timezone, Once(at), remark)
+    return ConvertedSchedule(f"@at {timestamp}", timezone, Once(at), remark)
 
 
 def go_seconds(text: str) -> float:
@@ -120,7 +120,7 @@ def go_seconds(text: str) -> float:
     return sum(float(part[1]) * _UNITS[part[2]] for part in parts)
 
 
-def _cron(text: str, timezone: str) -> Kept:
+def _cron(text: str, timezone: str) -> ConvertedSchedule:
     columns = text.lower().split()
     if len(columns) == 5:
         columns = ["0", *columns]
@@ -151,7 +151,7 @@ def _cron(text: str, timezone: str) -> Kept:
         weekdays=sets[5],
         either_day=either,
     )
-    return Kept(" ".join(columns), timezone, times)
+    return ConvertedSchedule(" ".join(columns), timezone, times)
 
 
 def _numbers(column: str, low: int, high: int) -> tuple[frozenset[int], bool]:

@@ -22,7 +22,7 @@ from croncord.domain.notifications.anomalies import (
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import Run
 from croncord.errors import CronCordError
-from croncord.protocol.ports import Ledger, RunFilter
+from croncord.protocol.ports import RunFilter, RunHistory
 from croncord.state.command import Command
 from croncord.state.leader_task import LeaderTask
 from croncord.state.notifications.alarms import RaiseAlarms
@@ -44,7 +44,7 @@ _LONGER: Final = 1.1
 class UnusualRuns(LeaderTask):
     interval_seconds = 10.0
 
-    def __init__(self, *, name: str, replica: Replica, clock: Clock, ledger: Ledger) -> None:
+    def __init__(self, *, name: str, replica: Replica, clock: Clock, ledger: RunHistory) -> None:
         super().__init__(replica, clock)
         self._by = f"node:{name}"
         self._ledger = ledger

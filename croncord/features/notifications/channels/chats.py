@@ -35,7 +35,7 @@ class Address(NamedTuple):
     chat: str = ""
 
 
-class OutboundNotice(NamedTuple):
+class OutboundNotification(NamedTuple):
     """A notification being sent, with its delivery context."""
 
     id: str
@@ -46,7 +46,7 @@ class OutboundNotice(NamedTuple):
     cluster_id: str
 
 
-async def slack(to: Address, outbound: OutboundNotice) -> Receipt:
+async def slack(to: Address, outbound: OutboundNotification) -> Receipt:
     """Post to an incoming webhook, which responds `ok`, or to a workflow, which responds in JSON."""
     text = _message(outbound, 4000, slack_escaped)
     return await post_json(
@@ -54,7 +54,7 @@ async def slack(to: Address, outbound: OutboundNotice) -> Receipt:
     )
 
 
-async def mattermost(to: Address, outbound: OutboundNotice) -> Receipt:
+async def mattermost(to: Address, outbound: OutboundNotification) -> Receipt:
     """Post Markdown to an incoming webhook, which responds `ok`."""
     text = _message(outbound, 4000, lambda words: without_tags(_no_mentions(words)), marks=_MARKS)
     return await post_json(to.url, {"text": text}, taken=_is_ok_body)
@@ -83,7 +83,7 @@ def id_in(field: str) -> Taken:
     return lambda answer: str(answer.fields[field]) if field in answer.fields else None
 
 
-async def discord(to: Address, outbound: OutboundNotice) -> Receipt:
+async def discord(to: Address, outbound: OutboundNotification) -> Receipt:
     """Post to a webhook. The response confirms the message only if `wait` is set."""
     parts = urlsplit(to.url)
     query = urlencode({**dict(parse_qsl(parts.query)), "wait": "true"})
@@ -95,13 +95,13 @@ async def discord(to: Address, outbound: OutboundNotice) -> Receipt:
     return await post_json(url, body, taken=id_in("id"))
 
 
-async def google_chat(to: Address, outbound: OutboundNotice) -> Receipt:
+async def google_chat(to: Address, outbound: OutboundNotification) -> Receipt:
     """Post to a webhook, which returns the message and rejects unknown fields."""
     text = _message(outbound, 4000, without_tags)
     return await post_json(to.url, {"text": text}, taken=id_in("name"))
 
 
-async def telegram(to: Address, outbound: OutboundNotice) -> Receipt:
+async def telegram(to: Address, outbound: OutboundNotification) -> Receipt:
     """Send plain text through a bot, with the log excerpt as a code block."""
     head = _head(outbound)
     said = _longest_suffix(output(outbound.notice), 4096 - _utf16(head) - 2, _utf16)
@@ -117,7 +117,7 @@ async def telegram(to: Address, outbound: OutboundNotice) -> Receipt:
     return await post_json(url, body, taken=_has_ok_field, secrets=(to.key,))
 
 
-async def teams(to: Address, outbound: OutboundNotice) -> Receipt:
+async def teams(to: Address, outbound: OutboundNotification) -> Receipt:
     """Trigger a Teams workflow that posts an Adaptive Card, the only format it shows.
 
     A workflow responds 202 before it runs. Older connectors report errors in the body of a 200
@@ -160,7 +160,7 @@ def _ran_or_will_run(answer: Answer) -> str | None:
     return "" if answer.said.strip() in ("", "1") else None
 
 
-async def ntfy(to: Address, outbound: OutboundNotice) -> Receipt:
+async def ntfy(to: Address, outbound: OutboundNotification) -> Receipt:
     """Publish as JSON, which is posted to the server root with the topic in the body."""
     server, _, topic = to.url.rstrip("/").rpartition("/")
     is_good = outbound.notice.kind in ("recovery", "success", "quorum", "on_time", "test")
@@ -185,14 +185,14 @@ async def ntfy(to: Address, outbound: OutboundNotice) -> Receipt:
     )
 
 
-def _head(outbound: OutboundNotice) -> str:
+def _head(outbound: OutboundNotification) -> str:
     lines = [f"CronCord: {headline(outbound.notice)}.", *circumstances(outbound.notice)]
     words = _first_lines([*map(_no_mentions, lines)], 4095 - _utf16(outbound.link), _utf16)
     return "\n".join(filter(None, (words, outbound.link)))
 
 
 def _message(
-    outbound: OutboundNotice,
+    outbound: OutboundNotification,
     limit: int,
     escaped: Callable[[str], str],
     *,

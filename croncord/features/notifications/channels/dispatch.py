@@ -21,27 +21,27 @@ from croncord.domain.notifications.model import (
 from croncord.domain.notifications.text import link_to, payload
 from croncord.errors import StoreError
 from croncord.features.notifications.channels import chats, incidents, webhook
-from croncord.features.notifications.channels.chats import Address, OutboundNotice
+from croncord.features.notifications.channels.chats import Address, OutboundNotification
 from croncord.features.notifications.channels.command import run_command
 from croncord.features.notifications.channels.mail import Mailer, compose
 from croncord.features.notifications.channels.webhook import DeliveryError, Receipt
 from croncord.protocol.ports import Vault
 from croncord.state.state import ClusterState
 
-SERVICES: Final[Mapping[ChannelKind, Callable[[Address, OutboundNotice], Awaitable[Receipt]]]] = (
-    MappingProxyType(
-        {
-            "slack": chats.slack,
-            "teams": chats.teams,
-            "discord": chats.discord,
-            "google-chat": chats.google_chat,
-            "mattermost": chats.mattermost,
-            "telegram": chats.telegram,
-            "pagerduty": incidents.pagerduty,
-            "opsgenie": incidents.opsgenie,
-            "ntfy": chats.ntfy,
-        }
-    )
+SERVICES: Final[
+    Mapping[ChannelKind, Callable[[Address, OutboundNotification], Awaitable[Receipt]]]
+] = MappingProxyType(
+    {
+        "slack": chats.slack,
+        "teams": chats.teams,
+        "discord": chats.discord,
+        "google-chat": chats.google_chat,
+        "mattermost": chats.mattermost,
+        "telegram": chats.telegram,
+        "pagerduty": incidents.pagerduty,
+        "opsgenie": incidents.opsgenie,
+        "ntfy": chats.ntfy,
+    }
 )
 """The sender of each chat and incident service."""
 
@@ -84,7 +84,7 @@ class Senders:
             case "email":
                 return await self._mail(state, channel, delivery, on_sent)
         link = link_to(state.notify_rule.reached_at, delivery.notice)
-        outbound = OutboundNotice(delivery.id, delivery.notice, link, state.cluster_id)
+        outbound = OutboundNotification(delivery.id, delivery.notice, link, state.cluster_id)
         return await SERVICES[channel.kind](self.address_of(channel), outbound)
 
     def address_of(self, channel: Channel) -> Address:

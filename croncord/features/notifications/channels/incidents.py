@@ -9,7 +9,7 @@ from urllib.parse import quote
 from croncord.domain.notifications.text import circumstances, headline, output
 from croncord.features.notifications.channels.chats import (
     Address,
-    OutboundNotice,
+    OutboundNotification,
     id_in,
     without_tags,
 )
@@ -20,7 +20,7 @@ _URGENT: Final = frozenset({"failure", "lost", "no_quorum"})
 _NOT_SENT: Final = "not sent: notifications about unusual runs do not open incidents"
 
 
-async def pagerduty(to: Address, outbound: OutboundNotice) -> Receipt:
+async def pagerduty(to: Address, outbound: OutboundNotification) -> Receipt:
     """Send events through the Events API v2."""
     url = f"{to.url.rstrip('/').removesuffix('/v2/enqueue')}/v2/enqueue"
     event: dict[str, Any] = {"routing_key": to.key, "dedup_key": incident(outbound)}
@@ -50,7 +50,7 @@ def _is_event_accepted(answer: Answer) -> str | None:
     return str(fields.get("message", "")) if fields.get("status") == "success" else None
 
 
-async def opsgenie(to: Address, outbound: OutboundNotice) -> Receipt:
+async def opsgenie(to: Address, outbound: OutboundNotification) -> Receipt:
     """Create and close alerts through the Alert API, which Jira Service Management also has."""
     alerts = f"{to.url.rstrip('/').removesuffix('/v2/alerts')}/v2/alerts"
     alias = incident(outbound)
@@ -79,7 +79,7 @@ async def opsgenie(to: Address, outbound: OutboundNotice) -> Receipt:
     return receipt
 
 
-def incident(outbound: OutboundNotice) -> str:
+def incident(outbound: OutboundNotification) -> str:
     """Return the incident's deduplication key, which is the same from alert to recovery."""
     notice = outbound.notice
     about = {
@@ -96,7 +96,7 @@ def incident(outbound: OutboundNotice) -> str:
 
 
 def _steps(
-    outbound: OutboundNotice, opened: dict[str, Any], closed: dict[str, Any]
+    outbound: OutboundNotification, opened: dict[str, Any], closed: dict[str, Any]
 ) -> list[dict[str, Any]]:
     """Return the request bodies to send. A test opens an incident and then closes it.
 
@@ -113,7 +113,7 @@ def _steps(
     return [closed if is_over else opened]
 
 
-def _details(outbound: OutboundNotice) -> dict[str, str]:
+def _details(outbound: OutboundNotification) -> dict[str, str]:
     notice = outbound.notice
     details = {
         "job": notice.job,

@@ -34,7 +34,7 @@ _LEFT_OUT = frozenset(
 _NOT_FOR = ("/login", "/logout", "/setup", "/api/", "/internal/")
 
 
-class Carried(NamedTuple):
+class SavedForm(NamedTuple):
     """A form to resubmit: its target path and its fields in order."""
 
     path: str
@@ -48,7 +48,7 @@ class Carried(NamedTuple):
         return [(_PATH, self.path), (_LACKS, " ".join(self.lacks)), *marked]
 
 
-async def carried_from(request: web.Request) -> Carried | None:
+async def carried_from(request: web.Request) -> SavedForm | None:
     """Return the request's form, or None if there is none or it cannot be preserved."""
     wants_page = not is_refresh(request)
     if request.method != "POST" or request.content_type not in FORMS or not wants_page:
@@ -61,7 +61,7 @@ async def carried_from(request: web.Request) -> Carried | None:
     return _carried(request.path_qs, form.items())
 
 
-def carried_in(post: Mapping[str, Any], items: Iterable[tuple[str, Any]]) -> Carried | None:
+def carried_in(post: Mapping[str, Any], items: Iterable[tuple[str, Any]]) -> SavedForm | None:
     """Return the form that a sign-in form carries, or None."""
     path = post.get(_PATH)
     if not isinstance(path, str):
@@ -71,12 +71,12 @@ def carried_in(post: Mapping[str, Any], items: Iterable[tuple[str, Any]]) -> Car
     return found and found._replace(lacks=tuple(str(post.get(_LACKS, "")).split()))
 
 
-def _carried(path: str, items: Iterable[tuple[str, Any]]) -> Carried | None:
+def _carried(path: str, items: Iterable[tuple[str, Any]]) -> SavedForm | None:
     fields, lacks = kept_in_page(items)
     size = sum(len(name) + len(value) for name, value in fields)
     if size > CHARACTERS_MAX or len(fields) > FIELDS_MAX or path.startswith(_NOT_FOR):
         return None
-    return Carried(path, tuple(fields), tuple(lacks)) if local_path(path, "") == path else None
+    return SavedForm(path, tuple(fields), tuple(lacks)) if local_path(path, "") == path else None
 
 
 def kept_in_page(items: Iterable[tuple[str, Any]]) -> tuple[list[tuple[str, str]], list[str]]:

@@ -6,7 +6,7 @@ from typing import NamedTuple
 from aiohttp import web
 
 from croncord.errors import CronCordError
-from croncord.web.pages.auth.resubmit import Carried
+from croncord.web.pages.auth.resubmit import SavedForm
 from croncord.web.pages.frame import Frame, Slot
 from croncord.web.query import local_path
 
@@ -15,7 +15,7 @@ class AfterSignIn(NamedTuple):
     """The page to open or the form to resubmit."""
 
     next: str
-    carried: Carried | None
+    carried: SavedForm | None
 
 
 SIGN_IN_METHODS: Slot[AfterSignIn] = Slot()
@@ -28,7 +28,7 @@ async def show_sign_in(
     *,
     error: CronCordError | None = None,
     typed: Mapping[str, str] | None = None,
-    carried: Carried | None = None,
+    carried: SavedForm | None = None,
 ) -> web.Response:
     """Show the sign-in page. `carried` is a form to resubmit afterwards."""
     typed = typed or {}

@@ -10,7 +10,7 @@ from croncord.web.format import duration, look
 _RUNS_MIN = 3
 
 
-class Usual(NamedTuple):
+class TypicalDuration(NamedTuple):
     """A job's typical run duration in seconds."""
 
     median: float
@@ -22,7 +22,7 @@ class Usual(NamedTuple):
         return duration(self.median)
 
 
-def usual(rows: Sequence[Row]) -> Usual | None:
+def usual(rows: Sequence[Row]) -> TypicalDuration | None:
     """Return the typical duration of successful runs; None if there are fewer than three.
 
     Lost runs that were resolved manually have no duration and are ignored.
@@ -35,8 +35,8 @@ def usual(rows: Sequence[Row]) -> Usual | None:
     return _usual(good) if len(good) >= _RUNS_MIN else None
 
 
-def _usual(seconds: Sequence[float]) -> Usual:
-    return Usual(median(seconds), quantiles(seconds, n=20, method="inclusive")[18])
+def _usual(seconds: Sequence[float]) -> TypicalDuration:
+    return TypicalDuration(median(seconds), quantiles(seconds, n=20, method="inclusive")[18])
 
 
 class Bar(NamedTuple):

@@ -14,7 +14,7 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.service import JOB_STATES
 from croncord.web import auth, charts
 from croncord.web.pages.frame import LIST_FILTERS, Choices, Frame
-from croncord.web.pages.jobs.durations import Usual, usual
+from croncord.web.pages.jobs.durations import TypicalDuration, usual
 from croncord.web.pages.jobs.history import history
 from croncord.web.pages.paging import SIZE, shown
 from croncord.web.query import (
@@ -40,7 +40,7 @@ class Row(NamedTuple):
     at: str
     zone: str
     strip: Markup
-    takes: Usual | None
+    takes: TypicalDuration | None
     running_now: list[RunSummary]
     may_run: bool
 

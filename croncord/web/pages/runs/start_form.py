@@ -23,7 +23,7 @@ _PARAMETER: Final = "parameters."
 _LOCAL_TIME: Final = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d)?")
 
 
-class RunWithPage:
+class StartFormPage:
     """Handlers for `/jobs/{job}/run`."""
 
     def __init__(self, frame: Frame) -> None:

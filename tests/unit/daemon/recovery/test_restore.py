@@ -30,7 +30,7 @@ from croncord.features.backups.operations import BackupOrder
 from croncord.features.notifications.operations import ChannelDefinition
 from croncord.features.secrets.operations import SecretDefinition
 from croncord.logs.history.audit_log import AuditLog
-from croncord.logs.history.run_history import RunLedger
+from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.log_store import LogStore
 from croncord.node.vault import SecretVault
 from croncord.protocol.ports import LogKey, RunFilter
@@ -128,7 +128,7 @@ async def test_jobs_users_history_and_output_are_on_the_new_disk(here, capsys):
     assert (journal.founded, journal.last_index, journal.term) == (True, meta.index, meta.term)
     journal.close()
 
-    ledger = await RunLedger.start(here / "data" / "ledger")
+    ledger = await RunHistoryStore.start(here / "data" / "ledger")
     logs = await LogStore.start(here / "data" / "logs")
     audit = await AuditLog.start(here / "data" / "audit")
     rows = {row.id: row for row in ledger.page(RunFilter(), limit=100)}

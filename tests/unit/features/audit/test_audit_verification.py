@@ -17,7 +17,7 @@ from croncord.domain.audit.verification import PROBLEMS_LISTED, ChainCheck, pars
 from croncord.errors import Conflict, Forbidden, Unreachable
 from croncord.features.audit.verification import AuditVerifier
 from croncord.logs.history.audit_log import AuditLog
-from croncord.logs.history.audit_sync import AuditFiller
+from croncord.logs.history.audit_sync import AuditSync
 from croncord.state.auth.users import RemoveUser
 from croncord.state.image import decode_image, encode_image
 from croncord.state.snapshot import copy_state
@@ -155,7 +155,7 @@ async def test_a_changed_entry_is_not_copied_to_other_members(member, tmp_path):
 
     await alter(member, tmp_path, ALTERATIONS["changed"][0])
     other = await AuditLog.start(tmp_path / "other")
-    await AuditFiller(other, Peers(), clock=member.clock, addresses=lambda: {"n1": "n1"}).fill()
+    await AuditSync(other, Peers(), clock=member.clock, addresses=lambda: {"n1": "n1"}).fill()
     actors = [entry.by for entry in other.page(AuditFilter(action="job"), limit=99)[0]]
     await other.stop()
     assert actors == ["user:ada"] * 9

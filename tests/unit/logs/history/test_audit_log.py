@@ -13,7 +13,7 @@ from croncord.domain.audit.entry import KEPT_DAYS, AuditEntry, AuditFilter
 from croncord.errors import Invalid, Unreachable
 from croncord.logs.history import audit_log
 from croncord.logs.history.audit_log import AuditLog
-from croncord.logs.history.audit_sync import AuditFiller
+from croncord.logs.history.audit_sync import AuditSync
 
 START = datetime(2026, 11, 24, 12, tzinfo=UTC)
 
@@ -160,7 +160,7 @@ async def test_a_new_node_takes_the_entries_it_lacks(trail, monkeypatch):
             new.put([entry(2), entry(9)])
 
             def filler(other):
-                return AuditFiller(
+                return AuditSync(
                     new, OtherNode(other), clock=clock, addresses=lambda: {"n2": "http://n2"}
                 )
 

@@ -17,10 +17,10 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import Invalid, NotFound, StoreError
 from croncord.logs.history import run_history as ledger_module
 from croncord.logs.history.counts import COUNTS, FAILURES, ROWS, is_complete
-from croncord.logs.history.job_limits import Keep
+from croncord.logs.history.job_limits import RetentionLimits
 from croncord.logs.history.keys import day_of_id, stored_bytes
-from croncord.logs.history.run_history import RunLedger
-from croncord.logs.history.run_sync import LedgerFiller
+from croncord.logs.history.run_history import RunHistoryStore
+from croncord.logs.history.run_sync import RunHistorySync
 from croncord.logs.retention import SOON, Retention
 from croncord.logs.scrub import SHARES, Scrub
 from croncord.logs.store import Reading, Store
@@ -31,7 +31,7 @@ JOBS = ("j1", "j2")
 
 @asynccontextmanager
 async def ledger_at(path, runs=()):
-    ledger = await RunLedger.start(path)
+    ledger = await RunHistoryStore.start(path)
     try:
         ledger.put(runs)
         await ledger.flush()
@@ -106,7 +106,7 @@ async def assert_matches_plain_computation(ledger, rng):
     runs = await ledger.rows_from("", "~")
     assert await ledger.days() == plain_days(ledger)
     for _ in range(12):
-        keep = Keep(
+        keep = RetentionLimits(
             runs_per_job=rng.choice([1, 3, 8, 100]),
             failures_per_job=rng.choice([0, 2, 6, 100]),
             bytes_per_job=rng.choice([50, 500, 2000, 10**9]),
@@ -170,7 +170,7 @@ async def test_corrupted_counts_delete_nothing_and_are_rebuilt(tmp_path):
     async with ledger_at(tmp_path, [random_run(rng) for _ in range(60)]) as ledger:
         corrupt(ledger, COUNTS, b"jj1")
         with pytest.raises(StoreError):
-            await ledger.excess({"j1": Keep(runs_per_job=1)}, NOW)
+            await ledger.excess({"j1": RetentionLimits(runs_per_job=1)}, NOW)
         await assert_matches_plain_computation(ledger, rng)
         corrupt(ledger, COUNTS, b"jj1")
         await change_at_random(ledger, rng)
@@ -185,7 +185,7 @@ async def test_the_cost_of_retention_does_not_depend_on_the_limit(tmp_path, loca
             pass
         async with ledger_at(tmp_path / str(limit)) as ledger:
             settings = {"j1": model.Retention(runs=limit, days=30), "j2": model.Retention(days=200)}
-            retention = Retention(local, ledger, ManualClock(NOW), wishes=settings.copy)
+            retention = Retention(local, ledger, ManualClock(NOW), overrides=settings.copy)
             reads.clear()
             await retention.apply()
             await ledger.days()
@@ -202,7 +202,7 @@ async def test_a_pass_without_changes_reads_nothing_per_job(tmp_path, local, rea
     runs = [row(0, job=f"j{n}") for n in range(100)]
     async with ledger_at(tmp_path / "ledger", runs) as ledger:
         settings = {"j1": model.Retention(days=200)}
-        retention = Retention(local, ledger, ManualClock(NOW), wishes=settings.copy)
+        retention = Retention(local, ledger, ManualClock(NOW), overrides=settings.copy)
         await retention.apply()
         reads.clear()
         await retention.apply()
@@ -227,7 +227,7 @@ class OlderPeer(CountingPeer):
 
 
 async def fill(ledger, peer):
-    filler = LedgerFiller(
+    filler = RunHistorySync(
         ledger,
         peer,
         clock=ManualClock(NOW),
@@ -258,4 +258,6 @@ async def test_the_scrub_finds_a_corrupted_record_and_it_is_fetched_again(tmp_pa
         assert ledger.lacks_rows.is_set()
         await fill(ledger, OtherLedger(other))
         assert ledger.get(runs[-1].id) == runs[-1]
-        assert await ledger.excess({"j1": Keep(runs_per_job=4)}, NOW + SOON) == [runs[-1].id]
+        assert await ledger.excess({"j1": RetentionLimits(runs_per_job=4)}, NOW + SOON) == [
+            runs[-1].id
+        ]

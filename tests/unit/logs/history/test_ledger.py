@@ -15,7 +15,7 @@ from croncord.domain.runs.record import Run, run_id
 from croncord.domain.runs.summary import summary_of
 from croncord.logs.history import recent_cache
 from croncord.logs.history.keys import PAIR, pack_run, unpack_run
-from croncord.logs.history.run_history import RunLedger
+from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.store import Reading
 from croncord.protocol.ports import RunFilter
 
@@ -24,7 +24,7 @@ START = datetime(2026, 5, 1, 12, tzinfo=UTC)
 
 @asynccontextmanager
 async def ledger_at(path):
-    ledger = await RunLedger.start(path)
+    ledger = await RunHistoryStore.start(path)
     try:
         yield ledger
     finally:

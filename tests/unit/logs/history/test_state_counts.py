@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from many_jobs import ENDS, row
 
 from croncord.logs.history import state_counts
-from croncord.logs.history.run_history import RunLedger
+from croncord.logs.history.run_history import RunHistoryStore
 
 START = datetime(2027, 1, 4, tzinfo=UTC)
 JOBS = [SimpleNamespace(id=f"{n:016x}", spec=SimpleNamespace(name=f"job-{n}")) for n in range(6)]
@@ -19,7 +19,7 @@ async def test_counts_include_written_and_unwritten_records(tmp_path, monkeypatc
     monkeypatch.setattr(state_counts, "_KEYS_AT_ONCE", 7)
     chance, records = random.Random(1), {}
     edges = [START + timedelta(minutes=minutes) for minutes in range(30, 180, 30)]
-    ledger = await RunLedger.start(tmp_path / "ledger")
+    ledger = await RunHistoryStore.start(tmp_path / "ledger")
     for _ in range(3):
         await ledger.flush()
         times = [START + timedelta(minutes=chance.randrange(180)) for _ in range(300)]

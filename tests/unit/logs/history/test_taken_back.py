@@ -5,8 +5,8 @@ from types import SimpleNamespace
 from builders import Cluster, at
 from manual_clock import ManualClock
 
-from croncord.logs.history.future_records import TakenBackRows
-from croncord.logs.history.run_history import RunLedger
+from croncord.logs.history.future_records import RetractedRecords
+from croncord.logs.history.run_history import RunHistoryStore
 from croncord.protocol.ports import RunFilter
 
 AHEAD = 12 * 3600
@@ -23,11 +23,11 @@ async def test_of_a_time_that_never_was_only_what_ran_stays(tmp_path):
     cluster.finish(early)
     cluster.run_until(at(130 + AHEAD))
     cluster.set_back(at(130))
-    ledger = await RunLedger.start(tmp_path / "ledger")
+    ledger = await RunHistoryStore.start(tmp_path / "ledger")
     ledger.put(cluster.rows)
     await ledger.flush()
     clock = ManualClock(cluster.now)
-    await TakenBackRows(ledger, clock, SimpleNamespace(state=cluster.state)).apply()
+    await RetractedRecords(ledger, clock, SimpleNamespace(state=cluster.state)).apply()
     kept = ledger.page(RunFilter(), limit=5000)
     await ledger.stop()
     assert len(cluster.rows) > AHEAD / 60

@@ -9,8 +9,8 @@ from test_log_retention import row
 
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.log_replicas import keepers
-from croncord.domain.runs.record import Attempt, GivenFiles, LogInfo, Reconnected, RunFiles
-from croncord.logs.replication.required_copies import FOLLOW_AFTER_SECONDS, CopyKeeper
+from croncord.domain.runs.record import Attempt, InputFiles, LogInfo, Reconnected, RunFiles
+from croncord.logs.replication.required_copies import FOLLOW_AFTER_SECONDS, RequiredCopies
 from croncord.protocol.ports import LogKey, LogStatus
 from croncord.state.runs.claims import ClaimRuns
 from croncord.state.runs.manual import TriggerRun
@@ -54,7 +54,7 @@ class Node:
         self.asked = {}
         self.starts_in = {}
         self.given_up = False
-        self.keeper = CopyKeeper(name=name, replica=self, ledger=self, follower=self, held=self)
+        self.keeper = RequiredCopies(name=name, replica=self, ledger=self, follower=self, held=self)
 
     def get(self, run_id):
         return next(run for run in self.rows if run.id == run_id)
@@ -146,7 +146,7 @@ def test_files_are_copied_as_their_runs_output_is():
 
 def test_files_that_a_run_was_given_are_copied_before_it_starts():
     left = RunFiles(count=1, stored=WHOLE)
-    given = GivenFiles(run=RUN.id, names={"A": "a"}, files=left, replicas=("n2", "n1"))
+    given = InputFiles(run=RUN.id, names={"A": "a"}, files=left, replicas=("n2", "n1"))
     waiting = msgspec.structs.replace(
         RUN, state=RunState.PENDING, claimed_at=None, replicas=(), given=given
     )

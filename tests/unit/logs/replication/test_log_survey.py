@@ -20,12 +20,12 @@ from croncord.errors import NotFound
 from croncord.logs.health import ALARM_TIME, LogHealth
 from croncord.logs.history.counts import ROWS
 from croncord.logs.history.keys import pack_run
-from croncord.logs.history.run_history import RunLedger
+from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.output.keys import day_of, day_start, pack
 from croncord.logs.replication import copying, survey
 from croncord.logs.replication.absence import Locator
-from croncord.logs.replication.copying import Reach
-from croncord.logs.replication.required_copies import CopyKeeper
+from croncord.logs.replication.copying import PeerAccess
+from croncord.logs.replication.required_copies import RequiredCopies
 from croncord.logs.replication.survey import Survey
 from croncord.logs.scrub import Scrub
 from croncord.protocol.ports import Absence, LogKey
@@ -46,9 +46,9 @@ class Surveyor(Member):
     async def start(self):
         await super().start()
         site, local = self.site, self.store.local
-        self.ledger = await RunLedger.start(site.root / f"{self.name}-ledger")
+        self.ledger = await RunHistoryStore.start(site.root / f"{self.name}-ledger")
         common = {"name": self.name, "replica": site, "ledger": self.ledger}
-        self.keeper = keeper = CopyKeeper(**common, follower=self.replicator, held=local)
+        self.keeper = keeper = RequiredCopies(**common, follower=self.replicator, held=local)
         keeper.start()
         needs = keeper.needs
         keeper.needs = lambda run, members: self.checked.append(run.id) or needs(run, members)
@@ -57,7 +57,7 @@ class Surveyor(Member):
             local=local,
             keeper=keeper,
             replicator=self.replicator,
-            locator=Locator(Reach(self.peers, site.addresses.get)),
+            locator=Locator(PeerAccess(self.peers, site.addresses.get)),
             clock=site.clock,
         )
         self.checked.clear()

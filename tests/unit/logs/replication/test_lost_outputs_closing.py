@@ -14,10 +14,10 @@ from croncord.clock import SystemClock
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.errors import Conflict
 from croncord.logs.output.counters import output_bytes
-from croncord.logs.replication.durability import Confirming
-from croncord.logs.replication.lost_logs import OutputCloser
-from croncord.logs.replication.rejoined_node import Returning
-from croncord.logs.replication.required_copies import CopyKeeper
+from croncord.logs.replication.durability import DurabilityTracker
+from croncord.logs.replication.lost_logs import LostLogCloser
+from croncord.logs.replication.rejoined_node import RejoinReconciler
+from croncord.logs.replication.required_copies import RequiredCopies
 from croncord.protocol.log_frames import decode_frames
 from croncord.protocol.ports import LogKey
 from croncord.state.runs.results import ConcludeRuns, Conclusion
@@ -63,7 +63,7 @@ class Node(Member):
     async def start(self):
         await super().start()
         common = {"name": self.name, "replica": self.agreed, "local": self.store.local}
-        keeper = CopyKeeper(
+        keeper = RequiredCopies(
             name=self.name,
             replica=self.agreed,
             ledger=self.agreed,
@@ -74,9 +74,9 @@ class Node(Member):
         latest = {run.id: run for run in self.agreed.cluster.rows}
         keeper._consider(latest.values())  # in place of the survey
         reach = {"peers": self.peers, "address_of": self._addresses.get, "clock": SystemClock()}
-        self.closer = OutputCloser(**common, **reach)
-        self.confirming = Confirming(**common, **reach)
-        self.returning = Returning(
+        self.closer = LostLogCloser(**common, **reach)
+        self.confirming = DurabilityTracker(**common, **reach)
+        self.returning = RejoinReconciler(
             **common, follower=self.replicator, clock=SystemClock(), take_up_seconds=0
         )
         return self

@@ -7,9 +7,9 @@ from scripted_runner import Play
 
 from croncord.domain.model import Target
 from croncord.domain.runs.lifecycle import RunState
-from croncord.node.host.pressure import Room, pressure
+from croncord.node.host.pressure import Resources, pressure
 
-FINE = Room(
+FINE = Resources(
     memory_bytes=8 << 30,
     memory_total_bytes=16 << 30,
     disk_bytes=100 << 30,

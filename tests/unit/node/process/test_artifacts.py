@@ -13,7 +13,7 @@ from left_files import MEGABYTE, keep, leave, run_directory
 from waiting import eventually
 
 from croncord.domain.runs.lifecycle import RunState, Trigger
-from croncord.domain.runs.record import GivenFiles, Run, RunFiles
+from croncord.domain.runs.record import InputFiles, Run, RunFiles
 from croncord.errors import StoreError
 from croncord.node.process import artifacts, launch_spec
 from croncord.protocol.artifacts import StoredFiles
@@ -261,7 +261,7 @@ async def test_a_script_finds_the_files_that_its_run_was_given(bench, user):
     kept = await leave(
         bench.logs, LogKey(KEY.run_id, 0), {"REPORT/März 1.csv": b"a,b\n", "UNDECLARED/x": b""}
     )
-    given = GivenFiles(run=KEY.run_id, names={"REPORT": "März 1.csv"}, files=kept, replicas=())
+    given = InputFiles(run=KEY.run_id, names={"REPORT": "März 1.csv"}, files=kept, replicas=())
     place = await bench.runner.fetch_input_files(KEY, SimpleNamespace(given=given))
     script = 'cat "$REPORT" && [ -z "$UNDECLARED" ] && cp "$REPORT" "$CRONCORD_FILES"'
     key, result = await bench.run(script, files_bytes=MEGABYTE, user=user, given_files=place)

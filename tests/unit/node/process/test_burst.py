@@ -36,14 +36,14 @@ async def begin_slow(bench, instant):
 async def test_output_and_result_wait_for_the_last_start_and_are_whole(
     bench, straggler, monkeypatch
 ):
-    all_started, waiting = burst.Crowd.all_started, []
+    all_started, waiting = burst.Burst.all_started, []
 
     async def observed(self):
         waiting.append(self)
         await all_started(self)
         waiting.remove(self)
 
-    monkeypatch.setattr(burst.Crowd, "all_started", observed)
+    monkeypatch.setattr(burst.Burst, "all_started", observed)
     instant = time.monotonic()
     slow = await begin_slow(bench, instant)
     key = await bench.launch("echo quick; exit 3", not_before=instant + 0.001)
@@ -73,7 +73,7 @@ async def test_a_start_that_hangs_holds_up_its_own_crowd_only_and_not_for_ever(
 
 async def test_one_that_is_ended_before_the_instant_waits_for_nobody():
     instant = time.monotonic() + 600
-    both = burst.Crowd(0.0).joined_by(instant).joined_by(instant)
+    both = burst.Burst(0.0).joined_by(instant).joined_by(instant)
     both.note_start()
     async with asyncio.timeout(HANG_SECONDS):
         await both.all_started()

@@ -79,7 +79,7 @@ def test_signal_is_sent_when_descriptors_run_out(free):
 
 def test_script_gets_term_when_no_process_can_be_searched_for():
     with sleeper(start_new_session=True) as process:
-        kill.Ending(failing(errno.EMFILE), 600, first=lambda: process.pid)
+        kill.KillSequence(failing(errno.EMFILE), 600, first=lambda: process.pid)
         process.kill()
         assert process.wait() == -signal.SIGTERM
 
@@ -95,7 +95,7 @@ def test_member_of_a_process_group_that_was_not_found_does_not_stay_stopped(monk
                 wait_until(lambda: kill.look(other.pid).is_stopped, "STOP to take effect")
 
         monkeypatch.setattr(os, "killpg", signal_and_wait)
-        kill.Ending(lambda: iter([kill.look(found.pid)]), 0).step()
+        kill.KillSequence(lambda: iter([kill.look(found.pid)]), 0).step()
         assert signal.SIGSTOP in sent
         assert not kill.look(other.pid).is_stopped
 

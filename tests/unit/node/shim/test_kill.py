@@ -230,7 +230,7 @@ def test_where_nobody_can_look_the_script_is_ended_and_the_rest_is_not_said_to_b
         yield
 
     script = subprocess.Popen(["/bin/sh", "-c", "sleep 60 & wait"], start_new_session=True)
-    ending = kill.Ending(fail, 0, first=lambda: script.pid)
+    ending = kill.KillSequence(fail, 0, first=lambda: script.pid)
     ending.step()
     assert script.wait() == -signal.SIGKILL
     assert not ending.is_over
@@ -245,7 +245,7 @@ def test_without_lists_of_children_hidden_processes_are_not_said_to_be_gone(monk
     monkeypatch.setattr(os.path, "exists", lambda _: False)
     assert kill.blind_spot() == ""
     monkeypatch.setattr(kill, "look", lambda _: None)
-    ending = kill.Ending(lambda: iter(()), 0)
+    ending = kill.KillSequence(lambda: iter(()), 0)
     ending.step()
     assert ending.is_over
     assert "hides other users' processes" in ending.unseen

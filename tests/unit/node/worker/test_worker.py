@@ -13,9 +13,9 @@ from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import run_id
 from croncord.errors import Conflict, StoreError
 from croncord.node.worker import connection
-from croncord.node.worker.remote_logs import OutputsAtMembers
+from croncord.node.worker.remote_logs import RemoteLogs
 from croncord.protocol.ports import LogKey
-from croncord.protocol.worker import Asked, Attach, CatchUp
+from croncord.protocol.worker import Attach, CatchUp, NumberedRequest
 from croncord.service.cluster.worker_sessions import AccessEnded, ConnectedWorker, Peer
 from croncord.state.cluster.nodes import RemoveNode
 from croncord.state.cluster.settings import InitCluster
@@ -190,7 +190,7 @@ async def test_what_a_removed_worker_knows_does_not_count_as_caught_up(site):
     worker = ConnectedWorker(site.desk, Attach(name=ME, disk=DISK), None, Peer(SECRET, "", ""))
     await site.propose(RemoveNode, name=ME, force=True)
     with pytest.raises(AccessEnded):
-        await worker.answer(Asked(1, CatchUp()))
+        await worker.answer(NumberedRequest(1, CatchUp()))
 
 
 async def test_a_definition_that_comes_again_is_kept_once(site):
@@ -216,7 +216,7 @@ async def test_outputs_that_end_together_leave_the_members_that_refused_them(sit
     await eventually(lambda: site.attachment.state.nodes)
     site.attachment.members = {server.url: server.url for server in (*refusing, site.server)}
     site.attachment.member = site.server.url
-    outputs = OutputsAtMembers(site.attachment)
+    outputs = RemoteLogs(site.attachment)
     for key in keys:
         await outputs.open(key, started_at=site.clock.now())
     await asyncio.gather(*map(outputs.close, keys))

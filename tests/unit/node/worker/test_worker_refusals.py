@@ -31,7 +31,7 @@ def attachment_of(site, greeting, urls, tls=None):
         clock=site.clock,
         urls=urls,
         tls=lambda _: tls,
-        in_hand=list,
+        active_attempts=list,
         on_members=lambda _: None,
         on_dismissed=lambda _: None,
     )

@@ -13,18 +13,18 @@ from croncord.domain.auth.credentials import Secret
 from croncord.domain.health import HealthCheck
 from croncord.domain.model import Dependency, JobSpec
 from croncord.domain.runs.lifecycle import RunState
-from croncord.domain.runs.record import PARAMETER_SEAL, GivenFiles, GivenSecret, Messages, RunFiles
+from croncord.domain.runs.record import PARAMETER_SEAL, GivenSecret, InputFiles, Messages, RunFiles
 from croncord.errors import Forbidden, Malformed, NotFound
 from croncord.node.agent.encrypted_outputs import output_label, true_outputs
 from croncord.node.vault import SecretVault
 from croncord.protocol.ports import LogKey
 from croncord.protocol.worker import (
     AppendOutput,
-    Asked,
     Attach,
     CatchUp,
     CloseOutput,
     DeleteOutput,
+    NumberedRequest,
     OpenOutput,
     Pieces,
     Propose,
@@ -64,7 +64,7 @@ async def site(tmp_path):
     await it.put_node("w2", "worker", "", disk="d2")
     credentials, it.orders = it.credentials(), []
     it.session = SecretVault(credentials.session_key)
-    it.link = await it.connect(credentials, on_told=it.orders.append)
+    it.link = await it.connect(credentials, on_message=it.orders.append)
     yield it
     await it.close()
 
@@ -99,7 +99,7 @@ async def newest_orders(site):
 def test_every_kind_of_request_has_a_test_here():
     about_itself = {Attach, RenewKey, CatchUp}
     tested = {*WRITES, ReadOutput, Propose, Report}
-    assert set(get_args(get_type_hints(Asked)["question"])) == about_itself | tested
+    assert set(get_args(get_type_hints(NumberedRequest)["question"])) == about_itself | tested
 
 
 @pytest.mark.parametrize("kind", sorted(set(COMMAND_TYPES) - OWN_COMMANDS, key=str))
@@ -185,7 +185,7 @@ async def test_a_worker_reads_only_the_inputs_of_its_runs(site):
     upstream, unrelated = [await site.run(Play(), node="w2") for _ in range(2)]
     await finish(site, upstream, "w2")
     await assign_step(site, "next")
-    given = GivenFiles(run="1" * 24, names={}, files=RunFiles(), replicas=("n1",))
+    given = InputFiles(run="1" * 24, names={}, files=RunFiles(), replicas=("n1",))
     await site.run(Play(), given=given)
     for key, error in {
         LogKey(upstream, 1).files: NotFound,  # allowed, and this test stored none

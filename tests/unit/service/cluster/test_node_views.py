@@ -10,7 +10,7 @@ from solo_replica import SoloReplica
 from croncord.operations import ReadInput
 from croncord.protocol.peer_status import PeerAnswer, PeerStatus
 from croncord.protocol.vitals import NodeReport, Vitals
-from croncord.state.port import Unreached
+from croncord.state.port import DisconnectedNode
 
 
 class Group(SoloReplica):
@@ -58,7 +58,7 @@ async def states(office):
 
 
 async def test_a_voter_whose_connection_broke_is_down_at_once_until_it_reports_again(office):
-    office.replica.unreached = {"n2": Unreached("closed the connection", 0.4)}
+    office.replica.unreached = {"n2": DisconnectedNode("closed the connection", 0.4)}
     office.node_reports = (report(office, "n2", 0.9), report(office, "n3", 0.5))
     assert await states(office) == {
         "n1": ("up", None),
@@ -79,7 +79,7 @@ async def test_who_has_not_reported_for_long_is_down_though_nobody_agreed_on_it(
 async def test_without_a_leader_old_reports_count_for_nothing(office):
     office.replica.leader = None
     office.node_reports = (report(office, "n2", 0.1), report(office, "n3", 0.1))
-    office.replica.unreached = {"n2": Unreached("does not answer", 3.0)}
+    office.replica.unreached = {"n2": DisconnectedNode("does not answer", 3.0)}
     assert await states(office) == {
         "n1": ("up", None),
         "n2": ("down", "does not answer"),
@@ -90,7 +90,7 @@ async def test_without_a_leader_old_reports_count_for_nothing(office):
 
 async def test_what_the_others_say_tells_a_cut_off_node_from_a_lost_majority(office):
     office.replica.leader = None
-    office.replica.unreached = {"n2": Unreached("does not answer", 3.0)}
+    office.replica.unreached = {"n2": DisconnectedNode("does not answer", 3.0)}
     office.peer_answers = {
         "n2": PeerAnswer(None, "does not answer"),
         "n3": PeerAnswer(PeerStatus(name="n3", leader="n2", has_leader=True)),

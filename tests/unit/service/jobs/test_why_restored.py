@@ -6,7 +6,7 @@ from types import MappingProxyType
 from builders import at, node
 from why_cluster import Inquiry, rules_of, text_of
 
-from croncord.state.restoring import Beginning, Restoring
+from croncord.state.restoring import RestoreParameters, Restoring
 
 
 class NoHistory:
@@ -26,7 +26,7 @@ async def test_a_tick_in_the_gap_says_that_a_restore_passed_over_it():
     cluster.add_job()
     cluster.run_until(at(30))
     backup_at, cluster.now = cluster.now, cluster.now + timedelta(minutes=5)
-    beginning = Beginning(
+    beginning = RestoreParameters(
         at=cluster.now,
         backup_at=backup_at,
         cluster_id="new",

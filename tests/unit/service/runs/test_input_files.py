@@ -6,7 +6,7 @@ from sample_services import ADMIN, OPERATOR
 from croncord.errors import Conflict, Invalid, NotFound, TooLarge
 from croncord.protocol.ports import LogKey
 from croncord.service.runs import input_files
-from croncord.service.runs.input_files import GivenFile, file_name
+from croncord.service.runs.input_files import InputFile, file_name
 
 ASKED = [{"name": "REPORT", "kind": "file"}, {"name": "NOTE"}]
 
@@ -17,7 +17,7 @@ async def pieces(*data):
 
 
 def report(*data, name="report.csv"):
-    return {"REPORT": GivenFile(name, pieces(*data))}
+    return {"REPORT": InputFile(name, pieces(*data))}
 
 
 async def contents(office, run_id):
@@ -61,7 +61,7 @@ async def test_a_run_and_its_repetitions_have_files_of_their_own(office, data):
 )
 async def test_text_is_no_file_and_a_file_no_text(office, parameters, files, message):
     await office.job("load", parameters=ASKED)
-    given = {name: GivenFile("x", pieces(data)) for name, data in files.items()}
+    given = {name: InputFile("x", pieces(data)) for name, data in files.items()}
     with pytest.raises(Invalid, match=message):
         await office.services.jobs.run(OPERATOR, "load", parameters=parameters, files=given)
 

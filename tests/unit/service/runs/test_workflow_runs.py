@@ -13,7 +13,7 @@ from croncord.errors import Conflict, Forbidden, Invalid
 from croncord.features.backfills.operations import BackfillCancel, BackfillQuery
 from croncord.operations.runs import RunRef, RunRejection, RunsQuery
 from croncord.service import Caller
-from croncord.service.runs.input_files import GivenFile
+from croncord.service.runs.input_files import InputFile
 from croncord.state.apply import apply
 from croncord.state.cluster.nodes import RemoveNode
 from croncord.state.jobs import PauseJob
@@ -472,7 +472,7 @@ async def test_a_rerun_passes_on_the_files_that_only_a_later_step_declares(offic
     await office.job("start", parameters=[first, second])
     await office.job("middle", parameters=[first], after=after("start"))
     await office.job("last", parameters=[second], after=after("middle"))
-    await office.start("start", files={name: GivenFile(name, content()) for name in "AB"})
+    await office.start("start", files={name: InputFile(name, content()) for name in "AB"})
     _, middle, last = await office.end_all()
     await office.services.reruns.rerun(ADMIN, middle.id)
     await office.schedule()
@@ -514,7 +514,7 @@ async def test_secret_and_file_parameters_reach_only_jobs_that_share_a_tag(offic
     await office.job("first", parameters=declared, tags=["team"])
     await office.job("ours", parameters=declared, tags=["team"], after=after("first"))
     await office.job("theirs", parameters=declared, tags=["other"], after=after("first"))
-    files = {"DATA": GivenFile("data.csv", content())}
+    files = {"DATA": InputFile("data.csv", content())}
     await office.start("first", parameters={"KEY": "hunter22"}, files=files)
     first = await office.end("first")
     (ours,), (theirs,) = office.runs("ours"), office.runs("theirs")
