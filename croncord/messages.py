@@ -7,5 +7,14 @@ from croncord.domain.runs.annotations import (
     MessageReader,
     with_line,
 )
+from croncord.protocol.script_outputs import LINE_BYTES_MAX, VALUE_CHARACTERS_MAX
 
-__all__ = ["NAMES_MAX", "NOTICES_MAX", "NOTICE_CHARACTERS_MAX", "MessageReader", "with_line"]
+__all__ = [
+    "LINE_BYTES_MAX",
+    "NAMES_MAX",
+    "NOTICES_MAX",
+    "NOTICE_CHARACTERS_MAX",
+    "VALUE_CHARACTERS_MAX",
+    "MessageReader",
+    "with_line",
+]

@@ -1,7 +1,9 @@
 """Commands, calls, fields, settings and names that a release had are there, and mean the same."""
 
+import importlib
 import json
 import lzma
+import re
 
 import pytest
 from released_surface import losses
@@ -18,6 +20,14 @@ def test_what_a_release_offered_is_still_offered(release):
         + "\n  ".join(found)
         + "\nKeep the old name or value working beside the new one."
     )
+
+
+@pytest.mark.parametrize("name", ["calendars", "errors", "messages"])
+def test_a_public_module_has_every_name_of_the_last_release(name):
+    source = (releases()[-1].source / "croncord" / f"{name}.py").read_text()
+    defined = re.findall(r"^(?:def |class |(?=[A-Z_]+(?::| =)))([a-zA-Z]\w*)", source, re.MULTILINE)
+    assert defined
+    assert set(defined) - set(dir(importlib.import_module(f"croncord.{name}"))) == set()
 
 
 def _without(*path):
