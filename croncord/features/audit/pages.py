@@ -75,3 +75,4 @@ class AuditPage:
 
 
 PAGES = (AuditPage,)
+LINKS = (("Audit log", "/audit", "viewer"),)

@@ -272,3 +272,4 @@ async def _typed(request: web.Request) -> dict[str, Any]:
 
 
 PAGES = (CalendarPages,)
+LINKS = (("Calendars", "/calendars", "viewer"),)

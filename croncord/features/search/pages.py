@@ -209,3 +209,4 @@ def _parts_of(text: str, wanted: str) -> list[str]:
 
 
 PAGES = (LogSearch,)
+LINKS = (("Search logs", "/logs", "viewer"),)

@@ -59,7 +59,7 @@ _CORE_PAGES: tuple[Any, ...] = (
 
 def setup_pages(app: web.Application, services: Services, features: Sequence[ModuleType]) -> None:
     """Register the pages, templates and static assets of the core and of the features' `pages`."""
-    frame = Frame(services, [getattr(module, "SLOTS", {}) for module in features])
+    frame = Frame(services, features)
     app[FRAME] = frame
     folders = (Path(str(module.__file__)).with_name("templates") for module in features)
     setup_templates(app, folders)

@@ -10,7 +10,7 @@ from croncord.operations.jobs import JobAnswer, JobsQuery
 from croncord.service.auth.rbac import Caller
 from croncord.web import auth
 from croncord.web.format import job_state
-from croncord.web.pages.frame import Frame
+from croncord.web.pages.frame import Frame, Link
 from croncord.web.pages.paging import NODES_SIZE
 from croncord.web.query import address, job_path
 
@@ -27,7 +27,7 @@ class SearchResult(NamedTuple):
     state: str = ""
 
 
-PLACES: tuple[tuple[str, str, Role], ...] = (
+_CORE_LINKS: tuple[Link, ...] = (
     ("Overview", "/", "viewer"),
     ("Jobs", "/jobs", "viewer"),
     ("New job", "/jobs/new", "operator"),
@@ -37,11 +37,8 @@ PLACES: tuple[tuple[str, str, Role], ...] = (
     ("Running now", "/runs?state=running", "viewer"),
     ("Paused jobs", "/jobs?state=paused", "viewer"),
     ("Next 24 hours", "/day", "viewer"),
-    ("Calendars", "/calendars", "viewer"),
-    ("Search logs", "/logs", "viewer"),
     ("Nodes", "/nodes", "viewer"),
     ("Cluster", "/cluster", "viewer"),
-    ("Audit log", "/audit", "viewer"),
     ("Settings", "/settings", "viewer"),
 )
 
@@ -62,7 +59,7 @@ class FindPage:
         words = typed.lower().split()
         places = [
             SearchResult("Page", name, href)
-            for name, href, role in PLACES
+            for name, href, role in (*_CORE_LINKS, *self._frame.links)
             if _may_go(caller, role) and all(word in name.lower() for word in words)
         ]
         jobs: list[JobAnswer] = []

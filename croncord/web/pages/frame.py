@@ -6,6 +6,7 @@ from datetime import UTC, datetime, timedelta
 from functools import cache, lru_cache
 from itertools import islice
 from pathlib import Path
+from types import ModuleType
 from typing import Any, Generic, TypeVar
 from urllib.parse import quote, unquote
 
@@ -18,6 +19,7 @@ from markupsafe import Markup
 
 import croncord
 from croncord.clock.pacing import checkpoint
+from croncord.domain.auth.credentials import Role
 from croncord.domain.jobs import field_table
 from croncord.domain.model import Listing
 from croncord.domain.runs.approval_text import quoted
@@ -127,16 +129,19 @@ class Slot(Generic[S]):
 LIST_FILTERS: Slot[Listing] = Slot()
 """Beside the filters of the job list and the run list."""
 
+Link = tuple[str, str, Role]
+"""An entry of the command palette: its label, its path and the role that it needs."""
 Fill = Callable[["Frame", web.Request, Any], Awaitable[Part | None]]
 
 
 class Frame:
     """Renders pages and gives their handlers access to the services."""
 
-    def __init__(self, services: Services, fills: Sequence[Mapping[Slot[Any], Fill]]) -> None:
+    def __init__(self, services: Services, features: Sequence[ModuleType]) -> None:
         self.services = services
         self.logs = services.logs
-        self._fills = fills
+        self._fills: list[Mapping[Slot[Any], Fill]] = [getattr(it, "SLOTS", {}) for it in features]
+        self.links: list[Link] = [link for it in features for link in getattr(it, "LINKS", ())]
         self.assets = Assets()
         self._compiler = TemplateCompiler()
 
