@@ -113,6 +113,13 @@ You can generate an API client from the OpenAPI document. These generators have 
 - `openapi-typescript`, with the option `--default-non-nullable false`
 """
 
+FIRST_SECTIONS = (
+    *("health and metrics", "cluster", "nodes", "jobs", "start", "started", "ping", "runs"),
+    *("flows", "calendars", "views", "secrets", "notifications", "logs", "schedule", "timeline"),
+    *("events", "audit", "me", "tokens", "credentials", "users", "sessions", "setup-link"),
+    "signin-link",
+)
+"""The other sections follow in alphabetical order."""
 TITLES = {
     "start": "Triggering a webhook",
     "started": "Webhook run status",
@@ -140,10 +147,8 @@ def page() -> str:
         for method, operation in methods.items()
     ]
     parts = [INTRODUCTION, _heading("##", "Endpoints", "calls")]
-    ordered = sorted(
-        enumerate(operations), key=lambda each: (_rank(operations, each[1][0]), each[0])
-    )
-    for noun, group in groupby((each for _, each in ordered), key=lambda each: _noun(each[0])):
+    operations.sort(key=lambda each: _rank(each[0]))
+    for noun, group in groupby(operations, key=lambda each: _noun(each[0])):
         anchor = noun.replace(".", "").replace(" ", "-")
         parts.append(_heading("###", TITLES.get(noun, noun.capitalize()), anchor))
         parts += [_call(path, method, operation) for path, method, operation in group]
@@ -164,9 +169,9 @@ def _noun(path: str) -> str:
     return words[1].partition(":")[0] if path.startswith("/api/v1") else "health and metrics"
 
 
-def _rank(operations: list[tuple[str, str, Json]], path: str) -> int:
-    """Return where a path's noun comes first, so that its calls stand together."""
-    return next(i for i, (other, _, _) in enumerate(operations) if _noun(other) == _noun(path))
+def _rank(path: str) -> tuple[int, str]:
+    noun = _noun(path)
+    return FIRST_SECTIONS.index(noun) if noun in FIRST_SECTIONS else len(FIRST_SECTIONS), noun
 
 
 def _call(path: str, method: str, operation: Json) -> str:

@@ -315,27 +315,6 @@ class WhyAnswer(View, frozen=True, kw_only=True):
     next: NextView
 
 
-CHECK_JOBS = Operation(
-    "POST /api/v1/jobs:check",
-    ChangesCheck,
-    ChangesReport,
-    "Check a sequence of job changes (at most 16 MiB) without saving them. Each change "
-    "is checked as if the earlier valid ones had been saved",
-    body_bytes_max=16 * 2**20,
-    is_idempotent=True,
-)
-LIST_JOB_WARNINGS = Operation(
-    "GET /api/v1/jobs/{job}/warnings",
-    JobQuery,
-    JobWarningList,
-    "List the warnings that currently apply to a job, such as a missing upstream job",
-)
-EXPLAIN_JOB = Operation(
-    "GET /api/v1/jobs/{job}/why",
-    WhyQuery,
-    WhyAnswer,
-    "Explain why a job did or did not run at the scheduled time nearest to `at`",
-)
 LIST_JOBS = Operation("GET /api/v1/jobs", JobsQuery, JobPage, "List jobs, without their scripts")
 CREATE_JOB = Operation(
     "POST /api/v1/jobs",
@@ -446,4 +425,25 @@ RESTORE_VERSION = Operation(
     "Restore an earlier version of a job by saving it as a new version. Supports `If-Match`",
     role="operator",
     is_idempotent=True,
+)
+CHECK_JOBS = Operation(
+    "POST /api/v1/jobs:check",
+    ChangesCheck,
+    ChangesReport,
+    "Check a sequence of job changes (at most 16 MiB) without saving them. Each change "
+    "is checked as if the earlier valid ones had been saved",
+    body_bytes_max=16 * 2**20,
+    is_idempotent=True,
+)
+LIST_JOB_WARNINGS = Operation(
+    "GET /api/v1/jobs/{job}/warnings",
+    JobQuery,
+    JobWarningList,
+    "List the warnings that currently apply to a job, such as a missing upstream job",
+)
+EXPLAIN_JOB = Operation(
+    "GET /api/v1/jobs/{job}/why",
+    WhyQuery,
+    WhyAnswer,
+    "Explain why a job did or did not run at the scheduled time nearest to `at`",
 )
