@@ -1,15 +1,6 @@
 """The list of features. Each feature is a package here, and the core never imports one.
 
-Every CLI command imports each feature's `__init__.py`, which may declare `NOUNS`, its top-level
-commands, and `VERBS`, the modules that add subcommands to other commands. A node also loads these
-modules, if they exist:
-
-- `operations`: its API operations, with their input and output structs.
-- `service`: service classes, whose methods implement operations.
-- `api`: handlers for the operations that need control over HTTP.
-- `pages`: `PAGES`, the page classes, and `SLOTS`, its parts of core pages. Templates are in
-  `templates/`.
-- `tasks`: `tasks(services, settings)`, which yields background coroutines with their names.
+CONTRIBUTING.md, "Adding a feature", lists the modules that each layer loads from a feature.
 """
 
 import importlib

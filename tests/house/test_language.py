@@ -38,6 +38,7 @@ PATTERNS = {
 }
 ALLOWED = re.compile(
     r"code flow"  # OAuth's own term
+    r"|/\{flow\}"  # a released path parameter
     r"|\| tick after \||^tick after$"  # part of a stored run ID
     r"|runs in hand(?=\" below|\|active runs)"  # the Ansible role recognizes older nodes' error
 )
@@ -89,8 +90,8 @@ def template_text(source):
 
 
 def markdown_text(source):
-    """Return a page without inline code, link targets and the glossary, which lists the old names."""
-    source = source.partition("\n## Glossary\n")[0]
+    """Return a page without inline code, link targets and the glossary's list of old names."""
+    source = source.partition("\n## Names in the API and source code\n")[0]
     return re.sub(r"`[^`\n]+`|\]\([^)]*\)|<a id=[^>]*>", " ", source)
 
 
