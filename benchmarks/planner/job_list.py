@@ -24,6 +24,7 @@ from croncord.operations.jobs import JobsQuery
 from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.service import JobService
 from croncord.service.patterns import PatternChecker
+from croncord.service.runs.input_files import InputFileService
 from croncord.service.runs.service import RunService
 from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState

@@ -15,7 +15,7 @@ PASSWORD, PASSWORD_IN_URL = "p@ss/word", "p%40ss%2Fword"
 BCRYPT = "$2b$04$an78FmdLV4/zcIIuIkcp9ej.Nw9HWajHtLgjExW7wP2hXGchkDyuS"
 RESENDS_OFTEN = """
 import runpy
-from croncord.features.notifications import alertmanager
+from croncord.features.notifications.channels import alertmanager
 
 alertmanager.RESEND_SECONDS = 0.2
 runpy.run_module("croncord", run_name="__main__")

@@ -166,7 +166,11 @@ def test_only_the_visibility_module_decides_what_a_caller_can_read():
     homes = {
         r"\b(may|require)_job\(\s*[\"']read\b": (),
         r"\bgranted_tags\b": ("service/auth/rbac.py", "service/auth/visibility.py"),
-        r"\.covers\(": ("service/auth/rbac.py", "state/accounts.py", "cli/auth/permissions.py"),
+        r"\.covers\(": (
+            "service/auth/rbac.py",
+            "state/auth/accounts.py",
+            "cli/auth/permissions.py",
+        ),
     }
     found = [
         f"{path.relative_to(ROOT)}: {match[0]}"

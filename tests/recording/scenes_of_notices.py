@@ -6,17 +6,11 @@ from scenes_of_jobs import webhook
 from croncord.domain.model import Retries, Target
 from croncord.domain.notifications.model import Delivery, Notice, Notify, NotifySettings
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.state.commands import (
-    Backfill,
-    DeleteChannel,
-    PutChannel,
-    RaiseAlarms,
-    RecordDeliveries,
-    SendTest,
-    SetNotifySettings,
-)
 from croncord.state.jobs import DeleteJob, PauseJob
-from croncord.state.notifications.deliveries import DeliveryResult
+from croncord.state.notifications.alarms import RaiseAlarms
+from croncord.state.notifications.channels import DeleteChannel, PutChannel, SetNotifySettings
+from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries, SendTest
+from croncord.state.runs.backfills import Backfill
 
 
 def listened(*channels: str, **fields) -> Scene:

@@ -18,6 +18,7 @@ from croncord.features.backfills.service import BackfillService
 from croncord.features.notifications.operations import ChannelDefinition
 from croncord.features.notifications.service import NotificationService
 from croncord.features.webhooks.service import WebhookService
+from croncord.operations import Input
 from croncord.operations.jobs import JobsQuery
 from croncord.operations.runs import FlowPart, FlowView, RunKill, RunsQuery, RunView
 from croncord.service import Caller, Services
@@ -211,10 +212,12 @@ class Users:
         name = "" if self._rng.random() < 0.3 else self._rng.choice(list(self._history.jobs))
         pause = Pause(name, self._world.time)
         self._history.pauses.append(pause)
-        await self._retry(lambda it: it.jobs.pause(USER, name) if name else it.cluster.pause(USER))
+        await self._retry(
+            lambda it: it.jobs.pause(USER, name) if name else it.cluster.pause(USER, Input())
+        )
         await asyncio.sleep(self._rng.uniform(2, 10))
         await self._retry(
-            lambda it: it.jobs.resume(USER, name) if name else it.cluster.resume(USER)
+            lambda it: it.jobs.resume(USER, name) if name else it.cluster.resume(USER, Input())
         )
         pause.ended = self._world.time
 
@@ -283,9 +286,9 @@ class Users:
         """Record the state of all jobs until canceled."""
         while True:
             page, asked = await self._read(lambda it: it.jobs.list(USER, JobsQuery()))
-            for job in page["items"]:
-                if job["last_run"] is not None:
-                    self._record("job", job["last_run"]["id"], job["state"], asked)
+            for job in page.items:
+                if job.last_run is not None:
+                    self._record("job", job.last_run.id, job.state, asked)
             await asyncio.sleep(_POLL_SECONDS)
 
     async def read_run_history(self) -> None:

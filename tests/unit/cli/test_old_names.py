@@ -61,7 +61,7 @@ def test_the_old_run_commands_print_the_same(croncord, node):
 
 def test_run_refuse_rejects_a_run(croncord, node):
     node.do(node.office.job("load", approver="operator"))
-    run = node.do(node.office.run("load"))["id"]
+    run = node.do(node.office.run("load")).id
     assert croncord("run", "refuse", run) == (0, f"Run {run} of load was rejected.\n", "")
     assert not node.state.open_runs
 

@@ -24,7 +24,10 @@ NODE = """
     from croncord.node.agent.journal import FileJournal
     from croncord.node.process.runner import ProcessRunner
     from croncord.protocol.ports import LogKey
-    from croncord.state.commands import Assignment, AssignRuns, PutJob, TriggerRun
+    from croncord.state.runs.scheduling import Assignment
+    from croncord.state.runs.scheduling import AssignRuns
+    from croncord.state.jobs import PutJob
+    from croncord.state.runs.manual import TriggerRun
     from solo_replica import SoloReplica
     from waiting import HANG_SECONDS, eventually
 

@@ -94,7 +94,7 @@ async def test_node_reports_the_same_errors_as_the_command_line(office, pattern)
         await office.services.jobs.create(ADMIN, fields)
     assert saved.value.errors == local.value.errors
     verdict = await office.services.jobs.checks.validate(VIEWER, JobFields(body=fields))
-    assert verdict.errors == msgspec.to_builtins(list(local.value.errors))
+    assert msgspec.to_builtins(verdict.errors) == msgspec.to_builtins(list(local.value.errors))
     assert (await import_job(office, job_with("fine", pattern))).refused == (
         f"parameters.P1.pattern: {local.value.errors[0].message}"
     )

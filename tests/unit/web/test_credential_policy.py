@@ -243,7 +243,7 @@ async def test_removing_a_user_lists_the_credentials_that_still_work(office):
         assert "have stopped working: own (job deploy)." in page
         listed = await (await visitor.get("/api/v1/credentials?created_by=user:ada")).json()
         assert [it["name"] for it in listed["webhooks"]] == ["indirect"]
-        await visitor.post(f"/settings/tokens/{parent['id']}/revoke")
+        await visitor.post(f"/settings/tokens/{parent.id}/revoke")
         page = await visitor.text("/settings")
         assert "remain valid: child." in page
         assert "have stopped working: indirect (job deploy)." in page

@@ -67,10 +67,10 @@ async def credentials_that_are_none(office):
     yield "an expired token", {"Authorization": "Bearer expired"}
     made = await office.services.users.create_token(ADMIN, {"name": "gone", "role": "admin"})
     await office.services.users.revoke_token(ADMIN, TokenRef(id=made.id))
-    yield "a revoked token", {"Authorization": f"Bearer {made['token']}"}
+    yield "a revoked token", {"Authorization": f"Bearer {made.token}"}
     made = await office.services.users.create_token(ADMIN, {"name": "turned", "role": "admin"})
     await office.services.users.rotate_token(ADMIN, TokenRef(id=made.id))
-    yield "a rotated token", {"Authorization": f"Bearer {made['token']}"}
+    yield "a rotated token", {"Authorization": f"Bearer {made.token}"}
     await office.add_user("eve", "admin")
     caller, cookie = await office.services.access.sign_in("eve", PASSWORD, "")
     await office.services.access.end_session(caller, cookie)

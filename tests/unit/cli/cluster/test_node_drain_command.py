@@ -72,7 +72,7 @@ def test_nothing_is_drained_that_was_not_meant(croncord, racks, arguments, statu
 def test_waiting_ends_when_nothing_runs_there(croncord, racks, monkeypatch):
     office = racks.office
     racks.do(office.job())
-    run = racks.do(office.run())["id"]
+    run = racks.do(office.run()).id
     racks.do(office.launch(run, node="web-a1"))
 
     def finish_once_waited_for(text):

@@ -196,17 +196,17 @@ def test_last_lines_are_those_of_the_whole(pieces, lines):
 @pytest.mark.usefixtures("job")
 def test_following_goes_on_after_the_node_was_away(printed, node, monkeypatch):
     """The node stops serving in the middle and comes back; not a byte is lost or doubled."""
-    run = node.do(node.office.run("backup"))["id"]
+    run = node.do(node.office.run("backup")).id
     node.do(node.office.launch(run))
     node.do(node.office.write(run, b"before\n"))
 
-    failures, spend = [], log_stream._Patience.spend
+    failures, spend = [], log_stream._RetryWindow.spend
 
     def count_failure(patience, failure):
         failures.append(failure)
         spend(patience, failure)
 
-    monkeypatch.setattr(log_stream._Patience, "spend", count_failure)
+    monkeypatch.setattr(log_stream._RetryWindow, "spend", count_failure)
     monkeypatch.setattr(log_stream, "_PAUSE_SECONDS", 0.01)
 
     async def restart():
@@ -226,7 +226,7 @@ def test_following_goes_on_after_the_node_was_away(printed, node, monkeypatch):
 
 @pytest.mark.usefixtures("job")
 def test_following_from_the_tail_goes_on_where_the_tail_ended(printed, node):
-    run = node.do(node.office.run("backup"))["id"]
+    run = node.do(node.office.run("backup")).id
     node.do(node.office.launch(run))
     node.do(node.office.write(run, b"1\n2\n3\n"))
 
@@ -242,7 +242,7 @@ def test_following_from_the_tail_goes_on_where_the_tail_ended(printed, node):
 
 @pytest.mark.usefixtures("job")
 def test_following_waits_for_a_run_that_has_not_started(printed, node):
-    run = node.do(node.office.run("backup"))["id"]
+    run = node.do(node.office.run("backup")).id
     playing = node.start(play(node.office, b"late\n"))
     assert printed("run", "logs", "--follow", run) == b"late\n"
     playing.result()
@@ -250,7 +250,7 @@ def test_following_waits_for_a_run_that_has_not_started(printed, node):
 
 @pytest.mark.usefixtures("job")
 def test_a_run_is_killed_once(croncord, node):
-    run = node.do(node.office.run("backup"))["id"]
+    run = node.do(node.office.run("backup")).id
     node.do(node.office.launch(run))
     status, out, _ = croncord("run", "kill", run, "--grace", "3")
     assert (status, out) == (0, f"Kill requested for run {run} of backup.\n")
@@ -264,7 +264,7 @@ def test_a_run_is_killed_once(croncord, node):
 
 @pytest.mark.usefixtures("job")
 def test_waiting_for_a_kill_tells_when_it_is_done(croncord, node):
-    run = node.do(node.office.run("backup"))["id"]
+    run = node.do(node.office.run("backup")).id
     node.do(node.office.launch(run))
 
     async def die():
@@ -308,7 +308,7 @@ def start_program(*arguments):
 
 @pytest.mark.usefixtures("job")
 def test_ctrl_c_while_following_ends_quietly(node):
-    run = node.do(node.office.run("backup"))["id"]
+    run = node.do(node.office.run("backup")).id
     node.do(node.office.launch(run))
     node.do(node.office.write(run, b"begun\n"))
     with start_program("run", "logs", "-f", run) as program:
@@ -379,7 +379,7 @@ def test_a_read_without_a_leader_says_whose_copy_it_is(croncord, node, monkeypat
 
 @pytest.mark.usefixtures("job")
 def test_output_that_was_cut_short_is_told_as_such(croncord, node):
-    run = node.do(node.office.run("backup"))["id"]
+    run = node.do(node.office.run("backup")).id
     node.do(node.office.launch(run))
     node.do(node.office.write(run, b"and then\n"))
     losing = node.start(node.office.lose(run))
@@ -391,7 +391,7 @@ def test_output_that_was_cut_short_is_told_as_such(croncord, node):
 def test_a_flow_is_shown_and_goes_on_from_what_failed(croncord, node):
     for name, after in (("load", []), ("sums", [{"job": "load"}])):
         node.do(node.office.job(name, after=after))
-    failed = node.do(node.office.run("load"))["id"]
+    failed = node.do(node.office.run("load")).id
     node.do(node.office.launch(failed))
     node.do(node.office.finish(failed, "failed", excerpt="at it\nno \x1b disk\n"))
     _, shown, _ = croncord("run", "workflow", failed)

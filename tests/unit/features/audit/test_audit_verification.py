@@ -38,7 +38,7 @@ async def member(tmp_path):
 
 
 async def verify(office, *anchors, peers=None):
-    office.services.peers = peers
+    office.services.peers, office.services.audit = peers, office.audit
     return await AuditVerifier(office.services).verify(ADMIN, anchors)
 
 

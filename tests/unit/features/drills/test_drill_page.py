@@ -1,3 +1,5 @@
+from types import SimpleNamespace
+
 from page_visitor import check_html
 
 from croncord.features.drills.pages import account
@@ -6,7 +8,7 @@ from croncord.features.drills.pages import account
 def row(**fields):
     plain = {"trigger": "schedule", "state": "succeeded", "lateness_ms": 40}
     keys = {"job_id": "j", "nominal_time": "t", "target": "", "shard_index": 0}
-    return plain | keys | fields
+    return SimpleNamespace(**plain | keys | fields)
 
 
 def test_every_tick_is_accounted_for():

@@ -148,8 +148,9 @@ async def address(door, endpoint):
         files = await leave(door.office.logs, LogKey(run, 1), {"sub/report": b"1"})
         await door.office.finish(run, files=files)
     name = "zed" if "/users/" in endpoint.path else "n2"
+    token_id = token.id
     if "/join-tokens" in endpoint.path or endpoint.path.endswith("/accept"):
-        name, token = "w1", {"id": await join(door.office, "w1")}
+        name, token_id = "w1", await join(door.office, "w1")
         await introduce(door.office, "w1", team="b")
     return endpoint.path.format(
         job="backup",
@@ -157,7 +158,7 @@ async def address(door, endpoint):
         path="sub/report",
         flow=run,
         name=name,
-        id=token.id,
+        id=token_id,
         calendar="holidays",
         secret="DB_PASSWORD",
         address=made.id,

@@ -32,9 +32,9 @@ def bare_rows(job, state, now):
         at = now - timedelta(minutes=len(Reason) - index)
         rows.append(
             Run(
-                id=run_id(job["id"], at),
-                job_id=job["id"],
-                job=job["name"],
+                id=run_id(job.id, at),
+                job_id=job.id,
+                job=job.name,
                 job_version=1,
                 script_sha256="",
                 nominal_time=at,
