@@ -11,15 +11,22 @@ from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
 from croncord.errors import Malformed, NotReady, Unauthenticated
+from croncord.service import Caller
 from croncord.service.state_client import ReadNote, caller_address, caller_check, read_note
 from croncord.web import auth, errors
 from croncord.web.api.body import BODY_SECONDS
 from croncord.web.app_keys import SERVICES, SITE, has_disconnected, is_api, is_public, path_for_logs
-from croncord.web.forms import ANONYMOUS_LIMIT, close_uploads, form_of, has_input_files, limit_form
+from croncord.web.forms import (
+    ANONYMOUS_LIMIT,
+    NO_FILES_LIMIT,
+    close_uploads,
+    form_of,
+    has_input_files,
+    limit_form,
+)
 from croncord.web.host_check import check_host, check_origin, is_localhost
 from croncord.web.request_origin import add_path_prefix, visit_of
 from croncord.web.stream import stream_ended
-from croncord.web.uploads import check_upload
 
 RequestCounter = Callable[[str, str, int], None]
 
@@ -201,3 +208,20 @@ async def set_headers(request: web.Request, response: web.StreamResponse) -> Non
 def _header_text(name: str) -> str:
     """Escape the non-ASCII characters of a header value."""
     return name.encode("ascii", "backslashreplace").decode()
+
+
+async def check_upload(request: web.Request, caller: Caller) -> None:
+    """Allow a large form only if the caller may run the job and the job has a file parameter.
+
+    Raises Forbidden, NotFound.
+    """
+    size = request.content_length
+    is_small = size is not None and size <= NO_FILES_LIMIT.size
+    if not has_input_files(request) or (is_small and "Content-Encoding" not in request.headers):
+        return
+    services, path = request.app[SERVICES], request.match_info
+    ref = path.get("job") or (await services.runs.get(caller, path["run"])).job_id
+    job = await services.jobs.get(caller, ref)
+    caller.require_job("run", job.tags)
+    if all(it.kind != "file" for it in job.parameters):
+        limit_form(request, NO_FILES_LIMIT)

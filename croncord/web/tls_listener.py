@@ -9,10 +9,10 @@ import contextlib
 import logging
 import socket
 from collections.abc import Callable
-from typing import Final
+from typing import Final, Literal
 
+from croncord.tls.caller import NODE_PROTOCOL
 from croncord.tls.node_certificate import NodeTls
-from croncord.web.protocol_sniff import HELLO_BYTES_MAX, ConnectionKind, sniff_protocol
 
 HANDSHAKE_SECONDS: Final = 5.0
 HANDSHAKES_MAX: Final = 256
@@ -32,6 +32,14 @@ _REJECTION: Final = (
 )
 
 _log = logging.getLogger(__name__)
+ConnectionKind = Literal["node", "tls", "plain"]
+
+HELLO_BYTES_MAX: Final = 8 * 1024
+"""A ClientHello has about 500 bytes, or 2,000 with post-quantum keys."""
+_HANDSHAKE: Final = 0x16
+_HEADER_BYTES: Final = 5
+_MARK: Final = bytes([len(NODE_PROTOCOL)]) + NODE_PROTOCOL.encode()
+"""The protocol name as encoded in the ALPN list (RFC 7301)."""
 
 
 class TlsListener:
@@ -159,3 +167,21 @@ async def _reject(sock: socket.socket) -> None:
             # Closing with unread bytes would reset the connection and lose the response.
             while await loop.sock_recv(sock, HELLO_BYTES_MAX):
                 pass
+
+
+def sniff_protocol(first_bytes: bytes) -> ConnectionKind | None:
+    """Classify a connection by its first bytes, or return None if more are needed.
+
+    The protocol name may be anywhere in the ClientHello. A false match is harmless: it only causes
+    that client to be asked for a certificate.
+    """
+    if not first_bytes:
+        return None
+    if first_bytes[0] != _HANDSHAKE:
+        return "plain"
+    if len(first_bytes) < _HEADER_BYTES:
+        return None
+    end = min(_HEADER_BYTES + int.from_bytes(first_bytes[3:5]), HELLO_BYTES_MAX)
+    if _MARK in first_bytes[:end]:
+        return "node"
+    return "tls" if len(first_bytes) >= end else None

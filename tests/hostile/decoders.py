@@ -33,9 +33,8 @@ with _instrumented:
     from croncord.features.calendars import ical_worker
     from croncord.features.calendars.ical_files import Request
     from croncord.features.imports.crontab.reader import read_crontab
-    from croncord.features.imports.existing_jobs import ExistingJobs
     from croncord.features.imports.operations import ImportWish
-    from croncord.features.imports.service import ImportContext, read_text
+    from croncord.features.imports.service import ExistingJobs, ImportContext, read_text
     from croncord.jobfiles.formats import parse
     from croncord.logs.output.blocks import BlockHeader, decode_block, decode_header, encode_block
     from croncord.net.peer_auth import PeerVerifier

@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from itertools import islice
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, Self
 
 from msgspec.structs import replace
 
@@ -16,15 +16,20 @@ from croncord.clock.pacing import paced
 from croncord.domain.fields import write_fields
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.scheduled_times import ticks_after
-from croncord.domain.jobs.validation import read_job_without_patterns
-from croncord.domain.model import JobSpec, Origin
+from croncord.domain.jobs.validation import composed, read_job_without_patterns
+from croncord.domain.model import Job, JobSpec, Origin, script_sha256
 from croncord.errors import ConfigError, CronCordError, FieldError, Invalid, NoLeader, NotReady
 from croncord.features.imports.crontab import CRONS, Entry, cron_of
 from croncord.features.imports.crontab.conversion import ImportedLine, read_lines
-from croncord.features.imports.crontab.origin import UNNAMED, Crontab, ImportOrigin, as_0_1
+from croncord.features.imports.crontab.origin import (
+    UNNAMED,
+    Crontab,
+    ImportOrigin,
+    as_0_1,
+    may_come_from,
+)
 from croncord.features.imports.crontab.pam.settings import NOT_CONSIDERED
 from croncord.features.imports.crontab.sync import compare as compare_crontabs
-from croncord.features.imports.existing_jobs import ExistingJobs
 from croncord.features.imports.imported_jobs import compare, in_order, read_found
 from croncord.features.imports.operations import (
     IMPORT_JOBS,
@@ -38,15 +43,20 @@ from croncord.features.imports.sources import read_cronicle, read_dkron
 from croncord.features.imports.unmatched_targets import unmatched_warning
 from croncord.jobfiles.formats import TextKind, jobs_in, kind_of, parse
 from croncord.jobfiles.plan import Difference, plan
+from croncord.operations import Json
 from croncord.operations.jobs import ChangesCheck, JobChanges
 from croncord.schedule import zone_info
 from croncord.schedule.explain import explain_all
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
+from croncord.service.auth.redaction import redact_job
 from croncord.service.concurrency_limit import Slots
 from croncord.service.idempotency import handling_repetition
 from croncord.service.implements import implements
 from croncord.service.jobs.matching_nodes import placement
+from croncord.service.jobs.views import spec_json
+from croncord.service.lookup import seen_jobs
+from croncord.state.state import ClusterState
 from croncord.text.files import normalize_newlines
 
 JOBS_MAX: Final = 500
@@ -59,6 +69,48 @@ _READ_AS: Final[Mapping[TextKind, str]] = {
     "toml": "Job files",
     "json": "Job files",
 }
+
+
+class ExistingJobs(Mapping[str, Json]):
+    """A thread-safe snapshot of the jobs that a caller can see, by name.
+
+    A job is converted to its API form only when it is looked up.
+    """
+
+    def __init__(self, jobs: Mapping[str, Job], spellings: Mapping[str, str]) -> None:
+        self._jobs = jobs
+        self._spellings = spellings
+
+    @classmethod
+    async def read(cls, state: ClusterState, caller: Caller) -> Self:
+        jobs: dict[str, Job] = {}
+        spellings: dict[str, str] = {}
+        async for job in paced(seen_jobs(state, caller)):
+            name = job.name
+            jobs[name] = redact_job(state, caller, job)
+            spellings[composed(name)] = max(name, spellings.get(composed(name), name))
+        return cls(jobs, spellings)
+
+    def __getitem__(self, name: str) -> Json:
+        job = self._jobs[name]
+        facts = {"version": job.version, "script_sha256": script_sha256(job.spec.script)}
+        return spec_json(job.spec, script=False) | facts
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._jobs)
+
+    def __len__(self) -> int:
+        return len(self._jobs)
+
+    def named(self, name: str) -> dict[str, Json]:
+        """Return only the job of that name, however its accents are encoded."""
+        found = self._spellings.get(composed(name))
+        return {} if found is None else {found: self[found]}
+
+    def of_crontab(self, source: str) -> list[Json]:
+        """Return the jobs that may have been imported from that crontab, by name."""
+        names = (name for name, job in self._jobs.items() if may_come_from(job.spec, source))
+        return [self[name] for name in sorted(names)]
 
 
 @dataclass

@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from datetime import datetime
 from functools import partial
 from itertools import accumulate
-from typing import Any
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -18,7 +18,7 @@ from croncord.domain.jobs.eligibility import exclusions, may_run
 from croncord.domain.jobs.input_fields import expand_short_forms
 from croncord.domain.jobs.schedule_preview import Preview, iso_utc, preview
 from croncord.domain.jobs.validation import READ_ONLY, decode_script, environment_errors
-from croncord.domain.model import Calendar, Job, JobSpec
+from croncord.domain.model import Calendar, Job, JobSpec, Node
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import GivenSecret, run_id
 from croncord.errors import Conflict, FieldError, Invalid, NotFound, VersionChanged
@@ -38,7 +38,6 @@ from croncord.service.idempotency import handling_repetition
 from croncord.service.implements import implements
 from croncord.service.jobs.check import JobCheck, SyntaxCheck
 from croncord.service.jobs.edits import version_views
-from croncord.service.jobs.filters import JobFilter
 from croncord.service.jobs.matching_nodes import placement
 from croncord.service.jobs.next_allowed_time import OpenTicks
 from croncord.service.jobs.saving import delete_job, save_job
@@ -64,6 +63,39 @@ from croncord.state.jobs import PauseJob
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.state import ClusterState
 from croncord.state.tables.job_versions import VERSIONS_KEPT
+
+SEARCHED_SCRIPT_CHARACTERS: Final = 4096
+
+
+class JobFilter(NamedTuple):
+    """The conditions that depend only on a job's definition. A job must meet all of them."""
+
+    words: Sequence[str]
+    """In lower case."""
+    nodes: Sequence[Node]
+    paused: bool | None
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether every job matches."""
+        return not (self.words or self.nodes) and self.paused is None
+
+    def matching(self, jobs: Sequence[Job]) -> list[Job]:
+        words, nodes, paused = self
+        return [
+            job
+            for job in jobs
+            if (not nodes or all(may_run(job, node) for node in nodes))
+            and paused in (None, job.spec.paused)
+            and (not words or _has_words(job.spec, words))
+        ]
+
+
+def _has_words(spec: JobSpec, words: Sequence[str]) -> bool:
+    script = spec.script[:SEARCHED_SCRIPT_CHARACTERS]
+    facts = (spec.name, spec.description, spec.owner, *spec.tags, *spec.schedule, spec.timezone)
+    text = "\n".join((*facts, script)).lower()
+    return all(word in text for word in words)
 
 
 def merge_patch(target: Any, patch: Any) -> Any:

@@ -2,23 +2,26 @@
 
 import asyncio
 import re
-from typing import Any, Final
+from typing import Any, Final, Literal
 from urllib.parse import quote
 
 from aiohttp import web
 
 from croncord.domain.model import SCRIPT_BYTES_MAX
-from croncord.errors import NotFound, VersionChanged
+from croncord.errors import Malformed, NotFound, VersionChanged
 from croncord.operations import jobs as ops
 from croncord.operations.timeline import PREVIEW_SCHEDULE, PreviewQuery
 from croncord.service.runs.views import with_outcome
 from croncord.web.api.body import read_bytes
-from croncord.web.api.conditions import ANY, tags_in
 from croncord.web.api.endpoint import Call, handles, json_response, no_content
 from croncord.web.api.start_body import read_start
 from croncord.web.api.waiting import wait_for_end
 
 _VERSION: Final = re.compile(r"[1-9]\d{0,17}", re.ASCII)
+ANY: Final = "*"
+Header = Literal["If-Match", "If-None-Match"]
+_TAG: Final = re.compile(r'(?:W/)?"([^"]*)"')
+"""Weak ETags count as strong ones, because a compressing proxy turns `"3"` into `W/"3"`."""
 
 
 @handles(ops.CREATE_JOB)
@@ -192,3 +195,19 @@ def _job(job: ops.JobAnswer, *, status: int = 200) -> web.Response:
 def _tag(job: ops.JobAnswer) -> str:
     """Return the ETag. It identifies the definition only, not the job's status or runs."""
     return f'"{job.version}"'
+
+
+def tags_in(request: web.Request, header: Header) -> frozenset[str] | None:
+    """Return the header's ETags, {ANY} for `*`, or None if it is absent. Raises Malformed."""
+    if header not in request.headers:
+        return None
+    text = ",".join(request.headers.getall(header)).strip()
+    if text == ANY:
+        return frozenset({ANY})
+    tags = _TAG.findall(text)
+    if not tags or _TAG.sub("", text).strip(", \t"):
+        raise Malformed(
+            f"{header}: {text[:64]!r} is not a valid list of ETags",
+            hint='Send the ETag from a GET response, including the quotes, for example "3".',
+        )
+    return frozenset(tags)

@@ -1,5 +1,6 @@
 """Page rendering: templates, cluster status header, banners, preferences and CSRF token."""
 
+import asyncio
 import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
@@ -7,7 +8,7 @@ from functools import cache, lru_cache
 from itertools import islice
 from pathlib import Path
 from types import ModuleType
-from typing import Any, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar
 from urllib.parse import quote, unquote
 
 import aiohttp_jinja2
@@ -34,7 +35,6 @@ from croncord.service.cluster.service import ClusterService, Peer
 from croncord.web import auth, charts, format  # noqa: A004  # the module's name says it best
 from croncord.web.app_keys import is_refresh
 from croncord.web.pages.assets import Assets
-from croncord.web.pages.compiling import TemplateCompiler
 from croncord.web.query import address, job_path
 from croncord.web.request_origin import visit_of
 
@@ -56,6 +56,36 @@ _CHOICES = {
     TIMES: ("job", "mine", "utc"),
     KEYS: ("on", "off"),
 }
+_REFERENCE: Final = re.compile(r'{%-? *(?:extends|from|import|include) +"([^"]+)"')
+
+
+class TemplateCompiler:
+    """Compiles each template on its first use, with all templates that it refers to.
+
+    It uses a thread, because a large template would block the event loop for 100 ms.
+    """
+
+    def __init__(self) -> None:
+        self._compiled: set[str] = set()
+        self._lock = asyncio.Lock()
+
+    async def get(self, environment: jinja2.Environment, name: str) -> jinja2.Template:
+        if name not in self._compiled:
+            async with self._lock:
+                self._compiled |= await asyncio.to_thread(_compile, environment, name)
+        return environment.get_template(name)
+
+
+def _compile(environment: jinja2.Environment, name: str) -> set[str]:
+    assert environment.loader is not None, "templates are files of the package"
+    done: set[str] = set()
+    todo = {name}
+    while todo:
+        done.add(current := todo.pop())
+        environment.get_template(current)
+        source, _, _ = environment.loader.get_source(environment, current)
+        todo |= {*_REFERENCE.findall(source)} - done
+    return done
 
 
 class TemplatePreprocessor(Extension):

@@ -21,7 +21,7 @@ from croncord.errors import ConfigError
 from croncord.tls.caller import NODE_PROTOCOL
 from croncord.web import tls_listener
 from croncord.web.listen import listen
-from croncord.web.protocol_sniff import HELLO_BYTES_MAX, sniff_protocol
+from croncord.web.tls_listener import HELLO_BYTES_MAX, sniff_protocol
 
 
 @functools.cache

@@ -4,7 +4,7 @@ import math
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from datetime import date
+from datetime import date, timedelta
 from pathlib import Path
 from typing import Final
 
@@ -14,7 +14,6 @@ from croncord.features.imports.crontab.origin import Crontab
 from croncord.features.imports.crontab.pam.env import apply_environment_file, apply_rules
 from croncord.features.imports.crontab.pam.limits import Limit, UnixUser, limits_of
 from croncord.features.imports.crontab.pam.settings import NOT_CONSIDERED, PamSettings
-from croncord.features.imports.crontab.pam.shadow import expiry_of
 from croncord.features.imports.crontab.pam.stack import Module, modules_of
 from croncord.features.imports.crontab.unix_users import find_user
 from croncord.text.os_errors import os_error_text
@@ -34,6 +33,9 @@ _NEED_NO_NOTE: Final = frozenset(
         *("pam_deny", "pam_succeed_if", "pam_localuser", "pam_usertype", "pam_rootok"),
     }
 )
+_EPOCH = date(1970, 1, 1)
+_DAYS = re.compile(r"\d{1,10}", re.ASCII)
+_FIELDS = 9
 
 
 class HostPam:
@@ -244,3 +246,22 @@ def _module_notes(modules: Sequence[Module], files: _Files) -> Iterator[str]:
     others = {it.name for it in modules if it.type in {"account", "session"}} - _NEED_NO_NOTE
     if others:
         yield f"CronCord does not apply these modules: {', '.join(sorted(others))}"
+
+
+def expiry_of(user: str, shadow: str, today: date, *, checks_password: bool) -> str:
+    """Return what has expired, or an empty string. A locked password does not stop cron."""
+    entries = (line.split(":") for line in shadow.split("\n"))
+    fields = next((it for it in entries if it[0] == user and len(it) == _FIELDS), None)
+    if fields is None:
+        return ""
+    changed, _, max_age, _, _, expires = (
+        int(field) if _DAYS.fullmatch(field) else None for field in fields[2:8]
+    )
+    now = (today - _EPOCH).days
+    if expires is not None and expires <= now:
+        return f"the account {user} expired on {_EPOCH + timedelta(expires)}"
+    if not checks_password or changed is None:
+        return ""
+    if changed == 0 or (max_age is not None and changed + max_age < now):
+        return f"the password of {user} has expired"
+    return ""
