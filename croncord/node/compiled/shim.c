@@ -1,10 +1,9 @@
-/* What stands beside a running script: `shim.py` for the life of most scripts, in a small program.
+/* The compiled shim: a small program that supervises one script in the common case.
 
-It starts the script, writes its output and its result and serves the control socket: the same files and
-words as `shim.py`. As soon as there is more to do than to read and to wait (a kill, a time limit, output
-beyond the limit, processes left behind, a script that cannot be started), it becomes `shim.py` by exec:
-the same process with the same children and open files, see `takeover.py`. So how a tree is ended is
-written once. */
+It starts the script, writes its log and result and serves the control socket, with the same files and
+messages as the Python shim (`shim/supervisor.py`). For anything beyond reading and waiting (a kill, a
+timeout, a log over the limit, leftover processes, a spawn error), it execs the Python shim. The process
+keeps its children and open files (see `shim/takeover.py`), so killing a process tree is implemented once. */
 
 #define _GNU_SOURCE
 #include <dirent.h>
@@ -34,23 +33,24 @@ written once. */
 enum { LISTENERS = 8, RESULT_BYTES = 16 * 1024, HEADER_BYTES = 8, PAYLOAD_BYTES = 65535 };
 enum { STDOUT = 1, STDERR = 2, END = 9 };
 
-static const double WAIT_SECONDS_MAX = 2.5, DRAIN_SECONDS = 2.0, FIRST_LOOK_SECONDS = 0.25, LONGEST_PAUSE_SECONDS = 10.0;
+static const double WAIT_SECONDS_MAX = 2.5, DRAIN_SECONDS = 2.0;
+static const double FIRST_SAMPLE_SECONDS = 0.25, SAMPLE_INTERVAL_MAX = 10.0;
 
 struct listener {
     int socket;
-    bool told, owed; /* as in `control.py` */
+    bool is_notified, is_owed; /* see `shim/control_socket.py` */
 };
 
 static struct {
     struct request *request;
-    int order, spool, result, server, pipes[2];
+    int launch_spec, spool, result, server, pipes[2];
     struct listener listeners[LISTENERS];
     int listener_count;
     pid_t main;
     int status;
     bool has_ended, has_children;
-    double started, ended, capture_started, look_at;
-    long long started_ms, room, spool_size, missing, max_rss_bytes, peak_bytes;
+    double started, ended, capture_started, sample_at;
+    long long started_ms, bytes_left, spool_size, missing, max_rss_bytes, peak_bytes;
     double cpu_seconds;
 } run;
 
@@ -60,7 +60,7 @@ static double now(clockid_t clock) {
     return (double)at.tv_sec + (double)at.tv_nsec / 1e9;
 }
 
-/* What the shim leaves to Python */
+/* Handover to the Python shim */
 
 static int inherit(int descriptor) {
     if (descriptor >= 0) fcntl(descriptor, F_SETFD, 0);
@@ -72,7 +72,7 @@ static void hand_over(void) {
     for (int i = 0, at = 0; i < run.listener_count; i++) {
         struct listener *it = &run.listeners[i];
         at += snprintf(listeners + at, sizeof listeners - (size_t)at, "%s[%d, %d, %d]", i ? ", " : "",
-                       inherit(it->socket), it->told, it->owed);
+                       inherit(it->socket), it->is_notified, it->is_owed);
     }
     snprintf(state, sizeof state,
              "{\"daemon\": %d, \"wish\": \"%s\", \"is_inside\": %d, \"order\": %d, \"spool\": %d, "
@@ -80,22 +80,23 @@ static void hand_over(void) {
              "\"main\": %d, \"status\": %d, \"has_ended\": %d, \"started\": %.6f, \"ended\": %.6f, \"started_ms\": %lld, "
              "\"capture_started\": %.6f, \"room\": %lld, \"spool_size\": %lld, \"missing\": %lld, "
              "\"cpu_seconds\": %.6f, \"max_rss_bytes\": %lld, \"peak_bytes\": %lld}",
-             inherit(common.daemon), run.request->id, *run.request->cgroup != 0, inherit(run.order), inherit(run.spool),
-             inherit(run.result), inherit(run.server), inherit(run.pipes[0]), inherit(run.pipes[1]), listeners,
+             inherit(common.daemon), run.request->id, *run.request->cgroup != 0, inherit(run.launch_spec),
+             inherit(run.spool), inherit(run.result), inherit(run.server), inherit(run.pipes[0]),
+             inherit(run.pipes[1]), listeners,
              run.main, run.status, run.has_ended, run.started, run.ended, run.started_ms, run.capture_started,
-             run.room, run.spool_size, run.missing, run.cpu_seconds, run.max_rss_bytes, run.peak_bytes);
+             run.bytes_left, run.spool_size, run.missing, run.cpu_seconds, run.max_rss_bytes, run.peak_bytes);
     snprintf(code, sizeof code, "/proc/self/fd/%d", inherit(common.code));
     char *argv[] = {(char *)common.python, "-I", "-S", "-X", "utf8", code, state, NULL};
     char *environment[] = {NULL};
     execve(common.python, argv, environment);
     if (run.main == 0) {
-        tell("failed", run.request->id, "cannot start the run's supervisor process", "null");
+        send_event("failed", run.request->id, "cannot start the run's supervisor process", "null");
         _exit(1);
     }
-    sleep(1); /* Python was removed: go on watching; a daemon that gets no answer ends the script itself */
+    sleep(1); /* Python was removed: keep supervising; the daemon kills the script if it gets no response */
 }
 
-/* Output */
+/* Log capture */
 
 static void append(int stream, char *frame, size_t length) {
     double milliseconds = (now(CLOCK_BOOTTIME) - run.capture_started) * 1000;
@@ -107,7 +108,7 @@ static void append(int stream, char *frame, size_t length) {
     memcpy(frame, header, HEADER_BYTES);
     for (size_t written = 0; written < HEADER_BYTES + length;) {
         ssize_t part = write(run.spool, frame + written, HEADER_BYTES + length - written);
-        if (part < 0) { /* no room, most likely */
+        if (part < 0) { /* most likely a full disk */
             if (ftruncate(run.spool, run.spool_size) == 0 && stream != END) run.missing += (long long)length;
             return;
         }
@@ -116,29 +117,29 @@ static void append(int stream, char *frame, size_t length) {
     run.spool_size += (long long)(HEADER_BYTES + length);
 }
 
-static void tell_news(void) {
+static void notify_listeners(void) {
     for (int i = 0; i < run.listener_count; i++) {
         struct listener *it = &run.listeners[i];
-        if (it->told)
-            it->owed = true;
+        if (it->is_notified)
+            it->is_owed = true;
         else
-            it->told = send(it->socket, "d", 1, MSG_NOSIGNAL | MSG_DONTWAIT) != 0;
+            it->is_notified = send(it->socket, "d", 1, MSG_NOSIGNAL | MSG_DONTWAIT) != 0;
     }
 }
 
-/* Take what there is, at most a frame. */
+/* Read the available data, up to one frame. */
 static void read_pipe(int index) {
     static char frame[HEADER_BYTES + PAYLOAD_BYTES];
-    int waiting = 0;
-    if (run.room == 0 && ioctl(run.pipes[index], FIONREAD, &waiting) == 0 && waiting > 0) hand_over();
-    size_t most = run.room < PAYLOAD_BYTES ? (size_t)run.room : PAYLOAD_BYTES;
-    ssize_t length = read(run.pipes[index], frame + HEADER_BYTES, most);
+    int available = 0;
+    if (run.bytes_left == 0 && ioctl(run.pipes[index], FIONREAD, &available) == 0 && available > 0) hand_over();
+    size_t limit = run.bytes_left < PAYLOAD_BYTES ? (size_t)run.bytes_left : PAYLOAD_BYTES;
+    ssize_t length = read(run.pipes[index], frame + HEADER_BYTES, limit);
     if (length > 0) {
         append(index == 0 ? STDOUT : STDERR, frame, (size_t)length);
         if (run.missing) hand_over();
-        run.room -= length;
-        tell_news();
-    } else if (length == 0 && (most > 0 || waiting == 0)) {
+        run.bytes_left -= length;
+        notify_listeners();
+    } else if (length == 0 && (limit > 0 || available == 0)) {
         close(run.pipes[index]);
         run.pipes[index] = -1;
     }
@@ -147,8 +148,8 @@ static void read_pipe(int index) {
 /* The control socket */
 
 static void serve(struct listener *it) {
-    char said[256];
-    ssize_t length = recv(it->socket, said, sizeof said, MSG_PEEK | MSG_DONTWAIT);
+    char input[256];
+    ssize_t length = recv(it->socket, input, sizeof input, MSG_PEEK | MSG_DONTWAIT);
     if (length < 0 && errno == EAGAIN) return;
     if (length <= 0) {
         close(it->socket);
@@ -156,25 +157,25 @@ static void serve(struct listener *it) {
         return;
     }
     for (ssize_t at = 0; at < length; at += 2)
-        if (at + 2 > length || memcmp(said + at, "r\n", 2) != 0) {
-            hand_over(); /* which reads it again */
+        if (at + 2 > length || memcmp(input + at, "r\n", 2) != 0) {
+            hand_over(); /* the message was only peeked at, so Python can read it */
             return;
         }
-    recv(it->socket, said, (size_t)length, MSG_DONTWAIT);
-    if (it->owed)
+    recv(it->socket, input, (size_t)length, MSG_DONTWAIT);
+    if (it->is_owed)
         send(it->socket, "d", 1, MSG_NOSIGNAL | MSG_DONTWAIT);
     else
-        it->told = false;
-    it->owed = false;
+        it->is_notified = false;
+    it->is_owed = false;
 }
 
-static void welcome(void) {
+static void accept_listener(void) {
     if (run.listener_count == LISTENERS) {
         hand_over();
         return;
     }
     int socket = accept4(run.server, NULL, NULL, SOCK_CLOEXEC | SOCK_NONBLOCK);
-    /* It may have read before what was written before it was heard: then it is owed to look again. */
+    /* The client may have missed data written before this accept, so a notification is pending for it. */
     if (socket >= 0) run.listeners[run.listener_count++] = (struct listener){socket, true, run.spool_size > 0};
 }
 
@@ -197,7 +198,7 @@ static void reap(void) {
     run.has_children = pid == 0;
 }
 
-/* Put the children of a process behind the others, and return the new number of them. */
+/* Append the children of `parent` to `pids` and return the new count. */
 static size_t add_children(pid_t **pids, size_t count, pid_t parent) {
     char path[64];
     snprintf(path, sizeof path, "/proc/%d/task", parent);
@@ -206,7 +207,7 @@ static size_t add_children(pid_t **pids, size_t count, pid_t parent) {
         snprintf(path, sizeof path, "/proc/%d/task/%.20s/children", parent, thread->d_name);
         FILE *file = *thread->d_name == '.' ? NULL : fopen(path, "re");
         for (pid_t child; file && fscanf(file, "%d", &child) == 1;) {
-            if ((count & (count - 1)) == 0) { /* a power of two: full */
+            if ((count & (count - 1)) == 0) { /* the array is full at each power of two */
                 pid_t *more = realloc(*pids, 2 * count * sizeof **pids);
                 if (!more) break;
                 *pids = more;
@@ -219,11 +220,11 @@ static size_t add_children(pid_t **pids, size_t count, pid_t parent) {
     return count;
 }
 
-static void look(void) {
+static void sample_memory(void) {
     char path[64], text[128];
-    double begun = now(CLOCK_MONOTONIC);
+    double scan_started = now(CLOCK_MONOTONIC);
     snprintf(path, sizeof path, "/proc/self/task/%d/children", getpid());
-    if (access(path, R_OK) != 0) hand_over(); /* a kernel that keeps no such lists */
+    if (access(path, R_OK) != 0) hand_over(); /* this kernel does not list children in /proc */
     size_t count = 1;
     pid_t *pids = malloc(sizeof *pids);
     if (pids) pids[0] = getpid();
@@ -237,29 +238,29 @@ static void look(void) {
     }
     free(pids);
     if (resident > run.peak_bytes) run.peak_bytes = resident;
-    double at = now(CLOCK_MONOTONIC), pause = (now(CLOCK_BOOTTIME) - run.started) / 2;
-    if (pause < FIRST_LOOK_SECONDS) pause = FIRST_LOOK_SECONDS;
-    if (pause > LONGEST_PAUSE_SECONDS) pause = LONGEST_PAUSE_SECONDS;
-    if (pause < 20 * (at - begun)) pause = 20 * (at - begun);
-    run.look_at = at + pause;
+    double at = now(CLOCK_MONOTONIC), interval = (now(CLOCK_BOOTTIME) - run.started) / 2;
+    if (interval < FIRST_SAMPLE_SECONDS) interval = FIRST_SAMPLE_SECONDS;
+    if (interval > SAMPLE_INTERVAL_MAX) interval = SAMPLE_INTERVAL_MAX;
+    if (interval < 20 * (at - scan_started)) interval = 20 * (at - scan_started);
+    run.sample_at = at + interval;
 }
 
 /* The script */
 
-static void become_script(struct request *it, int out, int err) {
+static void exec_script(struct request *it, int out, int err) {
     sigset_t none;
     setsid();
     for (const int *number = IGNORED; *number; number++) signal(*number, SIG_DFL);
     sigemptyset(&none);
     sigprocmask(SIG_SETMASK, &none, NULL);
     umask(it->umask);
-    if (it->is_other && (setgroups(it->group_count, it->groups) || setgid(it->gid) || setuid(it->uid))) return;
+    if (it->switches_user && (setgroups(it->group_count, it->groups) || setgid(it->gid) || setuid(it->uid))) return;
     if (dup2(out, 1) < 0 || dup2(err, 2) < 0 || chdir(it->workdir) != 0) return;
     int script = open(it->script, O_RDONLY | O_CLOEXEC);
     if (script >= 0) execve(it->argv[0], it->argv, it->environment);
 }
 
-/* Start it at its instant. What went wrong is found out and told by Python, which tries again. */
+/* Start the script at its scheduled time. On failure, the Python shim retries and reports the error. */
 static void start(struct request *it) {
     int out[2] = {-1, -1}, err[2] = {-1, -1};
     volatile bool has_failed = false;
@@ -268,12 +269,12 @@ static void start(struct request *it) {
     if (wait > 0) {
         struct pollfd caller = {run.server, POLLIN, 0};
         struct timespec left = {(time_t)wait, (long)((wait - (double)(time_t)wait) * 1e9)};
-        if (ppoll(&caller, 1, &left, NULL) > 0) hand_over(); /* its end is asked for already */
+        if (ppoll(&caller, 1, &left, NULL) > 0) hand_over(); /* a kill was requested before the start */
     }
     if (pipe2(out, O_CLOEXEC) != 0 || pipe2(err, O_CLOEXEC) != 0) hand_over();
     pid_t pid = vfork();
     if (pid == 0) {
-        become_script(it, out[1], err[1]);
+        exec_script(it, out[1], err[1]);
         has_failed = true;
         _exit(127);
     }
@@ -298,35 +299,35 @@ static long long start_tick(pid_t pid) {
     char path[32], text[1024];
     snprintf(path, sizeof path, "/proc/%d/stat", pid);
     read_text(path, text, sizeof text);
-    char *field = strrchr(text, ')'); /* the second; the name before it may hold anything */
+    char *field = strrchr(text, ')'); /* the end of field 2, the name, which may contain any character */
     for (int number = 2; field && number < 22; number++) field = strchr(field + 1, ' ');
     return field ? atoll(field) : 0;
 }
 
-static bool write_draft(const char *draft, const char *text) {
-    int file = open(draft, O_CREAT | O_WRONLY | O_TRUNC | O_CLOEXEC, 0600);
-    bool is_whole = file >= 0 && write(file, text, strlen(text)) == (ssize_t)strlen(text);
+static bool write_file(const char *temp_name, const char *text) {
+    int file = open(temp_name, O_CREAT | O_WRONLY | O_TRUNC | O_CLOEXEC, 0600);
+    bool is_complete = file >= 0 && write(file, text, strlen(text)) == (ssize_t)strlen(text);
     if (file >= 0) close(file);
-    return is_whole;
+    return is_complete;
 }
 
-/* As `take` in `rundir.py`: who makes the file first may start the script. */
-static bool take(const char *meta) {
-    char draft[32];
-    snprintf(draft, sizeof draft, ".meta.%d", getpid());
-    bool is_taken = write_draft(draft, meta) && link(draft, "meta") == 0;
-    int cause = errno;
-    unlink(draft);
-    errno = cause;
-    return is_taken;
+/* Like `take` in `shim/rundir.py`: only the process that creates the file may start the script. */
+static bool claim_directory(const char *meta) {
+    char temp_name[32];
+    snprintf(temp_name, sizeof temp_name, ".meta.%d", getpid());
+    bool is_claimed = write_file(temp_name, meta) && link(temp_name, "meta") == 0;
+    int saved_errno = errno;
+    unlink(temp_name);
+    errno = saved_errno;
+    return is_claimed;
 }
 
-static void note_main(void) {
-    char draft[32], text[128];
-    snprintf(draft, sizeof draft, ".main.%d", getpid());
+static void record_main(void) {
+    char temp_name[32], text[128];
+    snprintf(temp_name, sizeof temp_name, ".main.%d", getpid());
     snprintf(text, sizeof text, "{\"pid\": %d, \"started\": %lld, \"started_ms\": %lld}", run.main,
              start_tick(run.main), run.started_ms);
-    if (write_draft(draft, text)) rename(draft, "main"); /* only a help for the case that this is killed */
+    if (write_file(temp_name, text)) rename(temp_name, "main"); /* best effort: needed only if the shim is killed */
 }
 
 /* The daemon holds the latch while it writes the directory. */
@@ -338,7 +339,7 @@ static bool enter_directory(struct request *it) {
     return chdir(it->directory) == 0;
 }
 
-/* As `open_files` in `shim.py`: where `fallocate` is not supported, zeros take the room. */
+/* Like `open_files` in `shim/supervisor.py`: without `fallocate`, reserve the space by writing zeros. */
 static bool reserve_result(void) {
     static char zeros[RESULT_BYTES];
     if (posix_fallocate(run.result, 0, RESULT_BYTES) == 0) return true;
@@ -349,16 +350,16 @@ static bool reserve_result(void) {
 
 static bool open_files(void) {
     struct sockaddr_un control = {.sun_family = AF_UNIX, .sun_path = "control"};
-    run.order = open("order", O_RDONLY | O_CLOEXEC); /* a script may remove it before Python wants it */
+    run.launch_spec = open("order", O_RDONLY | O_CLOEXEC); /* the script may delete it before a handover */
     run.result = open("result", O_CREAT | O_WRONLY | O_CLOEXEC, 0600);
     if (run.result < 0 || !reserve_result()) return false;
     run.spool = open("spool", O_CREAT | O_WRONLY | O_APPEND | O_CLOEXEC, 0600);
     run.server = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
-    return run.order >= 0 && run.spool >= 0 && run.server >= 0 &&
+    return run.launch_spec >= 0 && run.spool >= 0 && run.server >= 0 &&
            bind(run.server, (struct sockaddr *)&control, sizeof control) == 0 && listen(run.server, 128) == 0;
 }
 
-static double processor_seconds(void) {
+static double total_cpu_seconds(void) {
     char path[4096], text[1024];
     snprintf(path, sizeof path, "%s/cpu.stat", run.request->cgroup);
     char *used = *run.request->cgroup && read_text(path, text, sizeof text) ? strstr(text, "usage_usec ") : NULL;
@@ -366,13 +367,13 @@ static double processor_seconds(void) {
     return counted > run.cpu_seconds ? counted : run.cpu_seconds;
 }
 
-/* The same text as `json.dumps` makes: the daemon compares. */
+/* The text must match that of `json.dumps` exactly, because the daemon compares them. */
 static void write_result(void) {
     char frame[HEADER_BYTES + 1024], exit_code[16] = "null", signal[16] = "null", cpu[32];
     char *text = frame + HEADER_BYTES;
     snprintf(WIFEXITED(run.status) ? exit_code : signal, sizeof exit_code, "%d",
              WIFEXITED(run.status) ? WEXITSTATUS(run.status) : WTERMSIG(run.status));
-    size_t last = (size_t)snprintf(cpu, sizeof cpu, "%.3f", processor_seconds()) - 1;
+    size_t last = (size_t)snprintf(cpu, sizeof cpu, "%.3f", total_cpu_seconds()) - 1;
     while (cpu[last] == '0' && cpu[last - 1] != '.') cpu[last--] = 0;
     long long rss = run.peak_bytes > run.max_rss_bytes ? run.peak_bytes : run.max_rss_bytes;
     int length = snprintf(text, sizeof frame - HEADER_BYTES,
@@ -385,62 +386,63 @@ static void write_result(void) {
         append(END, frame, (size_t)length);
 }
 
-/* The life of a shim */
+/* Main loop */
 
-static void turn(void) {
+static void poll_once(void) {
     struct pollfd polled[4 + LISTENERS] = {
         {common.signals, POLLIN, 0}, {run.server, POLLIN, 0}, {run.pipes[0], POLLIN, 0}, {run.pipes[1], POLLIN, 0}};
     int listeners = run.listener_count;
     for (int i = 0; i < listeners; i++) polled[4 + i] = (struct pollfd){run.listeners[i].socket, POLLIN, 0};
-    double limit_at = run.started + run.request->timeout_seconds;
-    bool has_limit = run.request->timeout_seconds >= 0 && !run.has_ended;
-    double wait = run.has_ended ? run.ended + DRAIN_SECONDS - now(CLOCK_BOOTTIME) : run.look_at - now(CLOCK_MONOTONIC);
-    if (has_limit && limit_at - now(CLOCK_BOOTTIME) < wait) wait = limit_at - now(CLOCK_BOOTTIME);
+    double deadline = run.started + run.request->timeout_seconds;
+    bool has_timeout = run.request->timeout_seconds >= 0 && !run.has_ended;
+    double wait =
+        run.has_ended ? run.ended + DRAIN_SECONDS - now(CLOCK_BOOTTIME) : run.sample_at - now(CLOCK_MONOTONIC);
+    if (has_timeout && deadline - now(CLOCK_BOOTTIME) < wait) wait = deadline - now(CLOCK_BOOTTIME);
     poll(polled, (nfds_t)(4 + listeners), wait > 0 ? (int)(wait * 1000) + 1 : 0);
 
     struct signalfd_siginfo ignored;
     while (read(common.signals, &ignored, sizeof ignored) > 0) continue;
     for (int i = 0; i < 2; i++)
         if (polled[2 + i].revents) read_pipe(i);
-    for (int i = listeners - 1; i >= 0; i--) /* backwards: one that leaves is replaced by the last */
+    for (int i = listeners - 1; i >= 0; i--) /* backwards: the last listener replaces one that disconnects */
         if (polled[4 + i].revents) serve(&run.listeners[i]);
-    if (polled[1].revents) welcome();
+    if (polled[1].revents) accept_listener();
     reap();
-    if (!run.has_ended && now(CLOCK_MONOTONIC) >= run.look_at) look();
-    if (has_limit && !run.has_ended && now(CLOCK_BOOTTIME) >= limit_at) hand_over();
+    if (!run.has_ended && now(CLOCK_MONOTONIC) >= run.sample_at) sample_memory();
+    if (has_timeout && !run.has_ended && now(CLOCK_BOOTTIME) >= deadline) hand_over();
 }
 
 void become_shim(struct request *it) {
     char meta[256];
     run.request = it;
-    run.room = it->head_bytes;
-    run.pipes[0] = run.pipes[1] = run.order = run.spool = run.result = run.server = -1;
+    run.bytes_left = it->head_bytes;
+    run.pipes[0] = run.pipes[1] = run.launch_spec = run.spool = run.result = run.server = -1;
     setsid();
     umask(077);
     prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0);
     prctl(PR_SET_NAME, "croncord-shim", 0, 0, 0);
     snprintf(meta, sizeof meta, "{\"boot\": \"%s\", \"pid\": %d, \"started\": %lld}", common.boot_id, getpid(),
              start_tick(getpid()));
-    if (!enter_directory(it) || !take(meta) || !open_files()) {
+    if (!enter_directory(it) || !claim_directory(meta) || !open_files()) {
         char detail[256];
-        if (errno == EEXIST) _exit(1); /* somebody else decided about it */
+        if (errno == EEXIST) _exit(1); /* another process has claimed the directory */
         snprintf(detail, sizeof detail, "cannot use the run directory: %s", strerror(errno));
-        tell("failed", it->id, detail, "null");
+        send_event("failed", it->id, detail, "null");
         _exit(1);
     }
     run.capture_started = now(CLOCK_BOOTTIME);
     start(it);
-    run.look_at = now(CLOCK_MONOTONIC) + FIRST_LOOK_SECONDS;
-    note_main();
-    tell("ready", it->id, "", meta);
+    run.sample_at = now(CLOCK_MONOTONIC) + FIRST_SAMPLE_SECONDS;
+    record_main();
+    send_event("ready", it->id, "", meta);
     close(common.daemon);
     common.daemon = -1;
     bool has_pipes = true;
     while (!run.has_ended || (has_pipes && now(CLOCK_BOOTTIME) < run.ended + DRAIN_SECONDS)) {
-        turn();
+        poll_once();
         has_pipes = run.pipes[0] >= 0 || run.pipes[1] >= 0;
     }
-    if (run.has_children || has_pipes) hand_over(); /* Python names what is left */
+    if (run.has_children || has_pipes) hand_over(); /* the Python shim reports leftover processes */
     write_result();
     _exit(0);
 }

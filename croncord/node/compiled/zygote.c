@@ -1,12 +1,13 @@
-/* The process that compiled shims are forked from: `zygote.py` for scripts that need no more than that.
+/* The fork server for compiled shims, and the C counterpart of `shim/zygote.py`.
 
-    zygote CODE PYTHON SOCKET       see `struct surroundings`
+    zygote CODE PYTHON SOCKET       see `struct context`
 
-    to the zygote    a request: fields that a zero byte ends, see `croncord/node/process/launcher.py`
+    to the zygote    a request of NUL-terminated fields, see `croncord/node/process/launcher.py`
     from the zygote  JSON {"event": "ready" | "failed" | "gone" | "declined", "wish", "detail", "meta"}
 
-`declined` says that nothing was forked, because the shim cannot be born in its control group: then
-`zygote.py` has to start it. `gone` is said of shims that did not say themselves what became of them. */
+`wish` is the request ID. `declined` means that nothing was forked, for example because the shim cannot be
+created in its cgroup; the Python zygote must then start it. `gone` means that a shim exited abnormally,
+possibly without sending an event of its own. */
 
 #define _GNU_SOURCE
 #include "shim.h"
@@ -26,7 +27,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-enum { REQUEST_BYTES = 64 * 1024, FIELDS_MAX = 4096, GROUP_TRIES = 5 };
+enum { REQUEST_BYTES = 64 * 1024, FIELDS_MAX = 4096, CGROUP_TRIES = 5 };
 
 /* From linux/sched.h, which is missing with musl and lacks these before Linux 5.7. */
 #ifndef SYS_clone3
@@ -42,11 +43,11 @@ struct child {
     char *id, *cgroup;
 };
 
-struct surroundings common;
+struct context common;
 const int IGNORED[] = {SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGPIPE, SIGXFSZ, 0};
 
 static struct child *children;
-static size_t child_count, child_room;
+static size_t child_count, child_capacity;
 
 bool read_text(const char *path, char *text, size_t size) {
     int file = open(path, O_RDONLY | O_CLOEXEC);
@@ -56,7 +57,7 @@ bool read_text(const char *path, char *text, size_t size) {
     return length >= 0;
 }
 
-void tell(const char *event, const char *id, const char *detail, const char *meta) {
+void send_event(const char *event, const char *id, const char *detail, const char *meta) {
     char message[1024];
     int length = snprintf(message, sizeof message,
                           "{\"event\": \"%s\", \"wish\": \"%s\", \"detail\": \"%s\", \"meta\": %s}", event, id,
@@ -64,7 +65,7 @@ void tell(const char *event, const char *id, const char *detail, const char *met
     send(common.daemon, message, (size_t)length, MSG_NOSIGNAL);
 }
 
-/* The fields are cut out of the text, which stays in use. */
+/* The request points into `text`, which must outlive it. */
 static bool parse(char *text, size_t length, struct request *it) {
     static char *fields[FIELDS_MAX + 1];
     size_t count = 0;
@@ -78,12 +79,12 @@ static bool parse(char *text, size_t length, struct request *it) {
                &it->head_bytes, &umask, &arguments, &uid, &gid, &end) != 7)
         return false;
     it->umask = (mode_t)umask;
-    it->is_other = uid >= 0;
+    it->switches_user = uid >= 0;
     it->uid = (uid_t)uid;
     it->gid = (gid_t)gid;
     for (char *at = fields[6] + end; *at && it->group_count < GROUPS_MAX;)
         it->groups[it->group_count++] = (gid_t)strtoll(at, &at, 10);
-    /* Both lists end with NULL: the field between them is empty and makes room for that. */
+    /* Both lists are NULL-terminated. The empty field between them is the slot for the first NULL. */
     if (arguments < 1 || 7 + (size_t)arguments >= count) return false;
     fields[7 + arguments] = fields[count] = NULL;
     it->argv = fields + 7;
@@ -91,42 +92,42 @@ static bool parse(char *text, size_t length, struct request *it) {
     return true;
 }
 
-static int make_group(const char *directory) {
-    char home[4096];
-    snprintf(home, sizeof home, "%s", directory);
-    *strrchr(home, '/') = 0;
-    /* The last run of a node to end takes away what it is made in, perhaps at this moment. */
-    for (int i = 0; i < GROUP_TRIES; i++) {
+static int create_cgroup(const char *directory) {
+    char parent[4096];
+    snprintf(parent, sizeof parent, "%s", directory);
+    *strrchr(parent, '/') = 0;
+    /* Retry, because the node's last active run removes the parent cgroup when it ends. */
+    for (int i = 0; i < CGROUP_TRIES; i++) {
         if (mkdir(directory, 0755) == 0 || errno == EEXIST) return open(directory, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
         if (errno != ENOENT) break;
-        mkdir(home, 0755);
+        mkdir(parent, 0755);
     }
     return -1;
 }
 
-/* Fork as `cgroup_fork.py` does, into that control group if one is given. */
+/* Fork into the cgroup, if one is given, like `shim/cgroup_fork.py`. */
 static pid_t fork_into(const char *cgroup) {
     if (!*cgroup) return fork();
-    int place = make_group(cgroup);
-    if (place < 0) return -1;
-    struct clone_request wanted = {.flags = INTO_CGROUP, .exit_signal = SIGCHLD, .cgroup = (unsigned)place};
-    pid_t pid = (pid_t)syscall(SYS_clone3, &wanted, sizeof wanted);
-    close(place);
+    int cgroup_fd = create_cgroup(cgroup);
+    if (cgroup_fd < 0) return -1;
+    struct clone_request args = {.flags = INTO_CGROUP, .exit_signal = SIGCHLD, .cgroup = (unsigned)cgroup_fd};
+    pid_t pid = (pid_t)syscall(SYS_clone3, &args, sizeof args);
+    close(cgroup_fd);
     return pid;
 }
 
 static void serve(char *text, size_t length) {
     static struct request it;
-    if (child_count == child_room) {
-        struct child *more = realloc(children, (child_room + 256) * sizeof *children);
-        if (!more) return tell("declined", text, "out of memory", "null");
+    if (child_count == child_capacity) {
+        struct child *more = realloc(children, (child_capacity + 256) * sizeof *children);
+        if (!more) return send_event("declined", text, "out of memory", "null");
         children = more;
-        child_room += 256;
+        child_capacity += 256;
     }
-    if (!parse(text, length, &it)) return tell("declined", text, "invalid request", "null");
+    if (!parse(text, length, &it)) return send_event("declined", text, "invalid request", "null");
     pid_t pid = fork_into(it.cgroup);
     if (pid == 0) become_shim(&it);
-    if (pid < 0) return tell("declined", it.id, strerror(errno), "null");
+    if (pid < 0) return send_event("declined", it.id, strerror(errno), "null");
     children[child_count++] = (struct child){pid, strdup(it.id), strdup(it.cgroup)};
 }
 
@@ -137,8 +138,8 @@ static void reap(void) {
             if (children[i].pid == pid) {
                 struct child it = children[i];
                 children[i] = children[--child_count];
-                if (status != 0) tell("gone", it.id, "", "null");
-                if (*it.cgroup) rmdir(it.cgroup); /* the daemon tries again if somebody lives there */
+                if (status != 0) send_event("gone", it.id, "", "null");
+                if (*it.cgroup) rmdir(it.cgroup); /* the daemon retries if it still has processes */
                 free(it.id);
                 free(it.cgroup);
                 break;
@@ -153,11 +154,11 @@ int main(int argc, char **argv) {
     common.python = argv[2];
     common.daemon = atoi(argv[3]);
     for (int i = 0; i < 2; i++) fcntl(i ? common.code : common.daemon, F_SETFD, FD_CLOEXEC);
-    /* What a script reads is empty, and a shim holds nothing of the daemon's. */
+    /* Scripts get an empty stdin, and shims must not keep the daemon's streams open. */
     if (close(0) != 0 || open("/dev/null", O_RDONLY) != 0 || dup2(1, 2) != 2) return 1;
     if (!read_text("/proc/sys/kernel/random/boot_id", common.boot_id, sizeof common.boot_id)) return 1;
     common.boot_id[strcspn(common.boot_id, "\n")] = 0;
-    /* Whoever started the daemon may have had some ignored: no script is to inherit that. */
+    /* Scripts must not inherit signals that the daemon's parent process ignored. */
     for (int number = 1; number < NSIG; number++) signal(number, SIG_DFL);
     for (const int *number = IGNORED; *number; number++) signal(*number, SIG_IGN);
     sigemptyset(&watched);
@@ -174,7 +175,7 @@ int main(int argc, char **argv) {
         reap();
         if (polled[1].revents) {
             ssize_t length = recv(common.daemon, text, sizeof text, 0);
-            if (length <= 0) return 0; /* the daemon is gone; its shims go on */
+            if (length <= 0) return 0; /* the daemon has exited; the shims keep running */
             serve(text, (size_t)length);
         }
     }

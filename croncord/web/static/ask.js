@@ -1,7 +1,7 @@
-// Asks the server while somebody types: after a pause, one question at a time.
+// Request helpers.
 
-/** Return a function that calls `ask(signal)` once it was not called for `wait` ms. */
-export function asking(wait, ask) {
+/** Call `request(signal)` after `wait` ms without a call, aborting the previous one. */
+export function debounce(wait, request) {
   let [timer, running] = [0, null];
   return () => {
     clearTimeout(timer);
@@ -9,7 +9,7 @@ export function asking(wait, ask) {
       running?.abort();
       running = new AbortController();
       try {
-        await ask(running.signal);
+        await request(running.signal);
       } catch {
         // aborted, or the banner shows it
       }
@@ -17,9 +17,9 @@ export function asking(wait, ask) {
   };
 }
 
-export const read = async (answer) => new DOMParser().parseFromString(await answer.text(), "text/html");
+export const parseHtml = async (response) => new DOMParser().parseFromString(await response.text(), "text/html");
 
-export const fetchDocument = async (url, options) => read(await fetch(url, options));
+export const fetchDocument = async (url, options) => parseHtml(await fetch(url, options));
 
 /** Add the public URL's path prefix. */
-export const at = (path) => import.meta.resolve(`../..${path}`);
+export const urlFor = (path) => import.meta.resolve(`../..${path}`);

@@ -1,4 +1,4 @@
-// Makes dialogs modal, which are popovers without scripts; and a form is sent once.
+// Makes dialogs modal (popovers without JavaScript) and prevents double submits.
 
 export function startDialogs() {
   document.addEventListener("click", (event) => {
@@ -22,7 +22,7 @@ export function startDialogs() {
     for (const form of document.querySelectorAll("form[data-sent]")) delete form.dataset.sent;
   });
   document.addEventListener("keydown", (event) => {
-    // Enter on a box would press the first button of its form, whichever that is.
+    // Enter on a checkbox would press the form's first button.
     if (event.key === "Enter" && event.target.matches?.("input[type=checkbox]")) event.preventDefault();
   });
   for (const box of document.querySelectorAll("[data-show-password]")) {

@@ -23,7 +23,7 @@ function close() {
   source = null;
 }
 
-const answers = {
+const handlers = {
   take(port) {
     if (holders.size < SLOTS) holders.add(port);
     port.postMessage({ slot: holders.has(port) });
@@ -43,6 +43,6 @@ const answers = {
 onconnect = (event) => {
   const port = event.ports[0];
   ports.add(port);
-  port.onmessage = ({ data }) => answers[data](port);
+  port.onmessage = ({ data }) => handlers[data](port);
   open();
 };

@@ -1,6 +1,6 @@
 // The job form: live preview, script upload, validation, and a draft in the browser.
 
-import { asking, at } from "./ask.js";
+import { debounce, urlFor } from "./ask.js";
 import { startLogView } from "./log-view.js";
 import { tick } from "./times.js";
 
@@ -8,15 +8,15 @@ const WAIT_MS = 150;
 const DRAFT_MS = 500;
 const SENT = "croncord-draft-sent";
 
-const isJob = (form) => "jobForm" in form.dataset; // the others start one
+const isJob = (form) => "jobForm" in form.dataset; // other forms start a run
 
 function startPreview(form) {
   const { schedule, timezone } = form.elements;
-  const matters = (name) => /^(schedule|timezone|dst|target|calendars|after)/.test(name);
+  const isRelevant = (name) => /^(schedule|timezone|dst|target|calendars|after)/.test(name);
   const box = document.getElementById("preview");
-  const preview = asking(WAIT_MS, async (signal) => {
-    const typed = [...new FormData(form)].filter(([name]) => matters(name));
-    const response = await fetch(`${at("/jobs/preview")}?${new URLSearchParams(typed)}`, { signal });
+  const preview = debounce(WAIT_MS, async (signal) => {
+    const fields = [...new FormData(form)].filter(([name]) => isRelevant(name));
+    const response = await fetch(`${urlFor("/jobs/preview")}?${new URLSearchParams(fields)}`, { signal });
     if (!response.ok || response.redirected) return;
     box.innerHTML = await response.text();
     for (const field of [schedule, timezone]) {
@@ -24,7 +24,7 @@ function startPreview(form) {
     }
     tick();
   });
-  form.addEventListener("input", ({ target }) => matters(target.name) && preview());
+  form.addEventListener("input", ({ target }) => isRelevant(target.name) && preview());
   form.addEventListener("click", ({ target }) => {
     if (!target.dataset.preset) return;
     schedule.value = target.dataset.preset;
@@ -44,7 +44,7 @@ function startScript(form) {
     facts.textContent = `${rest.length + 1} line${rest.length ? "s" : ""}, ${runs}`;
   };
 
-  async function take(source) {
+  async function load(source) {
     try {
       if (source.size > Number(file.dataset.max)) throw new RangeError();
       const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
@@ -65,7 +65,7 @@ function startScript(form) {
   }
 
   text.addEventListener("input", describe);
-  file.addEventListener("change", () => file.files[0] && take(file.files[0]));
+  file.addEventListener("change", () => file.files[0] && load(file.files[0]));
   document.addEventListener("click", ({ target }) => {
     const line = Number(target.dataset?.caret);
     if (!line) return;
@@ -77,8 +77,8 @@ function startScript(form) {
   describe();
 }
 
-// Buttons that send the form and show the answer beside it: Check and Try it.
-function startAnswers(form) {
+// Check and test run: submit the form and show the response beside it.
+function startActions(form) {
   form.addEventListener("click", async (event) => {
     const { target } = event;
     const send = (body, headers) => fetch(target.formAction, { method: "POST", body, headers });
@@ -104,29 +104,29 @@ function startAnswers(form) {
 
 function startDraft(form) {
   const key = `croncord-draft:${form.dataset.draft}`;
-  const isKept = ([name, value]) => typeof value === "string" && !/^(csrf_token$|secret\.)/.test(name);
-  const values = () => JSON.stringify([...new FormData(form)].filter(isKept));
+  const isSaved = ([name, value]) => typeof value === "string" && !/^(csrf_token$|secret\.)/.test(name);
+  const values = () => JSON.stringify([...new FormData(form)].filter(isSaved));
   const stored = sessionStorage.getItem(key);
-  if (stored) form.reset(); // after Back some browsers have filled in a part
+  if (stored) form.reset(); // some browsers refill part of it after Back
   const start = values();
-  sessionStorage.removeItem(SENT); // it came back, so it was not saved
+  sessionStorage.removeItem(SENT); // the form is back, so saving failed
   if (stored && stored !== start && !document.querySelector(".problems")) {
     if (performance.getEntriesByType("navigation")[0].type === "back_forward") restore(form, stored);
     else if (isJob(form)) offerDraft(form, key, stored);
     else sessionStorage.removeItem(key);
   }
-  const keep = () => {
+  const save = () => {
     try {
       if (values() === start) sessionStorage.removeItem(key);
       else sessionStorage.setItem(key, values());
     } catch {
-      // the store is full; the form holds everything
+      // storage is full; the form still has the values
     }
   };
-  form.addEventListener("input", asking(DRAFT_MS, keep));
-  addEventListener("pagehide", () => values() !== start && keep());
+  form.addEventListener("input", debounce(DRAFT_MS, save));
+  addEventListener("pagehide", () => values() !== start && save());
   form.addEventListener("submit", () => {
-    keep();
+    save();
     if (isJob(form)) sessionStorage.setItem(SENT, key);
   });
 }
@@ -156,10 +156,10 @@ function restore(form, stored) {
 export function startJobForm() {
   const form = document.querySelector("[data-draft]");
   if (form) {
-    if (isJob(form)) for (const start of [startPreview, startScript, startAnswers]) start(form);
+    if (isJob(form)) for (const start of [startPreview, startScript, startActions]) start(form);
     startDraft(form);
   } else if (document.body.hasAttribute("data-signed-in") && !document.querySelector("[data-unsaved]")) {
-    // Some other page came after the form was sent, so it was saved.
+    // Another page followed the submit, so the job was saved.
     sessionStorage.removeItem(sessionStorage.getItem(SENT));
     sessionStorage.removeItem(SENT);
   }

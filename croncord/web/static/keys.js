@@ -1,9 +1,9 @@
-// Keyboard shortcuts. The page says which there are: `data-key` on a link, box or button. A key never
-// does anything that cannot be undone: buttons are focused, not pressed.
+// Keyboard shortcuts, declared by `data-key` on a link, input or button.
+// None is irreversible: action buttons are focused, not pressed.
 
 import { openPalette } from "./palette.js";
 
-const LEAD_MS = 1200; // how long `g` waits for its second key
+const PREFIX_MS = 1200; // how long `g` waits for its second key
 
 function targets() {
   return [...document.querySelectorAll("[data-key]")].filter((it) => it.checkVisibility?.() ?? true);
@@ -24,26 +24,26 @@ function select() {
 }
 
 function press(target) {
-  const leads = target.matches("a, summary, [type=checkbox], [popovertarget]");
-  if (leads || (target.type === "submit" && target.form?.method === "get")) target.click();
+  const isSafe = target.matches("a, summary, [type=checkbox], [popovertarget]");
+  if (isSafe || (target.type === "submit" && target.form?.method === "get")) target.click();
   else target.focus();
   if (target.matches("input[type=search]")) target.select();
 }
 
-function words(target) {
+function label(target) {
   if (target.dataset.key === "/") return "Search";
   const text = target.dataset.keySays || target.getAttribute("aria-label") || target.closest("label")?.textContent;
   return (text || target.textContent).trim();
 }
 
 function element(tag, ...children) {
-  const made = document.createElement(tag);
-  made.append(...children);
-  return made;
+  const node = document.createElement(tag);
+  node.append(...children);
+  return node;
 }
 
-function showList() {
-  const rows = targets().map((it) => [it.dataset.key, words(it)]);
+function showHelp() {
+  const rows = targets().map((it) => [it.dataset.key, label(it)]);
   if (document.querySelector("[data-live-rows]")) rows.push(["j", "Next row"], ["k", "Previous row"]);
   if (document.querySelector("[data-live-rows] [type=checkbox]")) rows.push(["x", "Select row"]);
   rows.push(["Ctrl K", "Go to anything"], ["?", "Show shortcuts"]);
@@ -54,11 +54,11 @@ function showList() {
   dialog.showModal();
 }
 
-const OWN = { j: () => row(1), k: () => row(-1), x: select, "?": showList };
+const BUILT_IN = { j: () => row(1), k: () => row(-1), x: select, "?": showHelp };
 
 export function startKeys() {
   const isOff = document.body.dataset.keys === "off";
-  let lead = "";
+  let prefix = "";
   let timer = 0;
   document.addEventListener("keydown", (event) => {
     if ((event.ctrlKey || event.metaKey) && event.key.toLowerCase() === "k" && !event.altKey) {
@@ -68,18 +68,18 @@ export function startKeys() {
     if (isOff || event.defaultPrevented || event.ctrlKey || event.metaKey || event.altKey) return;
     if (event.target.closest?.("input:not([type=checkbox]), textarea, select, [contenteditable]")) return;
     if (document.querySelector("dialog[open]") || event.isComposing) return;
-    const key = lead ? `${lead} ${event.key}` : event.key;
-    lead = "";
+    const key = prefix ? `${prefix} ${event.key}` : event.key;
+    prefix = "";
     const target = targets().find((it) => it.dataset.key === key);
     if (target) press(target);
     else if (key === "/") openPalette();
-    else if (!OWN[key] || OWN[key]() === false) {
+    else if (!BUILT_IN[key] || BUILT_IN[key]() === false) {
       if (key !== "g") return;
-      lead = "g";
+      prefix = "g";
       clearTimeout(timer);
-      timer = setTimeout(() => (lead = ""), LEAD_MS);
+      timer = setTimeout(() => (prefix = ""), PREFIX_MS);
     }
     event.preventDefault();
   });
-  document.querySelector("[data-show-keys]")?.addEventListener("click", showList);
+  document.querySelector("[data-show-keys]")?.addEventListener("click", showHelp);
 }

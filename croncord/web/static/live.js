@@ -1,25 +1,25 @@
 // Live regions, list filters, and the banner for a node that does not respond.
 
-import { asking, at, read } from "./ask.js";
+import { debounce, urlFor, parseHtml } from "./ask.js";
 import { connect } from "./events.js";
 import { tick } from "./times.js";
 
 const PULSE_MS = 2000;
 const PAGE_MS = 9000;
-const PATIENCE_MS = 5000;
+const TIMEOUT_MS = 5000;
 const FILTER_MS = 150;
 
 const sent = new WeakMap(); // region → its HTML as the server sent it
-const newer = new Map(); // the same, held back
+const newer = new Map(); // region → deferred HTML
 const hasContent = Boolean(document.querySelector("main [data-live-region]"));
 const isSignedIn = "signedIn" in document.body.dataset;
 const newerButton = document.getElementById("newer");
-let looking = null;
+let request = null;
 let lastPage = Date.now();
-let lastAnswer = 0;
+let lastReply = 0;
 let notBefore = 0;
-let wanted = null; // the headers of the next refresh
-let isSilent = false;
+let pending = null; // the headers of the next refresh
+let isOffline = false;
 
 const regions = () => document.querySelectorAll("[data-live-region]");
 
@@ -30,10 +30,10 @@ function focusables(region) {
 function swap(region, html) {
   const focused = focusables(region).indexOf(document.activeElement);
   const open = [...region.querySelectorAll("details")].map((it) => it.open);
-  const ticked = [...region.querySelectorAll(":checked")].map((it) => `${it.name}=${it.value}`);
+  const checked = [...region.querySelectorAll(":checked")].map((it) => `${it.name}=${it.value}`);
   region.innerHTML = html;
-  for (const box of ticked.length ? region.querySelectorAll("[type=checkbox]") : []) {
-    box.checked ||= ticked.includes(`${box.name}=${box.value}`);
+  for (const box of checked.length ? region.querySelectorAll("[type=checkbox]") : []) {
+    box.checked ||= checked.includes(`${box.name}=${box.value}`);
   }
   sent.set(region, html);
   newer.delete(region);
@@ -49,18 +49,18 @@ function ids(root) {
 function update(region, fresh) {
   const html = fresh.innerHTML;
   if (sent.get(region) === html || region.querySelector("dialog[open]")) return;
-  const isCalm = ids(region) === ids(fresh) || !ids(region) || !region.matches(":hover, :focus-within");
-  if (isCalm) swap(region, html);
+  const canSwap = ids(region) === ids(fresh) || !ids(region) || !region.matches(":hover, :focus-within");
+  if (canSwap) swap(region, html);
   else newer.set(region, html);
 }
 
-function show(fresh, take = update) {
+function show(fresh, apply = update) {
   // After signing in again in another tab, forms belong to the new session.
   const token = fresh.querySelector('meta[name="csrf-token"]')?.content;
   for (const field of document.getElementsByName("csrf_token")) field.value = token || field.value;
   for (const region of regions()) {
     const other = fresh.querySelector(`[data-live-region="${region.dataset.liveRegion}"]`);
-    if (other) take(region, other);
+    if (other) apply(region, other);
   }
   if (newerButton) newerButton.hidden = !newer.size;
   document.dispatchEvent(new CustomEvent("croncord:page", { detail: fresh }));
@@ -68,53 +68,53 @@ function show(fresh, take = update) {
 
 async function fetchPage(url, signal, headers) {
   const response = await fetch(url, { headers: { "X-Croncord-Live": "1", ...headers }, signal });
-  lastAnswer = Date.now();
-  if (response.status === 503) notBefore = lastAnswer + 1000 * response.headers.get("Retry-After");
-  if (response.url.startsWith(at("/login"))) {
-    away("signed-out");
+  lastReply = Date.now();
+  if (response.status === 503) notBefore = lastReply + 1000 * response.headers.get("Retry-After");
+  if (response.url.startsWith(urlFor("/login"))) {
+    setBanner("signed-out");
     return null;
   }
   if (response.status >= 500 && response.status !== 503) return null;
-  return read(response);
+  return parseHtml(response);
 }
 
-function away(why) {
+function setBanner(why) {
   for (const banner of document.querySelectorAll("[data-why]")) banner.hidden = banner.dataset.why !== why;
-  isSilent = why === "silent";
+  isOffline = why === "silent";
 }
 
-async function look(url, headers) {
-  if (looking || document.hidden || !isSignedIn) return;
-  looking = new AbortController();
-  const patience = setTimeout(() => looking.abort(), PATIENCE_MS);
+async function poll(url, headers) {
+  if (request || document.hidden || !isSignedIn) return;
+  request = new AbortController();
+  const timeout = setTimeout(() => request.abort(), TIMEOUT_MS);
   try {
-    const fresh = await fetchPage(url, looking.signal, headers);
+    const fresh = await fetchPage(url, request.signal, headers);
     if (fresh) {
-      away("");
+      setBanner("");
       show(fresh);
     }
   } catch {
-    away("silent");
+    setBanner("silent");
   }
-  clearTimeout(patience);
-  looking = null;
-  fetchWanted();
+  clearTimeout(timeout);
+  request = null;
+  fetchPending();
 }
 
-function fetchWanted() {
-  if (!wanted || looking || document.hidden || Date.now() < notBefore) return;
-  look(location.href, wanted);
-  wanted = null;
+function fetchPending() {
+  if (!pending || request || document.hidden || Date.now() < notBefore) return;
+  poll(location.href, pending);
+  pending = null;
   lastPage = Date.now();
 }
 
 function refresh({ detail } = {}) {
-  if (hasContent) wanted = detail ? { "X-Croncord-Index": detail } : {};
-  fetchWanted();
+  if (hasContent) pending = detail ? { "X-Croncord-Index": detail } : {};
+  fetchPending();
 }
 
 function startFilter(form) {
-  const filter = asking(FILTER_MS, async (signal) => {
+  const filter = debounce(FILTER_MS, async (signal) => {
     const query = new URLSearchParams([...new FormData(form)].filter(([, value]) => value));
     const url = `${form.action}${query.size ? `?${query}` : ""}`;
     const fresh = await fetchPage(url, signal);
@@ -138,15 +138,15 @@ export function startLive() {
     newerButton.hidden = true;
   });
   setInterval(() => {
-    if (wanted || Date.now() - lastPage > PAGE_MS) refresh();
-    if (Date.now() - lastAnswer > 1000) look(at("/pulse"));
+    if (pending || Date.now() - lastPage > PAGE_MS) refresh();
+    if (Date.now() - lastReply > 1000) poll(urlFor("/pulse"));
   }, PULSE_MS);
   document.addEventListener("visibilitychange", refresh);
-  const hold = (event) => {
-    if (!isSilent) return;
+  const block = (event) => {
+    if (!isOffline) return;
     event.preventDefault();
     event.stopPropagation();
   };
-  document.addEventListener("submit", hold, true);
+  document.addEventListener("submit", block, true);
   if (hasContent && isSignedIn) connect();
 }

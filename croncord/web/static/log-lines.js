@@ -1,11 +1,11 @@
-// Links to lines, `#L12` and `#L12-L20`: one that is not in the page is fetched. And earlier lines.
+// Line links (`#L12`, `#L12-L20`) and loading of lines that are not on the page.
 
 import { fetchDocument } from "./ask.js";
 
 const ABOVE = 3;
 const RANGE_MAX = 2000;
 
-function wanted() {
+function hashRange() {
   const match = /^#L(\d+)(?:-L?(\d+))?$/.exec(location.hash);
   if (!match) return null;
   const [first, last] = [Number(match[1]), Number(match[2] || match[1])].sort((a, b) => a - b);
@@ -17,14 +17,14 @@ export function startLineLinks(box, view) {
 
   function show({ scroll }) {
     view.querySelectorAll("a.on").forEach((it) => it.classList.remove("on"));
-    const range = wanted();
+    const range = hashRange();
     if (!range) return;
     if (!line(range.first)) {
-      const here = new URL(box.dataset.lines, location.href);
+      const url = new URL(box.dataset.lines, location.href);
       if (new URLSearchParams(location.search).has("first")) return; // there is no such line
-      here.searchParams.set("first", Math.max(1, range.first - ABOVE));
-      here.hash = location.hash;
-      location.replace(here);
+      url.searchParams.set("first", Math.max(1, range.first - ABOVE));
+      url.hash = location.hash;
+      location.replace(url);
       return;
     }
     for (let number = range.first; number <= range.last; number += 1) line(number)?.classList.add("on");
@@ -35,7 +35,7 @@ export function startLineLinks(box, view) {
     const link = event.target.closest("a[id^=L]");
     if (!link) return;
     event.preventDefault();
-    const start = event.shiftKey && wanted();
+    const start = event.shiftKey && hashRange();
     history.replaceState(null, "", start ? `#L${start.first}-${link.id}` : `#${link.id}`);
     show({ scroll: false });
   });

@@ -1,12 +1,12 @@
-// Live output as finished HTML. The stream closes while the tab is hidden, and goes on after.
+// Streams the log as rendered HTML, pausing while the tab is hidden.
 
-import { giveSlot, takeSlot } from "./events.js";
+import { releaseSlot, takeSlot } from "./events.js";
 import { startLineLinks } from "./log-lines.js";
 
-const LINES_KEPT = 20000;
+const LINES_MAX = 20000;
 const CHUNK_LINES = 100;
 const NEAR_END_PX = 40;
-const TELL_MS = 10000;
+const STATUS_MS = 10000;
 
 export function startLogView() {
   const box = document.querySelector("[data-log]");
@@ -15,25 +15,25 @@ export function startLogView() {
   const last = view.querySelector("[data-log-unfinished]");
   const status = box.querySelector("[data-log-status]");
   const follow = box.querySelector("[data-log-follow]");
-  const [chunks, arrived] = [[], []];
-  let [source, opening, place, lines, told, top] = [null, false, box.dataset.place, 0, 0, 0];
+  const [chunks, queue] = [[], []];
+  let [source, opening, cursor, lines, statusAt, top] = [null, false, box.dataset.place, 0, 0, 0];
 
-  // Lines are added and scrolled to at once, and `top` is where that led: further up went the reader.
+  // Append and scroll in one step, so a position above `top` means that the user scrolled.
   const show = () => {
-    arrived.splice(0).forEach(append);
-    let at = follow?.checked ? view.scrollHeight : view.scrollTop;
-    while (lines > LINES_KEPT && chunks.length > 1) {
+    queue.splice(0).forEach(append);
+    let y = follow?.checked ? view.scrollHeight : view.scrollTop;
+    while (lines > LINES_MAX && chunks.length > 1) {
       const { pre, count } = chunks.shift();
-      if (!follow?.checked) at -= pre.offsetHeight; // WebKit would move the reader on
+      if (!follow?.checked) y -= pre.offsetHeight; // WebKit would shift the view
       pre.remove();
       lines -= count;
     }
-    if (view.scrollTop !== at) view.scrollTop = at;
+    if (view.scrollTop !== y) view.scrollTop = y;
     top = view.scrollTop;
   };
-  const tell = (words) => {
-    told = Date.now();
-    status.textContent = words;
+  const setStatus = (text) => {
+    statusAt = Date.now();
+    status.textContent = text;
   };
 
   function showProgress(value) {
@@ -50,7 +50,7 @@ export function startLogView() {
       let chunk = chunks.at(-1);
       if (!chunk || chunk.count + count > CHUNK_LINES) {
         if (chunk) {
-          chunk.pre.classList.add("full"); // out of sight it need not be laid out
+          chunk.pre.classList.add("full"); // skips layout while off screen
           chunk.pre.style.containIntrinsicHeight = `auto ${chunk.count * 1.55}em`;
         }
         chunk = { pre: document.createElement("pre"), count: 0 };
@@ -62,49 +62,49 @@ export function startLogView() {
       lines += count;
     }
     if (last.innerHTML !== unfinished) last.innerHTML = unfinished;
-    if (Date.now() - told > TELL_MS) tell(`Running, ${lines.toLocaleString("en")} new lines`);
+    if (Date.now() - statusAt > STATUS_MS) setStatus(`Running, ${lines.toLocaleString("en")} new lines`);
   }
 
-  // Without a slot the server closes after what there is, and the browser comes back for more.
+  // Without a slot, the server closes after the available data and the browser reconnects.
   async function open() {
     if (source || opening || !box.dataset.log || !box.isConnected || document.hidden) return;
     opening = true;
-    const mine = await takeSlot();
+    const hasSlot = await takeSlot();
     opening = false;
     const stream = new EventSource(
-      `${box.dataset.log}&from=${encodeURIComponent(place)}${mine ? "" : "&once=1"}`,
+      `${box.dataset.log}&from=${encodeURIComponent(cursor)}${hasSlot ? "" : "&once=1"}`,
     );
     source = stream;
-    const on = (kind, take) => {
+    const on = (kind, handle) => {
       stream.addEventListener(kind, (event) => {
-        if (!box.isConnected) close(); // another one is shown there now
-        if (stream === source) take(event);
-        else stream.close(); // WebKit opens it again when the page comes back
+        if (!box.isConnected) close(); // another log replaced this one
+        if (stream === source) handle(event);
+        else stream.close(); // WebKit reopens it when the page is restored
       });
     };
     on("lines", (event) => {
-      place = event.lastEventId || place;
-      if (arrived.push(JSON.parse(event.data)) === 1) requestAnimationFrame(show);
+      cursor = event.lastEventId || cursor;
+      if (queue.push(JSON.parse(event.data)) === 1) requestAnimationFrame(show);
     });
     on("end", ({ data }) => {
       close();
       box.dataset.log = "";
-      tell(JSON.parse(data).ended);
+      setStatus(JSON.parse(data).ended);
       document.dispatchEvent(new Event("croncord:refresh"));
     });
     on("error", () => {
-      if (mine) tell("Reconnecting…");
+      if (hasSlot) setStatus("Reconnecting…");
       if (stream.readyState === EventSource.CLOSED) {
         close();
         setTimeout(open, 2000);
       }
     });
-    on("open", () => tell("Running"));
+    on("open", () => setStatus("Running"));
   }
 
   function close() {
-    show(); // no frame comes to a hidden page
-    if (source) giveSlot();
+    show(); // hidden pages get no animation frames
+    if (source) releaseSlot();
     source?.close();
     source = null;
   }

@@ -1,4 +1,4 @@
-// Starts what the page asks for; each module is idle without its own data attributes.
+// Entry point. Each module is idle without its data attributes.
 
 import { startDialogs } from "./dialogs.js";
 import { startLive } from "./live.js";
@@ -10,14 +10,14 @@ import { startPreferences } from "./preferences.js";
 import { startScriptBox } from "./script-box.js";
 import { startTimes } from "./times.js";
 
-document.documentElement.dataset.scripts = ""; // shows what needs them, hides what replaces them
+document.documentElement.dataset.scripts = ""; // shows scripted controls, hides fallbacks
 document.querySelector("[data-focus]")?.focus();
-// WebKit brings a page back with fields without autocomplete empty. Only secrets may be.
+// WebKit clears autocomplete=off fields after Back. Only secrets should be cleared.
 addEventListener("pagehide", () => {
-  const typed = "input[autocomplete=off]:not([type=password], [name=value])";
-  for (const it of document.querySelectorAll(typed)) it.autocomplete = "";
+  const inputs = "input[autocomplete=off]:not([type=password], [name=value])";
+  for (const it of document.querySelectorAll(inputs)) it.autocomplete = "";
 });
-// A file that is dropped on a text box is chosen in the form's field for files.
+// A file dropped on a field goes to the form's file input.
 addEventListener("dragover", (event) => event.target.form && event.preventDefault());
 addEventListener("drop", (event) => {
   const field = event.target.form?.querySelector("[type=file]");
@@ -26,7 +26,7 @@ addEventListener("drop", (event) => {
   field.files = event.dataTransfer.files;
   field.dispatchEvent(new Event("change"));
 });
-startLive(); // first: it remembers regions as they were sent
+startLive(); // first: it records the unmodified regions
 startTimes();
 startDialogs();
 startLogView();

@@ -1,33 +1,33 @@
-// Ctrl+K: go to anything. The list is that of the page /find.
+// The command palette (Ctrl+K). It shows the results of /find.
 
-import { asking, fetchDocument } from "./ask.js";
+import { debounce, fetchDocument } from "./ask.js";
 
 const WAIT_MS = 120;
 
-/** Open it; false where nobody is signed in. */
+/** Return whether it opened; it needs a session. */
 export function openPalette() {
   const dialog = document.getElementById("palette");
   if (!dialog || document.querySelector("dialog[open]")) return false;
   dialog.showModal();
-  const box = dialog.querySelector("input");
-  box.select();
-  box.dispatchEvent(new Event("input"));
+  const input = dialog.querySelector("input");
+  input.select();
+  input.dispatchEvent(new Event("input"));
   return true;
 }
 
 export function startPalette() {
   const dialog = document.getElementById("palette");
   if (!dialog) return;
-  const box = dialog.querySelector("input");
+  const input = dialog.querySelector("input");
   const found = dialog.querySelector("[data-found]");
   const links = () => [...found.querySelectorAll("a")];
 
   const find = async (signal) => {
-    const fresh = await fetchDocument(`${box.form.action}?q=${encodeURIComponent(box.value)}`, { signal });
+    const fresh = await fetchDocument(`${input.form.action}?q=${encodeURIComponent(input.value)}`, { signal });
     found.replaceChildren(...(fresh.querySelector("[data-found]")?.childNodes || []));
   };
-  box.addEventListener("input", asking(WAIT_MS, find));
-  box.form.addEventListener("submit", async (event) => {
+  input.addEventListener("input", debounce(WAIT_MS, find));
+  input.form.addEventListener("submit", async (event) => {
     event.preventDefault();
     await find();
     links()[0]?.click();
@@ -35,8 +35,8 @@ export function startPalette() {
   dialog.addEventListener("keydown", (event) => {
     const here = links().indexOf(document.activeElement);
     if (event.key === "ArrowDown") (links()[here + 1] || links()[0])?.focus();
-    else if (event.key === "ArrowUp") (links()[here - 1] || box).focus();
-    else if (event.key.length === 1 && here >= 0 && !event.ctrlKey && !event.metaKey) return box.focus();
+    else if (event.key === "ArrowUp") (links()[here - 1] || input).focus();
+    else if (event.key.length === 1 && here >= 0 && !event.ctrlKey && !event.metaKey) return input.focus();
     else return;
     event.preventDefault();
   });

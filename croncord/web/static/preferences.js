@@ -9,7 +9,7 @@ function showTheme(value) {
   }
 }
 
-function tellZone() {
+function storeZone() {
   const zone = encodeURIComponent(Intl.DateTimeFormat().resolvedOptions().timeZone || "UTC");
   if (document.cookie.split("; ").includes(`croncord_zone=${zone}`)) return;
   document.cookie = `croncord_zone=${zone}; path=/; max-age=${YEAR_SECONDS}; samesite=lax`;
@@ -17,7 +17,7 @@ function tellZone() {
 }
 
 export function startPreferences() {
-  tellZone();
+  storeZone();
   document.addEventListener("submit", (event) => {
     if (event.submitter?.name !== "theme") return;
     event.preventDefault();
