@@ -11,8 +11,8 @@ pytestmark = pytest.mark.cluster
 
 API = "/api/v1/notifications"
 SHORT_DELAYS = {
-    "domain.notify_rules._FIRST_DELAY_SECONDS": 3.0,
-    "notify.quorum_alarm.SILENT_SECONDS": 3.0,
+    "domain.notifications.routing._FIRST_DELAY_SECONDS": 3.0,
+    "features.notifications.alerts.quorum.SILENT_SECONDS": 3.0,
 }
 
 

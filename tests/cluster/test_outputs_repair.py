@@ -18,7 +18,7 @@ from croncord.protocol.ports import LogKey
 pytestmark = pytest.mark.cluster
 
 LOUD = "RANDOM=1; for i in $(seq 60000); do echo line $i $RANDOM$RANDOM; done\n"
-NO_SCRUB = tuned({"daemon.output_jobs.Scrub": {"first_pause_seconds": 3600.0}})
+NO_SCRUB = tuned({"daemon.log_tasks.Scrub": {"first_pause_seconds": 3600.0}})
 TINY = "echo small\n"
 
 

@@ -1,4 +1,4 @@
-"""On-disk run history of this node; implements the `Ledger` port.
+"""On-disk run history of this node; implements the `RunHistory` port.
 
 Tables (fields of index keys are separated by a zero byte):
 

@@ -23,7 +23,7 @@ async def count_states(
     edges: Sequence[datetime],
     job_ids: Collection[str] | None,
 ) -> list[Counter[str]]:
-    """Implement `Ledger.count_states`.
+    """Implement `RunHistory.count_states`.
 
     `unwritten` overrides the disk and must not change during the call.
     """

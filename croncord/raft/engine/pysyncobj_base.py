@@ -43,7 +43,7 @@ class StateMachine(Protocol):
     def acceptable(self, entry: bytes) -> bool:
         """Check whether to append an entry that another node forwarded.
 
-        False if this release cannot decode it, or if it will be resubmitted with its `Sequel`.
+        False if this release cannot decode it, or if it will be resubmitted with its `FollowUp`.
         """
 
     def digest_announced(self, index: int, digest: str) -> None:

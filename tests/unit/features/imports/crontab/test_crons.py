@@ -7,7 +7,7 @@ import pytest
 
 from croncord.features.imports.crontab import CRONS, Entry, Refusal, cron_of, read_crontab
 
-LINES = Path(__file__, "../../../../data/crontabs/lines.toml").resolve()
+LINES = Path(__file__).parents[4] / "data" / "crontabs" / "lines.toml"
 CASES = tomllib.loads(LINES.read_text("utf-8"))["crontab"]
 
 
