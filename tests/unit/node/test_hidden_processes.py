@@ -13,7 +13,7 @@ from croncord.node.process.launcher import PROGRAM
 HERE = Path(__file__).parent
 TESTS = [
     "hidden_kills.py",
-    "test_kill.py::test_a_script_whose_shim_is_killed_is_ended_and_called_lost",
+    "shim/test_kill.py::test_a_script_whose_shim_is_killed_is_ended_and_called_lost",
 ]
 NOBODY = "setpriv --reuid 65534 --regid 65534 --clear-groups"
 READS_ALL = "--inh-caps +dac_read_search --ambient-caps +dac_read_search"
