@@ -11,6 +11,7 @@ from croncord.domain.jobs.scheduled_times import ticks_after
 from croncord.domain.model import Dependency
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import run_id
+from croncord.features.calendars.operations import CalendarDefinition
 from croncord.features.calendars.service import CalendarService
 from croncord.features.secrets.operations import SecretDefinition
 from croncord.features.secrets.service import SecretService
@@ -26,7 +27,9 @@ async def populate(office, *, jobs, queued, steps, hours):
     records of the last `hours`. The `queued` runs wait for a lock.
     """
     services, state = office.services, office.replica.state
-    await services.get(CalendarService).put(ADMIN, "holidays", {"dates": ["02-29"]})
+    await services.get(CalendarService).put(
+        ADMIN, CalendarDefinition(calendar="holidays", body={"dates": ["02-29"]})
+    )
     await services.get(SecretService).put(
         ADMIN, SecretDefinition(secret="PASSWORD", body={"value": "secret"})
     )
