@@ -37,7 +37,7 @@ READER = Caller("user:ada", "viewer", "127.0.0.1")
 LISTS: dict[str, dict[str, Any]] = {
     "by name": {"sort": "name"},
     "by next run": {"sort": "next_run"},
-    "with a tag": {"tag": "rack-7"},
+    "with a tag": {"tag": ("rack-7",)},
 }
 
 

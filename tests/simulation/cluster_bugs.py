@@ -89,7 +89,7 @@ def launch_before_commit(patch: Patch) -> None:
         await self._journal.write(Note.CLAIMING, keys)
         for key in keys:
             if key not in self._tasks:
-                self._start_task(key, self._resume_attempt(key))
+                self._start_task(key, self._resume_attempt(key, ""))
         await claim(self, keys)
 
     patch(agent.Agent, "_claim", hasty)
@@ -105,7 +105,7 @@ def unknown_outcome_taken_for_a_claim(patch: Patch) -> None:
         for key in keys:
             run = self._replica.state.open_runs.get(key.run_id)
             if run is not None and run.state is RunState.PENDING and key not in self._tasks:
-                self._start_task(key, self._resume_attempt(key))
+                self._start_task(key, self._resume_attempt(key, ""))
 
     patch(agent.Agent, "_claim", hopeful)
 
