@@ -21,7 +21,7 @@ from pathlib import Path
 
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import LogInfo, Run, run_id
-from croncord.logs.history.job_limits import RetentionLimits
+from croncord.logs.history.job_retention import RetentionLimits
 from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.log_store import LogStore
 from croncord.logs.retention import Retention

@@ -18,7 +18,7 @@ from croncord.config.security_policy import (
     is_host_pattern,
 )
 from croncord.domain.auth.credentials import Role
-from croncord.domain.auth.group_roles import GroupRole, parse_group_role
+from croncord.domain.auth.sso_group_roles import GroupRole, parse_group_role
 from croncord.domain.fields import field_types, wrong_fields
 from croncord.domain.model import LogLevel, Name, NodeRole
 from croncord.domain.public_url import public_url_error

@@ -12,7 +12,7 @@ from croncord.domain.jobs.scheduled_times import ticks_after
 from croncord.domain.model import Job, Misfire
 from croncord.domain.runs.lifecycle import Reason, Trigger
 from croncord.domain.runs.record import Run
-from croncord.logs.history.job_limits import RetentionLimits
+from croncord.logs.history.job_retention import RetentionLimits
 
 _RECORDS_MAX: Final = 5000
 """Maximum run records for missed ticks, regardless of retention: writing them delays the job's next

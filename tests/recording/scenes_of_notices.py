@@ -7,9 +7,9 @@ from croncord.domain.model import Retries, Target
 from croncord.domain.notifications.model import Delivery, Notice, Notify, NotifySettings
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.state.jobs import DeleteJob, PauseJob
-from croncord.state.notifications.alarms import RaiseAlarms
 from croncord.state.notifications.channels import DeleteChannel, PutChannel, SetNotifySettings
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries, SendTest
+from croncord.state.notifications.timed_alerts import RaiseAlarms
 from croncord.state.runs.backfills import Backfill
 
 

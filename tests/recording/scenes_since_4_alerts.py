@@ -5,8 +5,8 @@ from scenes_of_notices import listened
 
 from croncord.domain.model import Dependency
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.state.notifications.alarms import RaiseAlarms
 from croncord.state.notifications.alerts import MissedDeadline
+from croncord.state.notifications.timed_alerts import RaiseAlarms
 from croncord.state.runs.backfills import Backfill
 
 

@@ -6,7 +6,7 @@ from scene import Scene, scene
 from scenes_of_notices import listened
 
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.state.notifications.alarms import RaiseAlarms
+from croncord.state.notifications.timed_alerts import RaiseAlarms
 
 
 @scene

@@ -30,7 +30,7 @@ from croncord.domain.model import Node
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.errors import NoLeader, NotFound, OutcomeUnknown, Unreachable
-from croncord.logs.history.job_limits import RetentionLimits
+from croncord.logs.history.job_retention import RetentionLimits
 from croncord.logs.history.run_sync import RunHistorySync
 from croncord.logs.retention import oldest_kept
 from croncord.node.agent.agent import Agent

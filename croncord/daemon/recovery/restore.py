@@ -35,7 +35,7 @@ from croncord.domain.model import Node
 from croncord.domain.workers import WORKER_KEY_SEAL
 from croncord.errors import ConfigError, Conflict, StoreError
 from croncord.features.backups.cli import described, print_backup
-from croncord.logs.history.job_limits import RetentionLimits
+from croncord.logs.history.job_retention import RetentionLimits
 from croncord.node.vault import SecretVault
 from croncord.raft.installing import install
 from croncord.state.restoring import BY, RestoreParameters, Restoring

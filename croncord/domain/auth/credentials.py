@@ -12,7 +12,7 @@ import msgspec
 
 from croncord.domain.feature_level import since
 from croncord.domain.model import Instant, Label, Name, Value, Variable
-from croncord.domain.repository_hook import RepositoryHook
+from croncord.domain.repository_webhook import RepositoryHook
 
 NODE_LABEL_PATTERN = r"^[^=\x00-\x1f\x7f]+=[^\x00-\x1f\x7f]+$"
 ANY_USER: Final = "*"

@@ -13,7 +13,7 @@ from croncord.domain.notifications.model import DEFAULT_SMTP_PORTS, JOB_KINDS, W
 from croncord.errors import FieldError, Invalid
 from croncord.features.notifications import operations as ops
 from croncord.features.notifications.doctor import warn_of_unreported_failures
-from croncord.features.notifications.routes import parse_routes, route_entries
+from croncord.features.notifications.route_syntax import parse_routes, route_entries
 from croncord.operations import ReadInput
 
 _SECURITY = ("starttls", "tls", "none")

@@ -27,8 +27,8 @@ from croncord.features.notifications.alerts.sla import Deadlines
 from croncord.features.notifications.channels.webhook import DeliveryError, Receipt
 from croncord.state.command import Command
 from croncord.state.heartbeats import CheckExternalRuns
-from croncord.state.notifications.alarms import RaiseAlarms
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries
+from croncord.state.notifications.timed_alerts import RaiseAlarms
 from croncord.state.port import Replica, ReplicaStatus
 from croncord.state.state import ClusterState, Outcome
 

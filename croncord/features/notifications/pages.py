@@ -11,7 +11,7 @@ from croncord.domain.notifications.channel_kinds import KINDS
 from croncord.domain.notifications.model import DEFAULT_SMTP_PORTS, JOB_KINDS, WEEKDAYS
 from croncord.errors import Conflict, CronCordError, FieldError, Invalid
 from croncord.features.notifications import operations as ops
-from croncord.features.notifications.routes import parse_routes, route_entries
+from croncord.features.notifications.route_syntax import parse_routes, route_entries
 from croncord.features.notifications.service import NotificationService
 from croncord.operations import ReadInput
 from croncord.service.alert_routing import reports_failures

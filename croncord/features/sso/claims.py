@@ -5,8 +5,8 @@ from typing import Any
 
 from croncord.config.settings import Settings
 from croncord.domain.auth.credentials import Account
-from croncord.domain.auth.group_roles import reach_of
 from croncord.domain.auth.identity_provider import ProviderUser
+from croncord.domain.auth.sso_group_roles import reach_of
 from croncord.errors import Forbidden
 
 _NAME_CLAIMS = ("preferred_username", "email")

@@ -6,7 +6,7 @@ import msgspec
 
 from croncord.domain.auth.credentials import AddressPurpose
 from croncord.domain.model import Name, Value
-from croncord.domain.repository_hook import Forge, Globs
+from croncord.domain.repository_webhook import Forge, Globs
 from croncord.operations import NO_CONTENT, Input, Json, Operation, Time, View
 from croncord.operations.runs import WaitSeconds
 

@@ -12,7 +12,7 @@ from urllib.parse import parse_qsl
 
 from aiohttp import web
 
-from croncord.domain.repository_hook import Forge
+from croncord.domain.repository_webhook import Forge
 from croncord.errors import Forbidden, Malformed
 from croncord.features.webhooks.repository_events import (
     FORGE_NAMES,

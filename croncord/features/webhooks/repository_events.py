@@ -5,7 +5,7 @@ from fnmatch import fnmatchcase
 from types import MappingProxyType
 from typing import Final, NamedTuple
 
-from croncord.domain.repository_hook import EVENT_VARIABLES, Forge, RepositoryHook
+from croncord.domain.repository_webhook import EVENT_VARIABLES, Forge, RepositoryHook
 
 FORGE_NAMES: Final[Mapping[Forge, str]] = MappingProxyType({"github": "GitHub", "gitlab": "GitLab"})
 PAYLOAD_PARAMETER: Final = "WEBHOOK_PAYLOAD"

@@ -17,7 +17,7 @@ from croncord.domain.auth.credentials import AddressPurpose, JobAddress
 from croncord.domain.fields import read_fields
 from croncord.domain.jobs.validation import look_alike_errors, name_errors
 from croncord.domain.model import Job, Parameter
-from croncord.domain.repository_hook import EVENT_VARIABLES, RepositoryHook
+from croncord.domain.repository_webhook import EVENT_VARIABLES, RepositoryHook
 from croncord.errors import FieldError, Forbidden, Invalid, NotFound
 from croncord.features.webhooks import operations as ops
 from croncord.features.webhooks.rate_limits import WebhookLimits

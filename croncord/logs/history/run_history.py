@@ -38,7 +38,7 @@ from croncord.logs.history.counts import (
     stored_parts,
 )
 from croncord.logs.history.day_store import DayStore
-from croncord.logs.history.job_limits import RetentionLimits, excess_records
+from croncord.logs.history.job_retention import RetentionLimits, excess_records
 from croncord.logs.history.keys import (
     INDEXED,
     PAIR,

@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping
 
 from croncord.domain.jobs.unsafe_variables import accepts_code, can_run_code
 from croncord.domain.model import Job, JobSpec, Origin, join_names
-from croncord.domain.repository_hook import EVENT_VARIABLES
+from croncord.domain.repository_webhook import EVENT_VARIABLES
 from croncord.errors import Forbidden
 from croncord.service.auth.job_permissions import denied_reservation
 from croncord.service.auth.rbac import Caller

@@ -9,7 +9,7 @@ from croncord.domain.runs.lifecycle import OPEN_STATES, RunState, Trigger
 from croncord.domain.runs.record import Run
 from croncord.metrics import DURATIONS, SECONDS, Family, Histogram, counter
 from croncord.state.command import Command
-from croncord.state.notifications.alarms import RaiseAlarms
+from croncord.state.notifications.timed_alerts import RaiseAlarms
 from croncord.state.port import Replica
 from croncord.state.runs.logs import CloseLogs
 from croncord.state.state import Outcome

@@ -25,8 +25,8 @@ from croncord.errors import CronCordError
 from croncord.protocol.ports import RunFilter, RunHistory
 from croncord.state.command import Command
 from croncord.state.leader_task import LeaderTask
-from croncord.state.notifications.alarms import RaiseAlarms
 from croncord.state.notifications.alerts import UnusualRun
+from croncord.state.notifications.timed_alerts import RaiseAlarms
 from croncord.state.port import Replica, ReplicaStatus
 from croncord.state.state import Outcome
 

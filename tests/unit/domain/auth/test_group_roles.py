@@ -3,7 +3,7 @@
 import pytest
 
 from croncord.domain.auth.credentials import Grant
-from croncord.domain.auth.group_roles import GroupRole, parse_group_role, reach_of
+from croncord.domain.auth.sso_group_roles import GroupRole, parse_group_role, reach_of
 from croncord.errors import ConfigError
 
 RULES = [

@@ -17,7 +17,7 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import Invalid, NotFound, StoreError
 from croncord.logs.history import run_history as ledger_module
 from croncord.logs.history.counts import COUNTS, FAILURES, ROWS, is_complete
-from croncord.logs.history.job_limits import RetentionLimits
+from croncord.logs.history.job_retention import RetentionLimits
 from croncord.logs.history.keys import day_of_id, stored_bytes
 from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.history.run_sync import RunHistorySync

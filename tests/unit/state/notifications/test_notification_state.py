@@ -11,9 +11,9 @@ from croncord.domain.notifications.routing import TRIES_MIN
 from croncord.domain.runs.lifecycle import RunState
 from croncord.state.jobs import DeleteJob, PauseJob
 from croncord.state.notifications import alerts
-from croncord.state.notifications.alarms import RaiseAlarms
 from croncord.state.notifications.channels import DeleteChannel, PutChannel, SetNotifySettings
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries, SendTest
+from croncord.state.notifications.timed_alerts import RaiseAlarms
 from croncord.state.snapshot import decode_state, encode_state
 from croncord.state.state import ClusterState
 

@@ -8,8 +8,8 @@ from sample_services import ADMIN, Office, fast_directory
 
 from croncord.features.notifications.operations import ChannelDefinition
 from croncord.operations.timeline import AheadAnswer, PastAnswer, TimelineStep
-from croncord.state.notifications.alarms import RaiseAlarms
 from croncord.state.notifications.alerts import UnusualRun
+from croncord.state.notifications.timed_alerts import RaiseAlarms
 from croncord.web.format import last_line
 from croncord.web.pages.overview import half_hours, hour_marks
 

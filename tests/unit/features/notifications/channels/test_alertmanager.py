@@ -20,8 +20,8 @@ from croncord.features.notifications.channels.alertmanager import (
 from croncord.features.notifications.channels.chats import Address
 from croncord.features.notifications.channels.webhook import DeliveryError
 from croncord.state.jobs import DeleteJob
-from croncord.state.notifications.alarms import RaiseAlarms
 from croncord.state.notifications.channels import DeleteChannel, SetNotifySettings
+from croncord.state.notifications.timed_alerts import RaiseAlarms
 from croncord.state.runs.approvals import DecideApproval
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.tables.notify_tables import NOTIFY_KEY
