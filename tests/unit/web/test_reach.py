@@ -108,18 +108,8 @@ async def test_a_hidden_job_and_one_that_does_not_exist_are_refused_in_the_same_
     await introduce(door, "operator of team-a")
     path = await address(door, endpoint)
     await door.office.services.jobs.patch(await admin(door), "backup", {"tags": ["team-b"]})
-    nothing = endpoint.path.format(
-        job="bakcup",
-        run="0" * 24,
-        path="sub/report",
-        backfill="b1",
-        version="1",
-        name="",
-        id="",
-        calendar="",
-        secret="",
-        address="a1",
-    )
+    names = dict.fromkeys(endpoint.path_parameters, "1") | {"job": "bakcup", "run": "0" * 24}
+    nothing = endpoint.path.format_map(names)
     hidden = await send(door, "operator of team-a", endpoint, path)
     unknown = await send(door, "operator of team-a", endpoint, nothing)
     if (endpoint.method, endpoint.path) == ("PUT", "/api/v1/jobs/{job}"):

@@ -275,27 +275,8 @@ async def test_a_body_that_is_no_json_object_is_refused(door, endpoint):
 async def test_what_does_not_exist_is_not_found(door, endpoint):
     if "{" not in endpoint.path or (endpoint.method, endpoint.path) in CREATES:
         return
-    path = endpoint.path.format(
-        job="nope",
-        run="0" * 24,
-        path="nope",
-        flow="0" * 24,
-        name="nope",
-        id="nope",
-        channel="nope",
-        calendar="nope",
-        secret="nope",
-        address="nope",
-        job_id="nope",
-        key="nope",
-        run_id="nope",
-        proof="nope",
-        event="nope",
-        backfill="nope",
-        version="nope",
-        listing="jobs",
-        view="nope",
-    )
+    names = dict.fromkeys(endpoint.path_parameters, "nope")
+    path = endpoint.path.format_map(names | {"run": "0" * 24, "flow": "0" * 24, "listing": "jobs"})
     sent, _ = WORKS.get((endpoint.method, endpoint.path), ({}, 0))
     status, body = await door.problem(endpoint.method, path, **sent)
     assert status == 404
