@@ -152,7 +152,7 @@ def next_from_now_after_failover(patch: Patch) -> None:
 def forgotten_open_runs(patch: Patch) -> None:
     """A restarted node does not ask what became of the runs it had claimed."""
 
-    async def shrugs(self, key):
+    async def shrugs(self, key, _claimed_by):
         if self._journal.note(key) is Note.CLAIMING:
             return await self._starter.start(key) or await self._follow(key)
         return await self._clock.sleep(1e6)
