@@ -1,5 +1,6 @@
 """Conversion of operation inputs to requests, and of responses to output structs."""
 
+import contextlib
 import typing
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -29,6 +30,15 @@ _EMPTY: dict[type[schema.Type], Any] = {
     schema.VarTupleType: [],
     schema.DictType: {},
     schema.StructType: {},
+}
+_SCALARS: dict[type[schema.Type], type | tuple[type, ...]] = {
+    schema.StrType: str,
+    schema.LiteralType: (str, int),
+    schema.IntType: int,
+    schema.FloatType: (int, float),
+    schema.BoolType: bool,
+    schema.NoneType: type(None),
+    schema.AnyType: object,
 }
 
 
@@ -63,35 +73,49 @@ def _convert(data: Any, kind: Any) -> Any:
     try:
         return msgspec.convert(data, kind)
     except msgspec.ValidationError:
-        return msgspec.convert(_adapted(data, schema.type_info(kind)), kind)
+        return convert_leniently(data, schema.type_info(kind))
 
 
-def _adapted(data: Any, kind: schema.Type) -> Any:
-    """Adapt a response of another release: drop unknown fields, and fill missing ones with empty values.
+def convert_leniently(data: Any, kind: schema.Type, path: str = "$") -> Any:
+    """Convert a response of another release, whose fields, choices and limits may differ.
 
-    `Meta(extra={"if_missing": VALUE})` on a field replaces its empty value.
+    Unknown fields are dropped, and missing ones get an empty value, or that of
+    `Meta(extra={"if_missing": VALUE})`. Raises ValidationError for a value of the wrong type.
     """
     if isinstance(kind, schema.Metadata):
         if data is msgspec.UNSET:
             data = (kind.extra or {}).get("if_missing", data)
-        return _adapted(data, kind.type)
+        return convert_leniently(data, kind.type, path)
     if data is msgspec.UNSET:
-        empty = kind.values[0] if isinstance(kind, schema.LiteralType) else _EMPTY.get(type(kind))
-        return _adapted(empty, kind)
+        data = kind.values[0] if isinstance(kind, schema.LiteralType) else _EMPTY.get(type(kind))
+    if not isinstance(kind, schema.UnionType):
+        return _convert_value(data, kind, path)
+    for member in kind.types[1:]:
+        with contextlib.suppress(msgspec.ValidationError):
+            return convert_leniently(data, member, path)
+    return convert_leniently(data, kind.types[0], path)
+
+
+def _convert_value(data: Any, kind: schema.Type, path: str) -> Any:
     match kind, data:
-        case schema.StructType(), dict():
-            return {
-                field.encode_name: _adapted(data.get(field.encode_name, msgspec.UNSET), field.type)
-                for field in kind.fields
-                if field.required or field.encode_name in data
+        case schema.StructType() | schema.TypedDictType(), dict():
+            fields = {
+                it.name: convert_leniently(
+                    data.get(it.encode_name, msgspec.UNSET), it.type, f"{path}.{it.encode_name}"
+                )
+                for it in kind.fields
+                if it.required or it.encode_name in data
             }
+            return kind.cls(**fields)
         case schema.ListType() | schema.VarTupleType(), list():
-            return [_adapted(item, kind.item_type) for item in data]
+            items = [convert_leniently(it, kind.item_type, f"{path}[]") for it in data]
+            return items if isinstance(kind, schema.ListType) else tuple(items)
         case schema.DictType(), dict():
-            return {key: _adapted(item, kind.value_type) for key, item in data.items()}
-        case schema.UnionType(), dict() | list():
-            for member in kind.types:
-                data = _adapted(data, member)
+            return {key: convert_leniently(it, kind.value_type, path) for key, it in data.items()}
+        case schema.DateTimeType(), str():
+            return msgspec.convert(data, datetime)
+    if not isinstance(data, _SCALARS.get(type(kind), ())):
+        raise msgspec.ValidationError(f"unexpected {type(data).__name__} at `{path}`")
     return data
 
 

@@ -152,6 +152,11 @@ async def create_join_token(client: Client, args: argparse.Namespace) -> None:
         ephemeral_seconds=args.ephemeral or 0,
     )
     reply = await client.call(CREATE_JOIN_TOKEN, JoinTokenCreation(body=body))
+    if "settings" not in reply.json and not args.json and (args.settings or args.format == "join"):
+        raise Conflict(
+            "this node's release does not provide the settings for joining",
+            hint="Upgrade the node, or run this command without --settings and --format.",
+        )
     print_reply(args, reply, lambda token: _print_created(token, args))
 
 

@@ -222,7 +222,7 @@ def _merged(shown: dict[str, Any], changes: dict[str, Any]) -> dict[str, Any]:
     heartbeat = {"every_seconds": shown["heartbeat"]["every_seconds"]}
     plain = {name: value for name, value in changes.items() if name in {*fields, "routes"}}
     if "report" in changes:
-        plain["report"] = shown["report"] | changes["report"]
+        plain["report"] = shown.get("report", {}) | changes["report"]
     return (
         fields
         | plain

@@ -6,6 +6,7 @@ import pytest
 from croncord.client.typed import Reply, path_for, query_for
 from croncord.errors import ConfigError
 from croncord.operations import Operation, ReadInput, View
+from croncord.operations.auth import MeAnswer
 
 
 class ThingQuery(ReadInput, frozen=True, kw_only=True):
@@ -51,6 +52,18 @@ def test_fields_of_a_newer_node_are_ignored_but_stay_in_the_json():
     reply = Reply(sent, Thing)
     assert reply.value == Thing(name="a", parts=[], main=None)
     assert reply.json["color"] == "red"
+
+
+def test_new_choices_and_wider_limits_of_a_newer_node_are_read():
+    grant = {"role": "auditor", "tags": ["t" * 1000], "until": "2030"}
+    me = Reply(
+        {"name": "a", "role": "viewer", "scopes": ["novel"], "grants": [grant]}, MeAnswer
+    ).value
+    assert (me.scopes, me.grants[0].role, me.grants[0].tags) == (
+        ["novel"],
+        "auditor",
+        ("t" * 1000,),
+    )
 
 
 def test_a_field_of_another_type_is_reported_by_name():

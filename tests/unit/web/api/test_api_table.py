@@ -6,12 +6,14 @@ The table of the code is the list of cases, so an endpoint without these answers
 import json
 from datetime import datetime
 
+import msgspec
 import pytest
 from jsonschema import Draft202012Validator
 from left_files import leave
 from sample_services import ADMIN, OPERATOR, PASSWORD
 from sample_workers import introduce, join
 
+from croncord.client.typed import convert_leniently
 from croncord.features.backfills.service import BackfillService
 from croncord.features.calendars.operations import CalendarDefinition
 from croncord.features.calendars.service import CalendarService
@@ -188,6 +190,11 @@ async def test_it_works(door, endpoint):
         body = await answer.read()
         assert bool(body) == (status != 204) or endpoint.path.endswith("/log")
         check_published(endpoint, answer, body)
+        if answer.content_type == "application/json":
+            lenient = convert_leniently(
+                json.loads(body), msgspec.inspect.type_info(endpoint.output)
+            )
+            assert lenient == msgspec.json.decode(body, type=endpoint.output)
     answer.close()
 
 
