@@ -142,7 +142,7 @@ def _throttling(webhook: ops.JobAddressView, now: datetime) -> str:
 def _type(webhook: ops.JobAddressView) -> str:
     if webhook.purpose == "report":
         return "ping URL"
-    return _TYPES[webhook.sender]
+    return _TYPES.get(webhook.sender, "webhook")
 
 
 def _options(webhook: ops.JobAddressView) -> str:

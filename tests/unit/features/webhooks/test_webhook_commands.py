@@ -4,6 +4,10 @@ import urllib.request
 
 import pytest
 
+from croncord.client.typed import Reply
+from croncord.features.webhooks.cli import _type
+from croncord.features.webhooks.operations import JobAddressView
+
 
 def post(url):
     with urllib.request.urlopen(urllib.request.Request(url, method="POST")) as answer:  # noqa: S310
@@ -45,3 +49,8 @@ def test_repository_webhook_prints_its_secret_and_lists_its_options(croncord, no
     assert "GitLab webhook" in shown
     assert "events: push; branches: main, v*; respects pauses" in shown
     assert secret not in shown
+
+
+def test_a_sender_of_a_newer_release_is_listed_as_a_webhook():
+    webhook = Reply({"purpose": "start", "sender": "novel"}, JobAddressView).value
+    assert _type(webhook) == "webhook"
