@@ -36,7 +36,7 @@ class Command(
     """The minimum feature level at which it may be proposed; see
     `croncord.domain.feature_level`."""
     is_audited: ClassVar[bool] = True
-    """False for internal commands, which the run history records, whoever proposed them."""
+    """False for internal commands, which the run history records, regardless of the actor."""
 
     at: Instant
     """When it was proposed, by the proposer's best estimate of the leader's clock."""

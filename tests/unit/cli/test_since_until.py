@@ -4,15 +4,16 @@ from argparse import Namespace
 import pytest
 
 from croncord.cli.since_until import since_and_until
+from croncord.client.typed import Reply
 from croncord.errors import NotFound, ScheduleError
 
 
 class OneJob:
     """What the command line asks of a cluster whose only job is `far`, in Auckland."""
 
-    async def get(self, path):
-        if path.endswith("/jobs/far"):
-            return {"timezone": "Pacific/Auckland"}
+    async def call(self, operation, given):
+        if given.job == "far":
+            return Reply({"timezone": "Pacific/Auckland"}, operation.output)
         raise NotFound("no such job")
 
 

@@ -282,7 +282,7 @@ def test_a_lost_run_resolved_by_hand_has_an_entry():
 
 
 def test_a_command_without_words_of_its_own_is_told_all_the_same():
-    class CreateJoinToken(Command, frozen=True, kw_only=True):
+    class CreateJoinToken(Command, frozen=True, kw_only=True, tag="CreateJoinToken"):
         name: str
 
     cluster = Cluster()
