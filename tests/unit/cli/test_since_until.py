@@ -13,7 +13,7 @@ class OneJob:
 
     async def call(self, operation, given):
         if given.job == "far":
-            return Reply({"timezone": "Pacific/Auckland"}, operation.output)
+            return Reply({"schedule": "@daily", "timezone": "Pacific/Auckland"}, operation.output)
         raise NotFound("no such job")
 
 
