@@ -1,14 +1,11 @@
-// The job form: live preview, script upload, validation, and a draft in the browser.
+// The job form: live preview, script upload, validation and test runs.
 
 import { debounce, urlFor } from "./ask.js";
 import { startLogView } from "./log-view.js";
+import { startScriptBox } from "./script-box.js";
 import { tick } from "./times.js";
 
 const WAIT_MS = 150;
-const DRAFT_MS = 500;
-const SENT = "croncord-draft-sent";
-
-const isJob = (form) => "jobForm" in form.dataset; // other forms start a run
 
 function startPreview(form) {
   const { schedule, timezone } = form.elements;
@@ -102,65 +99,5 @@ function startActions(form) {
   });
 }
 
-function startDraft(form) {
-  const key = `croncord-draft:${form.dataset.draft}`;
-  const isSaved = ([name, value]) => typeof value === "string" && !/^(csrf_token$|secret\.)/.test(name);
-  const values = () => JSON.stringify([...new FormData(form)].filter(isSaved));
-  const stored = sessionStorage.getItem(key);
-  if (stored) form.reset(); // some browsers refill part of it after Back
-  const start = values();
-  sessionStorage.removeItem(SENT); // the form is back, so saving failed
-  if (stored && stored !== start && !document.querySelector(".problems")) {
-    if (performance.getEntriesByType("navigation")[0].type === "back_forward") restore(form, stored);
-    else if (isJob(form)) offerDraft(form, key, stored);
-    else sessionStorage.removeItem(key);
-  }
-  const save = () => {
-    try {
-      if (values() === start) sessionStorage.removeItem(key);
-      else sessionStorage.setItem(key, values());
-    } catch {
-      // storage is full; the form still has the values
-    }
-  };
-  form.addEventListener("input", debounce(DRAFT_MS, save));
-  addEventListener("pagehide", () => values() !== start && save());
-  form.addEventListener("submit", () => {
-    save();
-    if (isJob(form)) sessionStorage.setItem(SENT, key);
-  });
-}
-
-function offerDraft(form, key, stored) {
-  const offer = document.getElementById("draft");
-  offer.hidden = false;
-  offer.addEventListener("click", ({ target }) => {
-    if (target.value === "restore") restore(form, stored);
-    else if (target.value === "forget") sessionStorage.removeItem(key);
-    else return;
-    offer.hidden = true;
-  });
-}
-
-function restore(form, stored) {
-  for (const box of form.querySelectorAll("[type=checkbox]")) box.checked = false;
-  for (const [name, value] of JSON.parse(stored)) {
-    for (const field of form.querySelectorAll(`[name="${CSS.escape(name)}"]:not([data-off])`)) {
-      if (field.type === "checkbox") field.checked ||= field.value === value;
-      else field.value = value;
-      field.dispatchEvent(new Event("input", { bubbles: true }));
-    }
-  }
-}
-
-export function startJobForm() {
-  const form = document.querySelector("[data-draft]");
-  if (form) {
-    if (isJob(form)) for (const start of [startPreview, startScript, startActions]) start(form);
-    startDraft(form);
-  } else if (document.body.hasAttribute("data-signed-in") && !document.querySelector("[data-unsaved]")) {
-    // Another page followed the submit, so the job was saved.
-    sessionStorage.removeItem(sessionStorage.getItem(SENT));
-    sessionStorage.removeItem(SENT);
-  }
-}
+const form = document.querySelector("[data-job-form]");
+for (const start of [startPreview, startScript, startActions, startScriptBox]) start(form);

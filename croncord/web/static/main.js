@@ -4,10 +4,8 @@ import { startDialogs } from "./dialogs.js";
 import { startLive } from "./live.js";
 import { startKeys } from "./keys.js";
 import { startLogView } from "./log-view.js";
-import { startJobForm } from "./job-form.js";
 import { startPalette } from "./palette.js";
 import { startPreferences } from "./preferences.js";
-import { startScriptBox } from "./script-box.js";
 import { startTimes } from "./times.js";
 
 document.documentElement.dataset.scripts = ""; // shows scripted controls, hides fallbacks
@@ -26,13 +24,17 @@ addEventListener("drop", (event) => {
   field.files = event.dataTransfer.files;
   field.dispatchEvent(new Event("change"));
 });
+// Another page followed the submitted job form, so the job was saved and its draft is obsolete.
+if ("signedIn" in document.body.dataset && !document.querySelector("[data-draft], [data-unsaved]")) {
+  sessionStorage.removeItem(sessionStorage.getItem("croncord-draft-sent"));
+  sessionStorage.removeItem("croncord-draft-sent");
+}
 startLive(); // first: it records the unmodified regions
 startTimes();
 startDialogs();
 startLogView();
-startJobForm();
-startScriptBox();
 startPreferences();
 startPalette();
 startKeys();
-document.documentElement.dataset.ready = "";
+// This event follows the page's own modules.
+addEventListener("DOMContentLoaded", () => (document.documentElement.dataset.ready = ""));

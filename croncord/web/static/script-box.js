@@ -137,9 +137,8 @@ function startFindings(box, errors, paint) {
   box.addEventListener("input", check);
 }
 
-export function startScriptBox() {
-  const box = document.querySelector("[data-job-form] textarea.script");
-  if (!box) return;
+export function startScriptBox(form) {
+  const box = form.elements.script;
   startKeys(box);
   startNumbers(box);
   const errors = new Map(); // line → message

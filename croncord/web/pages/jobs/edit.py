@@ -44,7 +44,7 @@ from croncord.web.pages.jobs.form import (
     typed_from_post,
 )
 from croncord.web.pages.runs.start_form import needs_values
-from croncord.web.query import job_path, spread
+from croncord.web.query import job_path, local_path, spread
 
 PRESETS = (
     ("Every 5 minutes", "*/5 * * * *"),
@@ -61,7 +61,7 @@ _DEFAULTS = typed_from_job(
     {**spec_json(JobSpec(name="-", script="")), "name": "", "version": ""}
 ).values
 _HOURLY = "0 * * * *"
-_NEW = Typed({**_DEFAULTS, "schedule": _HOURLY, "preset": _HOURLY, "script": "#!/bin/bash\n"})
+_NEW = spec_json(JobSpec(name="", script="#!/bin/bash\n", schedule=(_HOURLY,)))
 _PRESET_DROPPED = (
     "This job depends on other jobs, so the form changed its default hourly schedule to @manual. "
     "Save again to run the job only after its upstream jobs. To also run it on a schedule, enter "
@@ -110,15 +110,26 @@ class JobEditor:
         ]
 
     async def new(self, request: web.Request) -> web.Response:
-        """Show an empty form; `?from=` fills it with the definition of another job."""
-        caller = auth.caller(request)
+        """Show the form for a new job, a duplicate (`?from=`) or a workflow step (`?after=`)."""
+        caller, query, jobs = auth.caller(request), request.query, self._frame.services.jobs
         caller.require_some_job("edit")
-        if "from" not in request.query:
-            return await self._form(request, _NEW)
-        job = await self._frame.services.jobs.get(caller, request.query["from"])
-        return await self._form(
-            request, typed_from_job({**to_builtins(job), "name": "", "version": ""})
-        )
+        fields = {**_NEW, "timezone": self._frame.choices(request).zone}
+        if "from" in query:
+            fields = to_builtins(await jobs.get(caller, query["from"]))
+        upstream = [await jobs.get(caller, it) for it in dict.fromkeys(query.getall("after", ()))]
+        if upstream:
+            fields |= {
+                "after": [{"job": it.name, "on": "success"} for it in upstream],
+                "after_mode": "all" if query.get("after_mode") == "all" else "any",
+                "schedule": "@manual",
+                "tags": upstream[0].tags,
+                "timezone": upstream[0].timezone,
+            }
+        typed = typed_from_job({**fields, "name": "", "version": ""})
+        is_prefilled = bool(upstream) or "from" in query
+        typed.values["next"] = query.get("next", "")
+        typed.values |= {"draft": request.path_qs} if is_prefilled else {"preset": _HOURLY}
+        return await self._form(request, typed)
 
     async def edit(self, request: web.Request) -> web.Response:
         """Show the form of a job; `?version=` fills it with an earlier definition."""
@@ -162,7 +173,7 @@ class JobEditor:
                 f"/runs/{run.id}",
                 f"Job {job.name} saved. This page shows its first run.{more}",
             )
-        return see_other(job_path(job.name, job.id), _saved(job, typed))
+        return see_other(_next_page(typed, job_path(job.name, job.id)), _saved(job, typed))
 
     async def save(self, request: web.Request) -> web.Response:
         """Replace the job, unless it has changed since the form was opened."""
@@ -429,6 +440,12 @@ async def read_form(request: web.Request) -> Typed:
         else:
             load_script_file(typed, upload.data, upload.filename)
     return typed
+
+
+def _next_page(typed: Typed, job_page: str) -> str:
+    """Return the form's `next` path with `{job}` filled in, or else the job's page."""
+    path = typed.get("next").replace("{job}", job_page.removeprefix("/jobs/"))
+    return local_path(path, job_page)
 
 
 def _errors_of(report: Report) -> list[FieldError]:

@@ -38,8 +38,9 @@ BOXES = frozenset({"target.nodes", "calendars", "notify.on", "notify.channels"})
 """Lists with one checkbox per entry. A browser sends nothing if none is checked."""
 PAIRS = fields_of_kind(Kind.PAIRS)
 MAY_BE_NONE = frozenset(field.name for field in FIELDS if field.typed.may_be_none)
-NAMES = frozenset(field.name for field in FIELDS) | {"version", "preset"}
-"""`preset` is the schedule that a new form suggested, until the user has confirmed or changed it."""
+NAMES = frozenset(field.name for field in FIELDS) | {"version", "preset", "next", "draft"}
+"""A new job's form also has `preset`, the schedule that it suggested; `next`, the page to show
+after saving; and `draft`, the key of its draft in the browser."""
 _FIRST = (
     "",
     "name",
