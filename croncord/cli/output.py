@@ -4,10 +4,12 @@ Data goes to standard output, and everything else to standard error. Colour is u
 terminal, and never if NO_COLOR is set (no-color.org).
 """
 
+import itertools
 import json
 import os
 import shutil
 import sys
+import textwrap
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, Literal, TextIO, TypeVar
@@ -31,9 +33,10 @@ _STATE_COLOURS = {
     "draining": "yellow",
     "paused": "yellow",
 }
+_PRIORITIES = ("essential", "high", "normal", "low")
 _GAP = 2
 T = TypeVar("T")
-_NARROWEST = 8
+_WRAPPED_WIDTH_MIN = 20
 
 
 def echo(line: str = "") -> None:
@@ -83,7 +86,7 @@ def _colourful(stream: TextIO) -> bool:
     return stream.isatty() and not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, eq=False)
 class Column(Generic[T]):
     """A table column: its heading and the function that formats a row's cell."""
 
@@ -91,53 +94,75 @@ class Column(Generic[T]):
     text: Callable[[T], str]
     align: Literal["left", "right"] = "left"
     colour: Callable[[str], str] | None = None
+    priority: Literal["essential", "high", "normal", "low"] = "normal"
+    """Which columns a narrow terminal keeps. The first and the coloured ones are essential."""
+    wraps: bool = False
+    """Whether the cells are prose, which may continue on further lines."""
 
 
 def print_table(columns: Sequence[Column[T]], rows: Sequence[T], empty: str) -> None:
     """Print an aligned table, or `empty` to standard error if there are no rows.
 
-    On a terminal, the widest columns are truncated until a row fits on one line.
+    Values are never truncated. On a terminal, the columns that do not fit are hidden and named.
     """
     if not rows:
         note(empty)
         return
-    table = [[c.text(row) for c in columns] for row in rows]
-    widths = [
-        max(fmt.width(line[i]) for line in [[c.heading for c in columns], *table])
-        for i in range(len(columns))
-    ]
+    cells = {column: [column.text(row) for row in rows] for column in columns}
+    widths = {it: max(map(fmt.width, [it.heading, *cells[it]])) for it in columns}
     if sys.stdout.isatty():
-        widths = _fit(widths, shutil.get_terminal_size().columns)
-    echo(paint(_line(columns, [c.heading for c in columns], widths), "bold"))
-    for texts in table:
-        echo(_line(columns, texts, widths, coloured=True))
+        widths = _fit(cells, widths, shutil.get_terminal_size().columns)
+    echo(paint(_line(widths, [column.heading for column in widths]), "bold"))
+    for number in range(len(rows)):
+        wrapped = [_wrap(cells[column][number], width) for column, width in widths.items()]
+        for texts in itertools.zip_longest(*wrapped, fillvalue=""):
+            echo(_line(widths, texts, coloured=True))
+    if hidden := [it.heading for it in columns if it not in widths and not _is_blank(cells[it])]:
+        message = f"Hidden: {', '.join(hidden)}. To see all columns, add `| less -S`."
+        note(paint(textwrap.fill(message, shutil.get_terminal_size().columns), "grey", sys.stderr))
 
 
-def _fit(widths: list[int], available: int) -> list[int]:
-    widths = list(widths)
-    excess = sum(widths) + _GAP * (len(widths) - 1) - available
-    while excess > 0 and max(widths) > _NARROWEST:
-        widest = widths.index(max(widths))
-        second = max([w for w in widths if w < widths[widest]], default=_NARROWEST)
-        cut = min(excess, max(1, widths[widest] - max(second, _NARROWEST)))
-        widths[widest] -= cut
-        excess -= cut
-    return widths
+def _fit(
+    cells: dict[Column[T], list[str]], widths: dict[Column[T], int], available: int
+) -> dict[Column[T], int]:
+    """Return the columns to show, with their widths. Essential columns may exceed the terminal."""
+
+    def rank(column: Column[T]) -> int:
+        if column.colour or column is next(iter(cells)):
+            return 0
+        return len(_PRIORITIES) if _is_blank(cells[column]) else _PRIORITIES.index(column.priority)
+
+    fitted: dict[Column[T], int] = {}
+    room = available + _GAP
+    for column in sorted(cells, key=rank):
+        width = widths[column]
+        if column.wraps:
+            words = [column.heading, *" ".join(cells[column]).split()]
+            width = min(width, max(_WRAPPED_WIDTH_MIN, *map(fmt.width, words)))
+        if rank(column) == 0 or width + _GAP <= room:
+            fitted[column] = width
+            room -= width + _GAP
+    for column, width in fitted.items():
+        fitted[column] = min(widths[column], width + max(room, 0))
+        room -= fitted[column] - width
+    return {column: fitted[column] for column in cells if column in fitted}
 
 
-def _line(
-    columns: Sequence[Column[T]],
-    texts: Sequence[str],
-    widths: Sequence[int],
-    *,
-    coloured: bool = False,
-) -> str:
+def _is_blank(texts: Sequence[str]) -> bool:
+    return all(text in ("", "-") for text in texts)
+
+
+def _wrap(text: str, width: int) -> list[str]:
+    if fmt.width(text) <= width:
+        return [text]
+    return textwrap.wrap(text, width, break_long_words=False, break_on_hyphens=False)
+
+
+def _line(widths: dict[Column[T], int], texts: Sequence[str], *, coloured: bool = False) -> str:
     cells = []
-    for column, text, column_width in zip(columns, texts, widths, strict=True):
-        shown = fmt.clip(text, column_width)
-        fill = " " * (column_width - fmt.width(shown))
-        if coloured and column.colour:
-            shown = paint(shown, column.colour(text))
+    for (column, width), text in zip(widths.items(), texts, strict=True):
+        fill = " " * (width - fmt.width(text))
+        shown = paint(text, column.colour(text)) if coloured and column.colour else text
         cells.append(fill + shown if column.align == "right" else shown + fill)
     return (" " * _GAP).join(cells).rstrip()
 

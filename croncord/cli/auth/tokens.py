@@ -102,12 +102,16 @@ async def list_tokens(client: Client, args: argparse.Namespace) -> None:
     now = datetime.now(UTC)
     columns: list[Column[ops.TokenAnswer]] = [
         Column("ID", lambda t: t.id),
-        Column("NAME", lambda t: fmt.cell(t.name)),
-        Column("PREFIX", lambda t: fmt.cell(t.prefix)),
-        Column("ROLE", lambda t: fmt.cell(describe_token(t))),
-        Column("CREATED", lambda t: fmt.relative(t.created_at, now)),
-        Column("CREATED BY", lambda t: fmt.cell(t.created_by)),
-        Column("EXPIRES", lambda t: fmt.relative(t.expires_at, now).replace("-", "never")),
+        Column("NAME", lambda t: fmt.cell(t.name), priority="essential"),
+        Column("PREFIX", lambda t: fmt.cell(t.prefix), priority="low"),
+        Column("ROLE", lambda t: fmt.cell(describe_token(t)), priority="high", wraps=True),
+        Column("CREATED", lambda t: fmt.relative(t.created_at, now), priority="low"),
+        Column("CREATED BY", lambda t: fmt.cell(t.created_by), priority="low"),
+        Column(
+            "EXPIRES",
+            lambda t: fmt.relative(t.expires_at, now).replace("-", "never"),
+            priority="high",
+        ),
         Column("LAST USED", lambda t: t.last_used_on or "-"),
     ]
     print_table(columns, tokens.value, "There are no tokens.")

@@ -149,7 +149,9 @@ async def list_users(client: Client, args: argparse.Namespace) -> None:
     now = datetime.now(UTC)
     columns: list[Column[ops.UserAnswer]] = [
         Column("NAME", lambda u: fmt.cell(u.name)),
-        Column("ROLE", lambda u: fmt.cell(ops.permissions_text(u))),
+        Column(
+            "ROLE", lambda u: fmt.cell(ops.permissions_text(u)), priority="essential", wraps=True
+        ),
         Column("CREATED", lambda u: fmt.relative(u.created_at, now)),
     ]
     print_table(

@@ -114,9 +114,9 @@ def _print_instructions(directory: "Directory", files: "Sequence[NodeFiles]") ->
     echo(f"CA {'created' if directory.made_authority else 'unchanged'}: {directory.ca}")
     columns: list[Column[Any]] = [
         Column("NODE", lambda row: row["name"]),
-        Column("CERTIFICATE", lambda row: _OUTCOMES[row["outcome"]]),
+        Column("CERTIFICATE", lambda row: _OUTCOMES[row["outcome"]], priority="essential"),
         Column("EXPIRES", lambda row: f"{row['expires_at']:%Y-%m-%d}"),
-        Column("HOSTS", lambda row: ", ".join(row["hosts"])),
+        Column("HOSTS", lambda row: ", ".join(row["hosts"]), wraps=True),
     ]
     print_table(columns, [{f: getattr(row, f) for f in row.__struct_fields__} for row in files], "")
     echo()

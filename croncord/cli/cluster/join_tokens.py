@@ -193,15 +193,19 @@ def _print_list(tokens: JoinTokenList) -> None:
     now = datetime.now(UTC)
     columns: list[Column[JoinTokenView]] = [
         Column("ID", lambda it: fmt.cell(it.id)),
-        Column("ROLE", lambda it: fmt.cell(it.role)),
+        Column("ROLE", lambda it: fmt.cell(it.role), priority="high"),
         Column("NAME", lambda it: fmt.cell(it.name)),
         Column("LABELS", lambda it: fmt.cell(it.labels)),
         Column("ONLY FOR", lambda it: fmt.cell(list(it.only_for))),
         Column("EPHEMERAL", _ephemeral),
-        Column("USES LEFT", lambda it: "unlimited" if it.reusable else str(it.uses_left)),
+        Column(
+            "USES LEFT",
+            lambda it: "unlimited" if it.reusable else str(it.uses_left),
+            priority="high",
+        ),
         Column("LAST USED BY", lambda it: fmt.cell(it.used_by[:-4:-1])),
         Column("CREATED BY", lambda it: fmt.cell(it.created_by)),
-        Column("EXPIRES", lambda it: fmt.relative(it.expires_at, now)),
+        Column("EXPIRES", lambda it: fmt.relative(it.expires_at, now), priority="high"),
     ]
     print_table(columns, tokens.items, "There are no join tokens.")
 

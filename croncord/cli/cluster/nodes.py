@@ -149,9 +149,9 @@ def print_nodes(nodes: list[NodeView], empty: str = "") -> None:
         Column("CPU", lambda n: _number(n.cpu_percent, "%"), align="right"),
         Column("MEMORY", lambda n: _share(n.memory), align="right"),
         Column("DISK", lambda n: _share(n.disk), align="right"),
-        Column("CLOCK OFFSET", lambda n: _offset(n.clock_offset_ms), align="right"),
+        Column("CLOCK OFFSET", lambda n: _offset(n.clock_offset_ms), align="right", priority="low"),
         Column("LAST SEEN", lambda n: fmt.relative(n.last_seen, now)),
-        Column("HTTP", lambda n: fmt.cell(n.http)),
+        Column("HTTP", lambda n: fmt.cell(n.http), priority="low"),
         Column("LABELS", lambda n: fmt.cell(n.labels)),
     ]
     if len({node.version for node in nodes if node.version}) > 1:
@@ -159,7 +159,11 @@ def print_nodes(nodes: list[NodeView], empty: str = "") -> None:
     if any(node.credential for node in nodes):
         columns.append(Column("CREDENTIAL", lambda n: _credential(n, now)))
     if any(map(_notes, nodes)):
-        columns.append(Column("NOTES", lambda n: fmt.cell("; ".join(_notes(n)))))
+        columns.append(
+            Column(
+                "NOTES", lambda n: fmt.cell("; ".join(_notes(n))), priority="essential", wraps=True
+            )
+        )
     print_table(columns, nodes, empty)
 
 

@@ -142,11 +142,11 @@ async def list_jobs(client: Client, args: argparse.Namespace) -> None:
     columns: list[Column[ops.JobAnswer]] = [
         Column("NAME", lambda j: fmt.cell(j.name)),
         Column("SCHEDULE", _schedule),
-        Column("TIME ZONE", lambda j: fmt.cell(j.timezone)),
+        Column("TIME ZONE", lambda j: fmt.cell(j.timezone), priority="low"),
         Column("STATE", lambda j: fmt.cell(j.state), colour=state_colour),
         Column("NEXT RUN", lambda j: fmt.relative(j.next_run, now)),
         Column("LAST RUN", lambda j: _last_run(j, now)),
-        Column("TAGS", lambda j: fmt.cell(j.tags)),
+        Column("TAGS", lambda j: fmt.cell(j.tags), priority="low"),
     ]
     empty = "No jobs match." if is_filtered else "There are no jobs yet."
     reply = await client.call_all(ops.LIST_JOBS, query, at_most=args.limit)

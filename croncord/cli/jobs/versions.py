@@ -62,7 +62,7 @@ async def show_versions(client: Client, args: argparse.Namespace) -> None:
             Column("VERSION", lambda v: str(v.version), align="right"),
             Column("SAVED", lambda v: fmt.relative(v.updated_at, now)),
             Column("BY", lambda v: fmt.cell(v.updated_by)),
-            Column("CHANGED FIELDS", lambda v: fmt.cell(v.changed)),
+            Column("CHANGED FIELDS", lambda v: fmt.cell(v.changed), wraps=True),
         ]
         print_table(columns, items, "No versions are stored.")
 

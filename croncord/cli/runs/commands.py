@@ -187,10 +187,10 @@ def print_runs(runs: Reply[list[Row]], *, as_json: bool) -> None:
     now = datetime.now(UTC)
     columns: list[Column[Row]] = [
         Column("RUN", lambda r: r.id),
-        Column("JOB", lambda r: fmt.cell(r.job)),
+        Column("JOB", lambda r: fmt.cell(r.job), priority="essential"),
         Column("STATE", lambda r: r.state, colour=state_colour),
         Column("REASON", lambda r: fmt.cell(r.reason)),
-        Column("SCHEDULED", lambda r: fmt.relative(r.nominal_time, now)),
+        Column("SCHEDULED", lambda r: fmt.relative(r.nominal_time, now), priority="high"),
         Column("NODE", lambda r: fmt.cell(r.node)),
         Column("EXIT", format_exit, align="right"),
         Column("DURATION", lambda r: fmt.took(r.duration_ms), align="right"),

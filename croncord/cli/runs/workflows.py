@@ -86,11 +86,13 @@ def print_steps(flow: FlowView) -> None:
     columns: list[Column[_Row]] = [
         Column("JOB", lambda r: fmt.cell((r.run or r.part).job)),
         Column("STATE", lambda r: (r.run or r.part).state, colour=state_colour),
-        Column("RUN", lambda r: fmt.cell(r.run and r.run.id)),
+        Column("RUN", lambda r: fmt.cell(r.run and r.run.id), priority="essential"),
         Column("NODE", lambda r: fmt.cell(r.run and r.run.node)),
-        Column("TYPICAL DURATION", lambda r: fmt.took(r.part.usual_ms), align="right"),
+        Column(
+            "TYPICAL DURATION", lambda r: fmt.took(r.part.usual_ms), align="right", priority="low"
+        ),
         Column("DEPENDS ON", lambda r: fmt.cell(r.part.after)),
-        Column("DETAILS", lambda r: fmt.cell(_step_details(*r))),
+        Column("DETAILS", lambda r: fmt.cell(_step_details(*r)), priority="high", wraps=True),
     ]
     print_table(columns, rows, "")
 

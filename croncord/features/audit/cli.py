@@ -96,10 +96,10 @@ def _print_entries(page: ops.AuditPage) -> None:
     columns: list[Column[ops.AuditView]] = [
         Column("TIME", lambda e: e.at.partition(".")[0] + "Z"),
         Column("ACTOR", lambda e: fmt.cell(e.by) or "-"),
-        Column("SOURCE", lambda e: fmt.cell(e.address) or "-"),
-        Column("ACTION", lambda e: fmt.cell(e.action)),
-        Column("SUBJECT", lambda e: fmt.cell(e.subject)),
-        Column("DETAILS", _details),
+        Column("SOURCE", lambda e: fmt.cell(e.address) or "-", priority="low"),
+        Column("ACTION", lambda e: fmt.cell(e.action), priority="essential"),
+        Column("SUBJECT", lambda e: fmt.cell(e.subject), priority="essential"),
+        Column("DETAILS", _details, wraps=True),
     ]
     print_table(columns, page.items, "No audit log entries match.")
     if page.next_cursor:

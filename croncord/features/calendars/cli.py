@@ -124,7 +124,7 @@ def _print_list(calendars: ops.CalendarList) -> None:
         Column("NAME", lambda c: fmt.cell(c.name)),
         Column("TYPE", lambda c: c.kind),
         Column("TIME ZONE", lambda c: fmt.cell(c.timezone)),
-        Column("TIMES", _summary),
+        Column("TIMES", _summary, wraps=True),
         Column("JOBS", lambda c: fmt.cell(c.jobs)),
     ]
     print_table(columns, calendars.items, "There are no calendars yet.")

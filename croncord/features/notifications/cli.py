@@ -142,11 +142,11 @@ def _print_history(page: ops.NotificationPage) -> None:
     now = datetime.now(UTC)
     columns: list[Column[ops.NotificationView]] = [
         Column("CREATED", lambda n: fmt.relative(n.created_at, now)),
-        Column("MESSAGE", lambda n: fmt.cell(n.text)),
+        Column("MESSAGE", lambda n: fmt.cell(n.text), priority="essential", wraps=True),
         Column("CHANNEL", lambda n: fmt.cell(n.channel)),
-        Column("STATE", lambda n: n.state),
-        Column("ATTEMPTS", lambda n: str(n.tries), align="right"),
-        Column("LAST RESPONSE", lambda n: fmt.cell(_last_response(n)) or "-"),
+        Column("STATE", lambda n: n.state, priority="essential"),
+        Column("ATTEMPTS", lambda n: str(n.tries), align="right", priority="low"),
+        Column("LAST RESPONSE", lambda n: fmt.cell(_last_response(n)) or "-", wraps=True),
     ]
     print_table(columns, page.items, "No notifications found.")
 
@@ -170,11 +170,13 @@ async def list_channels(client: Client, args: argparse.Namespace) -> None:
         Column("NAME", lambda c: fmt.cell(c.name)),
         Column("TYPE", lambda c: c.kind),
         Column("DESTINATION", lambda c: fmt.cell(c.shown)),
-        Column("DEFAULT", lambda c: "yes" if c.is_default else "-"),
+        Column("DEFAULT", lambda c: "yes" if c.is_default else "-", priority="high"),
         Column("USED BY", lambda c: fmt.cell(", ".join(c.jobs)) or "-"),
         Column(
             "READABLE",
             lambda c: "yes" if c.is_readable else "no (cannot decrypt; set the channel again)",
+            priority="essential",
+            wraps=True,
         ),
     ]
     print_table(columns, reply.value.items, "There are no channels.")

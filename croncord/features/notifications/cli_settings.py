@@ -151,7 +151,7 @@ async def settings(client: Client, args: argparse.Namespace) -> None:
         return
     columns: list[Column[tuple[str, str]]] = [
         Column("SETTING", lambda row: row[0]),
-        Column("VALUE", lambda row: row[1]),
+        Column("VALUE", lambda row: row[1], priority="essential", wraps=True),
     ]
     print_table(columns, _rows(reply.value), "")
     warn_of_unreported_failures(await client.call(ops.LIST_CHANNELS, ReadInput()))

@@ -101,13 +101,15 @@ def _print_list(secrets: ops.SecretList) -> None:
     now = datetime.now(UTC)
     columns: list[Column[ops.SecretView]] = [
         Column("NAME", lambda s: fmt.cell(s.name)),
-        Column("AVAILABLE TO", lambda s: fmt.cell(", ".join(s.tags) or "all jobs")),
+        Column("AVAILABLE TO", lambda s: fmt.cell(", ".join(s.tags) or "all jobs"), wraps=True),
         Column("USED BY", lambda s: fmt.cell(", ".join(s.jobs)) or "-"),
         Column("UPDATED", lambda s: fmt.relative(s.updated_at, now)),
         Column("UPDATED BY", lambda s: fmt.cell(s.updated_by)),
         Column(
             "READABLE",
             lambda s: "yes" if s.is_readable else "no (cannot decrypt; set the secret again)",
+            priority="essential",
+            wraps=True,
         ),
     ]
     print_table(columns, secrets.items, "There are no secrets.")

@@ -123,13 +123,18 @@ async def list_webhooks(client: Client, args: argparse.Namespace) -> None:
     now = datetime.now(UTC)
     columns: list[Column[ops.JobAddressView]] = [
         Column("ID", lambda it: it.id),
-        Column("NAME", lambda it: fmt.cell(it.name)),
+        Column("NAME", lambda it: fmt.cell(it.name), priority="essential"),
         Column("TYPE", _type),
-        Column("OPTIONS", lambda it: fmt.cell(_options(it))),
-        Column("CREATED", lambda it: fmt.relative(it.created_at, now)),
-        Column("CREATED BY", lambda it: fmt.cell(it.created_by)),
+        Column("OPTIONS", lambda it: fmt.cell(_options(it)), wraps=True),
+        Column("CREATED", lambda it: fmt.relative(it.created_at, now), priority="low"),
+        Column("CREATED BY", lambda it: fmt.cell(it.created_by), priority="low"),
         Column("LAST USED", lambda it: fmt.relative(it.used_at, now).replace("-", "never")),
-        Column("PROBLEM", lambda it: fmt.cell(it.problem or _throttling(it, now))),
+        Column(
+            "PROBLEM",
+            lambda it: fmt.cell(it.problem or _throttling(it, now)),
+            priority="essential",
+            wraps=True,
+        ),
     ]
     print_table(columns, reply.value.items, "The job has no webhooks or ping URLs.")
 

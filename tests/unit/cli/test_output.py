@@ -45,12 +45,41 @@ def test_columns_are_aligned_and_nothing_is_cut_or_coloured_in_a_pipe(capsys):
     assert second == "日本" + " " * 98 + "1234  x"
 
 
-def test_on_a_terminal_the_widest_column_is_cut_until_a_row_fits(monkeypatch):
+def shown_on_terminal(monkeypatch, columns, *rows):
     terminal = become_terminal(monkeypatch)
-    print_table(COLUMNS, [row("a" * 100, "5", "n" * 20)], "")
-    for line in terminal.getvalue().replace("\x1b[1m", "").replace("\x1b[0m", "").splitlines():
-        assert fmt.width(line) <= 40
-    assert "a…  " in terminal.getvalue()
+    monkeypatch.setenv("NO_COLOR", "1")
+    print_table(columns, rows, "")
+    return terminal.getvalue().splitlines()
+
+
+def test_name_and_state_stay_whole_and_hidden_columns_are_named(capsys, monkeypatch):
+    lines = shown_on_terminal(monkeypatch, COLUMNS, row("a" * 100, "5", "failed"))
+    assert [line.split() for line in lines] == [["NAME", "NOTE"], ["a" * 100, "failed"]]
+    assert capsys.readouterr().err.startswith("Hidden: SIZE. To see all columns")
+
+
+def test_blank_columns_are_hidden_first_and_then_those_of_low_priority(capsys, monkeypatch):
+    columns = [
+        Column("A", str),
+        Column("BLANK", lambda _: "-"),
+        Column("LOW", str, priority="low"),
+        Column("B", str),
+        Column("C", str),
+        Column("HIGH", str, priority="high"),
+    ]
+    heading, line = shown_on_terminal(monkeypatch, columns, "x" * 12)
+    assert (heading.split(), fmt.width(line)) == (["A", "B", "HIGH"], 40)
+    assert capsys.readouterr().err.startswith("Hidden: LOW, C.")
+
+
+def test_prose_wraps_between_words(capsys, monkeypatch):
+    columns = [Column("NAME", lambda _: "backup"), Column("DETAILS", str, wraps=True)]
+    assert shown_on_terminal(monkeypatch, columns, "is waiting for the job billing-export-eu") == [
+        "NAME    DETAILS",
+        "backup  is waiting for the job",
+        "        billing-export-eu",
+    ]
+    assert capsys.readouterr().err == ""
 
 
 def test_colour_is_for_terminals_whose_user_wants_it(monkeypatch):
