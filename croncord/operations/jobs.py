@@ -1,6 +1,6 @@
 """API operations for jobs: definitions, checks, manual runs and explanations."""
 
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
 import msgspec
 
@@ -46,6 +46,10 @@ class JobsQuery(ReadInput, frozen=True, kw_only=True):
     """Words that must all occur in name, description, owner, tags, schedule, time zone or script."""
     tag: tuple[str, ...] = ()
     """Jobs that have all of these tags."""
+    without_tag: tuple[str, ...] = ()
+    """Jobs that have none of these tags."""
+    owner: tuple[str, ...] = ()
+    """Jobs with any of these owners, ignoring case."""
     state: tuple[str, ...] = ()
     """Jobs in any of these states."""
     node: tuple[str, ...] = ()
@@ -55,6 +59,17 @@ class JobsQuery(ReadInput, frozen=True, kw_only=True):
     """Include each job's `script`. A page then ends early if its scripts exceed 2 MiB."""
     sort: str = "name"
     """`name`, `next_run`, `last_run` or `updated_at`. A leading `-` reverses the order."""
+    limit: int = 100
+    cursor: str = ""
+
+
+class TagsQuery(ReadInput, frozen=True, kw_only=True):
+    q: str = ""
+    """Text that the tag must contain, ignoring case."""
+    tag: tuple[str, ...] = ()
+    """Count only the jobs that have all of these tags."""
+    sort: Literal["name", "relevance"] = "name"
+    """`relevance` lists the tags in `tag` first, then tags with failures, then the most used."""
     limit: int = 100
     cursor: str = ""
 
@@ -157,6 +172,28 @@ class JobPage(View, frozen=True, kw_only=True):
     total: int
     states: dict[str, int]
     """Job counts by state, ignoring the `state` filter."""
+
+
+class TagView(View, frozen=True, kw_only=True):
+    """A tag, with the number of its jobs that you can see and their worst state.
+
+    From worst to best, the states are `failed`, `timed_out`, `lost`, `killed`, `missed`, `paused`,
+    `skipped`, `running`, `pending`, `waiting` (no result yet) and `succeeded`. A failure counts
+    until the job has a new result or is paused.
+    """
+
+    name: str
+    jobs: int
+    state: str
+    jobs_in_state: int
+
+
+class TagPage(View, frozen=True, kw_only=True):
+    """A page of tags."""
+
+    items: list[TagView]
+    next_cursor: str | None
+    total: int
 
 
 class FieldChange(View, frozen=True, kw_only=True):
@@ -316,6 +353,9 @@ class WhyAnswer(View, frozen=True, kw_only=True):
 
 
 LIST_JOBS = Operation("GET /api/v1/jobs", JobsQuery, JobPage, "List jobs, without their scripts")
+LIST_TAGS = Operation(
+    "GET /api/v1/tags", TagsQuery, TagPage, "List tags with their job counts and worst states"
+)
 CREATE_JOB = Operation(
     "POST /api/v1/jobs",
     JobFields,

@@ -29,6 +29,7 @@ from croncord.service.cluster.worker_keys import WorkerKeys
 from croncord.service.events import EventFeed, EventListener
 from croncord.service.jobs.check import SyntaxCheck
 from croncord.service.jobs.service import JobService
+from croncord.service.jobs.tags import TagService
 from croncord.service.jobs.test_runs import JobTestService
 from croncord.service.jobs.timeline import TimelineService
 from croncord.service.jobs.why import WhyService
@@ -142,6 +143,7 @@ class Services:
             policy=policy,
             vault=vault,
         )
+        self.tags = TagService(state_client)
         self.trials = JobTestService(state_client, self.runs, patterns)
         self.why = WhyService(state_client, ledger, node_reports)
         self.metrics = MetricsService(state_client, self.cluster, ledger, name)

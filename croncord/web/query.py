@@ -1,6 +1,6 @@
 """Search syntax and URL helpers for list pages. No I/O.
 
-Example: `backup tag:prod state:failed node:web-1 "two words"`
+Example: `backup tag:prod -tag:test owner:ops state:failed node:web-1 "two words"`
 
 A word with a known name before a colon is a filter; everything else is search text. Filters are
 query parameters, so links and bookmarks preserve the state of a page.
@@ -17,9 +17,11 @@ from croncord.operations.jobs import JobsQuery
 
 Pairs = Iterable[tuple[str, str]]
 
-_WORD = re.compile(r'(?:([A-Za-z]+):)?(?:"([^"]*)"?|(\S+))')
+_WORD = re.compile(r'(?:(-?[A-Za-z]+):)?(?:"([^"]*)"?|(\S+))')
 _NAMES = {
     "tag": "tag",
+    "-tag": "-tag",
+    "owner": "owner",
     "state": "state",
     "status": "state",
     "node": "node",
@@ -29,7 +31,7 @@ _NAMES = {
 
 _RESERVED_NAMES = frozenset({"new", "preview", "check", "bulk", "import"})
 _BOOLEANS = dict.fromkeys(("yes", "true", "1"), True) | dict.fromkeys(("no", "false", "0"), False)
-JOB_FILTERS = ("tag", "state", "node", "paused")
+JOB_FILTERS = ("tag", "-tag", "owner", "state", "node", "paused")
 RUN_FILTERS = ("state", "reason", "node", "trigger")
 NODE_FILTERS = ("state", "role")
 """The query parameters that may be repeated in the URLs of these three lists."""
@@ -54,6 +56,8 @@ class JobSearch(NamedTuple):
         return JobsQuery(
             q=self.q,
             tag=tuple(self.values("tag")),
+            without_tag=tuple(self.values("-tag")),
+            owner=tuple(self.values("owner")),
             state=tuple(self.values("state")),
             node=tuple(self.values("node")),
             paused=next(iter(answers), None),
@@ -107,9 +111,9 @@ def search_box(query: Mapping[str, str]) -> str:
     return " ".join(filter(None, (added, typed)))
 
 
-def without_states(text: str) -> str:
-    """Return the text of the search box without its `state:` terms."""
-    return " ".join(it[0] for it in _WORD.finditer(text) if _filter_name(it) != "state")
+def without_filter(text: str, name: str) -> str:
+    """Return the text of the search box without the terms of one filter."""
+    return " ".join(it[0] for it in _WORD.finditer(text) if _filter_name(it) != name)
 
 
 def _filter_name(term: re.Match[str]) -> str:

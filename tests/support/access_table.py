@@ -47,6 +47,7 @@ ROWS = (
         GET /api/v1/nodes
         GET /api/v1/nodes/{name}
         GET /api/v1/jobs
+        GET /api/v1/tags
         POST /api/v1/jobs:validate
         POST /api/v1/jobs:check
         GET /api/v1/runs

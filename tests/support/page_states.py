@@ -29,6 +29,7 @@ STATES = {
         "/jobs?state=failed",
         "/jobs | as eve",
     ],
+    "GET /tags": ["/tags"],
     "GET /jobs/new": [
         "/jobs/new",
         "/jobs/new | fill Schedule: 99 * * * * | see is not between",

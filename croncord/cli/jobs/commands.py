@@ -8,7 +8,7 @@ import msgspec
 
 from croncord.cli import format as fmt
 from croncord.cli.calling import add_operation, connected, print_reply
-from croncord.cli.jobs import apply, edit, versions
+from croncord.cli.jobs import apply, edit, tags, versions
 from croncord.cli.jobs import run as job_run
 from croncord.cli.jobs.checks import get_job, note_warnings, print_with_warnings, warnings_of
 from croncord.cli.jobs.options import add_field_options, fields_of
@@ -68,6 +68,7 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
     listing.add_argument(
         "--limit", type=at_least_one, metavar="N", help="maximum number of jobs; default: all"
     )
+    tags.add_verb_tags(verbs)
     show = add_verb(
         verbs,
         "show",

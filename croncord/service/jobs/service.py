@@ -74,19 +74,27 @@ class JobFilter(NamedTuple):
     """In lower case."""
     nodes: Sequence[Node]
     paused: bool | None
+    without_tags: frozenset[str]
+    owners: frozenset[str]
+    """In lower case."""
 
     @property
     def is_empty(self) -> bool:
         """Whether every job matches."""
-        return not (self.words or self.nodes) and self.paused is None
+        return (
+            not (self.words or self.nodes or self.without_tags or self.owners)
+            and self.paused is None
+        )
 
     def matching(self, jobs: Sequence[Job]) -> list[Job]:
-        words, nodes, paused = self
+        words, nodes, paused, without_tags, owners = self
         return [
             job
             for job in jobs
             if (not nodes or all(may_run(job, node) for node in nodes))
             and paused in (None, job.spec.paused)
+            and without_tags.isdisjoint(job.spec.tags)
+            and (not owners or job.spec.owner.lower() in owners)
             and (not words or _has_words(job.spec, words))
         ]
 
@@ -159,7 +167,13 @@ class JobService:
             raise Invalid([FieldError("node", f"node {unknown[0][:128]!r} not found")])
         nodes = [cluster_state.nodes[name] for name in values_of(query.node)]
         job_ids = job_ids_with_tags(cluster_state, caller, values_of(query.tag))
-        wanted = JobFilter(query.q.lower().split(), nodes, query.paused)
+        wanted = JobFilter(
+            query.q.lower().split(),
+            nodes,
+            query.paused,
+            frozenset(values_of(query.without_tag)),
+            frozenset(it.lower() for it in values_of(query.owner)),
+        )
         if is_kept(cluster_state, key, job_ids) and wanted.is_empty and not wanted_states:
             paging = partial(
                 page_in_order, partial(follow, cluster_state, sort, job_ids), cursor=cursor

@@ -44,10 +44,10 @@ def spec_json(spec: JobSpec, *, script: bool = True) -> Json:
 
 def job_state(state: ClusterState, job: Job) -> str:
     """Return `paused`, `running`, `waiting`, or the state of the last run."""
-    return "paused" if job.spec.paused else _busy_state(state, job.id) or _last_state(state, job.id)
+    return "paused" if job.spec.paused else busy_state(state, job.id) or _last_state(state, job.id)
 
 
-def _busy_state(state: ClusterState, job_id: str) -> str:
+def busy_state(state: ClusterState, job_id: str) -> str:
     """Return `running` or `waiting` if the job has such a run. Reads no queued runs."""
     if state.count_runs(job_id) == len(state.later_runs(job_id)):
         return ""
@@ -75,10 +75,13 @@ def count_states(state: ClusterState, job_ids: frozenset[str] | None) -> dict[st
     """Return how many of these jobs, or of all jobs for None, are in each state."""
     counted = state.jobs if job_ids is None else job_ids
     counts = Counter(
-        state.last_states if job_ids is None else filter(None, map(state.last_state, job_ids))
+        {
+            it: len(ids if job_ids is None else ids & job_ids)
+            for it, ids in state.by_last_state.items()
+        }
     )
     counts["waiting"] += len(counted) - counts.total()
-    busy = {job_id: _busy_state(state, job_id) for job_id in state.jobs_with_runs()}
+    busy = {job_id: busy_state(state, job_id) for job_id in state.jobs_with_runs()}
     busy |= dict.fromkeys(state.paused_jobs, "paused")
     busy_ids = [job_id for job_id in busy if busy[job_id] and job_id in counted]
     counts.update(busy[job_id] for job_id in busy_ids)

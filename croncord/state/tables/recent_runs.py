@@ -1,7 +1,6 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """The last finished runs and the result of each job: a part of the cluster state."""
 
-from collections import Counter
 from collections.abc import Sequence
 from datetime import datetime
 
@@ -15,6 +14,7 @@ from croncord.domain.jobs.result import (
     without_run,
 )
 from croncord.domain.model import Job, Node
+from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.state.tables.notify_tables import NotifyTables
 from croncord.state.tables.packed_table import PackedTable
@@ -39,8 +39,8 @@ class RecentRuns(NotifyTables):
         """
         self.results = PackedTable(JobResult)
         """By job id, for jobs that finished a run at feature level 4 or later."""
-        self.last_states: Counter[str] = Counter()
-        """The number of jobs with each `last_state`."""
+        self.by_last_state: dict[str, set[str]] = {str(it): set() for it in RunState}
+        """The ids of the jobs with each `last_state`."""
         self._last_state: dict[str, str] = {}
         self._last_due: dict[str, datetime] = {}
         self._ended: SortedList[tuple[datetime, str]] = SortedList()
@@ -109,16 +109,17 @@ class RecentRuns(NotifyTables):
 
     def _index_last_state(self, job_id: str) -> None:
         if (old := self._last_state.pop(job_id, None)) is not None:
-            self.last_states[old] -= 1
+            self.by_last_state[old].remove(job_id)
         rows = () if job_id in self.results else self.recent.get(job_id, ())
         state = rows[-1].state if _last_run_decides(rows) else self.result_of(job_id).state
         if state is None:
             return
         self._last_state[job_id] = str(state)
-        self.last_states[str(state)] += 1
+        self.by_last_state[state].add(job_id)
 
     def _index_recent(self) -> None:
-        self._filed, self._last_due, self._last_state, self.last_states = {}, {}, {}, Counter()
+        self._filed, self._last_due, self._last_state = {}, {}, {}
+        self.by_last_state = {it: set() for it in self.by_last_state}
         for job_id, rows in self.recent.items():
             self._filed |= dict.fromkeys((row.id for row in rows), job_id)
             self._last_due[job_id] = rows[-1].nominal_time

@@ -23,6 +23,14 @@ class TagIndex:
         for job in jobs:
             self.put(job, None)
 
+    def names(self) -> list[str]:
+        return list(self._ids)
+
+    def with_tag(self, tag: str, among: frozenset[str] | None) -> frozenset[str]:
+        """Return the ids of the jobs with the tag, among the given jobs or among all for None."""
+        ids = self._ids.get(tag, ())
+        return frozenset(ids) if among is None else among.intersection(ids)
+
     def with_any(self, tags: frozenset[str]) -> frozenset[str]:
         """Return the ids of the jobs that have at least one of the tags."""
         found = self._selections.get(tags)

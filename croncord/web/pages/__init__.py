@@ -30,6 +30,7 @@ from croncord.web.pages.runs.detail import RunPage
 from croncord.web.pages.runs.listing import RunList
 from croncord.web.pages.runs.log_stream import OutputStream
 from croncord.web.pages.runs.start_form import StartFormPage
+from croncord.web.pages.tag_bar import TagList
 from croncord.web.routes import with_any_names
 
 __all__ = ["render_error", "setup_pages"]
@@ -42,6 +43,7 @@ _CORE_PAGES: tuple[Any, ...] = (
     DayPage,
     FindPage,
     JobList,
+    TagList,
     BulkPages,
     JobEditor,
     JobPage,

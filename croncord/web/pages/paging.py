@@ -15,6 +15,8 @@ SIZE = 60
 """Rows per page. Keeps a page under 150 kB with long names and 30 runs per history strip."""
 NODES_SIZE = 40
 """Rows per page of nodes. Each row has three meters and a removal dialog."""
+POSITION = frozenset({"cursor", "at", "trail"})
+"""The query parameters that select a page of a list."""
 _TRAIL_MAX = 30
 
 
@@ -46,7 +48,7 @@ def shown(
     start, count, total = start_of(query), len(answer["items"]), answer.get("total")
     cursor, following = query.get("cursor", ""), answer["next_cursor"]
     trail = [step for step in query.get("trail", "").split(".") if step]
-    kept = MultiDict((k, v) for k, v in query.items() if k not in {"cursor", "at", "trail"})
+    kept = MultiDict((k, v) for k, v in query.items() if k not in POSITION)
     previous = ""
     if cursor:
         before = trail[-1] if trail else ""

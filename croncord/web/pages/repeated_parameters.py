@@ -16,6 +16,6 @@ _FORMS_IN_QUERY = ("/jobs/new", "/jobs/preview")
 async def check_repeated_parameters(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Raise Invalid for such a URL. API endpoints check their own parameters."""
     if not is_api(request.path) and request.path not in _FORMS_IN_QUERY:
-        repeatable = _REPEATABLE.get(request.path, ())
+        repeatable = ("tag", *_REPEATABLE.get(request.path, ()))
         single_valued(pair for pair in request.query.items() if pair[0] not in repeatable)
     return await handler(request)

@@ -70,7 +70,7 @@ def test_one_failure_among_500_nodes_decides_also_after_a_restart():
     assert cluster.state.digest() == state.digest()
     assert failed not in cluster.state.recent["id-job"]
     assert cluster.state.result_of("id-job").worst.id == failed.id
-    assert +cluster.state.last_states == {"failed": 1}
+    assert {it: len(ids) for it, ids in cluster.state.by_last_state.items() if ids} == {"failed": 1}
     assert attention(cluster) == "failed on 1 of 500 nodes"
     assert cluster.state.result_of("id-job").succeeded_at is None
 

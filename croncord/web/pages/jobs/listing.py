@@ -17,14 +17,16 @@ from croncord.web.pages.frame import LIST_FILTERS, Choices, Frame
 from croncord.web.pages.jobs.durations import TypicalDuration, usual
 from croncord.web.pages.jobs.history import history
 from croncord.web.pages.paging import SIZE, shown
+from croncord.web.pages.tag_bar import tag_bar
 from croncord.web.query import (
     JOB_FILTERS,
     JobSearch,
+    Pairs,
     job_path,
     job_search,
     parse_search,
     search_box,
-    without_states,
+    without_filter,
 )
 
 _SORTS = ("name", "next_run", "last_run")
@@ -87,7 +89,8 @@ class JobList:
             "total": answer.total,
             "search": search,
             "typed": typed,
-            "stateless": without_states(typed),
+            "stateless": without_filter(typed, "state"),
+            "tag_bar": await tag_bar(self._frame, request, _tags_as_parameters(request, search)),
             "chosen_states": search.values("state"),
             "search_fields": [it for it in request.query.items() if it[0] in ("q", *JOB_FILTERS)],
             "states": [
@@ -113,6 +116,15 @@ class JobList:
             )
             found.append((term, rest, page.total))
         return found
+
+
+def _tags_as_parameters(request: web.Request, search: JobSearch) -> Pairs:
+    """Return the URL's parameters with typed `tag:` terms as `tag=`, for the tag bar to toggle."""
+    return [
+        ("q", without_filter(request.query.get("q", ""), "tag")),
+        *(it for it in request.query.items() if it[0] not in ("q", "tag")),
+        *(("tag", it) for it in search.values("tag")),
+    ]
 
 
 def _row(

@@ -1,0 +1,70 @@
+"""The list of tags, with the number of jobs and the worst state of each."""
+
+from collections.abc import Mapping
+from collections.abc import Set as AbstractSet
+
+from croncord.clock.pacing import paced
+from croncord.domain.runs.outcome import FAILED_STATES
+from croncord.operations import jobs as ops
+from croncord.service.auth.rbac import Caller
+from croncord.service.filters import values_of
+from croncord.service.implements import implements
+from croncord.service.jobs.views import busy_state
+from croncord.service.lookup import job_ids_with_tags
+from croncord.service.paging import page
+from croncord.service.state_client import StateClient
+from croncord.state.state import ClusterState
+
+JobIds = AbstractSet[str]
+
+
+class TagService:
+    """Counts by intersecting the indexes of the state, because open pages ask on each refresh."""
+
+    def __init__(self, state_client: StateClient) -> None:
+        self._state_client = state_client
+
+    @implements(ops.LIST_TAGS)
+    async def list(self, caller: Caller, query: ops.TagsQuery) -> ops.TagPage:
+        caller.require("viewer")
+        state = await self._state_client.read(stale=bool(query.stale))
+        selected, text = values_of(query.tag), query.q.strip().lower()
+        among = job_ids_with_tags(state, caller, selected)
+        by_state = await _worst_first(state)
+        failing = set[str]().union(*(by_state[it] for it in FAILED_STATES))
+        entries = []
+        async for name in paced(state.tagged.names()):
+            if text in name.lower() and (ids := state.tagged.with_tag(name, among)):
+                rank = ""
+                if query.sort == "relevance":
+                    group = 0 if name in selected else 2 if failing.isdisjoint(ids) else 1
+                    rank = f"{group}{10**9 - len(ids):09}"
+                entries.append((rank, name, (name, ids)))
+        shown, next_cursor = page(entries, descending=False, limit=query.limit, cursor=query.cursor)
+        items = [_view(state, name, ids, by_state) async for name, ids in paced(shown)]
+        return ops.TagPage(items=items, next_cursor=next_cursor, total=len(entries))
+
+
+async def _worst_first(state: ClusterState) -> dict[str, JobIds]:
+    """Return the jobs in each state except `waiting` and `succeeded`. A job can be in several."""
+    busy = {it: busy_state(state, it) async for it in paced(list(state.jobs_with_runs()))}
+    return {
+        **{str(it): state.by_last_state[it] - state.paused_jobs for it in FAILED_STATES},
+        "paused": state.paused_jobs,
+        "skipped": state.by_last_state["skipped"],
+        "running": {job_id for job_id, it in busy.items() if it == "running"},
+        "pending": {job_id for job_id, it in busy.items() if it == "waiting"},
+    }
+
+
+def _view(
+    state: ClusterState, name: str, ids: JobIds, by_state: Mapping[str, JobIds]
+) -> ops.TagView:
+    worst = next((it for it, others in by_state.items() if not ids.isdisjoint(others)), None)
+    if worst:
+        found = ids & by_state[worst]
+    elif found := ids - state.by_last_state["succeeded"]:
+        worst = "waiting"
+    else:
+        worst, found = "succeeded", ids
+    return ops.TagView(name=name, jobs=len(ids), state=worst, jobs_in_state=len(found))
