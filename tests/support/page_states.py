@@ -210,6 +210,7 @@ NO_PAGES = {
     "GET /pulse",
     "GET /live",
     "GET /jobs/preview",
+    "GET /jobs/{job}/export",
     "GET /runs/{run}/output",
     "GET /jobs/bulk/{action}",
     "GET /jobs/{job}/edit/{step}",

@@ -19,13 +19,14 @@ from croncord.cli.jobs.checks import (
     get_job,
     note_warnings,
 )
-from croncord.cli.jobs.files import names_left_out, read_jobs, write_jobs
+from croncord.cli.jobs.files import names_left_out, read_jobs
 from croncord.cli.output import ask, can_ask, echo, note, paint, print_bytes, print_json
 from croncord.cli.parser import SingleValue, Verbs, add_verb, existing_path
 from croncord.client.http import Client
 from croncord.domain.fields import write_fields
 from croncord.domain.jobs.schema import file_schema, job_schema
 from croncord.errors import Forbidden, Invalid
+from croncord.jobfiles.export import write_jobs
 from croncord.jobfiles.plan import JobChange, in_saving_order, likely_renames, plan
 from croncord.operations import Input
 from croncord.operations import jobs as ops

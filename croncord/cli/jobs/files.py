@@ -9,14 +9,10 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-import msgspec
-
 from croncord.cli.jobs.options import read_script
-from croncord.domain.fields import write_fields
-from croncord.domain.jobs.validation import READ_ONLY, read_job
-from croncord.domain.model import JobSpec, Parameter
+from croncord.domain.jobs.validation import read_job
+from croncord.domain.model import JobSpec
 from croncord.errors import ConfigError, CronCordError, FieldError, Invalid
-from croncord.jobfiles import toml_writer
 from croncord.jobfiles.formats import jobs_in, parse
 from croncord.text.files import pasted_text_hint, read_text
 
@@ -113,31 +109,3 @@ def _read(fields: Mapping[str, Any], file: Path) -> JobSpec:
             raise Invalid([FieldError("script_file", message)])
         fields["script"] = read_script(str(file.parent / str(script_file)))
     return read_job(fields)
-
-
-def job_fields(job: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a job's fields without read-only fields and default values."""
-    editable = {k: v for k, v in job.items() if k not in READ_ONLY}
-    fields: dict[str, Any] = write_fields(read_job(editable))
-    plain: dict[str, Any] = write_fields(JobSpec(name=job["name"], script=job["script"]))
-    kept = {k: _without_defaults(v, plain[k]) for k, v in fields.items() if v != plain[k]}
-    if "parameters" in kept:
-        usual = write_fields(Parameter(name=""))
-        kept["parameters"] = [_without_defaults(it, usual) for it in kept["parameters"]]
-    rest = {k: v for k, v in kept.items() if k not in {"schedule", "script"}}
-    first = {"name": job["name"], "schedule": job["schedule"]}
-    return {**first, **rest, "script": job["script"]}
-
-
-def _without_defaults(value: Any, default: Any) -> Any:
-    if isinstance(value, dict) and default:
-        return {k: v for k, v in value.items() if v != default.get(k)}
-    return value
-
-
-def write_jobs(jobs: Sequence[Mapping[str, Any]], *, as_json: bool) -> str:
-    """Serialize jobs as a TOML or JSON job file."""
-    fields = [job_fields(job) for job in jobs]
-    if as_json:
-        return msgspec.json.format(msgspec.json.encode({"jobs": fields}), indent=2).decode() + "\n"
-    return toml_writer.document(fields)

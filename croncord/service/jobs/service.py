@@ -216,13 +216,15 @@ class JobService:
             await checkpoint()
         return entries, dict(by_state)
 
-    async def selected(self, caller: Caller, job_ids: Collection[str]) -> Sequence[JobAnswer]:
+    async def selected(
+        self, caller: Caller, job_ids: Collection[str], *, scripts: bool = False
+    ) -> Sequence[JobAnswer]:
         """Return the visible jobs among `job_ids` in the format of `list`, sorted by name."""
         caller.require("viewer")
         state = await self._state_client.read()
         found = (state.jobs.get(job_id) for job_id in {*job_ids})
         jobs = sorted((it for it in found if it and sees(caller, it)), key=lambda job: job.name)
-        return [self._list_item(caller, job, state) async for job in paced(jobs)]
+        return [self._list_item(caller, job, state, script=scripts) async for job in paced(jobs)]
 
     def _list_item(
         self, caller: Caller, job: Job, state: ClusterState, *, script: bool = False

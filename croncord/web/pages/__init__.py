@@ -17,6 +17,7 @@ from croncord.web.pages.jobs.bulk import BulkPages
 from croncord.web.pages.jobs.day import DayPage
 from croncord.web.pages.jobs.detail import JobPage
 from croncord.web.pages.jobs.edit import JobEditor
+from croncord.web.pages.jobs.export import ExportPages
 from croncord.web.pages.jobs.listing import JobList
 from croncord.web.pages.jobs.versions import VersionPage
 from croncord.web.pages.jobs.why import WhyPage
@@ -45,6 +46,7 @@ _CORE_PAGES: tuple[Any, ...] = (
     JobList,
     TagList,
     BulkPages,
+    ExportPages,
     JobEditor,
     JobPage,
     StartFormPage,

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from aiohttp import web
 
@@ -15,11 +15,11 @@ from croncord.web import auth
 from croncord.web.format import sentence
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame
-from croncord.web.query import JobSearch, job_search, local_path, spread
+from croncord.web.pages.jobs.selection import Selection
+from croncord.web.query import spread
 
 JOBS_MAX: Final = 5000
 _CONCURRENCY: Final = 32
-_PAGE: Final = 1000
 _NAMED: Final = 10
 
 
@@ -93,8 +93,10 @@ class BulkPages:
 
     def routes(self) -> list[web.RouteDef]:
         names = "|".join(ACTIONS)
-        path = f"/jobs/bulk/{{action:{names}}}"
-        return [web.post(path, self.show), web.get(path, self.begin)]
+        return [
+            web.post(f"/jobs/bulk/{{action:{names}}}", self.show),
+            web.get(f"/jobs/bulk/{{action:{names}|edit|export}}", self.begin),
+        ]
 
     async def begin(self, _request: web.Request) -> web.Response:
         """Redirect a GET request, such as a page reload, to the job list."""
@@ -107,28 +109,25 @@ class BulkPages:
         post = await form_of(request)
         name = request.match_info["action"]
         action = ACTIONS[name]
-        search_fields = _search_fields(post)
-        search = job_search(search_fields) if post.get("all") else None
-        ids = [str(value) for value in post.getall("job", [])][:JOBS_MAX]
-        jobs, total = await self._chosen(caller, search, ids)
+        selection = Selection.of(post)
+        jobs, total = await selection.jobs(self._frame.services.jobs, caller, limit=JOBS_MAX)
+        if not jobs:
+            return await self._frame.page(request, "bulk_none.html", {"back": selection.back})
         confirmed = str(post.get("confirmed", "")).replace(",", "").strip()
         is_confirmed = confirmed == (str(len(jobs)) if action.is_danger else "yes")
-        back = local_path(str(post.get("next", "")), "/jobs")
         context = {
             "action": action,
             "path": f"/jobs/bulk/{name}",
             "jobs": jobs,
             "named": jobs[:_NAMED],
             "total": total,
-            "search": search,
-            "search_fields": search_fields,
-            "ids": ids,
-            "back": back,
+            "selection": selection,
+            "back": selection.back,
             "limit": JOBS_MAX,
             "wrong": bool(confirmed) and not is_confirmed,
             "after": {job.id: _after(name, job) for job in jobs[:_NAMED]},
         }
-        if not jobs or not is_confirmed:
+        if not is_confirmed:
             status = 422 if context["wrong"] else 200
             return await self._frame.page(request, "bulk.html", context, status=status)
         outcomes = await self._do(caller, action, jobs)
@@ -136,24 +135,6 @@ class BulkPages:
         refused = [outcome for outcome in outcomes if outcome.refusal]
         context |= {"done": len(outcomes) - len(refused), "refused": refused}
         return await self._frame.page(request, "bulk_done.html", context)
-
-    async def _chosen(
-        self, caller: Caller, search: JobSearch | None, ids: list[str]
-    ) -> tuple[Sequence[JobAnswer], int]:
-        """Return the selected jobs and the total number of matches. A search is run again."""
-        jobs = self._frame.services.jobs
-        if search is None:
-            selected = await jobs.selected(caller, ids)
-            return selected, len(selected)
-        found: list[JobAnswer] = []
-        cursor, total = "", 0
-        while len(found) < JOBS_MAX:
-            page = await jobs.list(caller, search.query(limit=_PAGE, cursor=cursor))
-            found += page.items
-            total, cursor = page.total, page.next_cursor or ""
-            if not cursor:
-                break
-        return found[:JOBS_MAX], total
 
     async def _do(self, caller: Caller, action: Action, jobs: Sequence[JobAnswer]) -> list[Outcome]:
         outcomes = [Outcome(job.name, job.id, "") for job in jobs]
@@ -168,14 +149,6 @@ class BulkPages:
 
         await asyncio.gather(*(work() for _ in range(_CONCURRENCY)))
         return outcomes
-
-
-def _search_fields(post: Mapping[str, Any]) -> list[tuple[str, str]]:
-    return [
-        (name.removeprefix("filter."), str(value))
-        for name, value in post.items()
-        if name.startswith("filter.")
-    ]
 
 
 def _after(action: str, job: JobAnswer) -> str:

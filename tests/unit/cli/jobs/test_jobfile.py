@@ -9,9 +9,10 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from croncord.cli.jobs.files import names_left_out, read_jobs, write_jobs
+from croncord.cli.jobs.files import names_left_out, read_jobs
 from croncord.domain.jobs.validation import read_job
 from croncord.errors import ConfigError, Invalid
+from croncord.jobfiles.export import write_jobs
 from croncord.jobfiles.formats import parse
 from croncord.service.jobs.views import spec_json
 

@@ -8,10 +8,11 @@ from hypothesis import strategies as st
 from jsonschema import Draft202012Validator
 
 from croncord.__main__ import main
-from croncord.cli.jobs.files import read_jobs, write_jobs
+from croncord.cli.jobs.files import read_jobs
 from croncord.domain.jobs.schema import file_schema, job_schema
 from croncord.domain.jobs.validation import read_job
 from croncord.errors import CronCordError, Invalid
+from croncord.jobfiles.export import write_jobs
 
 JOB = Draft202012Validator(job_schema())
 FILE = Draft202012Validator(file_schema())

@@ -65,8 +65,8 @@ async def test_hidden_jobs_affect_neither_names_nor_counts_nor_states(visitor, o
 @pytest.mark.parametrize("query", ["tag=prod", "q=tag:prod", "tag=prod&at=60"])
 async def test_links_add_and_remove_tags_and_keep_other_parameters(visitor, query):
     assert await bar(visitor, f"/jobs?sort=next_run&{query}") == [
-        ("prod 2 · 1 failed", "/jobs?sort=next_run"),
-        ("web 1 · 1 failed", "/jobs?sort=next_run&tag=prod&tag=web"),
+        ("prod 1/2 failed", "/jobs?sort=next_run"),
+        ("web 1/1 failed", "/jobs?sort=next_run&tag=prod&tag=web"),
         ("billing 1", "/jobs?sort=next_run&tag=prod&tag=billing"),
         ("Clear tags", "/jobs?sort=next_run"),
     ]
@@ -84,7 +84,7 @@ async def test_with_1000_tags_the_bar_keeps_failures_and_links_to_the_rest(visit
     for job in range(20):
         await office.job(f"j{job}", tags=[f"a{job}-{it}" for it in range(50)])
     links = await bar(visitor, "/jobs?sort=next_run")
-    assert [text for text, _ in links[:2]] == ["prod 2 · 1 failed", "web 1 · 1 failed"]
+    assert [text for text, _ in links[:2]] == ["prod 1/2 failed", "web 1/1 failed"]
     assert [text for text, _ in links[-2:]] == ["billing 2", "971 more tags…"]
     assert "1–60 of 1,003 tags" in await visitor.text(links[-1][1])
     found = await visitor.text(f"{links[-1][1]}&q=A19-49")

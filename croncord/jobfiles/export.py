@@ -1,0 +1,38 @@
+"""Export of jobs, as the API returns them, to a job file."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import msgspec
+
+from croncord.domain.fields import write_fields
+from croncord.domain.jobs.validation import read_job_fields
+from croncord.domain.model import JobSpec, Parameter
+from croncord.jobfiles import toml_writer
+
+
+def job_fields(job: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a job's fields without read-only fields and default values."""
+    fields: dict[str, Any] = write_fields(read_job_fields(job))
+    plain: dict[str, Any] = write_fields(JobSpec(name=job["name"], script=job["script"]))
+    kept = {k: _without_defaults(v, plain[k]) for k, v in fields.items() if v != plain[k]}
+    if "parameters" in kept:
+        usual = write_fields(Parameter(name=""))
+        kept["parameters"] = [_without_defaults(it, usual) for it in kept["parameters"]]
+    rest = {k: v for k, v in kept.items() if k not in {"schedule", "script"}}
+    first = {"name": job["name"], "schedule": job["schedule"]}
+    return {**first, **rest, "script": job["script"]}
+
+
+def _without_defaults(value: Any, default: Any) -> Any:
+    if isinstance(value, dict) and default:
+        return {k: v for k, v in value.items() if v != default.get(k)}
+    return value
+
+
+def write_jobs(jobs: Sequence[Mapping[str, Any]], *, as_json: bool) -> str:
+    """Serialize jobs as a TOML or JSON job file."""
+    fields = [job_fields(job) for job in jobs]
+    if as_json:
+        return msgspec.json.format(msgspec.json.encode({"jobs": fields}), indent=2).decode() + "\n"
+    return toml_writer.document(fields)
