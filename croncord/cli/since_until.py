@@ -1,16 +1,26 @@
 """The `--since` and `--until` options of list commands."""
 
 import argparse
-from datetime import datetime
+from datetime import UTC, datetime
 
-from croncord.cli.parser import SingleValue, moment
+from croncord.cli.parser import SingleValue
 from croncord.client.http import Client
 from croncord.domain.jobs.schedule_preview import iso_utc
-from croncord.errors import NotFound
+from croncord.errors import Invalid, NotFound
 from croncord.operations.jobs import GET_JOB, JobQuery
-from croncord.schedule import instant_in
+from croncord.schedule.relative import expand_relative, past_instant
 
 NAMES = ("since", "until")
+EXAMPLES = "12h, 7d, 'yesterday 18:00', 'last night' or 2027-01-31"
+
+
+def past_time(text: str) -> str:
+    """Validate a relative or ISO 8601 time and return it as text. The caller applies the zone."""
+    try:
+        past_instant(text, "UTC", datetime.now(UTC), field="")
+    except Invalid as error:
+        raise argparse.ArgumentTypeError(error.errors[0].message) from None
+    return text.strip()
 
 
 def add_since_and_until(parser: argparse.ArgumentParser, *, of_runs: bool = True) -> None:
@@ -23,14 +33,14 @@ def add_since_and_until(parser: argparse.ArgumentParser, *, of_runs: bool = True
     parser.add_argument(
         "--since",
         action=SingleValue,
-        type=moment,
+        type=past_time,
         metavar="TIME",
-        help=f"only {what} at or after this time; {zone}",
+        help=f"only {what} at or after this time, such as {EXAMPLES}; {zone}",
     )
     parser.add_argument(
         "--until",
         action=SingleValue,
-        type=moment,
+        type=past_time,
         metavar="TIME",
         help=f"only {what} before this time",
     )
@@ -39,10 +49,14 @@ def add_since_and_until(parser: argparse.ArgumentParser, *, of_runs: bool = True
 async def since_and_until(client: Client, args: argparse.Namespace) -> dict[str, str | None]:
     """Return the given bounds as UTC query parameters."""
     given = {name: text for name in NAMES if (text := getattr(args, name))}
-    are_local = any(datetime.fromisoformat(text).tzinfo is None for text in given.values())
+    now = datetime.now(UTC)
+    written = (expand_relative(text, "UTC", now, field=name) for name, text in given.items())
+    are_local = any(datetime.fromisoformat(text).tzinfo is None for text in written)
     job = getattr(args, "job", None)
     zone = await _zone_of(client, job) if job and are_local else None
-    return {name: iso_utc(instant_in(text, zone, field=name)) for name, text in given.items()}
+    return {
+        name: iso_utc(past_instant(text, zone, now, field=name)) for name, text in given.items()
+    }
 
 
 async def _zone_of(client: Client, job: str) -> str | None:

@@ -39,9 +39,16 @@ class RefuseBody(Value, frozen=True, kw_only=True):
     note: Annotated[str, msgspec.Meta(max_length=1000)] = ""
 
 
-class RunsQuery(ReadInput, frozen=True, kw_only=True):
+class JobFilterInput(ReadInput, frozen=True, kw_only=True):
     job: str = ""
     """Name or ID."""
+    job_match: Literal["exact", "partial"] = "exact"
+    """With `partial`, a `job` that names no job selects those whose name contains it, in any case."""
+    tag: tuple[str, ...] = ()
+    """Runs of the jobs that now have all of these tags."""
+
+
+class RunsQuery(JobFilterInput, frozen=True, kw_only=True):
     state: tuple[str, ...] = ()
     reason: tuple[str, ...] = ()
     node: tuple[str, ...] = ()

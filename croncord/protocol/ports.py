@@ -80,6 +80,9 @@ class LogSearchRequest(msgspec.Struct, frozen=True):
     limit: int
     after: int = -1
     """Skip the lines of the first log up to this offset."""
+    lowercase: str = ""
+    """Set if `pattern` only finds this ASCII text in any case, which needs no subprocess.
+    Older nodes ignore it and use `pattern`."""
 
 
 class SearchHit(msgspec.Struct, frozen=True):

@@ -138,6 +138,8 @@ def may_use_secret(caller: Caller, secret: Secret) -> bool:
 
 
 def _suggestion(state: ClusterState, caller: Caller, ref: str) -> str:
-    names = [job.name for job in seen_jobs(state, caller)][:1000]
-    close = difflib.get_close_matches(ref[:64], names, n=3)
+    names = [job.name for job in seen_jobs(state, caller)]
+    part = ref.casefold()
+    close = difflib.get_close_matches(ref[:64], names[:1000], n=3)
+    close = close or [name for name in names if part in name.casefold()][:3]
     return f"Did you mean {' or '.join(close)}?" if close else "List jobs with `croncord job list`."

@@ -32,7 +32,7 @@ _NAMES = {
 _RESERVED_NAMES = frozenset({"new", "preview", "check", "bulk", "import"})
 _BOOLEANS = dict.fromkeys(("yes", "true", "1"), True) | dict.fromkeys(("no", "false", "0"), False)
 JOB_FILTERS = ("tag", "-tag", "owner", "state", "node", "paused")
-RUN_FILTERS = ("state", "reason", "node", "trigger")
+RUN_FILTERS = ("tag", "state", "reason", "node", "trigger")
 NODE_FILTERS = ("state", "role")
 """The query parameters that may be repeated in the URLs of these three lists."""
 

@@ -295,6 +295,4 @@ async def pause_or_resume(client: Client, args: argparse.Namespace) -> None:
 async def show_history(client: Client, args: argparse.Namespace) -> None:
     """Print the runs of a job. A deleted job can be specified by ID."""
     runs = await find_runs(client, args)
-    if not runs.json:
-        await get_job(client, args.job)
     print_runs(runs, as_json=args.json)

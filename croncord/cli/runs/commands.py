@@ -28,6 +28,7 @@ from croncord.cli.parser import (
     duration,
 )
 from croncord.cli.runs.approval import add_verbs_approval, print_inputs
+from croncord.cli.runs.job_filter import add_job_and_tag, require_known_job
 from croncord.cli.runs.logs import add_verb_log
 from croncord.cli.runs.wait import wait_until_ended
 from croncord.cli.since_until import add_since_and_until, since_and_until
@@ -75,9 +76,9 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
         "list",
         connected(list_runs),
         "list runs, newest first",
-        example="croncord run list --job backup --state failed --since 2026-11-01",
+        example="croncord run list --job backup --state failed --since 12h",
     )
-    listing.add_argument("--job", action=SingleValue, metavar="NAME", help="only runs of this job")
+    add_job_and_tag(listing)
     add_run_filters(listing)
     add_operation(
         verbs,
@@ -156,8 +157,8 @@ async def list_runs(client: Client, args: argparse.Namespace) -> None:
 
 async def find_runs(client: Client, args: argparse.Namespace) -> Reply[list[Row]]:
     """Return the matching runs, with one row in place of each long series of skipped runs."""
-    names = ("job", "state", "reason", "node", "trigger")
-    filters = {name: value for name in names if (value := getattr(args, name))}
+    names = ("job", "tag", "state", "reason", "node", "trigger")
+    filters = {name: value for name in names if (value := getattr(args, name, None))}
     filters["skipped"] = args.skipped or ("all" if args.json else "series")
     query = msgspec.convert(filters | await since_and_until(client, args), RunsQuery)
     found: list[Json] = []
@@ -165,6 +166,8 @@ async def find_runs(client: Client, args: argparse.Namespace) -> Reply[list[Row]
         series = {each.after: _series_row(each) for each in page.value.skipped}
         rows = [{"id": ""}, *page.json["items"]]
         found += [row for run in rows for row in (run, series.get(run["id"])) if row and row["id"]]
+    if args.job and not found:
+        await require_known_job(client, args.job)
     return Reply(found, list[Row])
 
 

@@ -11,7 +11,7 @@ from croncord.features.audit.service import AuditService
 from croncord.web import auth
 from croncord.web.pages.frame import Frame
 from croncord.web.pages.paging import SIZE, shown
-from croncord.web.pages.url_times import moment
+from croncord.web.pages.time_range import TimeRange, time_range
 from croncord.web.query import address
 
 _TEXTS = ("by", "subject", "action")
@@ -47,8 +47,10 @@ class AuditPage:
         answer = ops.AuditPage(items=[], next_cursor=None)
         problem, zone = "", self._frame.choices(request).zone
         wanted = dict(filters)
+        period = TimeRange()
         try:
-            since, until = (moment(filters, name, zone) for name in _TIMES)
+            period = time_range(request.query, zone, self._frame.services.clock.now())
+            since, until = period.since, period.until
             where = AuditFilter(
                 **{name: filters[name] for name in _TEXTS}, since=since, until=until
             )
@@ -62,10 +64,11 @@ class AuditPage:
         context = {
             "entries": answer.items,
             "filters": filters,
-            "filtered": any(filters.values()),
+            "filtered": any(filters.values()) or any(period),
+            "period": period,
             "problem": problem,
             "nouns": NOUNS,
-            "pages": shown("/audit", request.query, msgspec.structs.asdict(answer)),
+            "pages": shown("/audit", period.pinned(request.query), msgspec.structs.asdict(answer)),
             "export": {
                 kind: address(ops.LIST_AUDIT.path, wanted, format=kind)
                 for kind in ("csv", "ndjson")

@@ -2,18 +2,20 @@
 
 import argparse
 import uuid
+from datetime import UTC, datetime
 from typing import Any
 
 from croncord.cli import format as fmt
 from croncord.cli.calling import connected, print_reply
 from croncord.cli.jobs.checks import get_job
 from croncord.cli.output import Column, echo, print_json, print_table
-from croncord.cli.parser import SingleValue, Verbs, add_verb, at_least_one, moment
+from croncord.cli.parser import SingleValue, Verbs, add_verb, at_least_one
+from croncord.cli.since_until import EXAMPLES, past_time
 from croncord.client.http import Client
 from croncord.domain.fields import utc_milliseconds
 from croncord.errors import FieldError, Invalid
 from croncord.features.backfills import operations as ops
-from croncord.schedule import instant_in
+from croncord.schedule.relative import past_instant
 
 
 def add_verbs(verbs: Verbs[Any]) -> None:
@@ -32,16 +34,16 @@ def add_verbs(verbs: Verbs[Any]) -> None:
     verb.add_argument(
         "--since",
         action=SingleValue,
-        type=moment,
+        type=past_time,
         metavar="TIME",
-        help="start of the time range (inclusive)",
+        help=f"start of the time range (inclusive), such as {EXAMPLES}",
     )
     verb.add_argument(
         "--until",
         action=SingleValue,
-        type=moment,
+        type=past_time,
         metavar="TIME",
-        help="end of the time range (exclusive)",
+        help="end of the time range (exclusive), such as now or today",
     )
     verb.add_argument(
         "--max-parallel",
@@ -73,9 +75,11 @@ async def backfill(client: Client, args: argparse.Namespace) -> None:
                 ]
             )
         zone = (await get_job(client, args.job)).value.timezone
+        # Rounded down, because the node rejects a `now` that is ahead of its own clock.
+        now = datetime.now(UTC).replace(microsecond=0)
         body = ops.BackfillBody(
-            since=utc_milliseconds(instant_in(args.since, zone, field="since")),
-            until=utc_milliseconds(instant_in(args.until, zone, field="until")),
+            since=utc_milliseconds(past_instant(args.since, zone, now, field="since")),
+            until=utc_milliseconds(past_instant(args.until, zone, now, field="until")),
             max_parallel=args.max_parallel,
             fire_dependents=args.dependents,
             idempotency_key=uuid.uuid4().hex,

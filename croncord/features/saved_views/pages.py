@@ -13,12 +13,12 @@ from croncord.features.saved_views.service import SavedViewService
 from croncord.web import auth
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import LIST_FILTERS, Frame, Part, see_other
-from croncord.web.query import Pairs, address
+from croncord.web.query import RUN_FILTERS, Pairs, address
 
 _PARAMETERS: Mapping[Listing, tuple[str, ...]] = MappingProxyType(
     {
         "jobs": ("q", "tag", "state", "node", "paused", "sort"),
-        "runs": ("job", "state", "reason", "node", "trigger", "since", "until", "skipped"),
+        "runs": ("job", *RUN_FILTERS, "range", "since", "until", "skipped"),
     }
 )
 

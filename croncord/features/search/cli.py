@@ -9,6 +9,7 @@ from croncord.cli import format as fmt
 from croncord.cli.calling import connected
 from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import SingleValue, Verbs, add_verb, at_least_one
+from croncord.cli.runs.job_filter import add_job_and_tag, require_known_job
 from croncord.cli.since_until import add_since_and_until, since_and_until
 from croncord.client.http import Client
 from croncord.features.search.operations import SEARCH_LOGS, Found, Hit, SearchQuery
@@ -25,13 +26,14 @@ def add_verbs(verbs: Verbs[Any]) -> None:
         connected(search_output),
         "search the logs of runs, newest run first",
         example=(
-            "croncord run search 'No space left' --since 2026-11-01\n"
+            "croncord run search 'No space left' --since 7d\n"
             "croncord run search --regex 'rows=[0-9]{6,}' --job import"
         ),
     )
     search.add_argument("pattern", metavar="PATTERN", help="text to search for")
     search.add_argument("--regex", action="store_true", help="PATTERN is a regular expression")
-    search.add_argument("--job", action=SingleValue, metavar="NAME", help="only runs of this job")
+    search.add_argument("-i", "--ignore-case", action="store_true", help="ignore case")
+    add_job_and_tag(search)
     search.add_argument("--run", action=SingleValue, metavar="RUN", help="only this run")
     search.add_argument("--node", action=SingleValue, metavar="NAME", help="only runs on this node")
     search.add_argument(
@@ -52,7 +54,7 @@ def add_verbs(verbs: Verbs[Any]) -> None:
 
 async def search_output(client: Client, args: argparse.Namespace) -> int:
     """Print matching lines. As with grep, the exit status is 1 if there are none."""
-    names = ("job", "run", "node", "stream", "regex")
+    names = ("job", "tag", "run", "node", "stream", "regex", "ignore_case")
     filters = {name: value for name in names if (value := getattr(args, name))}
     filters |= await since_and_until(client, args)
     query = msgspec.convert(filters | {"q": args.pattern}, SearchQuery)
@@ -67,6 +69,8 @@ async def search_output(client: Client, args: argparse.Namespace) -> int:
         if not page.next_cursor or len(items) >= args.limit:
             break
         query = msgspec.structs.replace(query, cursor=page.next_cursor)
+    if args.job and not items:
+        await require_known_job(client, args.job)
     if args.json:
         print_json(reply.json | {"items": items})
     _print_notes(page)

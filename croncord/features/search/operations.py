@@ -5,17 +5,18 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
-from croncord.operations import Operation, ReadInput, View
+from croncord.operations import Operation, View
+from croncord.operations.runs import JobFilterInput
 
 NDJSON: Final = "application/x-ndjson"
 
 
-class SearchQuery(ReadInput, frozen=True, kw_only=True):
+class SearchQuery(JobFilterInput, frozen=True, kw_only=True):
     q: str = ""
     """Text to find, or a regular expression if `regex` is set."""
     regex: bool = False
-    job: str = ""
-    """Name or ID."""
+    ignore_case: bool = False
+    """In a regular expression, this applies only to ASCII letters."""
     run: str = ""
     node: str = ""
     """The node that executed the run."""

@@ -4,6 +4,7 @@ The page is streamed, so results appear without JavaScript: first the form, then
 with matches, and finally a summary that names any unreachable nodes.
 """
 
+import re
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
 from typing import Any, NamedTuple
@@ -14,14 +15,16 @@ from croncord.errors import CronCordError, Invalid, NotFound
 from croncord.features.search.operations import Hit, SearchQuery
 from croncord.features.search.service import Result, SearchService, Summary
 from croncord.service.auth.rbac import Caller
+from croncord.service.filters import values_of
 from croncord.text.ansi import plain_text
 from croncord.web import auth
 from croncord.web.pages.frame import Frame
-from croncord.web.pages.url_times import moment
+from croncord.web.pages.time_range import TimeRange, time_range
 from croncord.web.query import address
 from croncord.web.stream import send_bytes
 
 SIZE = 100
+_NAMES_OFFERED = 500
 _RESULTS = "<!-- results -->"
 """Marker at which the page is split. User input is escaped, so it occurs only once."""
 _STREAMS = ("stdout", "stderr")
@@ -56,28 +59,38 @@ class LogSearch:
     async def show(self, request: web.Request) -> web.StreamResponse:
         """Show the form, and stream the results below it."""
         caller, query = auth.caller(request), request.query
-        if not query.get("q"):
-            return await self._page(request, caller)
+        zone, period = self._frame.choices(request).zone, TimeRange()
         try:
-            hits = self._search(caller, query, self._frame.choices(request).zone)
+            period = time_range(query, zone, self._frame.services.clock.now())
+            if not query.get("q"):
+                return await self._page(request, caller, period)
+            hits = self._search(request, period)
             first = await anext(hits)  # an invalid query fails before streaming starts
         except CronCordError as error:
-            return await self._page(request, caller, error)
-        page = await self._page(request, caller)
+            return await self._page(request, caller, period, error)
+        page = await self._page(request, caller, period)
         assert page.text is not None
         before, _, after = page.text.partition(_RESULTS)
         response = web.StreamResponse(headers={"Content-Type": "text/html; charset=utf-8"})
         response.cookies.update(page.cookies)
         return await send_bytes(
-            request, response, self._parts(request, first, hits, before=before, after=after)
+            request, response, self._parts(request, first, hits, period, before=before, after=after)
         )
 
     async def _page(
-        self, request: web.Request, caller: Caller, error: CronCordError | None = None
+        self,
+        request: web.Request,
+        caller: Caller,
+        period: TimeRange,
+        error: CronCordError | None = None,
     ) -> web.Response:
         query = request.query
         nodes = await self._frame.services.cluster.nodes(stale=True)
+        runs, job = self._frame.services.runs, query.get("job", "").strip()
         context = {
+            "period": period,
+            "job_names": await runs.job_names(caller, "", query.getall("tag", ()), _NAMES_OFFERED),
+            "is_unknown_job": bool(job) and not await runs.job_names(caller, job, (), 1),
             "q": query.get("q", ""),
             "nodes": [node.name for node in nodes],
             "streams": _STREAMS,
@@ -89,19 +102,21 @@ class LogSearch:
         status = error.status if error else 200
         return await self._frame.page(request, "logs.html", context, status=status)
 
-    def _search(
-        self, caller: Caller, query: Mapping[str, str], zone: str
-    ) -> AsyncGenerator[Result, None]:
+    def _search(self, request: web.Request, period: TimeRange) -> AsyncGenerator[Result, None]:
+        caller, query = auth.caller(request), request.query
         stream = query.get("stream", "")
         wanted = SearchQuery(
             q=query.get("q", ""),
             regex=bool(query.get("regex")),
             job=query.get("job", "").strip(),
+            job_match="partial",
+            tag=values_of(query.getall("tag", ())),
+            ignore_case=not query.get("case"),
             node=query.get("node", ""),
             run=query.get("run", ""),
             stream="stdout" if stream == "stdout" else "stderr" if stream == "stderr" else "",
-            since=moment(query, "since", zone),
-            until=moment(query, "until", zone),
+            since=period.since,
+            until=period.until,
             limit=SIZE,
             cursor=query.get("cursor", ""),
         )
@@ -120,9 +135,12 @@ class LogSearch:
             scopes.insert(0, (f"All runs of {job}", {"job": job, "run": ""}))
         if run:
             scopes.insert(0, ("This run", {"job": "", "run": run}))
-        kept = {name: value for name, value in query.items() if name != "cursor"}
         return [
-            Scope(label, address("/logs", {**kept, **where}), is_chosen=number == 0)
+            Scope(
+                label,
+                address("/logs", query, cursor=None, as_of=None, **where),
+                is_chosen=number == 0,
+            )
             for number, (label, where) in enumerate(scopes)
         ]
 
@@ -131,6 +149,7 @@ class LogSearch:
         request: web.Request,
         first: Result,
         hits: AsyncGenerator[Result, None],
+        period: TimeRange,
         *,
         before: str,
         after: str,
@@ -159,7 +178,9 @@ class LogSearch:
             "found": bool(block),
             "summary": summary,
             "search_error": search_error,
-            "onward": address("/logs", dict(request.query), cursor=cursor) if cursor else "",
+            "onward": address("/logs", period.pinned(request.query), cursor=cursor)
+            if cursor
+            else "",
         }
         yield self._render(request, "logs_end.html", end)
         yield after.encode()
@@ -176,7 +197,11 @@ class LogSearch:
             lines[hit.line] = Line(
                 hit.line,
                 f"{address(path, where, at=hit.offset)}#output",
-                _parts_of(plain_text(hit.text.encode()), wanted),
+                _parts_of(
+                    plain_text(hit.text.encode()),
+                    wanted,
+                    match_case=bool(request.query.get("case")),
+                ),
             )
         shown = [lines[number] for number in sorted(lines)]
         return self._render(request, "logs_hits.html", {"lines": shown, "run": hits[0]})
@@ -199,13 +224,10 @@ def _around(hit: Hit) -> list[Line]:
     ]
 
 
-def _parts_of(text: str, wanted: str) -> list[str]:
+def _parts_of(text: str, wanted: str, *, match_case: bool) -> list[str]:
     """Split a line into alternating non-matching and matching parts."""
-    pieces = text.split(wanted) if wanted else [text]
-    parts = pieces[:1]
-    for piece in pieces[1:]:
-        parts += (wanted, piece)
-    return parts
+    flags = re.NOFLAG if match_case else re.IGNORECASE
+    return re.split(f"({re.escape(wanted)})", text, flags=flags) if wanted else [text]
 
 
 PAGES = (LogSearch,)

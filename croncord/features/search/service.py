@@ -20,6 +20,7 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.concurrency_limit import Slots
 from croncord.service.paging import check_limit
 from croncord.service.runs.history import RunScan
+from croncord.service.runs.job_selection import select_jobs
 from croncord.state.cluster.worker_orders import members_of
 from croncord.state.state import ClusterState
 
@@ -90,10 +91,10 @@ class SearchService:
             raise Invalid([FieldError("q", error)])
         position = _parse_cursor(query.cursor)
         state = await self._state_client.read(stale=bool(query.stale))
-        where = RunFilter(node=query.node, since=query.since, until=query.until)
-        order = LogSearchRequest((), query.q, query.regex, query.stream, query.limit)
+        job, job_ids = await select_jobs(state, caller, query)
+        where = RunFilter(node=query.node, since=query.since, until=query.until, job_ids=job_ids)
         slot = partial(self._slots.hold, caller.name)
-        search = _Search(self, state, order, slot)
+        search = _Search(self, state, _request(query), slot)
         if query.run:
             outputs = _attempt_logs([self._runs.row(state, caller, query.run)], position)
             async for hit in search.through(outputs, position):
@@ -104,7 +105,7 @@ class SearchService:
         give_up_at = self._state_client.clock.monotonic() + PAGE_SECONDS
         async with slot():
             await checkpoint()
-            scan = RunScan(state, self._ledger, caller, where, job=query.job, before=before)
+            scan = RunScan(state, self._ledger, caller, where, job=job, before=before)
         while True:
             async with slot():
                 await checkpoint()  # skipping runs without logs never yields to the event loop
@@ -263,6 +264,22 @@ def _attempt_logs(
         for attempt in reversed(run.attempts):
             if attempt.number <= last:
                 yield run, LogKey(run.id, attempt.number), attempt.replicas
+
+
+def _request(query: SearchQuery) -> LogSearchRequest:
+    pattern, lowercase = query.q, ""
+    if query.ignore_case:
+        pattern = "(?i)" + (query.q if query.regex else "".join(map(_any_case, query.q)))
+        lowercase = query.q.lower() if query.q.isascii() and not query.regex else ""
+    is_regex = query.regex or query.ignore_case
+    return LogSearchRequest((), pattern, is_regex, query.stream, query.limit, lowercase=lowercase)
+
+
+def _any_case(character: str) -> str:
+    """Return a pattern for a character. Logs are bytes, for which `(?i)` covers only ASCII."""
+    if character.isascii():
+        return re.escape(character)
+    return f"(?:{'|'.join(sorted({character, character.lower(), character.upper()}))})"
 
 
 def _check_length(pattern: str) -> None:

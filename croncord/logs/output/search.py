@@ -79,14 +79,16 @@ class LocalSearch:
         return SearchAnswer(tuple(hits), tuple(absent), searched, problem)
 
     async def _matcher(self, order: LogSearchRequest, stack: AsyncExitStack) -> Matcher:
-        if order.regex:
+        if order.regex and not order.lowercase:
             worker = await _Worker.start(order.pattern.encode())
             stack.push_async_callback(worker.stop)
             return worker.match
-        wanted = order.pattern.encode()
+        wanted = (order.lowercase or order.pattern).encode()
 
         async def match(text: bytes) -> list[int]:
-            return await self._local.in_thread(lambda: lines_with(wanted, text))
+            return await self._local.in_thread(
+                lambda: lines_with(wanted, text.lower() if order.lowercase else text)
+            )
 
         return match
 

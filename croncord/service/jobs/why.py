@@ -18,6 +18,7 @@ from croncord.operations.jobs import EXPLAIN_JOB, Sentence, WhyAnswer, WhyQuery
 from croncord.protocol.ports import RunFilter, RunHistory
 from croncord.protocol.vitals import NodeReport
 from croncord.schedule import ClockChange, clock_changes, zone_info
+from croncord.schedule.relative import expand_relative
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job, redact_run, redact_text
 from croncord.service.implements import implements
@@ -280,13 +281,13 @@ def _read_time(at: str, job: Job, now: datetime) -> tuple[datetime, datetime | N
     if not at:
         return now, None
     try:
-        read = datetime.fromisoformat(at)
+        read = datetime.fromisoformat(expand_relative(at, job.spec.timezone, now, field="at"))
         if not 1970 < read.year < 2199:
             raise ValueError(at)  # noqa: TRY301  # one answer for all that is not a time
     except ValueError:
         message = (
-            f"{at[:64]!r} is not a valid time; use a format such as 2027-01-01T02:30:00Z or "
-            "2027-01-01T02:30"
+            f"{at[:64]!r} is not a valid time; use a format such as 2027-01-01T02:30:00Z, "
+            "2027-01-01T02:30 or yesterday 02:30"
         )
         raise Invalid([FieldError("at", message)]) from None
     if read.tzinfo is not None:

@@ -84,8 +84,8 @@ class RunScan:
         self._ledger = ledger
         self._caller = caller
         job_ids = frozenset(job_ids_of(state, job)) if job else visible_job_ids(state, caller)
-        self._where = msgspec.structs.replace(where, job_ids=job_ids)
-        self._active = sorted(run.id for run in open_runs_of(state, job_ids))
+        self._where = within(where, job_ids)
+        self._active = sorted(run.id for run in open_runs_of(state, self._where.job_ids))
         self.before = before
         """The next batch has ids below this one; empty at the start of the history."""
 
@@ -103,6 +103,14 @@ class RunScan:
         runs = (state.open_runs.get(it) or stored.get(it) or self._ledger.get(it) for it in ids)
         wanted = (run for run in runs if run is not None and _matches(run, self._where))
         return [run for run in wanted if sees_job_id(state, self._caller, run.job_id)]
+
+
+def within(where: RunFilter, job_ids: frozenset[str] | None) -> RunFilter:
+    """Narrow a filter to these jobs; None stands for all jobs."""
+    if job_ids is None or job_ids is where.job_ids:
+        return where
+    both = job_ids if where.job_ids is None else job_ids & where.job_ids
+    return msgspec.structs.replace(where, job_ids=both)
 
 
 def job_ids_of(state: ClusterState, ref: str) -> tuple[str, ...]:

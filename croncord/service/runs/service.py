@@ -36,10 +36,17 @@ from croncord.service.auth.redaction import redact_run, redact_text
 from croncord.service.auth.visibility import sees_all, sees_job_id, visible_job_ids
 from croncord.service.filters import Values, combinations, values_of
 from croncord.service.implements import implements
-from croncord.service.lookup import is_own_test_run, open_runs_of
+from croncord.service.lookup import is_own_test_run, job_ids_with_tags, open_runs_of
 from croncord.service.paging import check_limit
-from croncord.service.runs.history import job_ids_of, list_order, page_in_event_order, run_page
+from croncord.service.runs.history import (
+    job_ids_of,
+    list_order,
+    page_in_event_order,
+    run_page,
+    within,
+)
 from croncord.service.runs.input_files import stored_files
+from croncord.service.runs.job_selection import jobs_named_like, select_jobs
 from croncord.service.runs.pending_reason import waits_for
 from croncord.service.runs.skipped_series import Series, Which, series_view, shorten
 from croncord.service.runs.views import run_view
@@ -79,7 +86,7 @@ class RunService:
 
     @implements(LIST_RUNS)
     async def list(self, caller: Caller, query: RunsQuery) -> RunPage:
-        job, skipped, limit, cursor = query.job, query.skipped, query.limit, query.cursor
+        skipped, limit, cursor = query.skipped, query.limit, query.cursor
         caller.require("viewer")
         check_limit(limit)
         _check_choice("state", query.state, RunState)
@@ -88,6 +95,7 @@ class RunService:
         if cursor and not _CURSOR.fullmatch(cursor):
             raise Invalid([FieldError("cursor", "is not a valid cursor for this list")])
         cluster_state = await self._state_client.read(stale=bool(query.stale))
+        job, job_ids = await select_jobs(cluster_state, caller, query)
         # In lifecycle order, so that a run that advances between two reads is not missed.
         states = [it for it in RunState if it in values_of(query.state)]
         filters = [
@@ -104,6 +112,7 @@ class RunService:
                     state=RunState.SKIPPED if which == "skipped" else where.state,
                     skipped=which != "others",
                     paused=skipped != "unpaused",
+                    job_ids=job_ids,
                     **period,
                 )
                 runs = await self.rows(
@@ -216,6 +225,16 @@ class RunService:
             async for job_id in paced(job_ids)
             if sees_job_id(state := self._state_client.state, caller, job_id)
         }
+
+    async def job_names(self, caller: Caller, text: str, tags: Values, limit: int) -> Sequence[str]:
+        """Return up to `limit` job names that contain `text`, as suggestions. Reads the local state."""
+        state, names = self._state_client.state, []
+        job_ids = job_ids_with_tags(state, caller, values_of(tags))
+        async for job in jobs_named_like(state, job_ids, text):
+            names.append(job.name)
+            if len(names) == limit:
+                break
+        return sorted(names, key=str.casefold)
 
     def active_counts(self, caller: Caller) -> Counter[RunState]:
         """Count the queued and running runs that the caller can see. Reads the local state."""
@@ -339,7 +358,7 @@ class RunService:
 
         `job` is an ID or a name. A name that no job has selects the deleted jobs that had it.
         """
-        where = msgspec.structs.replace(where, job_ids=visible_job_ids(state, caller))
+        where = within(where, visible_job_ids(state, caller))
         found: list[Run] = []
         for job_id in job_ids_of(state, job) if job else ("",):
             of_job = msgspec.structs.replace(where, job_id=job_id)

@@ -12,9 +12,12 @@ import msgspec
 from aiohttp import web
 
 from croncord.domain.fields import field_types, read_fields
+from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Value
 from croncord.errors import Malformed
 from croncord.operations import AnyOperation, Input, Operation
+from croncord.schedule import instant_in
+from croncord.schedule.relative import expand_relative
 from croncord.service import Caller, Services
 from croncord.service.idempotency import RepeatableRequest, note_content, repeatable
 from croncord.web import auth
@@ -63,7 +66,9 @@ def route(operation: AnyOperation, handler: Handler) -> web.RouteDef:
         pairs: Pairs = request.query.items()
         if operation.is_lenient:
             pairs = [pair for pair in pairs if pair[0] in operation.query.__struct_fields__]
-        query = read_fields(operation.query, _parameters(pairs, operation.query), from_text=True)
+        parameters = _parameters(pairs, operation.query)
+        parameters |= _relative_times(parameters, request.app[SERVICES])
+        query = read_fields(operation.query, parameters, from_text=True)
         token = repeatable.set(_repeatable(request))
         try:
             note_content([ascii(request.headers.get(name)) for name in _CONDITIONS])
@@ -152,6 +157,17 @@ def _parameters(query: Pairs, kind: type[Value]) -> dict[str, str | list[str]]:
         elif value:
             lists[name.removesuffix("[]")].append(value)
     return {**single_valued(others), **lists}
+
+
+def _relative_times(parameters: Mapping[str, object], services: Services) -> dict[str, str]:
+    """Return `since` and `until` as timestamps if they are relative times. Days are UTC days."""
+    now = services.clock.now()
+    return {
+        name: iso_utc(instant_in(written, "UTC", field=name))
+        for name in ("since", "until")
+        if isinstance(text := parameters.get(name), str)
+        and (written := expand_relative(text, "UTC", now, field=name)) != text
+    }
 
 
 def _repeatable_names(kind: type[Value]) -> list[str]:

@@ -45,7 +45,7 @@ WRONG = [
     (["job", "apply", "-f", "/nowhere.toml"], "'/nowhere.toml' does not exist"),
     (["job", "run", "a", "--env", "X"], "'X' is not in KEY=VALUE format"),
     (["run", "list", "--state", "faild"], "Did you mean `failed`?"),
-    (["run", "list", "--since", "yesterday"], "is not a time"),
+    (["run", "list", "--since", "soon"], "is not a time"),
     (["run", "kill", "r", "--grace", "x"], "is not a valid duration"),
     (["run", "logs"], "required: RUN"),
     (["run", "logs", "r", "--tail", "-1"], "'-1' is not a non-negative integer"),

@@ -14,9 +14,10 @@ from croncord.web import auth
 from croncord.web.format import TRIGGERS, look, reason_words
 from croncord.web.pages.frame import LIST_FILTERS, Frame
 from croncord.web.pages.paging import SIZE, shown
-from croncord.web.pages.url_times import moment
+from croncord.web.pages.time_range import TimeRange, time_range
 from croncord.web.query import RUN_FILTERS
 
+_NAMES_OFFERED = 50
 _LABELS: dict[str, dict[str, str]] = {
     "state": {state: look(state).word for state in RunState},
     "reason": {reason: reason_words(reason) for reason in Reason},
@@ -45,28 +46,36 @@ class RunList:
         filters |= {name: values_of(request.query.getall(name, ())) for name in RUN_FILTERS}
         page = RunPage(items=[], next_cursor=None, skipped=[])
         problem, zone = "", self._frame.choices(request).zone
+        services, period = self._frame.services, TimeRange()
         try:
+            period = time_range(request.query, zone, services.clock.now())
             query = RunsQuery(
                 job=filters["job"],
+                job_match="partial",
+                tag=filters["tag"],
                 state=filters["state"],
                 reason=filters["reason"],
                 node=filters["node"],
                 trigger=filters["trigger"],
-                since=moment(request.query, "since", zone),
-                until=moment(request.query, "until", zone),
+                since=period.since,
+                until=period.until,
                 skipped=_skipped(filters),
                 limit=SIZE,
                 cursor=request.query.get("cursor", ""),
             )
-            page = await self._frame.services.runs.list(caller, query)
+            page = await services.runs.list(caller, query)
         except Invalid as error:
             problem = error.message
-        nodes = await self._frame.services.cluster.nodes(stale=True)
+        nodes = await services.cluster.nodes(stale=True)
         context = {
             "runs": page.items,
             "skipped": page.skipped,
             "filters": filters,
-            "filtered": any(filters.values()) or "since" in request.query,
+            "filtered": any(filters.values()) or any(period) or bool(problem),
+            "period": period,
+            "job_names": await services.runs.job_names(
+                caller, filters["job"], filters["tag"], _NAMES_OFFERED
+            ),
             "problem": problem,
             "labels": _LABELS,
             "states": list(RunState),
@@ -74,7 +83,7 @@ class RunList:
             "triggers": list(Trigger),
             "nodes": [node.name for node in nodes],
             "filter_links": await self._frame.slot(request, LIST_FILTERS, "runs"),
-            "pages": shown("/runs", request.query, asdict(page)),
+            "pages": shown("/runs", period.pinned(request.query), asdict(page)),
         }
         return await self._frame.page(request, "runs.html", context)
 

@@ -195,6 +195,6 @@ async def test_a_time_that_is_none_and_a_job_that_is_not_there_are_told():
     cluster = Inquiry()
     cluster.add_job()
     with pytest.raises(Invalid):
-        await cluster.why("yesterday")
+        await cluster.why("soon")
     with pytest.raises(NotFound):
         await cluster.why("", job="nope")

@@ -18,5 +18,5 @@ async def test_why_takes_a_time_on_the_clock_of_the_jobs_zone(door):
 
 async def test_a_time_that_cannot_be_read_names_the_field(door):
     await door.office.job()
-    path = "/api/v1/jobs/backup/why?at=yesterday"
+    path = "/api/v1/jobs/backup/why?at=soon"
     assert await door.wrong_fields("GET", path) == ["at"]

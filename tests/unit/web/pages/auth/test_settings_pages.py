@@ -133,7 +133,7 @@ async def test_the_audit_page_tells_who_did_what(visitor):
     assert SECRET not in page
     assert "job.create" not in await visitor.text("/audit?action=secret")
     assert "No entries match" in await visitor.text("/audit?by=nobody")
-    assert "is not a time" in await visitor.text("/audit?since=yesterday")
+    assert "is not a time" in await visitor.text("/audit?since=soon")
     assert "secret:TOKEN" in await visitor.text("/audit?since=2026-01-01")
     visitor.client.session.cookie_jar.update_cookies({"croncord_zone": "Pacific/Auckland"})
     day = await visitor.text("/audit?since=2026-07-02")

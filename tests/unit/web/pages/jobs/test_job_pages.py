@@ -273,7 +273,7 @@ async def test_a_filter_that_finds_nothing_tells_which_term_shuts_jobs_out(visit
     assert "without backup" not in page
     assert "is not one of" in await visitor.text("/jobs?state=odd")
     assert "is not one of" in await visitor.text("/runs?state=odd")
-    assert "is not a time" in await visitor.text("/runs?since=yesterday")
+    assert "is not a time" in await visitor.text("/runs?since=soon")
 
 
 async def test_the_preview_advises_to_spread_what_begins_together_with_many_others(visitor):
