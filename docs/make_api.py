@@ -36,6 +36,8 @@ Each endpoint below states the role that it requires. See [Access control](acces
 
 - Request and response bodies are JSON, encoded as UTF-8, unless an endpoint lists another media type.
 - Timestamps are in ISO 8601 format, in UTC with milliseconds, for example `2027-01-01T02:30:00.000Z`.
+- The query parameters `since` and `until` also accept [relative times](logs.md#relative-times) such as `12h`, in UTC.
+  Each request resolves them again, so use timestamps for a range that must not move between pages.
 - A request that contains an unknown field is rejected.
 - You can repeat a query parameter whose type is a list, as in `?tag=a&tag=b` or `?tag[]=a&tag[]=b`. A job must match
   every `tag` and `node`; all other lists match any of their values. Any other query parameter is rejected if it has two

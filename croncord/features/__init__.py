@@ -12,6 +12,7 @@ FEATURES: Final = (
     "workflows",
     "artifacts",
     "search",
+    "timeline",
     "backfills",
     "calendars",
     "webhooks",

@@ -43,7 +43,7 @@ notify = {{ channels = ["{channel}"] }}
 READS = [
     *("jobs", "runs", "audit", "secrets", "calendars", "views", "notifications"),
     *("cluster", "nodes", "me", "logs/search?q=e", "timeline/past", "timeline/ahead"),
-    "timeline/coming",
+    *("timeline/coming", "timeline/jobs"),
 ]
 PAGES = ["/", "/jobs", "/runs", "/logs?q=e", "/day", "/audit", "/nodes", "/cluster", "/settings"]
 PAGES += ["/find?q=a", "/jobs/new", "/views?listing=jobs"]

@@ -62,6 +62,7 @@ ROWS = (
         GET /api/v1/timeline/past
         GET /api/v1/timeline/ahead
         GET /api/v1/timeline/coming
+        GET /api/v1/timeline/jobs
         GET /api/v1/events
         GET /api/v1/audit
         GET /api/v1/me

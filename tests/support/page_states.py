@@ -21,6 +21,7 @@ STATES = {
         "/ | session ends | see Your session has expired",
     ],
     "GET /day": ["/day"],
+    "GET /schedule": ["/schedule", "/schedule?since=soon"],
     "GET /find": ["/find", "/find?q=crm", "/find?q=nothing"],
     "GET /jobs": [
         "/jobs",
@@ -129,7 +130,7 @@ STATES = {
         "/flows/{flow}",
         "/flows/{flow} | press Retry from here: stock | see Retrying stock",
     ],
-    "GET /logs": ["/logs", "/logs?q=ok", "/logs?q=nothing", "/logs?q=(&regex=true"],
+    "GET /logs": ["/logs", "/logs?q=ok", "/logs?q=nothing&since=7d", "/logs?q=(&regex=true"],
     "GET /nodes": [
         "/nodes",
         "/nodes | press Remove: n2",

@@ -19,6 +19,7 @@ from croncord.service.filters import values_of
 from croncord.text.ansi import plain_text
 from croncord.web import auth
 from croncord.web.pages.frame import Frame
+from croncord.web.pages.tag_bar import tag_bar
 from croncord.web.pages.time_range import TimeRange, time_range
 from croncord.web.query import address
 from croncord.web.stream import send_bytes
@@ -89,6 +90,7 @@ class LogSearch:
         runs, job = self._frame.services.runs, query.get("job", "").strip()
         context = {
             "period": period,
+            "tag_bar": await tag_bar(self._frame, request),
             "job_names": await runs.job_names(caller, "", query.getall("tag", ()), _NAMES_OFFERED),
             "is_unknown_job": bool(job) and not await runs.job_names(caller, job, (), 1),
             "q": query.get("q", ""),

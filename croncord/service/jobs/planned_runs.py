@@ -1,6 +1,6 @@
 """Scheduled runs of the next 25 hours, minute by minute, and the busiest minutes."""
 
-from collections.abc import Hashable, Iterable
+from collections.abc import Hashable, Iterable, Iterator
 from datetime import datetime, timedelta
 from itertools import islice, takewhile
 from typing import Final
@@ -33,7 +33,7 @@ class PlannedRuns:
         active = [job for job in jobs if not job.spec.paused]
         alike: dict[Hashable, list[int]] = {}
         async for position, job in paced(enumerate(active)):
-            alike.setdefault((_schedule_key(job), job.spec.calendars), []).append(position)
+            alike.setdefault((schedule_key(job), job.spec.calendars), []).append(position)
         groups = list(alike.values())
         minutes = [0] * (AHEAD_HOURS * 60)
         groups_at: dict[int, list[int]] = {}
@@ -71,17 +71,23 @@ class PlannedRuns:
 
     async def _ticks_of(self, job: Job) -> tuple[datetime, ...] | None:
         """Return the job's scheduled times, or None if there are too many."""
-        key = _schedule_key(job)
+        key = schedule_key(job)
         if key not in self._ticks:
             end = self.hour + timedelta(hours=AHEAD_HOURS)
-            ticks = ticks_after(job.spec, job.id, job.anchor, self.hour - timedelta(milliseconds=1))
-            wanted = islice(takewhile(lambda tick: tick < end, ticks), _TICKS_MAX)
+            wanted = islice(ticks_between(job, self.hour, end), _TICKS_MAX)
             found = tuple([tick async for tick in paced(wanted)])
             self._ticks[key] = None if len(found) == _TICKS_MAX else found
         return self._ticks[key]
 
 
-def _schedule_key(job: Job) -> Hashable:
+def ticks_between(job: Job, start: datetime, end: datetime) -> Iterator[datetime]:
+    """Iterate over the job's scheduled times from `start` to `end` (exclusive)."""
+    ticks = ticks_after(job.spec, job.id, job.anchor, start - timedelta(milliseconds=1))
+    return takewhile(lambda tick: tick < end, ticks)
+
+
+def schedule_key(job: Job) -> Hashable:
+    """Return a key that only jobs with the same scheduled times share."""
     spec = job.spec
     text = " ".join(spec.schedule)
     own = job.id if is_spread(text) else ""

@@ -27,7 +27,14 @@ SHARED_SECONDS: Final = 1.0
 SHARED_MAX: Final = 100
 
 _WITH_SAVED_VIEWS: Final = frozenset({"/jobs", "/runs"})
-_SHARED: Final = _WITH_SAVED_VIEWS | {"/", "/nodes", "/cluster", "/jobs/{job}", "/flows/{flow}"}
+_SHARED: Final = _WITH_SAVED_VIEWS | {
+    "/",
+    "/schedule",
+    "/nodes",
+    "/cluster",
+    "/jobs/{job}",
+    "/flows/{flow}",
+}
 
 
 class ChangeStream:

@@ -168,6 +168,9 @@ async def test_lists_count_and_page_what_is_in_reach(two_teams):
     assert first["items"] + rest["items"] == runs["items"]
     for job in (HIDDEN, two_teams.office.replica.state.job_named(HIDDEN).id, "nope"):
         assert (await two_teams.get(f"/api/v1/runs?job={job}", role=role))["items"] == []
+    assert (await two_teams.get("/api/v1/runs?tag=team-b", role=role))["items"] == []
+    assert await two_teams.get("/api/v1/runs?job=rs&job_match=partial", role=role) == runs
+    assert (await two_teams.get("/api/v1/timeline/jobs", role=role))["total"] == 1
     found = await two_teams.get("/api/v1/logs/search?q=needle", role=role)
     assert [hit["job"] for hit in found["items"]] == ["ours"]
     assert (await two_teams.get("/api/v1/calendars", role=role))["items"][0]["jobs"] == ["ours"]

@@ -14,6 +14,7 @@ from croncord.web import auth
 from croncord.web.format import TRIGGERS, look, reason_words
 from croncord.web.pages.frame import LIST_FILTERS, Frame
 from croncord.web.pages.paging import SIZE, shown
+from croncord.web.pages.tag_bar import tag_bar
 from croncord.web.pages.time_range import TimeRange, time_range
 from croncord.web.query import RUN_FILTERS
 
@@ -73,6 +74,7 @@ class RunList:
             "filters": filters,
             "filtered": any(filters.values()) or any(period) or bool(problem),
             "period": period,
+            "tag_bar": await tag_bar(self._frame, request),
             "job_names": await services.runs.job_names(
                 caller, filters["job"], filters["tag"], _NAMES_OFFERED
             ),

@@ -296,9 +296,22 @@ def test_runs_are_filtered(croncord, node):
 
     assert set(ids()) == {good, bad}
     assert ids("--state", "failed") == [bad]
-    assert ids("--since", "2100-01-01") == []
+    assert ids("--since", "2100-01-01") == ids("--until", "12h") == ids("--tag", "other") == []
+    assert set(ids("--since", "yesterday 18:00", "--job", "backup")) == {good, bad}
     assert len(ids("--limit", "1")) == 1
     assert croncord("run", "list", "--node", "n2")[2] == "No runs match.\n"
+
+
+@pytest.mark.usefixtures("job")
+def test_unknown_job_is_an_error_but_a_deleted_job_keeps_its_history(croncord, node):
+    run = node.do(node.office.ran("backup"))
+    for command in (["list"], ["search", "text"]):
+        status, _, err = croncord("run", *command, "--job", "ba")
+        assert status != 0
+        assert "Did you mean backup?" in err
+    assert croncord("job", "delete", "backup")[0] == 0
+    assert run in croncord("run", "list", "--job", "backup")[1]
+    assert croncord("run", "list", "--job", "backup", "--until", "7d")[0] == 0
 
 
 def start_program(*arguments):

@@ -68,7 +68,7 @@ NARROWER = {
 
 async def test_text_job_node_stream_and_time_narrow_it(visitor):
     for query, hits in NARROWER.items():
-        page = await visitor.text(f"/logs?{query}")
+        page = await visitor.text(f"/logs?{query}&case=true")
         check_html(page)
         assert len(links(page)) == hits, query
         assert ("No matching lines." in page) == (hits == 0), query
@@ -85,7 +85,7 @@ async def test_one_run_its_job_and_everything_are_a_click_apart(visitor):
         "All jobs",
     ]
     everything = unescape(re.findall('href="([^"]+)"', chips)[-1])
-    assert len(links(await visitor.text(everything))) == 2
+    assert len(links(await visitor.text(everything))) == 3
 
 
 WRONG = {
@@ -153,3 +153,22 @@ async def test_the_form_alone_says_what_it_does(visitor):
     page = await visitor.text("/logs")
     check_html(page)
     assert "Search the logs of all runs" in page
+
+
+@pytest.mark.parametrize(
+    ("query", "marked"),
+    [
+        ("q=error&job=SYN", ["ERROR", "error"]),
+        ("q=ERROR&case=true", ["ERROR"]),
+        ("q=error&tag=eu", ["Error"]),
+        ("q=(überlauf", ["(Überlauf"]),
+        ("q=error&until=1h", []),
+    ],
+)
+async def test_search_ignores_case_by_default_and_applies_filters(visitor, query, marked):
+    await visitor.office.job("import", tags=["eu"])
+    await visitor.office.ran("import", "Error (Überlauf)\n".encode())
+    page = await visitor.text(f"/logs?{query}")
+    assert re.findall("<mark>(.*?)</mark>", page) == marked
+    main = page.partition("<main")[2].partition("</main>")[0]
+    assert "data-live-region" not in main, "each refresh would repeat the search"

@@ -14,6 +14,7 @@ PATHS = [
     "/runs?state=failed",
     "/audit",
     "/day",
+    "/schedule",
     "/find?q=copies",
     "/nodes",
     "/cluster",

@@ -1,0 +1,1 @@
+"""The schedule timeline: past and planned runs, one row per job."""

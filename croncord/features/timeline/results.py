@@ -1,0 +1,105 @@
+"""The active and finished runs of a job within a timeline's range."""
+
+from collections.abc import Sequence
+from datetime import datetime, timedelta
+from itertools import groupby
+
+from msgspec.structs import replace
+
+from croncord.clock.pacing import checkpoint, paced
+from croncord.domain.runs.lifecycle import OPEN_STATES, RunState, Trigger
+from croncord.domain.runs.outcome import FAILED_STATES, GroupOutcome, group_outcome
+from croncord.domain.runs.record import Run
+from croncord.features.timeline.operations import TimelineRun
+from croncord.features.timeline.window import RUNS_MAX, Window
+from croncord.protocol.ports import RunFilter, RunHistory
+from croncord.service.runs.history import run_page
+from croncord.state.state import ClusterState
+
+WORST_FIRST = (
+    *FAILED_STATES,
+    "incomplete",
+    RunState.RUNNING,
+    RunState.PENDING,
+    RunState.SKIPPED,
+    RunState.SUCCEEDED,
+)
+
+
+class Results:
+    """Reads runs by scheduled time, without those that were skipped while the job was paused."""
+
+    def __init__(
+        self, state: ClusterState, history: RunHistory, window: Window, now: datetime
+    ) -> None:
+        self._state = state
+        self._history = history
+        self._window = window
+        self._now = now
+        self._where = RunFilter(since=window.start, until=window.end, paused=False)
+
+    async def last(self, job_id: str) -> datetime | None:
+        """Return the scheduled time of the job's last run."""
+        runs = await self._read(replace(self._where, job_id=job_id), 1)
+        return runs[0].nominal_time if runs else None
+
+    async def runs(self, job_id: str) -> tuple[list[TimelineRun], bool]:
+        """Return the job's runs, and whether they are condensed."""
+        where = replace(self._where, job_id=job_id)
+        runs = await self._read(where, RUNS_MAX + 1)
+        if len(runs) > RUNS_MAX:
+            return await self._condensed(where), True
+        runs += await self._carried_over(job_id)
+        groups = groupby(runs, key=lambda run: run.nominal_time)
+        bars = [self._bar(group_outcome(group)) async for _, group in paced(groups)]
+        shown = (bar for bar in bars if bar.end >= self._window.start)
+        return sorted(shown, key=lambda bar: bar.start), False
+
+    async def _read(self, where: RunFilter, limit: int) -> list[Run]:
+        return await run_page(self._state, self._history, where, limit=limit, before="")
+
+    async def _carried_over(self, job_id: str) -> Sequence[Run]:
+        """Return the runs of the last scheduled time before the range, which may reach into it."""
+        where = RunFilter(job_id=job_id, until=self._window.start, skipped=False)
+        last = await self._read(where, 1)
+        if not last:
+            return ()
+        runs = await self._read(replace(where, since=last[0].nominal_time), RUNS_MAX + 1)
+        return runs if len(runs) <= RUNS_MAX else ()
+
+    def _bar(self, outcome: GroupOutcome) -> TimelineRun:
+        """Place a run at its start; a backfill or a start after the range at its scheduled time."""
+        run = outcome.run
+        lacks_nodes = run.state is RunState.SUCCEEDED and not outcome.succeeded
+        state = "incomplete" if lacks_nodes else str(run.state)
+        start, duration = run.nominal_time, timedelta()
+        if run.started_at:
+            end = self._now if run.state is RunState.RUNNING else run.finished_at
+            duration = max(duration, (end or run.started_at) - run.started_at)
+            is_backfill = run.trigger is Trigger.BACKFILL or run.inherited.backfill
+            if not is_backfill and run.started_at < self._window.end:
+                start = max(start, run.started_at)
+        return TimelineRun(id=run.id, state=state, start=start, end=start + duration)
+
+    async def _condensed(self, where: RunFilter) -> list[TimelineRun]:
+        """Return the worst run of each cell, with at most one index lookup per state and cell."""
+        window = self._window
+        active = paced(list(self._state.runs_of_job(where.job_id)))
+        samples = [run async for run in active if window.start <= run.nominal_time < window.end]
+        for state in {*RunState} - OPEN_STATES:
+            rest = replace(where, state=state)
+            while found := await self._history.paced_page(rest, limit=1, before=""):
+                samples += found
+                rest = replace(rest, until=window.cell(found[0].nominal_time).start)
+                await checkpoint()
+        samples.sort(key=lambda run: -WORST_FIRST.index(run.state))
+        worst = {window.cell(run.nominal_time): run async for run in paced(samples)}
+        return [
+            TimelineRun(
+                id=run.id,
+                state=str(run.state),
+                start=cell.start,
+                end=min(cell.end, max(self._now, run.nominal_time)),
+            )
+            for cell, run in sorted(worst.items())
+        ]
