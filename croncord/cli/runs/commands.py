@@ -40,6 +40,7 @@ from croncord.operations.runs import (
     GET_RUN,
     KILL_RUN,
     LIST_RUNS,
+    RESOLVE_RUN,
     FilesView,
     KillBody,
     KillView,
@@ -103,6 +104,18 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
         help="time between SIGTERM and SIGKILL; default: the job's grace period",
     )
     kill.add_argument("--wait", action="store_true", help="wait until the run has finished")
+    close = add_operation(
+        verbs,
+        "close",
+        RESOLVE_RUN,
+        lambda run: echo(f"Closed run {run.id} of {fmt.cell(run.job)} as {run.state}."),
+        "close a lost run by recording its actual result",
+        example="croncord run close 06kh1v7qbs8n2g5m9k3d0r4c --state succeeded --note 'dump is complete'",
+    )
+    close.add_argument(
+        "--state", required=True, choices=("succeeded", "failed"), help="the actual result"
+    )
+    close.add_argument("--note", metavar="TEXT", help="explanation, saved in the run record")
     add_verbs_approval(verbs)
     add_verb_log(verbs)
     return verbs
