@@ -316,7 +316,11 @@ def _signal_name(number: int) -> str:
 def last_line(excerpt: str | None) -> str:
     """Return a script's last log line, without the script path that the shell prepends."""
     lines = (excerpt or "").rstrip().splitlines()
-    return _SHELL_PREFIX.sub("", lines[-1])[:_LINE_SHOWN].strip() if lines else ""
+    return without_script_path(lines[-1])[:_LINE_SHOWN].strip() if lines else ""
+
+
+def without_script_path(line: str) -> str:
+    return _SHELL_PREFIX.sub("", line)
 
 
 def offset_words(milliseconds: float | None) -> str:

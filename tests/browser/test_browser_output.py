@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from sample_services import STDERR
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
@@ -144,3 +145,19 @@ async def test_keys_find_in_the_output_and_step_from_hit_to_hit(desk_tab, office
     await desk_tab.ready()
     await desk_tab.press("N")
     await desk_tab.see("Match 1 of 11 for LINE 77 (line 77)")
+
+
+async def test_the_cause_of_a_failure_is_on_the_first_screen(desk_window, office):
+    run, page = await started(office), desk_window.page
+    await office.write(run, lines(1, 400))
+    await desk_window.go(f"/runs/{run}")
+    await office.write(run, (b"in frame " * 40 + b"\n") * 9 + b"no route\n", stream=STDERR)
+    await office.finish(run, "failed")
+    error = page.locator(".error-lines pre")
+    assert (await error.inner_text()).endswith("no route")
+    for width, height in ((1440, 900), (390, 844)):
+        await page.set_viewport_size({"width": width, "height": height})
+        text, box = await error.bounding_box(), await error.locator("..").bounding_box()
+        assert 0 < text["y"] + text["height"] <= box["y"] + box["height"] <= height
+    await page.get_by_role("link", name="Show in logs").click()
+    assert await page.locator(".log .hit").text_content() == "410no route\n"

@@ -79,6 +79,7 @@ ROWS = (
         GET /api/v1/jobs/{job}/why
         GET /api/v1/jobs/{job}/warnings
         GET /api/v1/runs/{run}
+        GET /api/v1/runs/{run}/context
         GET /api/v1/runs/{run}/log
         GET /api/v1/runs/{run}/files
         GET /api/v1/runs/{run}/files/{path}
@@ -93,6 +94,7 @@ ROWS = (
         POST /api/v1/jobs/{job}/resume
         POST /api/v1/jobs/{job}/run
         POST /api/v1/jobs/{job}/backfill
+        POST /api/v1/jobs/{job}/backfill/preview
         DELETE /api/v1/jobs/{job}/backfill/{backfill}
         POST /api/v1/runs/{run}/kill
         POST /api/v1/runs/{run}/rerun

@@ -7,6 +7,7 @@ made, `{setup}` is a link for the first visit. `*` stands for the rest of a name
 import re
 
 JOB = "/jobs/nightly%20backup"
+BACKFILL = f"{JOB}/backfill | fill From: 2026-01-01 | fill Until: 2026-01-03 | press Preview"
 EDIT = "/jobs/crm-sync/edit | fill Owner: ops | fill Script: echo three"
 NOTIFY = "/settings/notifications"
 
@@ -66,7 +67,11 @@ STATES = {
     "POST /jobs/{job}/edit/review": [f"{EDIT} | fill Schedule: 0 3 * * * | press Review changes"],
     "POST /jobs/{job}/edit/form": [f"{EDIT} | press Review changes | press Back to the form"],
     "POST /jobs/{job}/edit": [f"{EDIT} | others save crm-sync | press Save"],
-    "GET /jobs/{job}/versions/{version}": [f"{JOB}/versions/1", "/jobs/crm-sync/versions/1"],
+    "GET /jobs/{job}/versions/{version}": [
+        f"{JOB}/versions/1",
+        "/jobs/crm-sync/versions/1",
+        "/jobs/crm-sync/versions/2?from=1",
+    ],
     "GET /jobs/{job}/run": [
         f"{JOB}/run",
         "/jobs/resting/run",
@@ -78,6 +83,12 @@ STATES = {
         "/jobs/resting/run | fill DAYS: 1,500 | press Run | see could be 1500 or 1.500",
         "/jobs/resting/run | fill Start time: 2020-01-31T22:00 | press Run | see is in the past",
     ],
+    "GET /jobs/{job}/backfill": [
+        f"{JOB}/backfill",
+        "/jobs/sums/backfill",
+        f"{BACKFILL} | press Start backfill | press Cancel backfill: *",
+    ],
+    "GET /jobs/{job}/backfill/preview": [BACKFILL, f"{JOB}/backfill/preview?since=soon"],
     "GET /jobs/{job}/addresses": [f"{JOB}/addresses"],
     "POST /jobs/{job}/addresses": [
         f"{JOB}/addresses | fill Name: gitlab | press Create URL | see Copy the URL now",
@@ -119,6 +130,7 @@ STATES = {
         "/runs/{failed}?find=nothing",
         "/runs/{timed_out}",
         "/runs/{lost}",
+        "/runs/{lost} | press Close run",
         "/runs/{skipped}",
         "/runs/{missed}",
         "/runs/{flow}",

@@ -48,6 +48,16 @@ class BackfillView(View, frozen=True, kw_only=True):
     """Scheduled time of the last unfinished run."""
 
 
+class BackfillPreview(View, frozen=True, kw_only=True):
+    """The scheduled times that a backfill would run, from `first` to `last`."""
+
+    times: int
+    runs: int
+    """Counts each node of an every-node job, but no downstream jobs."""
+    first: Time
+    last: Time
+
+
 class BackfillList(View, frozen=True, kw_only=True):
     """The active backfills of a job."""
 
@@ -61,6 +71,14 @@ START_BACKFILL = Operation(
     "Start a backfill: run a job for past scheduled times, at most `max_parallel` runs at once",
     role="operator",
     status=202,
+)
+PREVIEW_BACKFILL = Operation(
+    "POST /api/v1/jobs/{job}/backfill/preview",
+    BackfillStart,
+    BackfillPreview,
+    "Count the runs that a backfill would create, without starting it",
+    role="operator",
+    is_idempotent=True,
 )
 LIST_BACKFILLS = Operation(
     "GET /api/v1/jobs/{job}/backfill", BackfillQuery, BackfillList, "List a job's active backfills"

@@ -6,6 +6,7 @@ from datetime import datetime, timedelta
 from itertools import islice, takewhile
 
 from croncord.domain.fields import utc_milliseconds
+from croncord.domain.jobs.eligibility import is_leaving, may_run
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.scheduled_times import scheduled_values, ticks_after
 from croncord.domain.model import Job
@@ -49,31 +50,7 @@ class BackfillService:
         """
         job = find_job(await self._state_client.read(), caller, ref, "run")
         since, until = utc_milliseconds(since), utc_milliseconds(until)
-        errors = []
-        if until > self._state_client.now():
-            errors.append(
-                FieldError("until", "must not be in the future; future runs start on schedule")
-            )
-        if since >= until:
-            errors.append(FieldError("since", "must be earlier than `until`"))
-        if not 1 <= max_parallel <= PARALLEL_MAX:
-            message = f"must be an integer from 1 to {PARALLEL_MAX}"
-            errors.append(FieldError("max_parallel", message))
-        if errors:
-            raise Invalid(errors)
-        before = since - timedelta(milliseconds=1)
-        ticks = takewhile(
-            lambda tick: tick < until, ticks_after(job.spec, job.id, job.anchor, before)
-        )
-        found = tuple(islice(ticks, TICKS_MAX + 1))
-        if not found:
-            raise Invalid([FieldError("since", "the job has no scheduled times in this range")])
-        if len(found) > TICKS_MAX:
-            message = (
-                f"the range contains more than {TICKS_MAX} scheduled times; split it into smaller "
-                "backfills"
-            )
-            raise Invalid([FieldError("until", message)])
+        found = self._times(job, since, until, max_parallel)
         values = tuple(scheduled_values(job, tick) for tick in found)
         token = secrets.token_hex(8)
         if idempotency_key:
@@ -93,6 +70,22 @@ class BackfillService:
                 )
             )
         return self._view(job, token)
+
+    @implements(ops.PREVIEW_BACKFILL)
+    async def preview(self, caller: Caller, request: ops.BackfillStart) -> ops.BackfillPreview:
+        state, body = await self._state_client.read(), request.body
+        job = find_job(state, caller, request.job, "run")
+        since, until = utc_milliseconds(body.since), utc_milliseconds(body.until)
+        times = self._times(job, since, until, body.max_parallel)
+        nodes = 1
+        if job.spec.target.every_node:
+            nodes = sum(may_run(job, it) and not is_leaving(it) for it in state.nodes.values())
+        return ops.BackfillPreview(
+            times=len(times),
+            runs=len(times) * nodes,
+            first=iso_utc(times[0]),
+            last=iso_utc(times[-1]),
+        )
 
     @implements(ops.LIST_BACKFILLS)
     async def list_active(self, caller: Caller, query: ops.BackfillQuery) -> ops.BackfillList:
@@ -123,6 +116,37 @@ class BackfillService:
             )
         )
         return self._view(job, request.backfill)
+
+    def _times(
+        self, job: Job, since: datetime, until: datetime, max_parallel: int
+    ) -> tuple[datetime, ...]:
+        """Validate a request and return its scheduled times."""
+        errors = []
+        if until > self._state_client.now():
+            errors.append(
+                FieldError("until", "must not be in the future; future runs start on schedule")
+            )
+        if since >= until:
+            errors.append(FieldError("since", "must be earlier than `until`"))
+        if not 1 <= max_parallel <= PARALLEL_MAX:
+            message = f"must be an integer from 1 to {PARALLEL_MAX}"
+            errors.append(FieldError("max_parallel", message))
+        if errors:
+            raise Invalid(errors)
+        before = since - timedelta(milliseconds=1)
+        ticks = takewhile(
+            lambda tick: tick < until, ticks_after(job.spec, job.id, job.anchor, before)
+        )
+        found = tuple(islice(ticks, TICKS_MAX + 1))
+        if not found:
+            raise Invalid([FieldError("since", "the job has no scheduled times in this range")])
+        if len(found) > TICKS_MAX:
+            message = (
+                f"the range contains more than {TICKS_MAX} scheduled times; split it into smaller "
+                "backfills"
+            )
+            raise Invalid([FieldError("until", message)])
+        return found
 
     def _view(self, job: Job, backfill_id: str) -> BackfillView:
         """Return the backfill's progress; `since` is None if it has no unfinished runs."""

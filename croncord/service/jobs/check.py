@@ -72,6 +72,10 @@ class JobCheck:
         job = state.jobs.get(job_id)
         return job is not None and redact_job(state, caller, job).spec.after != job.spec.after
 
+    def has_downstream(self, caller: Caller, name: str) -> bool:
+        """Whether a job that the caller can see depends on this one. Reads the local state."""
+        return any(sees(caller, job) for job in self._state_client.state.jobs_after(name))
+
     def settable_variables(self, caller: Caller, job_id: str) -> Collection[str]:
         """Return the job's variables that the caller may override. Reads the local state."""
         state = self._state_client.state

@@ -15,7 +15,7 @@ from croncord.service.auth.visibility import sees_job_id, visible_job_ids
 from croncord.service.lookup import open_runs_of
 from croncord.state.state import ClusterState
 
-_SAME_TIME_MAX: Final = 100_000
+SAME_TIME_MAX: Final = 100_000
 
 
 async def run_page(
@@ -51,7 +51,7 @@ async def page_in_event_order(
 
     async def at_time_of(run: Run) -> Sequence[Run]:
         until = run.nominal_time + timedelta(milliseconds=1)
-        return await read(_SAME_TIME_MAX, "", since=run.nominal_time, until=until)
+        return await read(SAME_TIME_MAX, "", since=run.nominal_time, until=until)
 
     if last is None:
         rows, older = [], await read(limit, "")

@@ -269,6 +269,15 @@ class RunService:
         job = state.jobs.get(run.job_id)
         return caller.may_job("run", job.spec.tags if job else ())
 
+    def may_resolve(self, caller: Caller, run_id: str) -> bool:
+        """Whether the run is lost and the caller can still set its result. Reads the local state."""
+        state = self._state_client.state
+        run = state.lost.get(run_id)
+        if run is None or run.node is None:
+            return False
+        job = state.jobs.get(run.job_id)
+        return caller.may_job("run", job.spec.tags if job else ())
+
     def has_ended(self, run_id: str) -> bool:
         """Whether the run has finished. Reads the local state."""
         state = self._state_client.state

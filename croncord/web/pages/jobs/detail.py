@@ -6,16 +6,21 @@ from urllib.parse import unquote
 import msgspec
 from aiohttp import web
 
+from croncord.errors import NotFound
 from croncord.operations.job_definition import JobTarget
 from croncord.operations.jobs import JobAnswer, JobQuery, JobRef
-from croncord.operations.runs import RunsQuery
+from croncord.operations.runs import RunsQuery, RunView
+from croncord.service import Caller
 from croncord.service.alert_routing import recipients
 from croncord.service.lookup import find_job
+from croncord.service.runs.views import run_view
 from croncord.web import auth, charts, format  # noqa: A004  # the module's name says it best
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, Slot, see_other
 from croncord.web.pages.jobs.durations import durations
 from croncord.web.pages.jobs.history import history
+from croncord.web.pages.jobs.node_grid import node_grid
+from croncord.web.pages.runs.error_lines import excerpt_lines
 from croncord.web.pages.runs.start_form import needs_values
 from croncord.web.query import address, job_path, local_path
 
@@ -33,6 +38,8 @@ class ShownJob(NamedTuple):
 
 JOB_CARDS = Slot[ShownJob]()
 """Cards between the job's definition and its versions."""
+JOB_LINKS = Slot[JobAnswer]()
+"""Links above the job's actions."""
 
 
 class JobPage:
@@ -68,8 +75,15 @@ class JobPage:
 
         places = max(len(rows), _PLACES_MIN)
         state = self._frame.services.replica.state
+        failure = self._latest_failure(caller, job.id)
         context = {
             "job": job,
+            "failure": failure,
+            "failure_lines": excerpt_lines(failure.excerpt) if failure else [],
+            "grid": await node_grid(self._frame.services, caller, job.id)
+            if job.target.every_node
+            else None,
+            "links": await self._frame.slot(request, JOB_LINKS, job),
             "definition": msgspec.to_builtins(job),
             "job_zone": zone,
             "rows": rows,
@@ -91,6 +105,18 @@ class JobPage:
             "needs_values": needs_values,
         }
         return await self._frame.page(request, "job.html", context)
+
+    def _latest_failure(self, caller: Caller, job_id: str) -> RunView | None:
+        """Return the newest failure that no success on its node has followed."""
+        state = self._frame.services.replica.state
+        failures = state.result_of(job_id).failures(find_job(state, caller, job_id), state.nodes)
+        if not failures:
+            return None
+        latest = max(failures, key=lambda it: it.order)
+        try:
+            return run_view(self._frame.services.runs.row(state, caller, latest.id))
+        except NotFound:
+            return None  # retention has deleted the record
 
     async def pause(self, request: web.Request) -> web.Response:
         job = await self._frame.services.jobs.pause(auth.caller(request), request.match_info["job"])

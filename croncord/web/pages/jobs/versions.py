@@ -4,7 +4,7 @@ from aiohttp import web
 from msgspec import to_builtins
 
 from croncord.errors import NotFound
-from croncord.operations.jobs import JobRef
+from croncord.operations.jobs import JobRef, JobVersion
 from croncord.web import auth
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, see_other
@@ -23,25 +23,26 @@ class VersionPage:
         return [web.get(path, self.show), web.post(f"{path}/restore", self.restore)]
 
     async def show(self, request: web.Request) -> web.Response:
-        """Show what restoring the version would change."""
+        """Show what restoring the version would change, or its changes from version `?from=`."""
         caller, ref = auth.caller(request), request.match_info["job"]
         number = int(request.match_info["version"])
         job = await self._frame.services.jobs.get(caller, ref)
         kept = await self._frame.services.jobs.versions(caller, JobRef(job=job.id))
-        version = next((it for it in kept.items if it.version == number), None)
-        if version is None:
-            raise NotFound(
-                f"version {number} of {job.name!r} was not found",
-                hint="The job's page lists the retained versions.",
-            )
+        version = _find(job.name, kept.items, str(number))
+        base = (
+            _find(job.name, kept.items, request.query["from"]) if "from" in request.query else None
+        )
+        before = base.definition if base else job
         context = {
             "job": job,
             "job_zone": self._frame.choices(request).zone_for(job.timezone),
             "version": version,
+            "base": base,
             "is_current": number == job.version,
-            "comparison": compare(to_builtins(job), to_builtins(version.definition)),
+            "comparison": compare(to_builtins(before), to_builtins(version.definition)),
         }
-        return await self._frame.page(request, "version.html", context)
+        template = "version_diff.html" if base else "version.html"
+        return await self._frame.page(request, template, context)
 
     async def restore(self, request: web.Request) -> web.Response:
         """Save the old definition as the newest version."""
@@ -55,3 +56,13 @@ class VersionPage:
         )
         note = f"Version {number} restored as version {job.version}."
         return see_other(job_path(job.name, job.id), note)
+
+
+def _find(job: str, kept: list[JobVersion], number: str) -> JobVersion:
+    version = next((it for it in kept if str(it.version) == number), None)
+    if version is None:
+        raise NotFound(
+            f"version {number[:64]} of {job!r} was not found",
+            hint="The job's page lists the retained versions.",
+        )
+    return version

@@ -1,35 +1,49 @@
-"""The run page: timeline, result, live logs and actions."""
+"""The run page: cause of a failure, result, live logs and actions."""
 
-from collections.abc import Iterator
+import asyncio
 from typing import NamedTuple
 
 from aiohttp import web
 
+from croncord.domain.fields import read_fields
 from croncord.domain.runs.lifecycle import OPEN_STATES
 from croncord.errors import CronCordError, Invalid, NotFound
 from croncord.operations.jobs import JobAnswer
-from croncord.operations.runs import FilesView, RefuseBody, RunKill, RunRef, RunRejection, RunView
+from croncord.operations.runs import (
+    AttemptView,
+    FilesView,
+    RefuseBody,
+    ResolveBody,
+    RunKill,
+    RunRead,
+    RunRef,
+    RunRejection,
+    RunResolution,
+    RunView,
+)
 from croncord.protocol.artifacts import Listing
+from croncord.service import Caller
+from croncord.service.runs.context import FAILURES, RunContextService
 from croncord.web import auth
 from croncord.web.app_keys import is_refresh
-from croncord.web.format import duration, instant, person, seconds_between, sentence
+from croncord.web.format import sentence
 from croncord.web.forms import form_of
 from croncord.web.log_reader import Output
 from croncord.web.pages.frame import Frame, see_other
 from croncord.web.pages.jobs.durations import usual
+from croncord.web.pages.runs.error_lines import ErrorLines, read_error_lines
 from croncord.web.pages.runs.log_stream import requested_attempt
 from croncord.web.pages.runs.log_window import parse_window_query, read_window
+from croncord.web.pages.runs.timeline import kill_steps, steps
 from croncord.web.query import address, job_path
 
 
-class Step(NamedTuple):
-    """A past or expected event in the run's timeline."""
+class Failure(NamedTuple):
+    """The failed attempt that the page starts with."""
 
-    word: str
-    at: str | None
-    """None if the event has not happened yet."""
-    remark: str
-    tone: str
+    attempt: int
+    result: RunView | AttemptView
+    log: ErrorLines
 
 
 class Artifacts(NamedTuple):
@@ -53,6 +67,7 @@ class RunPage:
             web.post("/runs/{run}/rerun", self.rerun),
             web.post("/runs/{run}/approve", self.approve),
             web.post("/runs/{run}/refuse", self.reject),
+            web.post("/runs/{run}/resolve", self.resolve),
         ]
 
     async def show(self, request: web.Request) -> web.Response:
@@ -68,11 +83,19 @@ class RunPage:
         wanted = parse_window_query(dict(request.query))
         job = await self._job(request, run)
         is_open = run.state in OPEN_STATES
-        window = await read_window(output, wanted, is_brief=is_refresh(request))
+        window, failure = await asyncio.gather(
+            read_window(output, wanted, is_brief=is_refresh(request)),
+            self._failure(caller, run, attempt),
+        )
         progress = window.progress if window.progress is not None else run.messages.progress
         recent = await services.runs.recent(caller, [run.job_id]) if run.state == "running" else {}
         context = {
             "run": run,
+            "failure": failure,
+            "related": await services.get(RunContextService).get(
+                caller, RunRead(run=run.id, stale="allow")
+            ),
+            "may_resolve": services.runs.may_resolve(caller, run.id),
             "group": services.flows.group(run.id),
             "has_flow": services.flows.is_in_workflow(caller, run.id),
             "usual": usual(recent.get(run.job_id, [])),
@@ -113,6 +136,15 @@ class RunPage:
         run = await approvals.reject(auth.caller(request), rejection)
         return see_other(f"/runs/{run.id}", "Run rejected.")
 
+    async def resolve(self, request: web.Request) -> web.Response:
+        form = await form_of(request)
+        body = read_fields(
+            ResolveBody, {it: str(form.get(it, "")).strip() for it in ("state", "note")}
+        )
+        resolution = RunResolution(run=request.match_info["run"], body=body)
+        run = await self._frame.services.runs.resolve(auth.caller(request), resolution)
+        return see_other(f"/runs/{run.id}", f"Run closed as {run.state}.")
+
     async def rerun(self, request: web.Request) -> web.Response:
         """Rerun the job, or open the run form if the old parameters are no longer valid."""
         caller, runs = auth.caller(request), self._frame.services.runs
@@ -123,6 +155,15 @@ class RunPage:
             form = f"{job_path(old.job, old.job_id)}/run"
             return see_other(address(form, {}, run=old.id), sentence(error.message))
         return see_other(f"/runs/{run.id}", "New run created.")
+
+    async def _failure(self, caller: Caller, run: RunView, shown: int) -> Failure | None:
+        failed = _failed_attempt(run, shown)
+        if failed is None:
+            return None
+        attempt, result = failed
+        services = self._frame.services
+        output = await Output.find(services, caller, run.id, attempt=attempt, stale=True)
+        return Failure(attempt, result, await read_error_lines(output))
 
     async def _files(self, request: web.Request, run: RunView, attempt: int) -> Artifacts | None:
         """Return an attempt's artifacts, or None if it has none."""
@@ -145,66 +186,9 @@ class RunPage:
             return None
 
 
-def steps(run: RunView, *, with_scheduler: bool = False) -> Iterator[Step]:
-    """Yield the events of a run's timeline, each with the time since the previous one."""
-    is_open = run.state in OPEN_STATES
-    times = {
-        "Scheduled": run.due_at,
-        "Created": with_scheduler and run.decided_at,
-        "Assigned": with_scheduler and run.assigned_at,
-        "Claimed": with_scheduler and run.claimed_at,
-        "Started": run.started_at,
-        "Marked as lost": run.lost_at,
-        "Node reconnected": run.reconnected_at,
-    }
-    past = [(word, at) for word, at in times.items() if at]
-    if run.state == "running" and run.claimed_at and not (run.started_at or with_scheduler):
-        past.append(("Started", run.claimed_at))  # the exact start is recorded later
-    past.sort(key=lambda step: step[1])
-    before = None
-    for word, at in past:
-        remark = "" if before is None else _since(before, at)
-        if word == "Assigned" and run.node:
-            remark = f"to {run.node}, {remark}".removesuffix(", ")
-        yield Step(word, at, remark, "mute" if word == "Scheduled" else "run" if is_open else "ok")
-        before = at
-    if run.finished_at:
-        tone = "ok" if run.state == "succeeded" else "bad" if _is_bad(run) else "warn"
-        yield Step("Finished", run.finished_at, _since(before, run.finished_at), tone)
-    elif is_open:
-        is_running = run.state == "running"
-        yield Step(
-            "Running" if is_running else "Not started", None, "", "run" if is_running else "mute"
-        )
-
-
-def kill_steps(run: RunView) -> Iterator[Step]:
-    """Yield the progress of a kill: requested, signal sent, stop confirmed."""
-    kill = run.kill
-    if not kill:
-        return
-    by = f"by {person(kill.by)}" if kill.by else kill.reason.replace("_", " ")
-    yield Step("Kill requested", kill.requested_at, by, "warn")
-    grace = kill.grace_seconds
-    if kill.signalled_at:
-        left = "" if kill.confirmed_at else f"SIGKILL follows after {grace} s"
-        yield Step("SIGTERM sent", kill.signalled_at, left, "warn")
-    elif run.state == "lost" or not run.finished_at:
-        where = run.node or "the cluster"
-        yield Step("SIGTERM", None, f"will be sent as soon as {where} responds", "mute")
-    if kill.confirmed_at and kill.survivors:
-        pids = ", ".join(map(str, kill.survivors))
-        yield Step("Not stopped", kill.confirmed_at, f"PIDs still running: {pids}", "bad")
-    elif kill.confirmed_at:
-        yield Step("Stopped", kill.confirmed_at, "no processes remain", "ok")
-    elif run.state == "lost" or not run.finished_at:
-        yield Step("Stopping", None, "waiting for the node to confirm", "mute")
-
-
-def _since(before: str | None, at: str) -> str:
-    passed = seconds_between(before, at)
-    return "" if passed is None or instant(before) is None else f"+{duration(passed)}"
-
-
-def _is_bad(run: RunView) -> bool:
-    return run.state in {"failed", "timed_out", "lost"}
+def _failed_attempt(run: RunView, shown: int) -> tuple[int, RunView | AttemptView] | None:
+    """Return the shown attempt if it failed, or the one before it while a retry is active."""
+    if shown == run.attempt and run.state not in OPEN_STATES:
+        has_failed = run.state in FAILURES or (run.state == "killed" and run.started_at)
+        return (shown, run) if has_failed else None
+    return next(((it.number, it) for it in reversed(run.attempts) if it.number <= shown), None)

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 
 from croncord.errors import NotFound, StoreError, Unreachable
 from croncord.web.log_reader import Output
+from croncord.web.pages.runs.error_lines import error_line_number
 from croncord.web.pages.runs.log_lines import Line, OutputLines, html_of
 
 WINDOW_LINES: Final = 2000
@@ -14,6 +15,7 @@ HITS_MAX: Final = 10_000
 COUNTED_BYTES_MAX: Final = 16 * 1024 * 1024
 """For larger logs, the tail is read without counting lines, so it has no line numbers."""
 _ABOVE_HIT: Final = 3
+_ABOVE_ERROR: Final = 15
 _BRIEF_LINES: Final = 50
 _TAKE: Final = 5000
 
@@ -32,6 +34,8 @@ class WindowQuery(NamedTuple):
     """The stream that `at` refers to, or empty for stdout and stderr combined."""
     lines: int = WINDOW_LINES
     """Maximum number of lines."""
+    is_error: bool = False
+    """Whether to show the last error line."""
 
 
 class Find(NamedTuple):
@@ -78,7 +82,8 @@ def parse_window_query(query: dict[str, str]) -> WindowQuery:
     at = _number(query["at"]) if "at" in query else -1
     find, hit = query.get("find", "")[:200], max(1, _number(query.get("hit", "")))
     lines = _number(query.get("lines", "")) or WINDOW_LINES
-    return WindowQuery(first, find, hit, at, query.get("stream", ""), min(lines, WINDOW_LINES))
+    stream = query.get("stream", "")
+    return WindowQuery(first, find, hit, at, stream, min(lines, WINDOW_LINES), "error" in query)
 
 
 async def read_window(output: Output, wanted: WindowQuery, *, is_brief: bool = False) -> Window:
@@ -86,9 +91,10 @@ async def read_window(output: Output, wanted: WindowQuery, *, is_brief: bool = F
 
     With `is_brief`, read only the last few lines, for a page that already has the others.
     """
-    find, marked = await _look_for(output, wanted)
+    find, marked = (None, 0) if is_brief else await _look_for(output, wanted)
     if marked:
-        wanted = wanted._replace(first=max(1, marked - _ABOVE_HIT))
+        above = _ABOVE_ERROR if wanted.is_error else _ABOVE_HIT
+        wanted = wanted._replace(first=max(1, marked - above))
     lines: deque[Line] = deque(maxlen=None if wanted.first else WINDOW_LINES)
     reader, trouble, is_end = OutputLines(), "", True
     progress = None
@@ -139,6 +145,8 @@ async def _look_for(output: Output, wanted: WindowQuery) -> tuple[Find | None, i
         return find, find.line if find.at else 0
     if wanted.at >= 0 and not wanted.first:
         return None, await _line_at(output, wanted)
+    if wanted.is_error:
+        return None, await error_line_number(output)
     return None, 0
 
 

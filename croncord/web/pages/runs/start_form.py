@@ -47,8 +47,10 @@ class StartFormPage:
         job = await self._frame.services.jobs.get(caller, request.match_info["job"])
         caller.require_job("run", job.tags)
         given, part = dict(query), query.get("continue", "")
+        no_dependents = False
         if earlier := part or query.get("run", ""):
-            given = (await self._frame.services.runs.get(caller, earlier)).environment | given
+            run = await self._frame.services.runs.get(caller, earlier)
+            given, no_dependents = run.environment | given, not run.fire_dependents
         values = {name: given.get(name, value) for name, value in job.environment.items()}
         parameter_values = {it.name: given.get(it.name, it.default) for it in job.parameters}
         errors = [
@@ -67,6 +69,7 @@ class StartFormPage:
             when=query.get("at", ""),
             part=part,
             like=query.get("run", ""),
+            no_dependents=no_dependents,
             error=Invalid(errors) if errors else None,
         )
 
@@ -79,6 +82,7 @@ class StartFormPage:
         node, part = str(post.get("node", "")), str(post.get("continue", ""))
         when = str(post.get("at", ""))
         like, files = str(post.get("run", "")), files_of(post, _PARAMETER)
+        no_dependents = bool(post.get("no_dependents"))
         job = await jobs.get(caller, ref)
         own = job.environment if values else {}
         changed = {name: value for name, value in values.items() if own.get(name) != value}
@@ -100,6 +104,7 @@ class StartFormPage:
                 like=like,
                 node=node,
                 at=when,
+                fire_dependents=not no_dependents,
             )
         except Invalid as error:
             return await self._form(
@@ -111,6 +116,7 @@ class StartFormPage:
                 when=when,
                 part=part,
                 like=like,
+                no_dependents=no_dependents,
                 error=error,
             )
         return see_other(f"/runs/{run.id}")
@@ -149,6 +155,7 @@ class StartFormPage:
         when: str,
         part: str,
         like: str,
+        no_dependents: bool,
         error: Invalid | None = None,
     ) -> web.Response:
         errors: dict[str, list[str]] = {}
@@ -180,6 +187,8 @@ class StartFormPage:
             "when": when,
             "part": part,
             "like": like,
+            "no_dependents": no_dependents,
+            "has_downstream": services.jobs.checks.has_downstream(auth.caller(request), job.name),
             "kept": kept,
             "nodes": [it.name for it in nodes],
             "error": error,

@@ -21,6 +21,9 @@ async def test_a_runs_page_leads_to_its_story(visitor):
     assert page.count("<h1") == 1
     assert f'href="/runs/{run}"' in page
     assert "Current status and next run" in page
+    answer = page.partition("Scheduler details")[0].partition("<h1")[2]
+    assert "The run succeeded with exit code 0." in answer
+    assert "assigned" not in answer
 
 
 async def test_a_time_on_the_jobs_clock_that_never_was_is_explained(visitor):

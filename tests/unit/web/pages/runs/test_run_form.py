@@ -212,3 +212,19 @@ async def test_the_form_takes_a_file_and_offers_that_of_an_earlier_run(visitor):
     answer = await visitor.client.post(form, data=sent, allow_redirects=False)
     again = await visitor.text(answer.headers["Location"])
     assert "/files/REPORT/report.csv?attempt=0" in again
+
+
+async def test_a_job_runs_without_its_downstream_jobs(visitor):
+    office, form = visitor.office, "/jobs/backup/run"
+    await visitor.sign_in("operator")
+    await office.job()
+    assert "no_dependents" not in await visitor.text(form)
+    await office.job("verify", after=[{"job": "backup"}])
+    rejected = await visitor.post(form, no_dependents="true", node="n9")
+    assert 'name="no_dependents" value="true" checked' in await rejected.text()
+    await visitor.post(form, no_dependents="true")
+    (run,) = office.replica.state.open_runs
+    await office.launch(run)
+    await office.finish(run)
+    assert not office.replica.state.open_runs
+    assert "without downstream jobs" in await visitor.text(f"/runs/{run}")

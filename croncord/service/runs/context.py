@@ -1,0 +1,102 @@
+"""A run's place in its job's history: its neighbors, the last success and the changes since."""
+
+from datetime import datetime
+from typing import Final
+
+from msgspec.structs import replace
+
+from croncord.domain.jobs.schedule_preview import iso_or_none
+from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.placement import overlap_scope
+from croncord.domain.runs.record import Run
+from croncord.operations.run_context import (
+    GET_RUN_CONTEXT,
+    DefinitionChanges,
+    RelatedRun,
+    RunContext,
+)
+from croncord.operations.runs import RunRead
+from croncord.protocol.ports import RunFilter
+from croncord.service import Caller, Services
+from croncord.service.auth.redaction import redact_job
+from croncord.service.implements import implements
+from croncord.service.runs.neighbors import Neighbors, earliest
+from croncord.state.state import ClusterState
+
+FAILURES: Final = (RunState.FAILED, RunState.TIMED_OUT, RunState.LOST)
+
+
+class RunContextService:
+    def __init__(self, services: Services) -> None:
+        self._services = services
+
+    @implements(GET_RUN_CONTEXT)
+    async def get(self, caller: Caller, query: RunRead) -> RunContext:
+        state = await self._services.state_client.read(stale=bool(query.stale))
+        run = self._services.runs.row(state, caller, query.run)
+        if run.trigger is Trigger.TRIAL:
+            return RunContext()
+        node = _node_of(state, run)
+
+        def runs(result: str = "") -> Neighbors:
+            where = RunFilter(job_id=run.job_id, node=node, state=result, skipped=False)
+            return Neighbors(state, self._services.ledger, where)
+
+        context = RunContext(
+            node=node,
+            previous=_related(await runs().before(run)),
+            next=_related(await runs().after(run)),
+        )
+        if run.state not in FAILURES:
+            return context
+        successes = runs(RunState.SUCCEEDED)
+        context = replace(context, next_success=_related(await successes.after(run)))
+        version: int | None
+        if success := await successes.before(run):
+            succeeded_at, version = success.finished_at, success.job_version
+            failures = [await runs(it).after(success) for it in FAILURES]
+        elif not node and (succeeded_at := _pruned_success(state, run)):
+            saved = state.versions.current_at(run.job_id, succeeded_at)
+            version = saved.version if saved else None
+            failures = [await runs(it).first_since(succeeded_at) for it in FAILURES]
+        else:
+            # Retention keeps failures longer than the successes between them.
+            return context
+        return replace(
+            context,
+            last_success=_related(success),
+            last_success_at=iso_or_none(succeeded_at),
+            first_failure=_related(earliest(failures)),
+            changes=_changes(state, caller, run, version) if version else None,
+        )
+
+
+def _node_of(state: ClusterState, run: Run) -> str:
+    """Return the run's node if its job has a separate result on each node."""
+    if run.shard_count > 1 or run.trigger is Trigger.EVERY_NODE:
+        return run.target
+    job = state.jobs.get(run.job_id)
+    return overlap_scope(job.spec.target, run.target) if job else ""
+
+
+def _pruned_success(state: ClusterState, run: Run) -> datetime | None:
+    """Return the end of the job's newest success, if that was before the run."""
+    at = state.result_of(run.job_id).succeeded_at if run.job_id in state.jobs else None
+    return at if at and at < run.nominal_time else None
+
+
+def _changes(state: ClusterState, caller: Caller, run: Run, version: int) -> DefinitionChanges:
+    if version == run.job_version:
+        return DefinitionChanges(from_version=version, fields=[], by=[])
+    older, newer = sorted((version, run.job_version))
+    kept = {job.version: job for job in state.versions.get(run.job_id, ())}
+    fields = None
+    if older in kept and newer in kept:
+        old, new = (redact_job(state, caller, kept[it]).spec for it in (older, newer))
+        fields = [it for it in old.__struct_fields__ if getattr(old, it) != getattr(new, it)]
+    authors = (job.updated_by for job in kept.values() if older < job.version <= newer)
+    return DefinitionChanges(from_version=version, fields=fields, by=list(dict.fromkeys(authors)))
+
+
+def _related(run: Run | None) -> RelatedRun | None:
+    return RelatedRun.of(run) if run else None

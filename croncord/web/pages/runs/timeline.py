@@ -1,0 +1,83 @@
+"""The timelines of a run and of a request to kill it. Pure."""
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from croncord.domain.runs.lifecycle import OPEN_STATES
+from croncord.operations.runs import RunView
+from croncord.web.format import duration, instant, person, seconds_between
+
+
+class Step(NamedTuple):
+    """A past or expected event in the run's timeline."""
+
+    word: str
+    at: str | None
+    """None if the event has not happened yet."""
+    remark: str
+    tone: str
+
+
+def steps(run: RunView, *, with_scheduler: bool = False) -> Iterator[Step]:
+    """Yield the events of a run's timeline, each with the time since the previous one."""
+    is_open = run.state in OPEN_STATES
+    times = {
+        "Scheduled": run.due_at,
+        "Created": with_scheduler and run.decided_at,
+        "Assigned": with_scheduler and run.assigned_at,
+        "Claimed": with_scheduler and run.claimed_at,
+        "Started": run.started_at,
+        "Marked as lost": run.lost_at,
+        "Node reconnected": run.reconnected_at,
+    }
+    past = [(word, at) for word, at in times.items() if at]
+    if run.state == "running" and run.claimed_at and not (run.started_at or with_scheduler):
+        past.append(("Started", run.claimed_at))  # the exact start is recorded later
+    past.sort(key=lambda step: step[1])
+    before = None
+    for word, at in past:
+        remark = "" if before is None else _since(before, at)
+        if word == "Assigned" and run.node:
+            remark = f"to {run.node}, {remark}".removesuffix(", ")
+        yield Step(word, at, remark, "mute" if word == "Scheduled" else "run" if is_open else "ok")
+        before = at
+    if run.finished_at:
+        tone = "ok" if run.state == "succeeded" else "bad" if _is_bad(run) else "warn"
+        yield Step("Finished", run.finished_at, _since(before, run.finished_at), tone)
+    elif is_open:
+        is_running = run.state == "running"
+        yield Step(
+            "Running" if is_running else "Not started", None, "", "run" if is_running else "mute"
+        )
+
+
+def kill_steps(run: RunView) -> Iterator[Step]:
+    """Yield the progress of a kill: requested, signal sent, stop confirmed."""
+    kill = run.kill
+    if not kill:
+        return
+    by = f"by {person(kill.by)}" if kill.by else kill.reason.replace("_", " ")
+    yield Step("Kill requested", kill.requested_at, by, "warn")
+    grace = kill.grace_seconds
+    if kill.signalled_at:
+        left = "" if kill.confirmed_at else f"SIGKILL follows after {grace} s"
+        yield Step("SIGTERM sent", kill.signalled_at, left, "warn")
+    elif run.state == "lost" or not run.finished_at:
+        where = run.node or "the cluster"
+        yield Step("SIGTERM", None, f"will be sent as soon as {where} responds", "mute")
+    if kill.confirmed_at and kill.survivors:
+        pids = ", ".join(map(str, kill.survivors))
+        yield Step("Not stopped", kill.confirmed_at, f"PIDs still running: {pids}", "bad")
+    elif kill.confirmed_at:
+        yield Step("Stopped", kill.confirmed_at, "no processes remain", "ok")
+    elif run.state == "lost" or not run.finished_at:
+        yield Step("Stopping", None, "waiting for the node to confirm", "mute")
+
+
+def _since(before: str | None, at: str) -> str:
+    passed = seconds_between(before, at)
+    return "" if passed is None or instant(before) is None else f"+{duration(passed)}"
+
+
+def _is_bad(run: RunView) -> bool:
+    return run.state in {"failed", "timed_out", "lost"}

@@ -1,0 +1,72 @@
+"""Backfills in the web UI."""
+
+import re
+from urllib.parse import urlencode
+
+import pytest
+from page_visitor import check_html, refused, visiting
+
+PAGE = "/jobs/backup/backfill"
+PERIOD = {"since": "2026-01-01", "until": "2026-01-04"}
+
+
+@pytest.fixture
+async def visitor(office):
+    await office.job(schedule="@daily", timezone="Europe/Berlin", target={"every_node": True})
+    async with visiting(office) as visitor:
+        await visitor.sign_in("operator")
+        yield visitor
+
+
+async def test_preview_start_and_cancel(visitor, office):
+    runs = office.replica.state.open_runs
+    query = urlencode(PERIOD | {"max_parallel": 2, "fire_dependents": "true"})
+    preview = await visitor.text(f"{PAGE}/preview?{query}")
+    check_html(preview)
+    assert "Start 6 runs of backup?" in preview
+    assert re.findall(r"(\d) Jan 2026 00:00:00 CET", preview) == ["1", "3"]
+    assert not runs
+    form = re.findall(r'name="(\w+)" value="([^"]*)"', preview.partition(f'action="{PAGE}"')[2])
+    for _ in range(2):
+        assert (await visitor.post(PAGE, form[1:])).status == 303
+    assert [(it.max_parallel, it.fire_dependents) for it in runs.values()] == [(2, True)] * 6
+
+    first = min(it.id for it in runs.values() if it.target == "n1")
+    await office.launch(first)
+    page = await visitor.text(PAGE)
+    check_html(page)
+    assert "1 running, 5 queued" in page
+    cancel = re.search(r'action="([^"]+/cancel)"', page)[1]
+    await visitor.post(cancel)
+    assert [(it.id, it.kill) for it in runs.values()] == [(first, None)]
+    await visitor.post(cancel, kill="true")
+    assert runs[first].kill
+
+
+@pytest.mark.parametrize(
+    ("field", "value", "message"),
+    [
+        ("since", "soon", "is not a time such as"),
+        ("since", "2020-01-01", "more than 1000 scheduled times"),
+        ("until", "2190-01-01", "must not be in the future"),
+        ("max_parallel", "two", "must be an integer"),
+        ("max_parallel", "0", "from 1 to 100"),
+    ],
+)
+async def test_invalid_input_is_returned_with_its_error(visitor, field, value, message):
+    form = PERIOD | {field: value}
+    preview = await refused(await visitor.get(f"{PAGE}/preview", params=form))
+    for page in (preview, await refused(await visitor.post(PAGE, form))):
+        assert message in page
+        assert f'name="{field}" value="{value}"' in page
+    assert not visitor.office.replica.state.open_runs
+
+
+async def test_a_viewer_sees_only_the_progress(visitor):
+    await visitor.post(PAGE, PERIOD)
+    await visitor.sign_in("viewer")
+    page = await visitor.text(PAGE)
+    assert "0 running, 6 queued" in page
+    assert "Cancel backfill" not in page
+    assert "New backfill" not in page
+    assert (await visitor.post(PAGE, PERIOD)).status == 403

@@ -1,0 +1,224 @@
+"""The page of a failed run starts with its cause and its history."""
+
+import html
+import re
+from datetime import UTC, datetime, timedelta
+from unittest import mock
+
+import pytest
+from many_jobs import row
+from msgspec.structs import replace
+from page_visitor import check_html, visiting
+from sample_services import ADMIN, OPERATOR, STDERR, VIEWER
+
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.record import run_id
+from croncord.errors import Unreachable
+from croncord.operations.runs import RunRead
+from croncord.service.runs.context import RunContextService
+
+START = datetime(2026, 1, 1, tzinfo=UTC)
+STATES = {
+    ".": RunState.SUCCEEDED,
+    "F": RunState.FAILED,
+    "T": RunState.TIMED_OUT,
+    "s": RunState.SKIPPED,
+}
+
+
+@pytest.fixture
+async def visitor(office):
+    async with visiting(office) as visitor:
+        await office.job()
+        await visitor.sign_in()
+        yield visitor
+
+
+async def cause(visitor, path):
+    """Return the text of the failure card."""
+    page = await visitor.text(path)
+    check_html(page)
+    card = re.search(r'<section class="card failure.*?</section>', page, re.DOTALL)
+    return " ".join(html.unescape(re.sub(r"<[^>]+>", " ", card[0])).split()) if card else ""
+
+
+async def launched(office, name="backup"):
+    run = await office.run(name)
+    await office.launch(run.id)
+    return run.id
+
+
+async def history(office, results, node="", start=START, **fields):
+    """Store one run per hour, with a result for each letter."""
+    job, runs = office.replica.state.job_named("backup"), []
+    for hour, letter in enumerate(results):
+        at = start + timedelta(hours=hour)
+        run = replace(row(job, at, STATES[letter], None), **fields)
+        if node:
+            run = replace(
+                run, id=run_id(job.id, at, target=node), node=node, target=node, shard_count=2
+            )
+        runs.append(run)
+    office.ledger.put(runs)
+    await office.ledger.flush()
+    return runs
+
+
+async def context(office, run):
+    return await office.services.get(RunContextService).get(VIEWER, RunRead(run=run.id))
+
+
+async def test_stderr_is_preferred_and_linked_to_its_line(visitor, office):
+    run = await launched(office)
+    await office.write(run, b"batch\n" * 3000)
+    await office.write(run, b"\x1b[31m<b>no route</b>\x1b[0m\n\n", stream=STDERR)
+    await office.write(run, b"cleanup\n" * 100 + b"bye")
+    await office.finish(run, "failed")
+    assert (await cause(visitor, f"/runs/{run}")).startswith(
+        "Exit code 1 – general error Show in logs Last lines of stderr <b>no route</b> "
+        "Last line of stdout: bye"
+    )
+    page = await visitor.text(f"/runs/{run}?error=1")
+    assert re.findall(r'hit"><a id=L(\d+)', page) == ["3001"]
+
+
+@pytest.mark.parametrize(
+    ("state", "fields", "log", "expected"),
+    [
+        (
+            "timed_out",
+            {},
+            b"1\n2\n3\n4\n5\n6",
+            "Timeout exceeded Show in logs Last log lines 2 3 4 5 6",
+        ),
+        ("failed", {"reason": Reason.LIMIT_MEMORY}, b"", "Memory limit exceeded There are no log"),
+        (
+            "failed",
+            {"reason": Reason.START_FAILED, "detail": "no user pg"},
+            b"",
+            "started no user pg",
+        ),
+        ("failed", {}, b"x" * 5000, f"lines {'x' * 400}… "),
+    ],
+    ids=["timeout", "memory", "start", "long line"],
+)
+async def test_causes(visitor, state, fields, log, expected):
+    run = await launched(visitor.office)
+    if log:
+        await visitor.office.write(run, log)
+    await visitor.office.finish(run, state, **fields)
+    assert expected in await cause(visitor, f"/runs/{run}")
+
+
+async def test_unreachable_logs_fall_back_to_the_run_record(visitor, office):
+    (run,) = await history(office, "F")
+    with mock.patch.object(office.logs, "read", side_effect=Unreachable("n2 is down")):
+        text = await cause(visitor, f"/runs/{run.id}")
+    assert (
+        "run record error: the disk of the vault is full Cannot read the logs: n2 is down" in text
+    )
+
+
+async def test_a_failed_attempt_is_shown_until_the_retry_ends(visitor, office):
+    await office.job("flaky", retries={"count": 1})
+    run = await office.ran("flaky", b"no route\n", state="failed")
+    first = "Attempt 1: Exit code 1 – general error Show in logs Last log lines no route"
+    assert await cause(visitor, f"/runs/{run}") == first
+    await office.launch(run)
+    await office.finish(run, attempt=2)
+    assert await cause(visitor, f"/runs/{run}") == ""
+    assert await cause(visitor, f"/runs/{run}?attempt=1") == first
+
+
+async def test_the_first_failure_and_the_last_success(visitor, office):
+    runs = await history(office, "F.sTFF")
+    assert (await cause(visitor, f"/runs/{runs[4].id}")).endswith(
+        "Failing since Thu 1 Jan 03:00 UTC Last success Thu 1 Jan 01:00 UTC "
+        "Job changes from then to this run not changed"
+    )
+    page = await visitor.text(f"/runs/{runs[3].id}")
+    links = re.findall(r'rel="(prev|next)" href="/runs/(\w+)"', page)
+    assert links == [("prev", runs[1].id), ("next", runs[4].id)]
+    assert (await cause(visitor, f"/runs/{runs[0].id}")).endswith(
+        "full Previous success none in the retained history Later success Thu 1 Jan 01:00 UTC"
+    )
+
+
+async def test_changes_end_at_the_version_of_the_run(visitor, office):
+    await history(office, ".")
+    await office.services.jobs.patch(OPERATOR, "backup", {"script": "false\n"})
+    await office.services.jobs.patch(ADMIN, "backup", {"owner": "ops"})
+    (run,) = await history(office, "F", start=START + timedelta(days=1), job_version=2)
+    text = await cause(visitor, f"/runs/{run.id}")
+    assert text.endswith("Script by bob Job edited after this run version 3 by ada")
+    link = "/jobs/backup/versions/2?from=1"
+    assert link in await visitor.text(f"/runs/{run.id}")
+    diff = re.findall(r'"d-(?:add|del)">(.*)', await visitor.text(link))
+    assert diff == ["− true", "+ false"]
+    for number in range(20):
+        await office.services.jobs.patch(ADMIN, "backup", {"owner": str(number)})
+    assert "version 1 to 2 (no longer retained)" in await cause(visitor, f"/runs/{run.id}")
+    await office.services.jobs.delete(ADMIN, "backup")
+    assert "Failing since this run" in await cause(visitor, f"/runs/{run.id}")
+
+
+async def test_successes_on_other_nodes_do_not_count(visitor, office):
+    await history(office, "....", "n1")
+    runs = await history(office, ".FFF", "n2")
+    text = await cause(visitor, f"/runs/{runs[2].id}")
+    assert "Failing on n2 since Thu 1 Jan 01:00 UTC Last success on n2 Thu 1 Jan 00:00" in text
+    found = await context(office, runs[2])
+    assert (found.previous.id, found.next.id, found.next_success) == (runs[1].id, runs[3].id, None)
+
+
+async def test_failures_before_a_pruned_success_do_not_count(visitor, office):
+    old = await history(office, "FF")
+    await office.ledger.delete([await office.ran()])
+    runs = await history(office, "FF", start=datetime(2100, 1, 1, tzinfo=UTC))
+    text = await cause(visitor, f"/runs/{runs[1].id}")
+    assert "Failing since Fri 1 Jan 00:00 UTC or earlier" in text
+    assert "(run no longer retained)" in text
+    assert "since" not in await cause(visitor, f"/runs/{old[1].id}")
+
+
+async def test_a_successful_rerun_follows_the_failure(visitor, office):
+    _, failed = await history(office, ".F")
+    rerun = await office.services.reruns.rerun(ADMIN, failed.id)
+    assert (await context(office, failed)).next.id == rerun.id
+    await office.launch(rerun.id)
+    await office.finish(rerun.id)
+    assert (await context(office, failed)).next_success.id == rerun.id
+    assert "Was failing since this run" in await cause(visitor, f"/runs/{failed.id}")
+
+
+async def test_a_year_of_history_is_not_scanned(office):
+    await office.job()
+    runs = await history(office, "." * 1000 + "F" * 6760 + "." * 1000)
+    ledger = office.ledger
+    with mock.patch.object(ledger, "_decode_or_none", wraps=ledger._decode_or_none) as decode:
+        found = await context(office, runs[5000])
+    related = (found.last_success, found.first_failure, found.next, found.next_success)
+    assert [it.id for it in related] == [runs[it].id for it in (999, 1000, 5001, 7760)]
+    assert decode.call_count < 100
+
+
+async def test_closing_a_lost_run(visitor, office):
+    run = await launched(office)
+    await office.lose(run)
+    path = f"/runs/{run}"
+    assert "unreachable The result is unknown" in await cause(visitor, path)
+    assert "Close run" in await visitor.text(path)
+    assert not office.services.runs.may_resolve(VIEWER, run)
+    assert (await visitor.post(f"{path}/resolve", state="killed")).status == 422
+    assert (await visitor.post(f"{path}/resolve", state="failed", note="no dump")).status == 303
+    assert "Failed Resolved by user:the-admin: no dump" in await cause(visitor, path)
+    assert "Close run" not in await visitor.text(path)
+    assert (await visitor.post(f"{path}/resolve", state="succeeded")).status == 409
+
+
+async def test_the_job_page_shows_a_failure_until_the_job_recovers(visitor, office):
+    run = await launched(office)
+    await office.finish(run, "failed", excerpt="\x1b[31mdisk full\n")
+    assert (await cause(visitor, "/jobs/backup")).endswith("on n1 disk full")
+    await office.ran()
+    assert await cause(visitor, "/jobs/backup") == ""
