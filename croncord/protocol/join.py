@@ -10,6 +10,9 @@ import msgspec
 from croncord.domain.model import Name, NodeRole
 from croncord.protocol.worker import OwnKey
 
+VOTERS_WANTED = 5
+"""Nodes that join as "auto" become voters up to this count."""
+
 
 class JoinRequest(msgspec.Struct, frozen=True, kw_only=True):
     """A new node's description of itself."""

@@ -4,7 +4,9 @@ Each ends with what the page says then.
 """
 
 SETTINGS, NOTIFY = "/settings", "/settings/notifications"
-CHANNEL = "fill Name: ops | choose Type: Webhook | fill URL: https://hooks.example.com/x"
+CHANNEL = (
+    "press Add channel | press Webhook | fill Name: ops | fill URL: https://hooks.example.com/x"
+)
 
 FORMS = {
     "POST /setup": "/setup?token={setup} | fill Username: zoe | fill Password: correct horse battery | press Create account | see Welcome, zoe",
@@ -52,24 +54,26 @@ FORMS = {
     "POST /cluster/hold-level": "/cluster | level 1 | go /cluster | press Hold feature level | see Feature level held.",
     "POST /cluster/release-level": "/cluster | press Finish upgrade | see Hold released. | level 2",
     "POST /cluster/resume": "/cluster | press Resume | see Cluster resumed",
-    "POST /cluster/join-token": "/cluster | press Add node | see CRONCORD_JOIN_TOKEN",
+    "POST /cluster/join-token": "/cluster | press Add node | tick Member | fill Labels: zone=eu | press Show join command | see CRONCORD_JOIN_TOKEN",
     "POST /cluster/drill": "/cluster/drill | press Transfer | press Transfer | see Runs during the drill",
     "POST /cluster/drill/freeze": "/cluster/drill | press Freeze | choose Node: n2 | press Freeze | see This node cannot freeze n2",
     "POST /nodes/{name}/remove": "/nodes | press Remove: n3 | press Remove | see Node n3 removed",
     # Settings
-    "POST /settings/users": f"{SETTINGS} | open Add a user | fill Username: bob | fill Password: long enough | press Add user | see User bob created",
-    "POST /settings/users/{name}": f"{SETTINGS} | press bob | choose Role: viewer | press Save | see User bob updated",
-    "POST /settings/users/{name}/sign-out": f"{SETTINGS} | press Sign out: bob | see User bob signed out of all sessions",
-    "POST /settings/sessions/end": f"{SETTINGS} | press Sign out all users | press Sign out all users | see All users were signed out, including you | as ada",
-    "POST /settings/users/{name}/remove": f"{SETTINGS} | press Remove: bob | press Remove | see User bob removed",
-    "POST /settings/tokens": f"{SETTINGS} | open Create a token | fill Name: nagios | press Create token | see Copy the token now",
-    "POST /settings/tokens/{id}/rotate": f"{SETTINGS} | press Rotate: nagios | press Rotate | see Copy the token now",
-    "POST /settings/tokens/{id}/revoke": f"{SETTINGS} | press Revoke: nagios | press Revoke | see Token revoked",
-    "POST /settings/secrets": f"{SETTINGS} | open Add or update a secret | fill Name: API_KEY | fill Value: x1y2z3 | press Save secret | see Secret API_KEY saved",
-    "POST /settings/secrets/{name}/delete": f"{SETTINGS} | press Delete: API_KEY | press Delete | see Secret API_KEY deleted",
+    "POST /settings/users": f"{SETTINGS}/users | open Add a user | fill Username: bob | fill Password: long enough | tick Selected jobs | choose Role: operator | tick All jobs | press Add user | see operator of all jobs",
+    "POST /settings/users/{name}": f"{SETTINGS}/users | press bob | tick Whole cluster | choose Role: viewer | press Save | see User bob updated",
+    "POST /settings/users/{name}/sign-out": f"{SETTINGS}/users | press Sign out: bob | see User bob signed out of all sessions",
+    "POST /settings/sessions/end": f"{SETTINGS}/users | press Sign out all users | press Sign out all users | see All users were signed out, including you | as ada",
+    "POST /settings/users/{name}/remove": f"{SETTINGS}/users | press Remove: bob | press Remove | see User bob removed",
+    "POST /settings/tokens": f"{SETTINGS}/tokens | open Create a token | fill Name: nagios | press Create token | see Copy the token now",
+    "POST /settings/tokens/{id}/rotate": f"{SETTINGS}/tokens | press Rotate: nagios | press Rotate | see Copy the token now",
+    "POST /settings/tokens/{id}/revoke": f"{SETTINGS}/tokens | press Revoke: nagios | press Revoke | see Token revoked",
+    "POST /settings/secrets": f"{SETTINGS}/secrets | open Add or update a secret | fill Name: API_KEY | fill Value: x1y2z3 | press Save secret | see Secret API_KEY saved",
+    "POST /settings/secrets/{name}/delete": f"{SETTINGS}/secrets | press Delete: API_KEY | press Delete | see Secret API_KEY deleted",
     "POST /settings/label-limits": f"{SETTINGS} | fill Limits: gpu=a100 2 | press Save limits | see Limits saved",
-    "POST /settings/notifications/channels": f"{NOTIFY} | {CHANNEL} | untick Use for all jobs | press Save channel | see webhook: https://hooks.example.com",
+    "POST /settings/notifications/channels": f"{NOTIFY} | {CHANNEL} | untick Use for all jobs | press Save and test | see webhook: https://hooks.example.com",
     "POST /settings/notifications/channels/{name}/test": f"{NOTIFY} | press Send test: ops | see this is a test notification",
+    "POST /settings/notifications/routes": f"{NOTIFY} | press Add rule | fill Tag: db | tick ops | press Save | see Routing rule saved",
+    "POST /settings/notifications/routes/delete": f"{NOTIFY} | press Edit: rule 1 | press Delete | press Delete | see Routing rule deleted",
     "POST /settings/notifications/channels/{name}/delete": f"{NOTIFY} | press Delete: ops | press Delete | see No channels yet. Add a channel",
     "POST /settings/notifications": f"{NOTIFY} | fill Web UI URL: https://cron.example | press Save settings | see Settings saved",
     "POST /settings/password": f"{SETTINGS} | open Change your password | fill Current password: correct horse battery | fill New password: an even longer one | fill Confirm new password: an even longer one | press Change password | see Password changed",

@@ -160,7 +160,7 @@ STATES = {
         "/cluster | level 1 | go /cluster | see Upgrade in progress | level 2",
     ],
     "GET /cluster/join-token": ["/cluster/join-token"],
-    "POST /cluster/join-token": ["/cluster | press Add node"],
+    "POST /cluster/join-token": ["/cluster | press Add node | press Show join command"],
     "GET /cluster/drill": [
         "/cluster/drill",
         "/cluster/drill | press Transfer",
@@ -172,36 +172,48 @@ STATES = {
     "GET /audit": ["/audit", "/audit?by=nobody", "/audit?since=soon"],
     "GET /views": ["/views?listing=jobs&query=state%3Dfailed", "/views?listing=runs"],
     "POST /views": ["/views?listing=jobs&query=state%3Dfailed | fill Name:   | press Save"],
-    "GET /settings": [
-        "/settings",
-        "/settings | press Remove: eve",
-        "/settings | press Sign out all users",
-        "/settings | press Rotate: a operator",
-        "/settings | press Revoke: a operator",
-        "/settings | press Delete: DB_PASSWORD",
+    "GET /settings": ["/settings"],
+    "GET /settings/users": [
+        "/settings/users",
+        "/settings/users | press Remove: eve",
+        "/settings/users | press Sign out all users",
     ],
+    "GET /settings/tokens": [
+        "/settings/tokens",
+        "/settings/tokens | press Rotate: a operator",
+        "/settings/tokens | press Revoke: a operator",
+    ],
+    "GET /settings/secrets": ["/settings/secrets", "/settings/secrets | press Delete: DB_PASSWORD"],
     "POST /settings/password": [
         "/settings | open Change your password | fill Current password: wrong | fill New password: long enough | fill Confirm new password: not the same | press Change password"
     ],
     "POST /settings/users": [
-        "/settings | open Add a user | fill Username: eve | fill Password: long enough | press Add user"
+        "/settings/users | open Add a user | fill Username: eve | fill Password: long enough | press Add user"
     ],
-    "GET /settings/users/{name}": ["/settings | press eve"],
-    "POST /settings/users/{name}": ["/settings/users/eve | fill Grants: king: * | press Save"],
+    "GET /settings/users/{name}": ["/settings/users | press eve"],
+    "POST /settings/users/{name}": ["/settings/users/eve | tick Selected jobs | press Save"],
     "POST /settings/tokens": [
-        "/settings | open Create a token | fill Name: nagios | press Create token",
-        "/settings | open Create a token | fill Name: x | fill Grants: king: * | press Create token",
+        "/settings/tokens | open Create a token | fill Name: nagios | press Create token",
+        "/settings/tokens | open Create a token | fill Name: x | tick Selected jobs | press Create token",
     ],
-    "POST /settings/tokens/{id}/rotate": ["/settings | press Rotate: a operator | press Rotate"],
+    "POST /settings/tokens/{id}/rotate": [
+        "/settings/tokens | press Rotate: a operator | press Rotate"
+    ],
     "POST /settings/secrets": [
-        "/settings | open Add or update a secret | fill Name: not a name | fill Value: x | press Save secret"
+        "/settings/secrets | open Add or update a secret | fill Name: not a name | fill Value: x | press Save secret"
     ],
     "POST /settings/label-limits": ["/settings | fill Limits: gpu many | press Save limits"],
     "GET /settings/notifications": [NOTIFY, f"{NOTIFY} | press Delete: chat"],
-    "GET /settings/notifications/channels": [f"{NOTIFY}/channels"],
-    "POST /settings/notifications": [f"{NOTIFY} | fill Port: 99999999 | press Save settings"],
+    "GET /settings/notifications/channels": [f"{NOTIFY}/channels", f"{NOTIFY} | press Edit: chat"],
+    "GET /settings/notifications/routes": [f"{NOTIFY}/routes"],
+    "POST /settings/notifications/routes": [
+        f"{NOTIFY}/routes | fill Tag: unused | press Save | see No job has the tag"
+    ],
+    "POST /settings/notifications": [
+        f"{NOTIFY} | open Email (SMTP) | fill Port: 99999999 | press Save settings"
+    ],
     "POST /settings/notifications/channels": [
-        f"{NOTIFY} | open Add or replace a channel | fill Name: mail | press Save channel"
+        f"{NOTIFY}/channels | press Email | fill Name: mail | fill Email addresses: nobody | press Save"
     ],
     "GET /login": ["/ | session ends | go /login"],
     "POST /login": [

@@ -11,6 +11,7 @@ from croncord.features.audit.service import AuditService
 from croncord.web import auth
 from croncord.web.pages.frame import Frame
 from croncord.web.pages.paging import SIZE, shown
+from croncord.web.pages.settings_nav import SettingsLink
 from croncord.web.pages.time_range import TimeRange, time_range
 from croncord.web.query import address
 
@@ -79,3 +80,4 @@ class AuditPage:
 
 PAGES = (AuditPage,)
 LINKS = (("Audit log", "/audit", "viewer"),)
+SETTINGS = (SettingsLink(60, "Audit log", "/audit", "Every change, with its author and time"),)

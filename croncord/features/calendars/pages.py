@@ -29,6 +29,7 @@ from croncord.web import auth
 from croncord.web.format import instant
 from croncord.web.forms import FILES_BYTES_MAX, Upload, form_of
 from croncord.web.pages.frame import Frame, see_other
+from croncord.web.pages.settings_nav import SettingsLink
 
 KINDS: Final = (
     ("blackout", "Block runs at these times"),
@@ -273,3 +274,4 @@ async def _typed(request: web.Request) -> dict[str, Any]:
 
 PAGES = (CalendarPages,)
 LINKS = (("Calendars", "/calendars", "viewer"),)
+SETTINGS = (SettingsLink(50, "Calendars", "/calendars", "Holidays and change freezes"),)

@@ -19,6 +19,7 @@ from croncord.domain.notifications.model import (
 from croncord.operations import NO_CONTENT, Input, Json, Operation, ReadInput, Time, View
 
 URL_CHARACTERS_MAX = 2000
+ROUTES_MAX = 200
 Url = Annotated[str, msgspec.Meta(max_length=URL_CHARACTERS_MAX)]
 ChannelName = Annotated[str, msgspec.Meta(title="NAME", description="channel name")]
 State = Literal["", "pending", "delivered", "dropped"]
@@ -123,7 +124,7 @@ class NotifySettingsBody(Value, frozen=True, kw_only=True):
     on: Kinds = DEFAULT_KINDS
     channels: Channels = ()
     """Default channels, for cluster alerts and for jobs that specify no channel."""
-    routes: Annotated[tuple[Route, ...], msgspec.Meta(max_length=200)] | None = None
+    routes: Annotated[tuple[Route, ...], msgspec.Meta(max_length=ROUTES_MAX)] | None = None
     """Routing rules that send some jobs' notifications to other channels; null keeps the current
     rules."""
     report: ReportPlan | None = None

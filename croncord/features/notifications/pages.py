@@ -1,29 +1,32 @@
 """The notifications page: delivery history, channels and cluster-wide settings."""
 
-from collections.abc import Mapping
+from collections import Counter
 from typing import Any, Final
 
 from aiohttp import web
 
 from croncord.domain.fields import write_fields
-from croncord.domain.notifications.body_template import NAMES
-from croncord.domain.notifications.channel_kinds import KINDS
 from croncord.domain.notifications.model import DEFAULT_SMTP_PORTS, JOB_KINDS, WEEKDAYS
-from croncord.errors import Conflict, CronCordError, FieldError, Invalid
+from croncord.errors import FieldError, Invalid
 from croncord.features.notifications import operations as ops
-from croncord.features.notifications.route_syntax import parse_routes, route_entries
+from croncord.features.notifications.channel_page import ChannelPage, send_test
+from croncord.features.notifications.route_page import RoutePage, rule_id
+from croncord.features.notifications.route_syntax import parse_routes
 from croncord.features.notifications.service import NotificationService
 from croncord.operations import ReadInput
+from croncord.service import Caller
 from croncord.service.alert_routing import reports_failures
 from croncord.text.parsing import parse_list, parse_seconds
 from croncord.web import auth
-from croncord.web.forms import form_of
+from croncord.web.forms import Form
 from croncord.web.pages.frame import Frame, Part, see_other
 from croncord.web.pages.jobs.detail import JOB_CARDS, ShownJob
+from croncord.web.pages.settings.forms import NO_FORM, RejectedForm, settings_form, text_of
+from croncord.web.pages.settings.known_tags import KnownTags
+from croncord.web.pages.settings_nav import SettingsLink
 
 SHOWN: Final = 50
 HERE: Final = "/settings/notifications"
-_KEPT: Final = ("name", "kind", "chat", "to", "command", "body")
 _SECURITY: Final = (
     ("starttls", "STARTTLS"),
     ("tls", "Implicit TLS"),
@@ -31,7 +34,6 @@ _SECURITY: Final = (
 )
 _SMTP_TYPED: Final = ("host", "port", "security", "sender", "username")
 _OAUTH_TYPED: Final = ("token_url", "client_id", "scope")
-Post = Mapping[str, Any]
 
 
 class NotificationPages:
@@ -42,126 +44,58 @@ class NotificationPages:
         self._notifications = frame.services.get(NotificationService)
 
     def routes(self) -> list[web.RouteDef]:
+        channel = f"{HERE}/channels/{{name}}"
         return [
             web.get(HERE, self.show),
-            web.post(HERE, self.set_settings),
-            web.get(f"{HERE}/channels", self.show),  # reload after a rejected form
-            web.post(f"{HERE}/channels", self.set_channel),
-            web.post(f"{HERE}/channels/{{name}}/test", self.test_channel),
-            web.post(f"{HERE}/channels/{{name}}/delete", self.delete_channel),
+            settings_form(self.show, HERE, "settings", self.set_settings),
+            settings_form(self.show, f"{channel}/test", "channels", self.test_channel),
+            settings_form(self.show, f"{channel}/delete", "channels", self.delete_channel),
         ]
 
-    async def show(self, request: web.Request) -> web.Response:
-        """Show the delivery history, and the channels and settings that the caller may see."""
-        return await self._show(request)
-
-    async def _show(
-        self,
-        request: web.Request,
-        *,
-        section: str = "",
-        error: CronCordError | None = None,
-        typed: Post | None = None,
-    ) -> web.Response:
+    async def show(self, request: web.Request, form: RejectedForm = NO_FORM) -> web.Response:
         caller = auth.caller(request)
         settings = await self._notifications.settings(caller) if caller.may("admin") else None
-        form = None
-        if settings:
-            form = write_fields(settings) | {"routes": "\n".join(route_entries(settings.routes))}
-            if typed is not None and section == "settings":
-                form = _as_typed(form, typed)
+        typed = write_fields(settings) if settings else None
+        if typed and form.section == "settings":
+            typed = _as_typed(typed, form.post)
+        routes = settings.routes if settings else []
         job = request.query.get("job", "")
         query = ops.NotificationQuery(job=job, limit=SHOWN)
         history = await self._notifications.list_deliveries(caller, query)
         channels = []
         if caller.may_some_job("edit"):
             channels = (await self._notifications.list_channels(caller, ReadInput())).items
-        is_reported = reports_failures(self._frame.services.replica.state)
-        is_retyped = typed is not None and section == "channels"
         context = {
-            "reports_failures": is_reported,
-            "make_default": "make_default" in (typed or {}) if is_retyped else not is_reported,
+            "reports_failures": reports_failures(self._frame.services.replica.state),
             "job": job,
             "deliveries": history.items,
             "pending": history.pending,
             "is_admin": caller.may("admin"),
             "channels": channels,
-            "settings": form,
-            "smtp_port": _custom_port(form["smtp"]) if form else "",
+            "routes": [(rule_id(it), it) for it in routes],
+            "rule_counts": Counter(name for it in routes for name in it.channels),
+            "known_tags": await KnownTags.load(self._frame.services, caller) if routes else None,
+            "settings": typed,
+            "smtp_port": _custom_port(typed["smtp"]) if typed else "",
             "has_client_secret": bool(settings and settings.smtp.oauth),
-            "section": section,
-            "error": error,
-            "typed": {name: str((typed or {}).get(name, "")) for name in _KEPT},
-            "channel_kinds": KINDS,
-            "body_names": tuple(NAMES),
+            "form": form,
             "kinds": JOB_KINDS,
             "weekdays": WEEKDAYS,
             "securities": _SECURITY,
         }
-        return await self._frame.page(
-            request, "notifications.html", context, status=error.status if error else 200
-        )
+        return await self._frame.page(request, "notifications.html", context, status=form.status)
 
-    async def set_channel(self, request: web.Request) -> web.Response:
-        post = await form_of(request)
-        name, kind = _text(post, "name"), _text(post, "kind")
-        fields: dict[str, Any] = {"kind": kind, "make_default": "make_default" in post}
-        if url := _text(post, "value"):
-            fields["url"] = url
-        if receivers := parse_list(_text(post, "to")):
-            fields["to"] = receivers
-        for field in ("key", "chat", "command", "body"):
-            if typed := _text(post, field):
-                fields[field] = typed
-        definition = ops.ChannelDefinition(channel=name, body=fields)
-        try:
-            await self._notifications.put_channel(auth.caller(request), definition)
-        except Invalid as error:
-            return await self._show(request, section="channels", error=error, typed=post)
-        return see_other(f"{HERE}#channels", f"Channel {name} saved.")
+    async def test_channel(self, caller: Caller, post: Form) -> web.Response:
+        return see_other(HERE, await send_test(self._notifications, caller, str(post["name"])))
 
-    async def test_channel(self, request: web.Request) -> web.Response:
-        name = request.match_info["name"]
-        notification = await self._notifications.test_channel(
-            auth.caller(request), ops.ChannelRef(channel=name)
-        )
-        attempts = notification.attempts
-        if notification.awaits_confirmation:
-            result = f"Test notification sent to {name}. The SMTP server has not confirmed it yet."
-        elif not attempts:
-            result = f"Test notification queued for {name}."
-        elif delivery_error := attempts[-1].error:
-            error = Conflict(
-                f"could not deliver the test notification to {name}: {delivery_error}",
-                hint="Delivery will be retried.",
-            )
-            return await self._show(request, section="channels", error=error)
-        else:
-            result = (
-                f"Test notification delivered to {name}: {attempts[-1].answer or 'empty response'}"
-            )
-        return see_other(HERE, result)
+    async def delete_channel(self, caller: Caller, post: Form) -> web.Response:
+        await self._notifications.delete_channel(caller, ops.ChannelRef(channel=str(post["name"])))
+        return see_other(f"{HERE}#channels", f"Channel {post['name']} deleted.")
 
-    async def delete_channel(self, request: web.Request) -> web.Response:
-        name = request.match_info["name"]
-        try:
-            await self._notifications.delete_channel(
-                auth.caller(request), ops.ChannelRef(channel=name)
-            )
-        except CronCordError as error:
-            if error.status != 409:
-                raise
-            return await self._show(request, section="channels", error=error)
-        return see_other(f"{HERE}#channels", f"Channel {name} deleted.")
-
-    async def set_settings(self, request: web.Request) -> web.Response:
+    async def set_settings(self, caller: Caller, post: Form) -> web.Response:
         """Replace the notification settings. Secrets that are left empty stay unchanged."""
-        caller, post = auth.caller(request), await form_of(request)
-        try:
-            await self._notifications.put_settings(caller, _settings_from(post))
-        except Invalid as error:
-            return await self._show(request, section="settings", error=error, typed=post)
-        return see_other(f"{HERE}#settings", "Settings saved.")
+        await self._notifications.put_settings(caller, _settings_from(post))
+        return see_other(HERE, "Settings saved.")
 
 
 def _custom_port(smtp: dict[str, Any]) -> object:
@@ -169,90 +103,85 @@ def _custom_port(smtp: dict[str, Any]) -> object:
     return "" if smtp["port"] == DEFAULT_SMTP_PORTS.get(smtp["security"]) else smtp["port"]
 
 
-def _as_typed(settings: dict[str, Any], post: Any) -> dict[str, Any]:
+def _as_typed(settings: dict[str, Any], post: Form) -> dict[str, Any]:
     """Return the settings with the input of a rejected form, except for secrets."""
-    smtp = {name: _text(post, f"smtp.{name}") for name in _SMTP_TYPED}
-    oauth = {name: _text(post, f"smtp.oauth.{name}") for name in _OAUTH_TYPED}
+    smtp = {name: text_of(post, f"smtp.{name}") for name in _SMTP_TYPED}
+    oauth = {name: text_of(post, f"smtp.oauth.{name}") for name in _OAUTH_TYPED}
     return {
         **settings,
         "on": post.getall("on", []),
         "channels": post.getall("channels", []),
-        "routes": _text(post, "routes"),
         "report": {
             "channels": post.getall("report.channels", []),
-            **{name: _text(post, f"report.{name}") for name in ("weekday", "hour", "timezone")},
+            **{name: text_of(post, f"report.{name}") for name in ("weekday", "hour", "timezone")},
         },
         "no_quorum": bool(post.get("no_quorum")),
-        "url": _text(post, "url"),
+        "url": text_of(post, "url"),
         "smtp": {**settings["smtp"], **smtp, "oauth": oauth},
         "heartbeat": {
             **settings["heartbeat"],
-            "every_seconds": _text(post, "heartbeat.every_seconds"),
+            "every_seconds": text_of(post, "heartbeat.every_seconds"),
         },
     }
 
 
-def _smtp_from(post: Post) -> dict[str, Any]:
+def _smtp_from(post: Form) -> dict[str, Any]:
     """Return the SMTP fields of the settings form. Raises Invalid."""
-    security = _text(post, "smtp.security") or "starttls"
-    port = _text(post, "smtp.port") or str(DEFAULT_SMTP_PORTS.get(security, 587))
+    security = text_of(post, "smtp.security") or "starttls"
+    port = text_of(post, "smtp.port") or str(DEFAULT_SMTP_PORTS.get(security, 587))
     if not (port.isascii() and port.isdecimal()) or len(port) > 5:
         raise Invalid([FieldError("smtp.port", f"{port[:16]!r} is not a valid port")])
     smtp: dict[str, Any] = {
-        "host": _text(post, "smtp.host"),
+        "host": text_of(post, "smtp.host"),
         "port": int(port),
         "security": security,
-        "sender": _text(post, "smtp.sender"),
-        "username": _text(post, "smtp.username"),
+        "sender": text_of(post, "smtp.sender"),
+        "username": text_of(post, "smtp.username"),
     }
     if password := str(post.get("password", "")):
         smtp["password"] = password
-    oauth = {name: _text(post, f"smtp.oauth.{name}") for name in ("token_url", "client_id")}
+    oauth = {name: text_of(post, f"smtp.oauth.{name}") for name in ("token_url", "client_id")}
     if any(oauth.values()):
         optional = {
-            "scope": _text(post, "smtp.oauth.scope"),
-            "client_secret": _text(post, "client_secret"),
+            "scope": text_of(post, "smtp.oauth.scope"),
+            "client_secret": text_of(post, "client_secret"),
         }
         smtp["oauth"] = oauth | {name: value for name, value in optional.items() if value}
     return smtp
 
 
-def _settings_from(post: Any) -> dict[str, Any]:
+def _settings_from(post: Form) -> dict[str, Any]:
     """Convert the settings form to API fields. Raises Invalid."""
     smtp = _smtp_from(post)
     try:
-        every_seconds = parse_seconds(_text(post, "heartbeat.every_seconds") or "60")
+        every_seconds = parse_seconds(text_of(post, "heartbeat.every_seconds") or "60")
     except ValueError as error:
         raise Invalid([FieldError("heartbeat.every_seconds", str(error))]) from None
     try:
-        routes = parse_routes(parse_list(_text(post, "routes")))
+        routes = parse_routes(parse_list(text_of(post, "routes")))
     except ValueError as error:
         raise Invalid([FieldError("routes", str(error))]) from None
-    hour = _text(post, "report.hour")[:2] or "8"
+    hour = text_of(post, "report.hour")[:2] or "8"
     heartbeat: dict[str, Any] = {"every_seconds": every_seconds}
-    if url := _text(post, "value"):
+    if url := text_of(post, "value"):
         heartbeat["url"] = url
     elif post.get("no_heartbeat"):
         heartbeat["url"] = ""
     return {
         "on": [str(kind) for kind in post.getall("on", [])],
         "channels": [str(name) for name in post.getall("channels", [])],
-        "routes": routes,
+        "routes": routes if "routes" in post else None,
         "report": {
             "channels": [str(name) for name in post.getall("report.channels", [])],
-            "weekday": _text(post, "report.weekday") or "monday",
+            "weekday": text_of(post, "report.weekday") or "monday",
             "hour": int(hour) if hour.isascii() and hour.isdecimal() else hour,
-            "timezone": _text(post, "report.timezone") or "UTC",
+            "timezone": text_of(post, "report.timezone") or "UTC",
         },
         "no_quorum": bool(post.get("no_quorum")),
-        "url": _text(post, "url"),
+        "url": text_of(post, "url"),
         "smtp": smtp,
         "heartbeat": heartbeat,
     }
-
-
-def _text(post: Post, name: str) -> str:
-    return str(post.get(name, "")).strip()
 
 
 async def _job_history(frame: Frame, request: web.Request, job: ShownJob) -> Part | None:
@@ -263,5 +192,8 @@ async def _job_history(frame: Frame, request: web.Request, job: ShownJob) -> Par
     return ("job_deliveries.html", {"deliveries": page.items, "job": job}) if page.items else None
 
 
-PAGES = (NotificationPages,)
+PAGES = (NotificationPages, ChannelPage, RoutePage)
 SLOTS = {JOB_CARDS: _job_history}
+SETTINGS = (
+    SettingsLink(10, "Notifications", HERE, "Channels, routing rules and delivery history"),
+)

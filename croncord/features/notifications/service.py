@@ -23,10 +23,11 @@ from croncord.domain.notifications.model import (
     Heartbeat,
     NotifySettings,
     ReportPlan,
+    Route,
 )
 from croncord.domain.notifications.text import headline
 from croncord.domain.runs.record import milliseconds
-from croncord.errors import FieldError, Invalid, NotReady, ScheduleError
+from croncord.errors import Conflict, FieldError, Invalid, NotReady, ScheduleError
 from croncord.features.notifications import operations as ops
 from croncord.features.notifications.operations import (
     ChannelBody,
@@ -51,6 +52,9 @@ from croncord.state.notifications.deliveries import SendTest
 
 ANSWER_SECONDS = 15.0
 """How long a test notification waits for the channel's response."""
+_INCOMPLETE_ROUTE = (
+    "a routing rule needs at least one channel, plus a tag or a job name prefix to select jobs"
+)
 
 
 class NotificationService:
@@ -155,12 +159,15 @@ class NotificationService:
         return (await self._views(caller, channel))[0]
 
     def _adding_default(self, caller: Caller, name: str, at: datetime) -> SetNotifySettings:
-        old = self._state_client.state.notify_rule
+        channels = dict.fromkeys((*self._state_client.state.notify_rule.channels, name))
+        return self._changing(caller, at, channels=tuple(channels))
+
+    def _changing(self, caller: Caller, at: datetime, **changes: object) -> SetNotifySettings:
         settings = msgspec.structs.replace(
-            old,
-            channels=tuple(dict.fromkeys((*old.channels, name))),
+            self._state_client.state.notify_rule,
             updated_at=to_milliseconds(at),
             updated_by=caller.name,
+            **changes,
         )
         return SetNotifySettings(at=at, by=caller.name, settings=settings)
 
@@ -240,6 +247,23 @@ class NotificationService:
             return SetNotifySettings(at=at, by=caller.name, settings=settings)
 
         return _settings_view(await self._state_client.propose(command))
+
+    async def replace_route(self, caller: Caller, old: Route | None, fields: Json | None) -> None:
+        """Change one routing rule. Without `old` it is added, and without `fields` deleted."""
+        caller.require("admin")
+        new = [] if fields is None else [read_fields(Route, fields)]
+        if not all(map(_is_complete, new)):
+            raise Invalid([FieldError("rule", _INCOMPLETE_ROUTE)])
+        routes = list((await self._state_client.read()).notify_rule.routes)
+        position = routes.index(old) if old in routes else len(routes)
+        routes[position : position + 1] = new
+        if len(routes) > ops.ROUTES_MAX:
+            raise Conflict(
+                f"there can be at most {ops.ROUTES_MAX} routing rules", hint="Delete a rule first."
+            )
+        await self._state_client.propose(
+            lambda at: self._changing(caller, at, routes=tuple(routes))
+        )
 
     def _host_errors(self, field: str, host: str | None) -> Iterator[FieldError]:
         if host and (message := self._policy.host_error(host)):
@@ -404,14 +428,15 @@ def _url_errors(body: NotifySettingsBody) -> list[FieldError]:
 
 
 def _route_errors(body: NotifySettingsBody) -> list[FieldError]:
-    message = (
-        "a routing rule needs at least one channel, plus a tag or a job name prefix to select jobs"
-    )
     return [
-        FieldError(f"routes[{number}]", message)
+        FieldError(f"routes[{number}]", _INCOMPLETE_ROUTE)
         for number, route in enumerate(body.routes or ())
-        if not (route.tag or route.prefix) or not route.channels
+        if not _is_complete(route)
     ]
+
+
+def _is_complete(route: Route) -> bool:
+    return bool((route.tag or route.prefix) and route.channels)
 
 
 def _report_errors(report: ReportPlan | None) -> Iterator[FieldError]:

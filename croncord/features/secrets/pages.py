@@ -1,4 +1,6 @@
-"""The secrets section of the settings page."""
+"""The page that lists, saves and deletes secrets."""
+
+from typing import Final
 
 from aiohttp import web
 
@@ -8,12 +10,17 @@ from croncord.operations import Input
 from croncord.service import Caller
 from croncord.text.parsing import parse_list
 from croncord.web import auth
-from croncord.web.pages.auth.settings import SETTINGS_SECTIONS, Post, RejectedForm, settings_form
-from croncord.web.pages.frame import Frame, Part
+from croncord.web.forms import Form
+from croncord.web.pages.frame import Frame, see_other
+from croncord.web.pages.settings.forms import NO_FORM, RejectedForm, paged, settings_form
+from croncord.web.pages.settings.known_tags import KnownTags
+from croncord.web.pages.settings_nav import SettingsLink
+
+HERE: Final = "/settings/secrets"
 
 
 class SecretPages:
-    """Handlers for the forms of the section."""
+    """Handlers for `/settings/secrets` and its forms."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
@@ -21,11 +28,22 @@ class SecretPages:
 
     def routes(self) -> list[web.RouteDef]:
         return [
-            settings_form(self._frame, "/settings/secrets", "secrets", self.put),
-            settings_form(self._frame, "/settings/secrets/{name}/delete", "secrets", self.delete),
+            web.get(HERE, self.show),
+            settings_form(self.show, HERE, "new", self.put),
+            settings_form(self.show, f"{HERE}/{{name}}/delete", "list", self.delete),
         ]
 
-    async def put(self, caller: Caller, post: Post) -> str:
+    async def show(self, request: web.Request, form: RejectedForm = NO_FORM) -> web.Response:
+        caller = auth.caller(request)
+        secrets = await self._secrets.list_secrets(caller, Input())
+        context = paged(request, HERE, secrets.items) | {
+            "form": form,
+            "is_admin": caller.may("admin"),
+            "known_tags": await KnownTags.load(self._frame.services, caller),
+        }
+        return await self._frame.page(request, "secrets.html", context, status=form.status)
+
+    async def put(self, caller: Caller, post: Form) -> web.Response:
         body = {
             "value": str(post.get("value", "")).replace("\r\n", "\n"),
             "tags": parse_list(str(post.get("tags", "")).strip()),
@@ -34,21 +52,17 @@ class SecretPages:
         name = str(post.get("name", "")).strip()
         secret = await self._secrets.put(caller, SecretDefinition(secret=name, body=body))
         jobs = f"jobs tagged {' or '.join(secret.tags)}" if secret.tags else "all jobs"
-        return f"Secret {name} saved for {jobs}. New runs will use this value."
+        return see_other(HERE, f"Secret {name} saved for {jobs}. New runs will use this value.")
 
-    async def delete(self, caller: Caller, post: Post) -> str:
+    async def delete(self, caller: Caller, post: Form) -> web.Response:
         name, force = str(post["name"]), bool(post.get("force"))
         await self._secrets.delete(caller, SecretDeletion(secret=name, force=force))
-        return f"Secret {name} deleted."
-
-
-async def _section(frame: Frame, request: web.Request, form: RejectedForm) -> Part | None:
-    caller = auth.caller(request)
-    if not caller.may_some_job("edit"):
-        return None
-    secrets = await frame.services.get(SecretService).list_secrets(caller, Input())
-    return "secrets.html", {"secrets": secrets.items, "form": form, "is_admin": caller.may("admin")}
+        return see_other(HERE, f"Secret {name} deleted.")
 
 
 PAGES = (SecretPages,)
-SLOTS = {SETTINGS_SECTIONS: _section}
+SETTINGS = (
+    SettingsLink(
+        20, "Secrets", HERE, "Passwords and keys for jobs", lambda it: it.may_some_job("edit")
+    ),
+)

@@ -10,13 +10,12 @@ import os
 
 from pysyncobj.node import Node
 
+from croncord.protocol.join import VOTERS_WANTED
 from croncord.raft.engine.bootstrap import ASK_SECONDS, Bootstrap
 from croncord.raft.engine.membership import voter
 from croncord.raft.engine.pysyncobj_base import LEADER, Message
 from croncord.state.cluster.roster import Roster, disk_name
 
-VOTERS_WANTED = 5
-"""Nodes that join as "auto" become voters up to this count."""
 VOTERS_MAX = 7
 """Nodes that join as "voter" become voters up to this count. Each voter slows down consensus."""
 CAUGHT_UP_ENTRIES = 200

@@ -8,8 +8,8 @@ from typing import Any
 from aiohttp import web
 
 from croncord.service import Services
+from croncord.web.pages.add_node import AddNodePage
 from croncord.web.pages.auth.login import LoginPages
-from croncord.web.pages.auth.settings import SettingsPages
 from croncord.web.pages.cluster import ClusterPage
 from croncord.web.pages.find import FindPage
 from croncord.web.pages.frame import FRAME, Frame, setup_templates
@@ -31,6 +31,9 @@ from croncord.web.pages.runs.detail import RunPage
 from croncord.web.pages.runs.listing import RunList
 from croncord.web.pages.runs.log_stream import OutputStream
 from croncord.web.pages.runs.start_form import StartFormPage
+from croncord.web.pages.settings.general import SettingsPages
+from croncord.web.pages.settings.tokens import TokenPages
+from croncord.web.pages.settings.users import UserPages
 from croncord.web.pages.tag_bar import TagList
 from croncord.web.routes import with_any_names
 
@@ -57,7 +60,10 @@ _CORE_PAGES: tuple[Any, ...] = (
     OutputStream,
     NodePages,
     ClusterPage,
+    AddNodePage,
     SettingsPages,
+    UserPages,
+    TokenPages,
 )
 
 

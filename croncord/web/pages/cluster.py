@@ -1,4 +1,4 @@
-"""The cluster page: quorum, join tokens, feature level and cluster pause."""
+"""The cluster page: quorum, feature level and cluster pause."""
 
 from datetime import timedelta
 from typing import Any
@@ -8,7 +8,6 @@ from aiohttp import web
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.operations import Input, ReadInput
 from croncord.operations.health_checks import CLOCK_WARNING_MS, voters_in
-from croncord.operations.join_tokens import JoinTokenAnswer, JoinTokenCreation
 from croncord.service.auth.rbac import Caller
 from croncord.tls.node_certificate import WARN_SECONDS
 from croncord.web import auth
@@ -44,8 +43,6 @@ class ClusterPage:
     def routes(self) -> list[web.RouteDef]:
         return [
             web.get("/cluster", self.cluster),
-            web.get("/cluster/join-token", self.cluster),
-            web.post("/cluster/join-token", self.join_token),
             web.post("/cluster/pause", self.pause),
             web.post("/cluster/resume", self.resume),
             web.post("/cluster/hold-level", self.hold_level),
@@ -53,22 +50,11 @@ class ClusterPage:
         ]
 
     async def cluster(self, request: web.Request) -> web.Response:
-        return await self._show(request, None)
-
-    async def join_token(self, request: web.Request) -> web.Response:
-        """Create a join token and show the join command, once only."""
-        token = await self._frame.services.join_tokens.create(
-            auth.caller(request), JoinTokenCreation()
-        )
-        return await self._show(request, token)
-
-    async def _show(self, request: web.Request, invitation: JoinTokenAnswer | None) -> web.Response:
         context = await cluster_context(self._frame, auth.caller(request))
         page = sliced(context["nodes"], request.query)
         context |= {
             "nodes": page["items"],
             "pages": shown("/cluster", request.query, page),
-            "invitation": invitation,
         }
         return await self._frame.page(request, "cluster.html", context)
 

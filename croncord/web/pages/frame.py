@@ -35,6 +35,7 @@ from croncord.service.cluster.service import ClusterService, Peer
 from croncord.web import auth, charts, format  # noqa: A004  # the module's name says it best
 from croncord.web.app_keys import is_refresh
 from croncord.web.pages.assets import Assets
+from croncord.web.pages.settings_nav import CORE_SETTINGS, SettingsLink
 from croncord.web.query import address, job_path
 from croncord.web.request_origin import visit_of
 
@@ -172,6 +173,8 @@ class Frame:
         self.logs = services.logs
         self._fills: list[Mapping[Slot[Any], Fill]] = [getattr(it, "SLOTS", {}) for it in features]
         self.links: list[Link] = [link for it in features for link in getattr(it, "LINKS", ())]
+        added = (link for it in features for link in getattr(it, "SETTINGS", ()))
+        self._settings_links: list[SettingsLink] = sorted((*CORE_SETTINGS, *added))
         self.assets = Assets()
         self._compiler = TemplateCompiler()
 
@@ -228,6 +231,7 @@ class Frame:
         now = self.services.clock.now()
         choices = self.choices(request)
         visit = visit_of(request)
+        has_public_url = visit.is_public or bool(self.services.replica.state.notify_rule.public_url)
         return {
             "root": visit.root,
             "caller": caller,
@@ -238,7 +242,8 @@ class Frame:
             ),
             "csrf": caller.csrf if caller else "",
             "now": now,
-            "pulse": HeaderStatus(self.services.cluster, now, is_public=visit.is_public),
+            "pulse": HeaderStatus(self.services.cluster, now, has_public_url=has_public_url),
+            "settings_links": self._settings_links,
             "choices": choices,
             "zone": choices.zone,
             "asset": self.assets.url,
@@ -293,8 +298,8 @@ def _known_zone(name: str) -> str:
 class HeaderStatus:
     """Cluster status for the header and banners, from this node's local state."""
 
-    def __init__(self, cluster: ClusterService, now: datetime, *, is_public: bool) -> None:
-        self._is_public = is_public
+    def __init__(self, cluster: ClusterService, now: datetime, *, has_public_url: bool) -> None:
+        self.has_public_url = has_public_url
         self.node, self.leader, self.has_leader, self.stale_seconds = cluster.freshness()
         peers = {peer.name: peer for peer in cluster.peers()}
         peers.setdefault(self.node, Peer(self.node, "", up=True))
@@ -304,8 +309,8 @@ class HeaderStatus:
 
     @property
     def others(self) -> list[Peer]:
-        """A few other nodes to link to. Empty if the browser uses the shared public URL."""
-        if self._is_public:
+        """A few other nodes to link to. Empty with a public URL: their addresses are internal."""
+        if self.has_public_url:
             return []
         found = [peer for peer in self.members if peer.name != self.node and peer.http]
         return sorted(found, key=lambda peer: not peer.up)[:_OTHERS]

@@ -131,7 +131,7 @@ async def test_sso_tokens_and_webhooks_work_without_passwords(office):
         assert 'name="password"' not in page
         assert "Password sign-in is turned off." in page
         assert (await visitor.post("/login", token=ADMIN_TOKEN)).status == 303
-        assert "API tokens" in await visitor.text("/settings")
+        assert "API tokens" in await visitor.text("/settings/tokens")
 
 
 async def test_maximum_age_applies_to_existing_tokens_until_they_are_rotated(office):
@@ -167,7 +167,7 @@ async def test_new_token_cannot_outlast_the_maximum_age(office):
     await create_token(node, expires_at=(NOON + timedelta(30, minutes=1)).isoformat())
     async with visiting(node) as visitor:
         await visitor.sign_in()
-        page = await visitor.text("/settings")
+        page = await visitor.text("/settings/tokens")
     assert "30 days after creation or rotation" in page
     assert "Never expires" not in page
 
@@ -221,7 +221,7 @@ async def test_token_use_is_recorded_in_the_background_from_level_4(office):
     recorder.cancel()
     async with visiting(office) as visitor:
         await visitor.sign_in()
-        assert f'<td class="nowrap">{NOON.date()}</td>' in await visitor.text("/settings")
+        assert f'"last used">{NOON.date()}</td>' in await visitor.text("/settings/tokens")
 
 
 async def test_removing_a_user_lists_the_credentials_that_still_work(office):
@@ -237,14 +237,14 @@ async def test_removing_a_user_lists_the_credentials_that_still_work(office):
     async with visiting(office) as visitor:
         await visitor.sign_in()
         await visitor.post("/settings/users/ada/remove")
-        page = await visitor.text("/settings")
+        page = await visitor.text("/settings/tokens")
         assert "remain valid: child, parent." in page
         assert "still work: indirect (job deploy)." in page
         assert "have stopped working: own (job deploy)." in page
         listed = await (await visitor.get("/api/v1/credentials?created_by=user:ada")).json()
         assert [it["name"] for it in listed["webhooks"]] == ["indirect"]
         await visitor.post(f"/settings/tokens/{parent.id}/revoke")
-        page = await visitor.text("/settings")
+        page = await visitor.text("/settings/tokens")
         assert "remain valid: child." in page
         assert "have stopped working: indirect (job deploy)." in page
     with pytest.raises(Forbidden):

@@ -31,7 +31,7 @@ async def test_the_form_preselects_all_jobs_until_a_channel_receives_failures(vi
     page = await visitor.text(HERE)
     check_html(page)
     assert WARNING in page
-    assert is_preselected(page)
+    assert is_preselected(await visitor.text(f"{HERE}/channels?kind=slack"))
     page = await refused(await visitor.post(f"{HERE}/channels", FORM | {"to": "nobody"}))
     assert not is_preselected(page)
     await visitor.post(f"{HERE}/channels", FORM | {"make_default": "true"})
@@ -39,7 +39,7 @@ async def test_the_form_preselects_all_jobs_until_a_channel_receives_failures(vi
     assert visitor.office.replica.state.notify_rule.channels == ("ops",)
     page = await visitor.text(HERE)
     assert WARNING not in page
-    assert not is_preselected(page)
+    assert not is_preselected(await visitor.text(f"{HERE}/channels?kind=slack"))
 
 
 async def test_a_job_with_its_own_channel_ends_the_warning(visitor):

@@ -1,12 +1,14 @@
 """Notifications as people without scripts set them up and look at them."""
 
 import asyncio
+import re
 
 import pytest
 from page_visitor import check_html, refused, visiting
 from sample_services import ADMIN
 
-from croncord.domain.notifications.model import JOB_KINDS
+from croncord.domain.notifications.channel_kinds import KINDS
+from croncord.domain.notifications.model import JOB_KINDS, Route
 from croncord.features.notifications import service as notifications
 from croncord.features.notifications.operations import ChannelDefinition
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries, SendTest
@@ -70,7 +72,10 @@ async def test_a_channel_is_set_tested_and_deleted(visitor):
         ({"error": "answered 404: no_service"}, 409, "answered 404: no_service"),
     ],
 )
-async def test_a_test_shows_what_the_channel_answered(visitor, monkeypatch, attempt, status, told):
+@pytest.mark.parametrize("action", ["channels/chat/test", "channels"])
+async def test_a_test_shows_what_the_channel_answered(
+    visitor, monkeypatch, action, attempt, status, told
+):
     await visitor.post(f"{HERE}/channels", CHANNEL)
     office = visitor.office
     monkeypatch.setattr(notifications, "ANSWER_SECONDS", 10)
@@ -85,7 +90,7 @@ async def test_a_test_shows_what_the_channel_answered(visitor, monkeypatch, atte
 
     tasks = []
     office.replica.subscribe(lambda *told: tasks.append(asyncio.ensure_future(answer(*told))))
-    answered = await visitor.post(f"{HERE}/channels/chat/test")
+    answered = await visitor.post(f"{HERE}/{action}", CHANNEL, test="true")
     assert answered.status == status
     page = await answered.text() if status != 303 else await visitor.text(HERE)
     assert told in page
@@ -232,3 +237,50 @@ async def test_what_was_told_is_seen_with_each_attempt_by_everybody(office, role
             assert (await visitor.post(f"{HERE}{path}", CHANNEL)).status == 403, path
         await visitor.sign_in("admin")
         assert "&lt;i&gt;no connection" in await visitor.text(HERE)
+
+
+async def test_the_channel_form_has_only_the_fields_of_its_service(visitor):
+    for kind, service in KINDS.items():
+        page = await visitor.text(f"{HERE}/channels?kind={kind}")
+        check_html(page)
+        names = re.findall(r'name="(value|key|chat|to|command|body)"', page)
+        assert names == [it.replace("url", "value") for it in service.needs + service.takes]
+
+
+async def test_adding_never_replaces_a_channel_and_editing_keeps_its_url(visitor):
+    channels = visitor.office.replica.state.channels
+    await visitor.post(f"{HERE}/channels", CHANNEL, body='{"marker": 1}')
+    sealed = channels["chat"].sealed
+    await refused(await visitor.post(f"{HERE}/channels", CHANNEL, is_new="true"), 409)
+    page = await visitor.text(f"{HERE}/channels?name=chat")
+    assert "marker" in page
+    assert "very-secret" not in page
+    await done(visitor, await visitor.post(f"{HERE}/channels", CHANNEL | {"value": ""}))
+    assert channels["chat"].sealed == sealed
+
+
+async def test_routing_rules_are_changed_one_at_a_time(visitor):
+    state, routes = visitor.office.replica.state, f"{HERE}/routes"
+    await visitor.office.job(tags=["billing"])
+    await visitor.post(f"{HERE}/channels", CHANNEL)
+    await visitor.post(HERE, routes="etl-=chat")
+    assert 'value="biling"' in await refused(await visitor.post(routes, tag="biling"))
+    page = await done(visitor, await visitor.post(routes, tag="biling", channels="chat"))
+    assert "Did you mean “billing”?" in page
+    first, second = re.findall(r"routes\?rule=(\w+)", page)
+    assert 'value="chat" checked' in await visitor.text(f"{routes}?rule={second}")
+    await done(visitor, await visitor.post(f"{routes}/delete", rule=first))
+    edit = {"rule": second, "tag": "team=a", "prefix": "x", "channels": "chat"}
+    await done(visitor, await visitor.post(routes, edit))
+    assert 'value="team=a"' in await refused(await visitor.post(routes, edit), 409)
+    assert (await visitor.post(f"{routes}/delete", rule=first)).status == 404
+    await done(visitor, await visitor.post(HERE, on="failure"))
+    assert state.notify_rule.routes == (Route(tag="team=a", prefix="x", channels=("chat",)),)
+
+
+async def test_the_most_routing_rules_fit_on_the_page(visitor):
+    await visitor.post(f"{HERE}/channels", CHANNEL)
+    rules = "\n".join(f"tag:team-{number}=chat" for number in range(200))
+    assert len(await done(visitor, await visitor.post(HERE, routes=rules))) < 150_000
+    answer = await visitor.post(f"{HERE}/routes", tag="a", channels="chat")
+    assert "at most 200 routing rules" in await refused(answer, 409)

@@ -159,7 +159,7 @@ async def test_who_has_no_password_here_signs_in_with_none_and_is_given_none(vis
         )
     assert "Change your password" not in await visitor.text("/settings")
     await visitor.sign_in("admin")
-    for path in ("/settings", "/settings/users/ada"):
+    for path in ("/settings/users", "/settings/users/ada"):
         page = await visitor.text(path)
         check_html(page)
         assert "igns in with http://localhost:" in page

@@ -1,11 +1,14 @@
 import html
 import re
 
-from page_visitor import check_html
+import pytest
+from page_visitor import check_html, refused
 from sample_services import ADMIN
 from sample_workers import introduce, join, send_secret
 
 from croncord.operations.nodes import NodeRemoval
+from croncord.state.notifications.channels import SetPublicUrl
+from croncord.web.pages.add_node import voting_text
 
 
 async def test_an_admin_gets_the_command_for_a_new_machine_once(visitor):
@@ -82,3 +85,52 @@ async def test_only_admins_see_join_tokens_and_received_secrets(visitor, office)
     assert (await visitor.get("/nodes/w1/secrets")).status == 403
     for path in (f"/join-tokens/{token_id}/revoke", "/nodes/n2/accept"):
         assert (await visitor.post(path)).status == 403
+
+
+@pytest.mark.parametrize(
+    ("role", "level", "is_assigned"),
+    [("worker", 4, True), ("worker", 3, False), ("auto", 4, False)],
+)
+async def test_labels_are_in_the_token_or_in_the_commands(
+    visitor, office, role, level, is_assigned
+):
+    await visitor.sign_in()
+    office.replica.state.level = level
+    answer = await visitor.post("/cluster/join-token", role=role, labels="rack=a b", uses="3")
+    (token,) = office.replica.state.join_tokens.values()
+    assert (token.role, token.uses_left) == (role, 3)
+    assert token.labels == ({"rack": "a b"} if is_assigned else {})
+    assert html.unescape(await answer.text()).count("--label='rack=a b'") == (
+        0 if is_assigned else 2
+    )
+
+
+@pytest.mark.parametrize(("name", "value"), [("labels", "gpu"), ("uses", "101"), ("uses", "few")])
+async def test_a_rejected_node_form_keeps_its_input(visitor, office, name, value):
+    await visitor.sign_in()
+    assert f'value="{value}"' in await refused(
+        await visitor.post("/cluster/join-token", {name: value})
+    )
+    assert not office.replica.state.join_tokens
+
+
+@pytest.mark.parametrize(
+    ("voters", "added", "ending"),
+    [
+        (1, 2, "needs 2 of them to start runs. It then tolerates 1 voter failure (now: 0)."),
+        (3, 1, "(now: 1). An even number of voters adds no fault tolerance, so plan for 5."),
+        (3, 4, "2 voter failures (now: 1). The other members become observers, which do not vote."),
+        (5, 1, "New members become observers, which do not vote."),
+    ],
+)
+def test_the_effect_of_more_members_is_explained(voters, added, ending):
+    assert voting_text(voters, added).endswith(ending)
+
+
+async def test_with_a_public_url_no_page_links_to_a_node(visitor, office):
+    await visitor.sign_in()
+    link = f'href="{office.replica.state.nodes["n2"].http}'
+    assert link in await visitor.text("/cluster")
+    await office.do(SetPublicUrl(at=office.clock.now(), url="https://cron.example"))
+    for path in ("/", "/nodes", "/cluster", "/cluster/drill"):
+        assert link not in await visitor.text(path)

@@ -19,8 +19,8 @@ async def visitor(office):
 async def note(visitor, answer):
     """Follow a form's answer to the settings and return the page."""
     assert answer.status == 303, await answer.text()
-    assert answer.headers["Location"].startswith("/settings#")
-    page = await visitor.text("/settings")
+    assert answer.headers["Location"].startswith("/settings")
+    page = await visitor.text(answer.headers["Location"])
     check_html(page)
     return page
 
@@ -32,7 +32,8 @@ async def test_a_user_is_added_limited_signed_out_and_removed(visitor):
     assert "zoë/1" in page, "what was typed is kept"
     assert PASSWORD not in page
     fields |= {"name": "zoë", "grants": "operator: team-a, team-b\r\nviewer: *\r\n"}
-    page = await note(visitor, await visitor.post("/settings/users", fields))
+    await note(visitor, await visitor.post("/settings/users", fields))
+    page = await visitor.text("/settings/users")
     assert "operator of team-a, team-b; viewer of all jobs" in page
     assert [(g.role, g.tags) for g in state.users["zoë"].grants] == [
         ("operator", ("team-a", "team-b")),
@@ -40,9 +41,9 @@ async def test_a_user_is_added_limited_signed_out_and_removed(visitor):
     ]
     form = await visitor.text("/settings/users/zo%C3%AB")
     check_html(form)
-    assert "operator: team-a, team-b\nviewer: *" in form
+    assert 'value="team-a, team-b"' in form
     page = await refused(
-        await visitor.post("/settings/users/zo%C3%AB", role="viewer", grants="team-a")
+        await visitor.post("/settings/users/zo%C3%AB", role="viewer", grants="king: a")
     )
     assert "line 1 is not a valid grant" in page
     await note(visitor, await visitor.post("/settings/users/zo%C3%AB", role="viewer", grants=""))
@@ -64,7 +65,7 @@ async def test_a_token_is_shown_once_rotated_and_revoked(visitor):
     secret = re.search(r'id="secret">([^<]+)<', page)[1]
     caller = await visitor.office.services.access.authenticate_token(secret, "")
     assert (caller.name, caller.scopes) == ("token:ci", ("run",))
-    listed = await visitor.text("/settings")
+    listed = await visitor.text("/settings/tokens")
     assert secret not in listed
     assert secret[:13] in listed
     (token,) = visitor.office.replica.state.tokens.values()
@@ -199,3 +200,62 @@ async def test_a_session_of_a_link_has_no_password_to_change(office):
         assert 'type="password" required autocomplete="current-password"' not in (
             await visitor.text("/settings")
         )
+
+
+BOB = {"name": "bob", "password": PASSWORD, "role": "operator"}
+PICKER = {"access": "grants", "grants.0.role": "operator"}
+
+
+@pytest.mark.parametrize(
+    "fields", [{"grants": "biling"}, PICKER | {"grants.0.other_tags": "biling"}]
+)
+async def test_a_mistyped_tag_is_saved_with_a_warning(visitor, fields):
+    await visitor.office.job(tags=["billing"])
+    warning = "No job has the tag “biling”. Did you mean “billing”?"
+    assert warning in await note(visitor, await visitor.post("/settings/users", BOB | fields))
+    assert warning in await (await visitor.post("/settings/tokens", BOB | fields)).text()
+    (grant,) = visitor.office.replica.state.users["bob"].grants
+    assert (grant.role, grant.tags) == ("operator", ("biling",))
+    await visitor.office.job("other", tags=["biling"])
+    assert "No job has" not in await visitor.text("/settings/users")
+
+
+@pytest.mark.parametrize(
+    "fields", [{}, {"grants.0.run_as": "www"}, {"grants.0.role": "", "grants.0.tags": "a"}]
+)
+async def test_a_picker_without_tags_gives_no_access(visitor, fields):
+    await refused(await visitor.post("/settings/users", BOB | PICKER | fields))
+    assert "bob" not in visitor.office.replica.state.users
+
+
+async def test_a_rejected_token_form_keeps_its_choices(visitor):
+    await visitor.office.job(tags=["db"])
+    fields = PICKER | {"name": "ci", "grants.0.tags": "db", "scope": "admin", "expires": ""}
+    page = await refused(await visitor.post("/settings/tokens", fields))
+    for kept in ('"db" checked', '"admin" checked', '"grants" checked', 'value="" selected'):
+        assert kept in page
+
+
+@pytest.mark.parametrize(
+    ("role", "allowed"),
+    [("viewer", []), ("operator", ["secrets"]), ("admin", ["secrets", "users", "tokens"])],
+)
+async def test_navigation_and_anchors_offer_the_pages_of_the_role(office, role, allowed):
+    async with visiting(office) as visitor:
+        await visitor.sign_in(role)
+        for name in ("secrets", "users", "tokens"):
+            is_allowed = name in allowed
+            await visitor.text(f"/settings/{name}", 200 if is_allowed else 403)
+            assert (f'id="{name}"' in await visitor.text("/settings")) == is_allowed
+            for path in ("/calendars", "/audit"):
+                assert (f'href="/settings/{name}"' in await visitor.text(path)) == is_allowed
+
+
+async def test_a_limited_operator_sees_no_other_secrets_or_tags(visitor):
+    await visitor.office.job(tags=["payroll"])
+    await visitor.post("/settings/secrets", name="PAYROLL", value=SECRET, tags="payroll")
+    await visitor.post("/settings/secrets", name="SHOP_KEY", value=SECRET, tags="shop")
+    await note(visitor, await visitor.post("/settings/users/the-admin", grants="operator: shop"))
+    page = await visitor.text("/settings/secrets")
+    assert "SHOP_KEY" in page
+    assert "payroll" not in page.lower()

@@ -1,4 +1,4 @@
-"""What somebody may, as lines of a form: read and written alike."""
+"""The text format of grants."""
 
 import msgspec
 import pytest
@@ -6,7 +6,7 @@ import pytest
 from croncord.domain.auth.credentials import Grant
 from croncord.errors import Invalid
 from croncord.operations.auth import MeAnswer, permissions_text
-from croncord.web.pages.auth.permissions_form import grants_from, grants_text
+from croncord.web.pages.settings.grant_syntax import grants_from
 
 LINES = [
     ("viewer: *", Grant(), "viewer of all jobs"),
@@ -34,10 +34,9 @@ LINES = [
 
 
 @pytest.mark.parametrize(("line", "grant", "words"), LINES)
-def test_a_line_is_a_grant_and_back(line, grant, words):
+def test_a_line_is_a_grant(line, grant, words):
     (read,) = grants_from(f"\n{line}\n")
     assert msgspec.convert(read, Grant) == grant
-    assert grants_text([grant]) == line
     assert permissions_text(MeAnswer(name="", role="viewer", grants=[grant], scopes=[])) == words
 
 

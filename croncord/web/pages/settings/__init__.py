@@ -1,0 +1,1 @@
+"""Settings pages, and the parts that features use for theirs."""

@@ -1,0 +1,64 @@
+"""Form handling and pagination that the settings pages share."""
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, Final, NamedTuple
+
+from aiohttp import web
+from multidict import MultiDict, MultiDictProxy
+
+from croncord.errors import CronCordError
+from croncord.service import Caller
+from croncord.web import auth
+from croncord.web.forms import Form, form_of
+from croncord.web.pages.paging import shown, sliced
+
+_PAGE_SIZE: Final = 40
+"""Each row has up to two dialogs."""
+
+
+class RejectedForm(NamedTuple):
+    """A form that is shown again with its error. No form was rejected if `section` is empty."""
+
+    section: str = ""
+    error: CronCordError | None = None
+    post: Form = MultiDictProxy(MultiDict())
+
+    def value(self, section: str, name: str) -> str:
+        return str(self.post.get(name, "")) if section == self.section else ""
+
+    @property
+    def status(self) -> int:
+        return self.error.status if self.error else 200
+
+
+NO_FORM: Final = RejectedForm()
+Show = Callable[[web.Request, RejectedForm], Awaitable[web.Response]]
+Change = Callable[[Caller, Form], Awaitable[web.Response]]
+"""Applies a form, whose fields include the variables of its path."""
+
+
+def settings_form(show: Show, path: str, section: str, change: Change) -> web.RouteDef:
+    """Return a route that makes a change, or shows the rejected form with `show`."""
+
+    async def handler(request: web.Request) -> web.Response:
+        fields = (await form_of(request)).copy()
+        fields.update(request.match_info)
+        post = MultiDictProxy(fields)
+        try:
+            return await change(auth.caller(request), post)
+        except CronCordError as error:
+            if error.status not in {409, 422}:
+                raise
+            return await show(request, RejectedForm(section, error, post))
+
+    return web.post(path, handler)
+
+
+def text_of(post: Form, name: str) -> str:
+    return str(post.get(name, "")).strip()
+
+
+def paged(request: web.Request, path: str, rows: Sequence[object]) -> dict[str, Any]:
+    """Return the template context for the requested page of a list."""
+    page = sliced(rows, request.query, _PAGE_SIZE)
+    return {"rows": page["items"], "pages": shown(path, request.query, page, _PAGE_SIZE)}

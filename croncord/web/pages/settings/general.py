@@ -1,0 +1,78 @@
+"""The first settings page: links to the others, the own account and label limits."""
+
+from aiohttp import web
+
+from croncord.errors import Conflict, FieldError, Invalid
+from croncord.operations import Input, ReadInput
+from croncord.operations import auth as ops
+from croncord.operations.cluster import LabelLimits, LabelLimitsChange
+from croncord.service import Caller
+from croncord.service.auth.throttle import Throttled
+from croncord.web import auth
+from croncord.web.forms import Form, form_of
+from croncord.web.pages.frame import Frame, see_other
+from croncord.web.pages.settings.forms import NO_FORM, RejectedForm, settings_form, text_of
+
+
+class SettingsPages:
+    """Handlers for `/settings` and its forms."""
+
+    def __init__(self, frame: Frame) -> None:
+        self._frame = frame
+        self._services = frame.services
+        self._users = frame.services.users
+
+    def routes(self) -> list[web.RouteDef]:
+        return [
+            web.get("/settings", self.show),
+            web.post("/settings/password", self.change_password),
+            settings_form(self.show, "/settings/label-limits", "limits", self.set_limits),
+        ]
+
+    async def show(self, request: web.Request, form: RejectedForm = NO_FORM) -> web.Response:
+        caller = auth.caller(request)
+        context = {
+            "form": form,
+            "may": ops.permissions_text,
+            "me": await self._users.me(caller, Input()),
+            "has_password": self._users.has_password(caller),
+            "limits": (await self._services.cluster.label_limits(caller, ReadInput())).limits,
+        }
+        return await self._frame.page(request, "settings.html", context, status=form.status)
+
+    async def change_password(self, request: web.Request) -> web.Response:
+        """Change the caller's password. This browser stays signed in."""
+        post, caller = await form_of(request), auth.caller(request)
+        try:
+            fields = _password_change(post)
+            name = caller.name.removeprefix("user:")
+            cookie = await self._services.access.change_password(caller, name, fields)
+        except (Invalid, Conflict, Throttled) as error:
+            return await self.show(request, RejectedForm("you", error))
+        response = see_other(
+            "/settings#you", "Password changed. Your other sessions were signed out."
+        )
+        auth.begin_session(request, response, cookie)
+        return response
+
+    async def set_limits(self, caller: Caller, post: Form) -> web.Response:
+        limits: dict[str, int] = {}
+        for number, line in enumerate(text_of(post, "limits").splitlines(), 1):
+            label, _, count = line.strip().rpartition(" ")
+            if not line.strip():
+                continue
+            if not label.strip() or not (count.isascii() and count.isdecimal()) or len(count) > 7:
+                message = f"line {number} must be a label and a limit, such as `gpu=a100 2`"
+                raise Invalid([FieldError("limits", message)])
+            limits[label.strip()] = int(count)
+        await self._services.cluster.set_label_limits(
+            caller, LabelLimitsChange(body=LabelLimits(limits=limits))
+        )
+        return see_other("/settings#limits", "Limits saved.")
+
+
+def _password_change(post: Form) -> dict[str, str]:
+    fields = {name: str(post.get(name, "")) for name in ("current_password", "password")}
+    if post.get("password_again") != fields["password"]:
+        raise Invalid([FieldError("password_again", "the passwords do not match")])
+    return fields
