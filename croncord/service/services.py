@@ -27,6 +27,7 @@ from croncord.service.cluster.node_trust import NodeTrustService
 from croncord.service.cluster.service import ClusterService
 from croncord.service.cluster.worker_keys import WorkerKeys
 from croncord.service.events import EventFeed, EventListener
+from croncord.service.jobs.bulk_edit import BulkEditService
 from croncord.service.jobs.check import SyntaxCheck
 from croncord.service.jobs.service import JobService
 from croncord.service.jobs.tags import TagService
@@ -143,6 +144,7 @@ class Services:
             policy=policy,
             vault=vault,
         )
+        self.bulk_edit = BulkEditService(state_client, self.jobs)
         self.tags = TagService(state_client)
         self.trials = JobTestService(state_client, self.runs, patterns)
         self.why = WhyService(state_client, ledger, node_reports)

@@ -133,9 +133,12 @@ ROWS = (
         "POST /api/v1/jobs:try",
     ),
     Row(
-        "Import jobs (each job requires permission to create or edit it)",
+        "Import or bulk edit jobs (each job requires permission to create or edit it)",
         "– ✓ ✓ – ✓ ✓ – – ✓ ✓",
-        "POST /api/v1/jobs:import",
+        """
+        POST /api/v1/jobs:import
+        POST /api/v1/jobs:edit
+        """,
     ),
     Row(
         "List the names of the secrets and channels that accessible jobs can use",

@@ -96,6 +96,11 @@ STATES = {
         f"{JOB}/addresses | fill Name:   | press Create URL",
     ],
     "GET /jobs/{job}/why": [f"{JOB}/why", f"{JOB}/why?at=2026-03-29T02:30", f"{JOB}/why?at=soon"],
+    "POST /jobs/bulk/edit": [
+        "/jobs | tick Select all | press Edit… | fill Timeout: soon | press Preview changes | see not a valid duration",
+        "/jobs | tick Select all | press Edit… | fill Add tags: team-a | press Preview changes | see Nothing is saved yet",
+        "/jobs?q=crm-sync | tick Select all | press Edit… | fill Retries: 7 | press Preview changes | others save crm-sync | press Change * | see edited after the preview",
+    ],
     "POST /jobs/bulk/{action}": [
         "/jobs | press Delete…",
         "/jobs | tick Select all | press Delete…",

@@ -35,7 +35,7 @@ from croncord.state.jobs import TIMING_FIELDS
 from croncord.state.state import ClusterState
 
 SHOWN_TIMES = 10
-_REJECTIONS = (Invalid, Forbidden, Conflict, NotFound)
+REJECTIONS = (Invalid, Forbidden, Conflict, NotFound)
 _CONCURRENT_SYNTAX_CHECKS = 2
 
 SyntaxCheck = Callable[[str, str], Awaitable[Sequence[tuple[int, str]]]]
@@ -108,7 +108,7 @@ class JobCheck:
             message, status = None, None
             try:
                 await change
-            except _REJECTIONS as error:
+            except REJECTIONS as error:
                 message, status = error.message, error.status
             items.append(CheckedChange(job=name, error=message, status=status, warnings=[]))
 
@@ -173,7 +173,7 @@ class JobCheck:
         draft = JobDraft(self._state_client, self._patterns, caller)
         try:
             await draft.save(spec, draft.find(old.id) if old else None)
-        except _REJECTIONS as error:
+        except REJECTIONS as error:
             return field_errors(error, caller, spec.tags)
         return []
 

@@ -14,6 +14,7 @@ from croncord.web.pages.cluster import ClusterPage
 from croncord.web.pages.find import FindPage
 from croncord.web.pages.frame import FRAME, Frame, setup_templates
 from croncord.web.pages.jobs.bulk import BulkPages
+from croncord.web.pages.jobs.bulk_edit import BulkEditPages
 from croncord.web.pages.jobs.day import DayPage
 from croncord.web.pages.jobs.detail import JobPage
 from croncord.web.pages.jobs.edit import JobEditor
@@ -49,6 +50,7 @@ _CORE_PAGES: tuple[Any, ...] = (
     JobList,
     TagList,
     BulkPages,
+    BulkEditPages,
     ExportPages,
     JobEditor,
     JobPage,

@@ -112,7 +112,7 @@ class BulkPages:
         selection = Selection.of(post)
         jobs, total = await selection.jobs(self._frame.services.jobs, caller, limit=JOBS_MAX)
         if not jobs:
-            return await self._frame.page(request, "bulk_none.html", {"back": selection.back})
+            return await self._frame.page(request, "bulk_reselect.html", {"back": selection.back})
         confirmed = str(post.get("confirmed", "")).replace(",", "").strip()
         is_confirmed = confirmed == (str(len(jobs)) if action.is_danger else "yes")
         context = {

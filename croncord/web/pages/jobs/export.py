@@ -33,7 +33,7 @@ class ExportPages:
         selection = Selection.of(await form_of(request))
         jobs, _ = await selection.jobs(self._jobs, auth.caller(request), limit=None, scripts=True)
         if not jobs:
-            return await self._frame.page(request, "bulk_none.html", {"back": selection.back})
+            return await self._frame.page(request, "bulk_reselect.html", {"back": selection.back})
         return await _download(jobs, "jobs")
 
 

@@ -45,6 +45,10 @@ WORKS = {
     ("POST", "/api/v1/jobs"): ({"json": JOB}, 201),
     ("POST", "/api/v1/jobs:validate"): ({"json": JOB}, 200),
     ("POST", "/api/v1/jobs:check"): ({"json": {"save": [JOB]}}, 200),
+    ("POST", "/api/v1/jobs:edit"): (
+        {"json": {"jobs": [{"job": "backup"}], "changes": {"retries": 1}}},
+        200,
+    ),
     ("POST", "/api/v1/jobs:try"): ({"json": JOB}, 202),
     ("POST", "/api/v1/jobs:import"): ({"json": {"text": "5 4 * * * true"}}, 200),
     ("PUT", "/api/v1/jobs/{job}"): ({"json": {"script": "true\n"}}, 200),
