@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
 from croncord.domain.model import JobSpec
-from croncord.errors import CronCordError, FieldError, Invalid, ScheduleError
+from croncord.errors import CronCordError, FieldError, Invalid, NoLeader, ScheduleError
 from croncord.operations import Json
 from croncord.operations import bulk_edit as ops
 from croncord.operations.jobs import ChangesCheck, CheckedChange, FieldChange, JobChanges
@@ -51,7 +51,7 @@ class BulkEditService:
         body = request.body
         if errors := list(change_errors(body.changes)):
             raise Invalid([FieldError(f"changes.{it.field}", it.message) for it in errors])
-        state = await self._state_client.read(for_change=not body.dry_run)
+        state = await self._state_client.read()
         plan = [_plan(state, caller, it, body.changes) async for it in paced(body.jobs)]
         edits = list({it.result.id: it for it in plan if isinstance(it, _Edit)}.values())
         perform = self._check if body.dry_run else self._save
@@ -85,6 +85,8 @@ class BulkEditService:
             try:
                 await self._jobs.patch(caller, str(result.id), edit.patch, if_match=result.version)
             except CronCordError as error:
+                if isinstance(error, NoLeader) and not results:
+                    raise
                 results.append(replace(result, error=error.message))
                 if not isinstance(error, REJECTIONS):  # each further job would wait for a leader
                     stopped = f"not attempted, because the edit stopped at job {result.job!r}"

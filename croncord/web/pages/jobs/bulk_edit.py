@@ -31,7 +31,7 @@ class Outcome(NamedTuple):
 
     diff: tuple[tuple[str, str, str], ...]
     """The title, old value and new value of each changed field."""
-    error: str | None
+    error: str
     warnings: tuple[str, ...]
 
 
@@ -161,7 +161,9 @@ def _grouped(jobs: Iterable[ops.EditedJob]) -> list[tuple[Outcome, list[str]]]:
             (TITLES[it.field], _text(it.field, it.before), _text(it.field, it.after))
             for it in (() if job.error else job.diff)
         )
-        names.setdefault(Outcome(diff, job.error, tuple(job.warnings)), []).append(job.job)
+        field, colon, message = (job.error or "").partition(": ")
+        error = f"{TITLES.get(field, field)}{colon}{message}"
+        names.setdefault(Outcome(diff, error, tuple(job.warnings)), []).append(job.job)
     return sorted(names.items(), key=lambda group: not group[0].warnings)
 
 

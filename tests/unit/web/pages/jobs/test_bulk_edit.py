@@ -10,9 +10,11 @@ from page_visitor import check_html, on_one_line, visiting
 from sample_services import ADMIN, Office
 
 from croncord.domain.auth.credentials import Grant
+from croncord.domain.notifications.model import Channel
 from croncord.errors import OutcomeUnknown
 from croncord.operations import bulk_edit as ops
 from croncord.service import Caller
+from croncord.state.notifications.channels import PutChannel
 
 
 @pytest.fixture
@@ -91,9 +93,9 @@ async def test_applying_changes_exactly_the_previewed_jobs_once(visitor, office,
 
 async def test_only_the_given_fields_change(visitor, office):
     await office.put_calendar("holidays", {"dates": ["12-25"]})
-    await visitor.post(
-        "/settings/notifications/channels", name="ops", kind="webhook", url="http://127.0.0.1:1/"
-    )
+    now = office.clock.now()
+    channel = Channel(name="ops", kind="webhook", shown="", updated_at=now, updated_by="")
+    await office.do(PutChannel(at=now, channel=channel))
     old = spec(office, "a")
     page = await preview(
         visitor,
@@ -144,7 +146,7 @@ async def test_preview_gives_reasons_and_new_warnings(visitor, office):
     page = await preview(visitor, add_calendars="past")
     assert "No jobs would change" in page
     assert "'past'" in rows(page)["a"]
-    await office.put_calendar("past", {"dates": ["2020-01-01"], "kind": "include"})
+    await office.put_calendar("past", {"dates": ["2020-01-01"], "kind": "allowed"})
     page = await preview(visitor, add_calendars="past")
     assert page.count('class="note t-warn"') == 1
     await press(visitor, page, "apply")
