@@ -9,6 +9,7 @@ from croncord.cli.parser import Nouns, add_noun, add_verb, at_least_one, moment
 from croncord.clock import SystemClock
 from croncord.domain.jobs.schedule_preview import Preview, preview
 from croncord.schedule import POLICIES, instant_in
+from croncord.schedule.english import reject_english
 
 _MOST = 1000
 
@@ -59,6 +60,7 @@ def _count(text: str) -> int:
 
 def _preview(args: argparse.Namespace) -> int:
     after = instant_in(args.after, args.tz, field="after") if args.after else SystemClock().now()
+    reject_english(args.expr)
     answer = preview(args.expr, args.tz, after, args.count, args.dst)
     if args.json:
         print_json(answer)

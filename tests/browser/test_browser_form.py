@@ -1,8 +1,12 @@
 """Forms: preview while typing, errors next to their fields, and nothing typed is lost."""
 
+import json
+
 import pytest
 from browser_window import expect
-from sample_services import ADMIN
+from sample_services import ADMIN, PASSWORD
+
+from croncord.domain.jobs.validation import read_job
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
@@ -170,6 +174,7 @@ async def test_what_was_typed_is_there_after_back(desk_tab):
     await desk_tab.go("/jobs/new")
     await desk_tab.fill("Name", "typed")
     await desk_tab.fill("Script", "echo hours of work")
+    await desk_tab.click("Placement nodes, labels, every node")
     await desk_tab.click("n1")
     await desk_tab.click("Runs")
     await desk_tab.until("location.pathname === '/runs'")
@@ -299,12 +304,77 @@ async def test_a_new_job_with_dependencies_gets_warnings_and_loses_the_default_s
     await desk_tab.go("/jobs/new")
     await desk_tab.fill("Name", "dependent")
     await desk_tab.fill("Script", "true\n")
-    await desk_tab.click("Advanced scheduling calendars, dependencies, locks, start and end dates")
-    await desk_tab.fill("Depends on", "etl-strat")
-    await desk_tab.see("This job runs both on its schedule and after its upstream jobs.")
-    await desk_tab.click("Save")
-    await desk_tab.see("Not saved yet: check the schedule")
+    await desk_tab.click("Dependencies run after other jobs")
+    await desk_tab.fill("Upstream job", "etl-strat")
+    await desk_tab.see("The hourly schedule was changed to @manual")
     await desk_tab.holds("Schedule", "@manual")
     await desk_tab.click("Save")
     await desk_tab.see("Saved as version 1.")
     await desk_tab.see("Upstream job 'etl-strat' does not exist yet.")
+
+
+async def test_picked_values_are_saved_and_can_be_copied_while_the_node_is_down(
+    desk_window, office
+):
+    page = desk_window.page
+    await office.job(
+        "template",
+        tags=["a, b"],
+        environment={"TEXT": 'two\n"lines"', "QUERY": "a=b"},
+        target={"labels": {"disk": "ssd", "zone": "eu"}, "nodes": ["n1", "n2"]},
+        retries={"count": 2, "backoff": 1.5},
+        parameters=[{"name": "MODE", "pattern": "[a-z]+", "default": "full"}],
+    )
+    await desk_window.go("/jobs/new?from=template")
+    await page.get_by_label("Schedule", exact=True).fill("weekdays 8:00")
+    await expect(page.locator("#reading")).to_contain_text("0 8 * * 1-5")
+    await page.get_by_label("Tags").fill('"a, b", back')
+    await button(page, "backup").click()
+    dependencies = page.locator("#section-after > summary")
+    await dependencies.click()
+    await page.get_by_label("Upstream job").fill("NIGHTLY")
+    await expect(page.locator(".upstream .suggestions")).to_have_text("nightly backup")
+    await page.keyboard.press("Enter")
+    await page.keyboard.press("Enter")
+    await page.get_by_label("Condition").select_option("fails")
+    await dependencies.click()
+    await expect(dependencies).to_contain_text("nightly backup on failure")
+    await page.locator("#section-parameters > summary").click()
+    parameter = page.get_by_role("group", name="Parameter 1")
+    await expect(parameter.get_by_label("Choices")).to_be_hidden()
+    await parameter.get_by_label("Type").select_option("Choice")
+    await parameter.get_by_label("Choices").fill("full, quick")
+    await expect(parameter.get_by_label("Pattern")).to_be_hidden()
+
+    await page.evaluate(
+        "() => { window.online = fetch; fetch = () => Promise.reject(new TypeError()); }"
+    )
+    await page.get_by_label("Name", exact=True).fill("picked")
+    await button(page, "Copy as job file").click()
+    await expect(button(page, "Copied")).to_be_visible()
+    (copied,) = json.loads(await page.locator("#job-file").text_content())["jobs"]
+    await page.evaluate("() => { fetch = window.online; }")
+    await expect(page.locator(".offline")).to_be_hidden()
+    await button(page, "Save").click()
+    await expect(page.get_by_role("heading", level=1)).to_have_text("picked")
+    job = office.replica.state.job_named("picked").spec
+    assert (job.tags, job.after[0].on) == (("a, b", "backup"), "failure")
+    assert read_job(copied) == job
+
+
+async def test_back_after_a_resubmitted_form_shows_the_form(desk_window):
+    page = desk_window.page
+    desk_window.expect_status(401)
+    await desk_window.go("/jobs/new")
+    await page.get_by_label("Name", exact=True).fill("resubmitted")
+    await desk_window.context.clear_cookies()
+    await button(page, "Save").click()
+    await page.get_by_label("Username").fill("ada")
+    await page.get_by_label("Password", exact=True).fill(PASSWORD)
+    await button(page, "Sign in").click()
+    await page.wait_for_url("**/login")
+    await button(page, "Submit").click()
+    await expect(page.get_by_role("heading", level=1)).to_have_text("resubmitted")
+    for _ in range(2):
+        await page.go_back()
+        await expect(page.get_by_role("heading", level=1)).to_have_text("New job")

@@ -34,6 +34,7 @@ STATES = {
     "GET /tags": ["/tags"],
     "GET /jobs/new": [
         "/jobs/new",
+        "/jobs/new?after=crm-sync | press Add upstream job | see nightly backup",
         "/jobs/new | fill Schedule: 99 * * * * | see is not between",
         "/jobs/new | fill Name: by hand | press Validate | see already exists",
         "/jobs/new | press Test run | see No logs yet",
@@ -61,16 +62,18 @@ STATES = {
     ],
     "GET /jobs/{job}/edit": [
         f"{JOB}/edit",
-        "/jobs/resting/edit | open Add parameter 6",
+        "/jobs/resting/edit | open Parameters | open Add parameter 6",
         "/jobs/crm-sync/edit?version=1",
     ],
     "POST /jobs/{job}/edit/review": [f"{EDIT} | fill Schedule: 0 3 * * * | press Review changes"],
     "POST /jobs/{job}/edit/form": [f"{EDIT} | press Review changes | press Back to the form"],
-    "POST /jobs/{job}/edit": [f"{EDIT} | others save crm-sync | press Save"],
     "GET /jobs/{job}/versions/{version}": [
         f"{JOB}/versions/1",
         "/jobs/crm-sync/versions/1",
         "/jobs/crm-sync/versions/2?from=1",
+    ],
+    "POST /jobs/{job}/edit": [
+        f"{EDIT} | fill Description: mine | others save crm-sync | press Save | see Conflicting changes"
     ],
     "GET /jobs/{job}/run": [
         f"{JOB}/run",
@@ -241,6 +244,7 @@ NO_PAGES = {
     "GET /live",
     "GET /jobs/preview",
     "GET /jobs/{job}/export",
+    "GET /suggestions",
     "GET /runs/{run}/output",
     "GET /jobs/bulk/{action}",
     "GET /jobs/{job}/edit/{step}",

@@ -73,23 +73,23 @@ FIELDS: Final = (
     JobField("schedule", "Schedule", "--schedule", "EXPR", "cron expression; repeatable; default @manual"),
     JobField("timezone", "Time zone", "--tz", "ZONE", "IANA time zone of the schedule; default UTC"),
     JobField(
-        "dst", "Daylight saving time", "--dst", "", "how to handle times that daylight saving time skips or repeats", "schedule",
+        "dst", "Daylight saving time", "--dst", "", "how to handle times that daylight saving time skips or repeats", "when",
         "How to handle a scheduled time that a daylight saving change skips or repeats.",
         (("cron", "Same as cron"), ("once", "Run once"), ("skip", "Skip"), ("every", "Run each time")),
     ),
-    JobField("tags", "Tags", "--tag", "TAG", "tag for filters and permissions; repeatable", "what", "Separated by commas."),
+    JobField("tags", "Tags", "--tag", "TAG", "tag for filters and permissions; repeatable"),
     JobField(
         "owner", "Owner", "--owner", "WHO", "person or team to contact about this job", "what",
         "The person or team to contact about this job.",
     ),
     JobField(
         "approver", "Approval", "--approver", "", "role of the second user who must approve each manual run",
-        "what", "Manual runs wait until a second user approves them. Scheduled runs need no approval.",
+        "approval", "Manual runs wait until a second user approves them. Scheduled runs need no approval.",
         (("none", "Not required"), ("operator", "By another operator"), ("admin", "By another admin")),
     ),
     JobField(
         "approve_in_workflow", "Approval in workflows", "--approve-in-workflow", "",
-        "require approval in every workflow run, even a scheduled or already approved one", "what",
+        "require approval in every workflow run, even a scheduled or already approved one", "approval",
         "Require approval in every workflow run, even a scheduled or already approved one",
     ),
     JobField("target.nodes", "Nodes", "--node", "NAME", "node that may run the job; repeatable; default: any"),
@@ -126,7 +126,7 @@ FIELDS: Final = (
     JobField(
         "after_mode", "Wait for", "--after-mode", "",
         "'any' runs the job each time an upstream job finishes; 'all' runs it once, when all of them have finished",
-        "when", "With “All”, this job starts once all upstream jobs have finished in the same workflow run.",
+        "after", "With “All”, this job starts once all upstream jobs have finished in the same workflow run.",
         (("any", "Any of the jobs above"), ("all", "All of the jobs above")),
     ),
     JobField(

@@ -26,6 +26,7 @@ from croncord.domain.model import SCRIPT_BYTES_MAX, JobSpec
 from croncord.domain.notifications.sla_deadline import deadline
 from croncord.errors import FieldError, Invalid, ScheduleError
 from croncord.schedule import check_schedule
+from croncord.schedule.english import reject_english
 from croncord.text.files import decode_text
 
 SCHEDULES_MAX = 20
@@ -252,6 +253,7 @@ def _timing_errors(fields: Mapping[str, Any]) -> Iterator[FieldError]:
         return
     for expr in schedule:
         try:
+            reject_english(expr)
             check_schedule(expr, zone, dst)
         except ScheduleError as error:
             which = f"{expr!r}: " if len(schedule) > 1 else ""

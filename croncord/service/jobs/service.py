@@ -28,6 +28,7 @@ from croncord.operations.jobs import JobAnswer
 from croncord.operations.runs import RunView
 from croncord.protocol.ports import Vault
 from croncord.protocol.vitals import NodeReport
+from croncord.schedule.english import reject_english
 from croncord.schedule.instants import instant_in
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job
@@ -42,6 +43,7 @@ from croncord.service.jobs.matching_nodes import placement
 from croncord.service.jobs.next_allowed_time import OpenTicks
 from croncord.service.jobs.saving import delete_job, save_job
 from croncord.service.jobs.sorting import SORTS, Entry, follow, is_kept, sort_key
+from croncord.service.jobs.suggestions import matching_names
 from croncord.service.jobs.views import (
     ListedDefinitions,
     count_states,
@@ -253,6 +255,7 @@ class JobService:
         """Return an expression's next times, description and notes."""
         if not 1 <= n <= PREVIEW_MAX:
             raise Invalid([FieldError("n", f"must be an integer from 1 to {PREVIEW_MAX}")])
+        reject_english(expr)
         return preview(expr, tz, after or self._state_client.now(), n, dst)
 
     # Changing
@@ -261,6 +264,11 @@ class JobService:
         """Return the calendars that a job can use, sorted by name, from the local state."""
         caller.require("viewer")
         return [calendar for _, calendar in sorted(self._state_client.state.calendars.items())]
+
+    async def suggestions(self, caller: Caller, field: str, text: str) -> Sequence[str]:
+        """Return the existing names for a job field that contain `text`, from the local state."""
+        caller.require_some_job("edit")
+        return await matching_names(self._state_client.state, caller, field, text)
 
     async def create(self, caller: Caller, fields: Json) -> JobAnswer:
         """Create a job. Raises Invalid, and Conflict when the name is taken."""

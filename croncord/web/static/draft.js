@@ -52,6 +52,7 @@ function restore(form, stored) {
   for (const [name, value] of JSON.parse(stored)) {
     for (const field of form.querySelectorAll(`[name="${CSS.escape(name)}"]:not([data-off])`)) {
       if (field.type === "checkbox") field.checked ||= field.value === value;
+      else if (field.type === "radio") field.checked = field.value === value;
       else field.value = value;
       field.dispatchEvent(new Event("input", { bubbles: true }));
     }

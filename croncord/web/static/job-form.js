@@ -1,6 +1,8 @@
 // The job form: live preview, script upload, validation and test runs.
 
 import { debounce, urlFor } from "./ask.js";
+import { startJobFile } from "./job-file.js";
+import { setValue, startPickers } from "./job-pickers.js";
 import { startLogView } from "./log-view.js";
 import { startScriptBox } from "./script-box.js";
 import { tick } from "./times.js";
@@ -11,23 +13,52 @@ function startPreview(form) {
   const { schedule, timezone } = form.elements;
   const isRelevant = (name) => /^(schedule|timezone|dst|target|calendars|after)/.test(name);
   const box = document.getElementById("preview");
+  const reading = document.getElementById("reading");
   const preview = debounce(WAIT_MS, async (signal) => {
     const fields = [...new FormData(form)].filter(([name]) => isRelevant(name));
     const response = await fetch(`${urlFor("/jobs/preview")}?${new URLSearchParams(fields)}`, { signal });
     if (!response.ok || response.redirected) return;
     box.innerHTML = await response.text();
+    reading.replaceChildren(box.querySelector("template").content);
+    form.dispatchEvent(new Event("croncord:preview"));
     for (const field of [schedule, timezone]) {
-      field.ariaInvalid = box.querySelector(`[data-problem="${field.name}"]`) ? "true" : null;
+      field.ariaInvalid = reading.querySelector(`[data-problem="${field.name}"]`) ? "true" : null;
     }
     tick();
   });
   form.addEventListener("input", ({ target }) => isRelevant(target.name) && preview());
   form.addEventListener("click", ({ target }) => {
     if (!target.dataset.preset) return;
-    schedule.value = target.dataset.preset;
-    preview();
+    if (form.elements.preset) form.elements.preset.value = ""; // the user chose this schedule
+    setValue(schedule, target.dataset.preset);
     schedule.focus();
   });
+}
+
+// The first upstream job replaces the schedule that a new form suggested.
+function startScheduleSwitch(form) {
+  const { after, preset, schedule } = form.elements;
+  const note = document.getElementById("schedule-dropped");
+  schedule.addEventListener("input", () => (note.textContent = ""));
+  after.addEventListener("input", () => {
+    if (!after.value || !preset?.value || schedule.value !== preset.value) return;
+    preset.value = "";
+    setValue(schedule, "@manual");
+    note.textContent = "The hourly schedule was changed to @manual, so this job runs only after its upstream jobs.";
+  });
+}
+
+function startSummaries(form) {
+  const update = debounce(WAIT_MS, async (signal) => {
+    const body = new URLSearchParams([...new FormData(form)].filter(([name]) => !name.startsWith("script")));
+    const headers = { "X-Croncord-Live": "summaries" };
+    const response = await fetch(urlFor("/jobs/check"), { method: "POST", body, headers, signal });
+    if (!response.ok || response.redirected) return;
+    const summaries = await response.json();
+    for (const it of form.querySelectorAll("[data-summary]")) it.textContent = summaries[it.dataset.summary];
+  });
+  const updateIfClosed = ({ target }) => target.closest("details:not([open])") && update();
+  for (const name of ["toggle", "input"]) form.addEventListener(name, updateIfClosed, true);
 }
 
 function startScript(form) {
@@ -100,4 +131,11 @@ function startActions(form) {
 }
 
 const form = document.querySelector("[data-job-form]");
-for (const start of [startPreview, startScript, startActions, startScriptBox]) start(form);
+startPreview(form);
+startScheduleSwitch(form);
+startSummaries(form);
+startScript(form);
+startScriptBox(form);
+startPickers(form);
+startJobFile(form);
+startActions(form);

@@ -6,6 +6,7 @@ never comes from another site, because `check_origin` has rejected those.
 """
 
 import asyncio
+import re
 from collections.abc import Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
@@ -31,6 +32,7 @@ _MARK = "carried."
 _LEFT_OUT = frozenset(
     {CSRF_FIELD, "password", "current_password", "password_again", "token", "link", "value", "key"}
 )
+_PAGE_WITH_DRAFT = re.compile(r"/jobs/(?:[^/?]+/(?:edit|run)|new$)")
 _NOT_FOR = ("/login", "/logout", "/setup", "/api/", "/internal/")
 
 
@@ -41,6 +43,12 @@ class SavedForm(NamedTuple):
     fields: tuple[tuple[str, str], ...]
     lacks: tuple[str, ...] = ()
     """Names of the fields that the user must fill in again."""
+
+    @property
+    def page(self) -> str:
+        """The page for the Back button: the form if the browser has its draft, else the overview."""
+        found = _PAGE_WITH_DRAFT.match(self.path)
+        return found[0] if found else "/"
 
     def hidden(self) -> list[tuple[str, str]]:
         """Return the hidden fields that carry this form in the sign-in form."""

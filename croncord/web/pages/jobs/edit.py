@@ -1,5 +1,6 @@
 """The job editor: one form with a live preview. Errors never discard the input."""
 
+from collections.abc import Sequence
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
@@ -7,7 +8,7 @@ from aiohttp import web
 from msgspec import to_builtins
 
 from croncord.domain.calendars import closed_by
-from croncord.domain.jobs.validation import tidy_script
+from croncord.domain.jobs.validation import SCHEDULES_MAX, tidy_script
 from croncord.domain.model import SCRIPT_BYTES_MAX, JobSpec
 from croncord.domain.notifications.model import JOB_KINDS
 from croncord.errors import (
@@ -22,7 +23,8 @@ from croncord.errors import (
 from croncord.operations import Input
 from croncord.operations.jobs import JobAnswer, JobFields, JobQuery, JobRef, Report
 from croncord.operations.runs import RunView
-from croncord.schedule import zone_names
+from croncord.schedule import as_typed, zone_names
+from croncord.schedule.english import to_cron
 from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.check import field_errors
 from croncord.service.jobs.views import spec_json
@@ -31,18 +33,21 @@ from croncord.web.app_keys import is_refresh
 from croncord.web.format import count, instant, sentence
 from croncord.web.forms import Upload, form_of
 from croncord.web.pages.frame import Frame, see_other
-from croncord.web.pages.jobs import parameter_rows
-from croncord.web.pages.jobs.diff import Comparison, compare
+from croncord.web.pages.jobs import form_sections, parameter_rows
+from croncord.web.pages.jobs.diff import compare
 from croncord.web.pages.jobs.form import (
+    JOB_FILE_FIELDS,
     Typed,
     errors_by_field,
     fields_from,
     listed,
     load_script_file,
     merge_into_job,
+    schedules,
     typed_from_job,
     typed_from_post,
 )
+from croncord.web.pages.jobs.merge import FieldConflict, merge_edits, merge_pause
 from croncord.web.pages.runs.start_form import needs_values
 from croncord.web.query import job_path, local_path, spread
 
@@ -57,9 +62,6 @@ PRESETS = (
 BUSY_MINUTE_RUNS = 30
 """Number of runs in one minute at which the preview suggests spreading them."""
 _DEPENDENCY_FIELDS = ("after", "after_mode", "schedule", "timezone")
-_DEFAULTS = typed_from_job(
-    {**spec_json(JobSpec(name="-", script="")), "name": "", "version": ""}
-).values
 _HOURLY = "0 * * * *"
 _NEW = spec_json(JobSpec(name="", script="#!/bin/bash\n", schedule=(_HOURLY,)))
 _PRESET_DROPPED = (
@@ -78,8 +80,7 @@ class FormError(NamedTuple):
     retry: bool = False
     version: int | None = None
     """The current version, if another user saved the job in the meantime."""
-    theirs: Comparison | None = None
-    """Differences between the current version and the form."""
+    conflicts: Sequence[FieldConflict] = ()
 
 
 class BusyMinute(NamedTuple):
@@ -100,6 +101,7 @@ class JobEditor:
             web.get("/jobs/new", self.new),
             web.post("/jobs/new", self.create),
             web.get("/jobs/preview", self.preview),
+            web.get("/suggestions", self.suggestions),
             web.post("/jobs/check", self.check),
             web.post("/jobs/try", self.start_test_run),
             web.get("/jobs/{job}/edit", self.edit),
@@ -136,12 +138,8 @@ class JobEditor:
         caller = auth.caller(request)
         caller.require_some_job("edit")
         job = await self._frame.services.jobs.get(caller, request.match_info["job"])
-        fields, wanted = to_builtins(job), request.query.get("version", "")
-        if wanted.isdecimal():
-            kept = await self._frame.services.jobs.versions(caller, JobRef(job=job.id))
-            old = next((it for it in kept.items if str(it.version) == wanted), None)
-            if old is not None:
-                fields |= to_builtins(old.definition)
+        old = await self._definition(caller, job, request.query.get("version", ""))
+        fields = to_builtins(job) | (old or {}) | {"paused": job.paused}
         return await self._form(request, typed_from_job(fields), ref=request.match_info["job"])
 
     async def create(self, request: web.Request) -> web.Response:
@@ -176,20 +174,16 @@ class JobEditor:
         return see_other(_next_page(typed, job_path(job.name, job.id)), _saved(job, typed))
 
     async def save(self, request: web.Request) -> web.Response:
-        """Replace the job, unless it has changed since the form was opened."""
-        caller = auth.caller(request)
-        ref = request.match_info["job"]
+        """Save the form, merged with the changes that were saved since it was opened."""
+        caller, ref = auth.caller(request), request.match_info["job"]
         typed = await read_form(request)
-        fields = fields_from(typed)
-        version = typed.get("version")
         try:
-            base = await self._frame.services.jobs.get(caller, ref)
-            await self._raise_form_errors(caller, typed, {**fields, "id": base.id})
+            current = await self._frame.services.jobs.get(caller, ref)
+            if conflict := await self._merge(caller, typed, current):
+                return await self._form(request, typed, ref=ref, form_error=conflict)
+            fields = merge_into_job(current, fields_from(typed))
             job = await self._frame.services.jobs.replace(
-                caller,
-                base.id,
-                merge_into_job(base, fields),
-                if_match=int(version) if version.isdecimal() else base.version,
+                caller, current.id, fields, if_match=current.version
             )
         except CronCordError as error:
             return await self._show_error(request, typed, error, ref=ref)
@@ -200,11 +194,11 @@ class JobEditor:
         caller, ref = auth.caller(request), request.match_info["job"]
         caller.require_some_job("edit")
         typed = await read_form(request)
-        fields = fields_from(typed)
         try:
             job = await self._frame.services.jobs.get(caller, ref)
-            await self._raise_form_errors(caller, typed, {**fields, "id": job.id})
-            after = merge_into_job(job, fields)
+            if conflict := await self._merge(caller, typed, job):
+                return await self._form(request, typed, ref=ref, form_error=conflict)
+            after = merge_into_job(job, fields_from(typed))
             verdict = await self._frame.services.jobs.checks.validate(
                 caller, JobFields(body={**after, "id": job.id})
             )
@@ -241,12 +235,20 @@ class JobEditor:
         """Render the fragment that previews when and where the job would run."""
         typed = typed_from_post(request.query.items())
         context = await self._preview(auth.caller(request), typed)
-        return self._frame.fragment(request, "preview.html", context)
+        return self._frame.fragment(request, "preview.html", context | {"is_fragment": True})
+
+    async def suggestions(self, request: web.Request) -> web.Response:
+        """Render the fragment with the names that a picker offers."""
+        field, text = request.query.get("field", "after"), request.query.get("q", "")
+        names = await self._frame.services.jobs.suggestions(auth.caller(request), field, text)
+        return self._frame.fragment(request, "suggestions.html", {"names": names, "listed": listed})
 
     async def check(self, request: web.Request) -> web.Response:
         """Validate the form without saving. Without JavaScript, show the form again."""
         caller = auth.caller(request)
         typed = await read_form(request)
+        if request.headers.get("X-Croncord-Live") == "summaries":
+            return web.json_response(form_sections.summaries(typed))
         ref = request.query.get("job", "")
         fields = fields_from(typed)
         if ref:
@@ -254,15 +256,9 @@ class JobEditor:
         verdict = await self._frame.services.jobs.checks.validate(caller, JobFields(body=fields))
         if request.headers.get("X-Croncord-Live") == "script":
             return self._frame.fragment(request, "script_findings.html", {"verdict": verdict})
+        typed.problems = _all_errors(typed, verdict)
         if is_refresh(request):
-            found = _errors_of(verdict)
-            return self._frame.fragment(
-                request,
-                "check.html",
-                {"verdict": verdict, "errors": [*typed.problems, *found], "typed": typed},
-            )
-        found = _errors_of(verdict)
-        typed.problems.extend(found)
+            return self._frame.fragment(request, "check.html", {"verdict": verdict, "typed": typed})
         return await self._form(request, typed, ref=ref, verdict=verdict)
 
     async def start_test_run(self, request: web.Request) -> web.Response:
@@ -288,6 +284,36 @@ class JobEditor:
             return self._frame.fragment(request, "trial.html", context)
         return await self._form(request, typed, ref=ref, form_error=form_error, trial=trial)
 
+    async def _definition(
+        self, caller: Caller, job: JobAnswer, version: str
+    ) -> dict[str, Any] | None:
+        """Return a version of the job, or None if it is not retained."""
+        if not version:
+            return None
+        kept = await self._frame.services.jobs.versions(caller, JobRef(job=job.id))
+        found = (to_builtins(it.definition) for it in kept.items if str(it.version) == version)
+        return next(found, None)
+
+    async def _merge(self, caller: Caller, typed: Typed, job: JobAnswer) -> FormError | None:
+        """Merge newer versions into the form, or return the conflicts. Raises Invalid."""
+        await self._raise_form_errors(caller, typed, {**fields_from(typed), "id": job.id})
+        merge_pause(typed, is_paused=job.paused)
+        opened = typed.get("version")
+        if opened in ("", str(job.version)):
+            return None
+        base = await self._definition(caller, job, opened)
+        if not (conflicts := merge_edits(typed, base, to_builtins(job))):
+            return None
+        message = (
+            ""
+            if base
+            else "The version that you edited is no longer retained, so all differences are listed."
+        )
+        title = "Not saved yet: choose which changes to keep"
+        return FormError(
+            VersionChanged.status, title, message, version=job.version, conflicts=conflicts
+        )
+
     async def _raise_form_errors(
         self, caller: Caller, typed: Typed, fields: dict[str, Any]
     ) -> None:
@@ -296,9 +322,7 @@ class JobEditor:
             verdict = await self._frame.services.jobs.checks.validate(
                 caller, JobFields(body=fields)
             )
-            found = _errors_of(verdict)
-            unread = {problem.field for problem in typed.problems}
-            raise Invalid([*typed.problems, *(e for e in found if e.field not in unread)])
+            raise Invalid(_all_errors(typed, verdict))
 
     async def _show_error(
         self, request: web.Request, typed: Typed, error: CronCordError, *, ref: str = ""
@@ -307,20 +331,14 @@ class JobEditor:
         if isinstance(error, Invalid):
             typed.problems = list(error.errors)
             form_error = form_error._replace(title="Not saved", message="")
-        elif isinstance(error, VersionChanged):
-            job = await self._frame.services.jobs.get(auth.caller(request), ref)
-            mine = merge_into_job(job, fields_from(typed))
-            form_error = form_error._replace(
-                version=job.version, theirs=compare(to_builtins(job), mine)
-            )
+        elif isinstance(error, VersionChanged) or error.status in {503, 504}:
+            form_error = form_error._replace(retry=True)
         elif isinstance(error, Conflict) or (
             isinstance(error, Forbidden) and auth.caller(request).may_some_job("edit")
         ):
             tags = fields_from(typed).get("tags", ())
             typed.problems = field_errors(error, auth.caller(request), tags)
             form_error = form_error._replace(title="Not saved", message="")
-        elif error.status in {503, 504}:
-            form_error = form_error._replace(retry=True)
         elif not isinstance(error, TooLarge):
             raise error
         return await self._form(request, typed, ref=ref, form_error=form_error)
@@ -349,7 +367,8 @@ class JobEditor:
             "calendars": [calendar.spec for calendar in calendars],
             "listed": listed,
             "parameter_rows": parameter_rows,
-            "unusual": {k for k, v in typed.values.items() if v and v != _DEFAULTS.get(k)},
+            "form_sections": form_sections,
+            "job_file_fields": JOB_FILE_FIELDS,
             "channels": self._channels(auth.caller(request)),
             "kinds": JOB_KINDS,
             "zones": zone_names(),
@@ -369,22 +388,16 @@ class JobEditor:
         timezone, dst = typed.get("timezone"), typed.get("dst")
         fields = fields_from(Typed(typed.values))
         target = fields.get("target", {})
-        lines = [line.strip() for line in typed.get("schedule").splitlines() if line.strip()]
+        lines = [line for line, _ in schedules(Typed(typed.values))][:SCHEDULES_MAX]
         answers: list[dict[str, Any]] = []
         problems: list[FieldError] = []
         for line in lines:
             try:
-                answers.append(
-                    {
-                        "expr": line,
-                        **self._frame.services.jobs.preview(
-                            line,
-                            timezone or "UTC",
-                            n=10 if len(lines) == 1 else 4,
-                            dst=dst or "cron",
-                        ),
-                    }
+                expr = to_cron(as_typed(line))
+                answer = self._frame.services.jobs.preview(
+                    expr, timezone or "UTC", n=10 if len(lines) == 1 else 4, dst=dst or "cron"
                 )
+                answers.append({"line": line, "expr": expr, **answer})
             except Invalid as error:
                 problems.extend(error.errors)
         times = {at: instant(at) for answer in answers for at in answer["times"]}
@@ -396,6 +409,7 @@ class JobEditor:
         }
         return {
             "previews": answers,
+            "upstream": fields.get("after", ()),
             "closing": closing,
             "preview_problems": problems,
             "preview_zone": timezone,
@@ -452,5 +466,13 @@ def _errors_of(report: Report) -> list[FieldError]:
     return [FieldError(error.field, error.message) for error in report.errors]
 
 
+def _all_errors(typed: Typed, report: Report) -> list[FieldError]:
+    """Return the form's parse errors, and the validation errors of its other fields."""
+    unread = {problem.field for problem in typed.problems}
+    return [*typed.problems, *(it for it in _errors_of(report) if it.field not in unread)]
+
+
 def _saved(job: JobAnswer, typed: Typed) -> str:
-    return " ".join((f"Saved as version {job.version}.", *typed.notes))
+    chosen = "; ".join(expr for line, expr in schedules(typed) if expr != line)
+    schedule = [f"The schedule is stored as {chosen}"] if chosen else []
+    return " ".join((f"Saved as version {job.version}.", *typed.notes, *schedule))

@@ -13,9 +13,13 @@ from typing import Any
 import msgspec
 
 from croncord.domain.jobs.field_table import FIELDS, Kind, fields_of_kind, value_of
-from croncord.domain.jobs.validation import READ_ONLY, tidy_script
-from croncord.errors import FieldError, Invalid
+from croncord.domain.jobs.validation import READ_ONLY, SCHEDULES_MAX, tidy_script
+from croncord.domain.model import JobSpec
+from croncord.errors import FieldError, Invalid, ScheduleError
 from croncord.operations.jobs import JobAnswer
+from croncord.schedule import as_typed
+from croncord.schedule.english import to_cron
+from croncord.service.jobs.views import spec_json
 from croncord.text.files import decode_text
 from croncord.text.parsing import (
     bare,
@@ -38,9 +42,14 @@ BOXES = frozenset({"target.nodes", "calendars", "notify.on", "notify.channels"})
 """Lists with one checkbox per entry. A browser sends nothing if none is checked."""
 PAIRS = fields_of_kind(Kind.PAIRS)
 MAY_BE_NONE = frozenset(field.name for field in FIELDS if field.typed.may_be_none)
-NAMES = frozenset(field.name for field in FIELDS) | {"version", "preset", "next", "draft"}
-"""A new job's form also has `preset`, the schedule that it suggested; `next`, the page to show
-after saving; and `draft`, the key of its draft in the browser."""
+_HIDDEN = (
+    "version",  # the version that the form was opened on
+    "was_paused",  # `yes` or `no`, at that time
+    "preset",  # the schedule that a new form suggested
+    "next",  # the page to show after a new job is saved
+    "draft",  # the key of a prefilled form's draft in the browser
+)
+NAMES = frozenset(field.name for field in FIELDS).union(_HIDDEN)
 _FIRST = (
     "",
     "name",
@@ -94,6 +103,7 @@ def typed_from_job(job: Mapping[str, Any]) -> Typed:
     values["after"] = "\n".join(_after_line(it["job"], it["on"]) for it in job["after"])
     values |= parameter_rows.typed_rows(value_of(job, "parameters"))
     values["script"] = job["script"]
+    values["was_paused"] = "yes" if values["paused"] else "no"
     values["version"] = str(job["version"])
     return Typed(values)
 
@@ -102,7 +112,7 @@ def typed_from_post(pairs: Iterable[tuple[str, str]]) -> Typed:
     """Collect the submitted fields without validation. Checkboxes of one name form a list."""
     values: dict[str, str] = {}
     for name, value in pairs:
-        if name in NAMES or parameter_rows.is_field(name):
+        if name.removeprefix("keep.") in NAMES or parameter_rows.is_field(name):
             text = value if name in {"script", "environment"} else value.strip()
             values[name] = f"{values[name]}, {text}" if name in values and text else text
     # Browsers send every line break in a text area as CRLF.
@@ -141,7 +151,7 @@ def fields_from(typed: Typed) -> dict[str, Any]:
     for name in TEXTS:
         if name in get:
             _put(fields, name, get[name])
-    lines = [line.strip() for line in typed.get("schedule").splitlines() if line.strip()]
+    lines = [expr for _, expr in schedules(typed)]
     fields["schedule"] = lines[0] if len(lines) == 1 else lines or ""
     fields["script"] = typed.get("script")
     fields["parameters"] = parameter_rows.read_rows(get)
@@ -155,6 +165,18 @@ def fields_from(typed: Typed) -> dict[str, Any]:
             _pairs(typed, fields, name)
     _lists(typed, fields)
     return fields
+
+
+def schedules(typed: Typed) -> Iterator[tuple[str, str]]:
+    """Yield each line of the schedule with its expression. Unclear English is added to the problems."""
+    for number, line in enumerate(filter(None, map(str.strip, typed.get("schedule").splitlines()))):
+        try:
+            # Validation rejects a longer list by its length.
+            expr = to_cron(as_typed(line)) if number < SCHEDULES_MAX else line
+        except ScheduleError as error:
+            typed.problems.extend(error.errors)
+            expr = line
+        yield line, expr
 
 
 def errors_by_field(errors: Sequence[FieldError]) -> dict[str, list[str]]:
@@ -268,3 +290,10 @@ def _put(fields: dict[str, Any], name: str, value: Any) -> None:
         fields.setdefault(group, {})[inner] = value
     else:
         fields[name] = value
+
+
+DEFAULTS = typed_from_job({**spec_json(JobSpec(name="", script="")), "version": ""}).values
+JOB_FILE_FIELDS = [
+    (it.name, it.typed.kind, DEFAULTS.get(it.name, ""), it.typed.may_be_none) for it in FIELDS
+]
+"""The field table for `job-file.js`."""

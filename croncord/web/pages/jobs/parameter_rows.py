@@ -18,6 +18,14 @@ KINDS: Final = (
     ("secret", "Secret"),
     ("file", "Input file"),
 )
+_WITH_DEFAULT: Final = ("text", "number", "choice", "boolean", "date")
+KINDS_BY_FIELD: Final = {
+    "choices": ("choice",),
+    "default": _WITH_DEFAULT,
+    "by_schedule": _WITH_DEFAULT,
+    "pattern": ("text", "secret"),
+}
+"""The fields that only some kinds have. For other kinds, the form hides and ignores them."""
 _TEXTS: Final = ("name", "title", "default", "pattern")
 _ROW: Final = (*_TEXTS, "choices", "by_schedule")
 _FIELD: Final = re.compile(
@@ -50,12 +58,14 @@ def read_rows(values: Mapping[str, str]) -> list[dict[str, Any]]:
     found = []
     for number in range(ROWS_MAX):
         row = {name: values.get(f"parameters.{number}.{name}", "") for name in _ROW}
+        kind = values.get(f"parameters.{number}.kind") or "text"
+        row |= {name: "" for name, kinds in KINDS_BY_FIELD.items() if kind not in kinds}
         if not any(row.values()) or values.get(f"parameters.{number}.remove"):
             continue
         found.append(
             {
                 **row,
-                "kind": values.get(f"parameters.{number}.kind") or "text",
+                "kind": kind,
                 "choices": parse_list(row["choices"]),
                 "by_schedule": _pairs(row["by_schedule"]),
                 "required": bool(values.get(f"parameters.{number}.required")),

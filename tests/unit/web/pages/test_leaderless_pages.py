@@ -32,7 +32,7 @@ async def test_without_a_leader_a_form_keeps_everything_and_can_be_sent_again(le
     assert answer.status == 503
     assert 'value="kept"' in page
     assert "echo kept" in page
-    assert 'value="also kept"' in page
+    assert ">also kept</textarea>" in page
     assert ">Try again</button>" in page
     leaderless.office.replica.state_of_things = ""
     assert (await leaderless.post("/jobs/new", form)).status == 303

@@ -1,9 +1,18 @@
 """The job form as a browser submits it: prefilled steps, schedules, pickers and merged edits."""
 
+import re
 from html.parser import HTMLParser
 
 import pytest
-from page_visitor import check_html
+from page_visitor import check_html, refused
+from sample_services import ADMIN, PASSWORD
+
+from croncord.domain.auth.credentials import Grant
+from croncord.features.secrets.operations import SecretDefinition
+from croncord.features.secrets.service import SecretService
+from croncord.state.tables.job_versions import VERSIONS_KEPT
+
+EDIT = "/jobs/backup/edit"
 
 
 class FormFields(HTMLParser):
@@ -19,6 +28,8 @@ class FormFields(HTMLParser):
     def handle_starttag(self, tag, attrs):
         attrs = dict(attrs)
         name = attrs.get("name")
+        if not name and tag != "option":
+            return
         if tag == "select":
             self._select = name
         elif tag == "textarea":
@@ -66,3 +77,110 @@ async def test_a_workflow_step_is_prefilled_and_saved_at_once(admin, next_path, 
     assert [(it.job, it.on) for it in job.after] == [("a", "success"), ("b on failure", "success")]
     assert (job.after_mode, job.schedule) == ("all", ("@manual",))
     assert (job.tags, job.timezone) == (("etl",), "Asia/Tokyo")
+
+
+async def test_an_english_schedule_is_stored_as_cron_in_the_viewers_time_zone(admin):
+    admin.client.session.cookie_jar.update_cookies({"croncord_zone": "Europe%2FBerlin"})
+    form = await form_at(admin, "/jobs/new") | {"name": "backup"}
+    page = await refused(await admin.post("/jobs/new", form | {"schedule": "daily at 8"}))
+    assert "1 error to fix" in page
+    assert "has no time of day" in page
+    assert FormFields(page).values["schedule"] == "daily at 8"
+    await admin.post("/jobs/new", form | {"schedule": "weekdays 8:00\n@monthly"})
+    assert saved(admin).schedule == ("0 8 * * 1-5", "@monthly")
+    assert saved(admin).timezone == "Europe/Berlin"
+
+
+async def test_a_closed_section_has_a_summary_and_opens_on_errors(admin):
+    await admin.office.job(timeout_seconds=90, retries={"count": 3})
+    page = await admin.text(EDIT)
+    assert "Timeout: 90 s · Retries: 3" in page
+    assert re.findall(r'id="section-(\w+)" open', page) == ["what"]
+    page = await refused(await admin.post(EDIT, FormFields(page).values | {"nice": "x"}))
+    assert re.findall(r'id="section-(\w+)" open', page) == ["what", "limits"]
+
+
+async def test_pickers_offer_only_what_the_user_may_see(visitor):
+    office = visitor.office
+    for team in ("ours", "theirs"):
+        secret = SecretDefinition(secret=team.upper(), body={"value": "hush-hush", "tags": [team]})
+        await office.services.get(SecretService).put(ADMIN, secret)
+        for number in range(12):
+            await office.job(f"{team}-{number}", tags=[team])
+    await office.add_user("pat", grants=(Grant(role="operator", tags=("ours",)),))
+    await visitor.post("/login", name="pat", password=PASSWORD)
+    for query, names in (
+        ("field=after&q=RS-1", ["ours-1", "ours-10", "ours-11"]),
+        ("field=tags", ["ours"]),
+        ("field=secrets", ["OURS"]),
+    ):
+        assert re.findall(r'value="(.*?)"', await visitor.text(f"/suggestions?{query}")) == names
+    assert "and 2 more" in await visitor.text("/suggestions?field=after")
+    await visitor.text("/suggestions?field=users", status=422)
+    await visitor.text("/jobs/new?after=theirs-1", status=404)
+
+
+async def others_save(visitor, **fields):
+    await visitor.office.services.jobs.patch(ADMIN, "backup", fields)
+
+
+@pytest.mark.parametrize("is_reviewed", [False, True])
+async def test_changes_to_different_fields_are_merged(admin, is_reviewed):
+    await admin.office.job(description="two\nlines", parameters=[{"name": "OLD"}])
+    form = await form_at(admin, EDIT)
+    form |= {"script": "mine\r\n", "retries.count": "2", "timeout_seconds": "2h"}
+    await others_save(
+        admin, schedule="@weekly", retries={"backoff": 3}, timeout_seconds=7200, parameters=[]
+    )
+    if is_reviewed:
+        form = FormFields(await (await admin.post(f"{EDIT}/review", form)).text()).values
+    assert (await admin.post(EDIT, form)).status == 303
+    job = saved(admin)
+    assert (job.script, job.schedule, job.parameters) == ("mine\n", ("@weekly",), ())
+    assert (job.retries.count, job.retries.backoff, job.description) == (2, 3, "two\nlines")
+
+
+async def conflicts_of(visitor, form):
+    page = await refused(await visitor.post(EDIT, form), 412)
+    return set(re.findall(r'name="keep\.(.*?)"', page)), FormFields(page).values
+
+
+async def test_a_field_that_both_changed_needs_a_choice_for_the_current_version(admin):
+    await admin.office.job()
+    form = await form_at(admin, EDIT) | {"script": "mine", "owner": "me", "nice": "5"}
+    await others_save(admin, script="theirs", owner="them", schedule="@weekly")
+    for _ in range(2):
+        conflicts, form = await conflicts_of(admin, form)
+        assert conflicts == {"script", "owner"}
+    await others_save(admin, script="newer")
+    _, form = await conflicts_of(admin, form | {"keep.script": "mine:2", "keep.owner": "saved:2"})
+    await admin.post(EDIT, form | {"keep.script": "mine:3", "keep.owner": "saved:3"})
+    job = saved(admin)
+    assert (job.script, job.owner, job.nice, job.schedule) == ("mine", "them", 5, ("@weekly",))
+
+
+async def test_without_the_opened_version_every_difference_needs_a_choice(admin):
+    await admin.office.job()
+    form = await form_at(admin, EDIT) | {"script": "mine"}
+    for number in range(VERSIONS_KEPT):
+        await others_save(admin, owner=str(number))
+    assert (await conflicts_of(admin, form))[0] == {"script", "owner"}
+
+
+async def test_saving_keeps_a_pause_that_began_after_the_form_was_opened(admin):
+    await admin.office.job()
+    form = await form_at(admin, EDIT)
+    await admin.office.services.jobs.pause(ADMIN, "backup")
+    await admin.post(EDIT, form | {"owner": "me"})
+    assert (saved(admin).owner, saved(admin).paused) == ("me", True)
+    await admin.post(EDIT, await form_at(admin, EDIT) | {"paused": ""})
+    assert not saved(admin).paused
+
+
+async def test_an_unchanged_field_follows_a_renamed_upstream_job(admin):
+    await admin.office.job("extract")
+    await admin.office.job(after=["extract"])
+    form = await form_at(admin, EDIT)
+    await admin.office.services.jobs.patch(ADMIN, "extract", {"name": "fetch"})
+    await admin.post(EDIT, form | {"owner": "me"})
+    assert (saved(admin).owner, saved(admin).after[0].job) == ("me", "fetch")

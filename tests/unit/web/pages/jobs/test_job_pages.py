@@ -147,21 +147,6 @@ async def test_editing_keeps_what_the_form_shows_and_bumps_the_version(visitor):
     assert job.environment == {"A": "1"}
 
 
-async def test_saving_over_somebody_elses_version_asks_first_and_loses_nothing(visitor):
-    await visitor.office.job()
-    await visitor.sign_in()
-    await visitor.office.services.jobs.patch(ADMIN, "backup", {"description": "theirs"})
-    mine = {"name": "backup", "schedule": "@daily", "script": "mine\n", "version": "1"}
-    answer = await visitor.post("/jobs/backup/edit", mine)
-    page = on_one_line(await answer.text())
-    assert answer.status == 412
-    assert "Version 2 was saved after you opened this form" in page
-    assert "mine" in page
-    assert 'name="version" value="2"' in page
-    answer = await visitor.post("/jobs/backup/edit", mine | {"version": "2"})
-    assert answer.status == 303
-
-
 async def test_a_job_named_like_a_page_of_ours_is_reachable(visitor):
     made = await visitor.office.job("new")
     await visitor.sign_in()
@@ -189,7 +174,7 @@ async def test_the_preview_tells_times_words_and_what_is_wrong(visitor):
     page = await visitor.text("/jobs/preview?schedule=@daily%0A0+99+*+*+*&timezone=UTC")
     assert "At 00:00 every day." in page
     assert 'data-problem="schedule"' in page
-    assert "Enter a schedule" in await visitor.text("/jobs/preview")
+    assert "Enter a valid schedule" in await visitor.text("/jobs/preview")
 
 
 async def test_the_preview_and_the_next_run_keep_to_calendars(visitor):

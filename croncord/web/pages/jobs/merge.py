@@ -1,0 +1,81 @@
+"""Three-way merge of a job form with a version that was saved after the form was opened. No I/O."""
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from croncord.domain.jobs.field_table import FIELDS, TITLES
+from croncord.web.pages.jobs.diff import DiffLine, compare
+from croncord.web.pages.jobs.form import BOXES, Typed, fields_from, typed_from_job, typed_from_post
+
+
+class FieldConflict(NamedTuple):
+    """A field that both sides changed: its two values as text, or the diff of the scripts."""
+
+    field: str
+    saved: str
+    mine: str
+    script: list[DiffLine]
+
+
+def merge_pause(typed: Typed, *, is_paused: bool) -> None:
+    """Take the job's pause state unless the user changed it. Pausing creates no version."""
+    if typed.get("was_paused") == ("yes" if typed.ticked("paused") else "no"):
+        typed.values["paused"] = "true" if is_paused else ""
+        typed.values["was_paused"] = "yes" if is_paused else "no"
+
+
+def merge_edits(
+    typed: Typed, base: Mapping[str, Any] | None, saved: Mapping[str, Any]
+) -> list[FieldConflict]:
+    """Bring the form up to the `saved` version, or leave it unchanged and return the conflicts.
+
+    `base` is the version that the form was opened on. If it is no longer retained, every difference
+    is a conflict. The form's `keep.FIELD` resolves a conflict, but only with the version that the
+    user saw: `mine:3` or `saved:3`.
+    """
+    current, version = typed_from_job(saved), saved["version"]
+    mine, theirs = _parsed(typed), _parsed(current)
+    old = _parsed(typed_from_job({**base, "version": ""})) if base else None
+    differing = [name for name in mine if name != "paused" and mine[name] != theirs[name]]
+    taken = [name for name in differing if old and old[name] == mine[name]]
+    both = [it for it in differing if not old or old[it] not in (mine[it], theirs[it])]
+    choices = {name: typed.get(f"keep.{name}") for name in both}
+    if not {*choices.values()} <= {f"mine:{version}", f"saved:{version}"}:
+        return _conflicts(both, current, typed)
+    taken += [name for name, choice in choices.items() if choice.startswith("saved")]
+    typed.values = {
+        **{key: text for key, text in typed.values.items() if _field_of(key) not in taken},
+        **{key: text for key, text in current.values.items() if _field_of(key) in taken},
+        "version": str(version),
+    }
+    if taken:
+        titles = ", ".join(TITLES[name] for name in taken)
+        typed.notes.append(f"Merged with the changes of version {version}: {titles}.")
+    return []
+
+
+def _parsed(typed: Typed) -> dict[str, Any]:
+    """Return the values by field, so that `2h` equals `7200`. The order of checkboxes is ignored."""
+    fields = fields_from(typed_from_post(typed.values.items()))
+    values = {}
+    for name in (field.name for field in FIELDS):
+        group, _, key = name.rpartition(".")
+        holder = fields.get(group, {}) if group else fields
+        if key in holder:
+            values[name] = sorted(holder[key]) if name in BOXES else holder[key]
+    return values
+
+
+def _field_of(key: str) -> str:
+    return "parameters" if key.startswith("parameters.") else key
+
+
+def _conflicts(names: list[str], saved: Typed, mine: Typed) -> list[FieldConflict]:
+    comparison = compare(fields_from(saved), fields_from(mine))
+    texts = {it.field: (it.before, it.after) for it in comparison.changes}
+    return [
+        FieldConflict(
+            name, *texts.get(name, ("", "")), comparison.script if name == "script" else []
+        )
+        for name in names
+    ]

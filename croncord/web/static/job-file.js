@@ -1,0 +1,73 @@
+// The job form as a JSON job file. It is built in the browser, because the node may be down.
+// Invalid text is copied as typed, and the import reports it.
+
+import { dependency, entries, lines, unquote } from "./field-text.js";
+
+const list = (text) => entries(text).map(unquote);
+const number = (text) => (Number.isFinite(Number(text)) ? Number(text) : text);
+
+function pair(text) {
+  const [, name, value = ""] = /^("(?:\\.|[^"\\])*"|[^=]*)(?:=(.*))?$/s.exec(text);
+  return [unquote(name.trim()), unquote(/\s$/.test(name) ? value.trimStart() : value)];
+}
+
+function pairs(text) {
+  const found = text.split("=").length === 2 ? [text] : entries(text);
+  const split = (it) => (it.split(/\s+/).every((part) => /^[^"=]+=[^"]+$/.test(part)) ? it.split(/\s+/) : it);
+  return Object.fromEntries(found.flatMap(split).map(pair));
+}
+
+function cron(line) {
+  const translated = document.querySelector(`[data-english="${CSS.escape(line.trim())}"]`);
+  return translated?.textContent ?? line.trim();
+}
+
+const BY_KIND = { list, pairs, number, count: number, span: number, tick: Boolean };
+const BY_NAME = {
+  schedule: (text) => lines(text).map(cron),
+  after: (text) => lines(text).map(dependency),
+  environment: (text) => Object.fromEntries(lines(text).map(pair)),
+};
+const IN_PARAMETER = { choices: list, by_schedule: pairs, required: Boolean };
+
+function parameter(row, data) {
+  const found = {};
+  const kind = row.querySelector("select").value;
+  for (const field of row.querySelectorAll("[name]")) {
+    const [key, text] = [field.name.split(".")[2], data.get(field.name)?.trim()];
+    const applies = field.closest("[data-kinds]")?.dataset.kinds.includes(kind) ?? true;
+    if (text && applies) found[key] = (IN_PARAMETER[key] ?? String)(text);
+  }
+  return found;
+}
+
+function jobOf(form, fields) {
+  const [job, data] = [{}, new FormData(form)];
+  for (const [name, kind, standard, nullable] of fields) {
+    const raw = data.getAll(name).join(", ").replaceAll("\r\n", "\n");
+    const text = ["script", "environment"].includes(name) ? raw : raw.trim();
+    if (text === standard || !(text || nullable || kind === "tick")) continue;
+    const [key, group] = name.split(".").reverse();
+    const holder = group ? (job[group] ??= {}) : job;
+    holder[key] = !text && nullable ? null : (BY_NAME[name] ?? BY_KIND[kind] ?? String)(text);
+  }
+  const rows = [...form.querySelectorAll(".parameter")].map((row) => parameter(row, data));
+  const parameters = rows.filter((it) => !it.remove && Object.keys(it).length > 1);
+  return parameters.length ? { ...job, parameters } : job;
+}
+
+export function startJobFile(form) {
+  const file = document.getElementById("job-file");
+  const section = file.closest("details");
+  const fields = JSON.parse(file.dataset.fields);
+  const write = () => {
+    if (section.open) file.textContent = JSON.stringify({ jobs: [jobOf(form, fields)] }, null, 2);
+  };
+  section.addEventListener("toggle", write);
+  for (const name of ["input", "croncord:preview"]) form.addEventListener(name, write);
+  form.addEventListener("click", ({ target }) => {
+    if (!target.closest("[data-copy]")) return;
+    section.open = true; // without HTTPS, only visible text can be copied
+    write();
+  });
+}
