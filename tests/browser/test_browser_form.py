@@ -181,14 +181,14 @@ async def test_what_was_typed_is_there_after_back(desk_tab):
     await desk_tab.back()
     await desk_tab.holds("Name", "typed")
     await desk_tab.holds("Script", "echo hours of work")
-    await desk_tab.holds("n1", True)
-    await desk_tab.holds("n2", False)
+    await desk_tab.see("Nodes: n1")
+    await desk_tab.see("1 of 2 nodes matches: n1.")
     await desk_tab.fill("Description", "and more")  # the draft is that of the whole form
     await desk_tab.go("/jobs/new")
     await desk_tab.click("Restore draft")
     await desk_tab.holds("Name", "typed")
     await desk_tab.holds("Description", "and more")
-    await desk_tab.holds("n1", True)
+    await desk_tab.see("Nodes: n1")
 
 
 async def test_back_leads_to_the_values_that_a_run_was_started_with(desk_tab, office):

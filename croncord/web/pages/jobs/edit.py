@@ -178,7 +178,7 @@ class JobEditor:
         caller, ref = auth.caller(request), request.match_info["job"]
         typed = await read_form(request)
         try:
-            current = await self._frame.services.jobs.get(caller, ref)
+            current = await self._frame.services.jobs.get(caller, typed.get("job_id") or ref)
             if conflict := await self._merge(caller, typed, current):
                 return await self._form(request, typed, ref=ref, form_error=conflict)
             fields = merge_into_job(current, fields_from(typed))
@@ -195,7 +195,7 @@ class JobEditor:
         caller.require_some_job("edit")
         typed = await read_form(request)
         try:
-            job = await self._frame.services.jobs.get(caller, ref)
+            job = await self._frame.services.jobs.get(caller, typed.get("job_id") or ref)
             if conflict := await self._merge(caller, typed, job):
                 return await self._form(request, typed, ref=ref, form_error=conflict)
             after = merge_into_job(job, fields_from(typed))
@@ -252,7 +252,9 @@ class JobEditor:
         ref = request.query.get("job", "")
         fields = fields_from(typed)
         if ref:
-            fields["id"] = (await self._frame.services.jobs.get(caller, ref)).id
+            fields["id"] = (
+                await self._frame.services.jobs.get(caller, typed.get("job_id") or ref)
+            ).id
         verdict = await self._frame.services.jobs.checks.validate(caller, JobFields(body=fields))
         if request.headers.get("X-Croncord-Live") == "script":
             return self._frame.fragment(request, "script_findings.html", {"verdict": verdict})
@@ -270,7 +272,7 @@ class JobEditor:
         trial, form_error = None, None
         try:
             if ref:
-                job = await self._frame.services.jobs.get(caller, ref)
+                job = await self._frame.services.jobs.get(caller, typed.get("job_id") or ref)
                 fields = {**merge_into_job(job, fields), "id": job.id}
             if typed.problems:
                 raise Invalid(typed.problems)

@@ -43,6 +43,7 @@ BOXES = frozenset({"target.nodes", "calendars", "notify.on", "notify.channels"})
 PAIRS = fields_of_kind(Kind.PAIRS)
 MAY_BE_NONE = frozenset(field.name for field in FIELDS if field.typed.may_be_none)
 _HIDDEN = (
+    "job_id",  # identifies the job even if it is renamed while the form is open
     "version",  # the version that the form was opened on
     "was_paused",  # `yes` or `no`, at that time
     "preset",  # the schedule that a new form suggested
@@ -104,6 +105,7 @@ def typed_from_job(job: Mapping[str, Any]) -> Typed:
     values |= parameter_rows.typed_rows(value_of(job, "parameters"))
     values["script"] = job["script"]
     values["was_paused"] = "yes" if values["paused"] else "no"
+    values["job_id"] = job.get("id", "")
     values["version"] = str(job["version"])
     return Typed(values)
 

@@ -184,3 +184,11 @@ async def test_an_unchanged_field_follows_a_renamed_upstream_job(admin):
     await admin.office.services.jobs.patch(ADMIN, "extract", {"name": "fetch"})
     await admin.post(EDIT, form | {"owner": "me"})
     assert (saved(admin).owner, saved(admin).after[0].job) == ("me", "fetch")
+
+
+async def test_the_form_of_a_renamed_job_is_still_saved(admin):
+    await admin.office.job()
+    form = await form_at(admin, EDIT)
+    await others_save(admin, name="archive")
+    assert (await admin.post(EDIT, form | {"owner": "me"})).headers["Location"] == "/jobs/archive"
+    assert saved(admin, "archive").owner == "me"
