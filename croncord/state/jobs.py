@@ -235,7 +235,8 @@ def _dependents(state: ClusterState, job: Job, ignored_ids: Collection[str] = ()
         return ""
     s = "s" if len(names) == 1 else ""
     verb = reworded(state.level, f"depend{s} on", before=f"run{s} after")
-    return f"{join_names(names)} {verb} {job.name!r}"
+    noun = reworded(state.level, "job " if len(names) == 1 else "jobs ", before="")
+    return f"{noun}{join_names(names)} {verb} {job.name!r}"
 
 
 def timing(spec: JobSpec) -> tuple[object, ...]:

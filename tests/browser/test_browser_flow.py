@@ -1,6 +1,5 @@
 """A nightly flow of eight jobs on three real nodes: a part fails, and somebody mends the night on a phone."""
 
-import re
 from collections import Counter
 
 import pytest
@@ -49,9 +48,9 @@ async def test_a_night_that_stopped_is_mended_from_the_page(browser, tmp_path):
             await expect(attention).to_contain_text("no region mars")
             await attention.get_by_role("link", name="Failed").click()
             await page.get_by_role("link", name="Workflow", exact=True).click()
-            await expect(page.get_by_role("img")).to_have_accessible_name(
-                re.compile("report: Skipped, after order-sums and stock-sums")
-            )
+            await expect(
+                page.get_by_role("group", name="report, after order-sums and stock-sums")
+            ).to_contain_text("Skipped")
             failed = page.get_by_role("row", name="stock-sums").filter(has_text="exit 3")
             await failed.get_by_role("link", name="Retry with different parameters").click()
             await page.get_by_label("REGION").fill("eu")

@@ -42,6 +42,7 @@ QUERIES = [
     "/runs?job=queued-1",
     "/runs?state=pending",
     "/logs?q=timeout",
+    "/workflows/step-000",
     "/api/v1/jobs?node=n1&sort=updated_at",
     "/api/v1/jobs?limit=400&scripts=true",
     "/api/v1/runs?limit=400&skipped=series",

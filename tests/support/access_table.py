@@ -57,6 +57,7 @@ ROWS = (
         PUT /api/v1/views/{listing}/{view}
         DELETE /api/v1/views/{listing}/{view}
         GET /api/v1/notifications
+        GET /api/v1/workflows
         GET /api/v1/logs/search
         GET /api/v1/schedule/preview
         GET /api/v1/timeline/past
@@ -84,6 +85,7 @@ ROWS = (
         GET /api/v1/runs/{run}/files
         GET /api/v1/runs/{run}/files/{path}
         GET /api/v1/flows/{flow}
+        GET /api/v1/workflows/{job}
         """,
     ),
     Row(

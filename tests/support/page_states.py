@@ -146,6 +146,9 @@ STATES = {
         "/runs/{asked} | press Reject",
         "/runs/{asked} | as eve | go /runs/{asked} | see must approve the run",
     ],
+    "GET /workflows": ["/workflows", "/workflows?q=nothing&tag=prod"],
+    "GET /workflows/new": ["/workflows/new?job=nothing"],
+    "GET /workflows/{job}": ["/workflows/stock | tick Select sums", "/workflows/resting"],
     "GET /flows/{flow}": [
         "/flows/{flow}",
         "/flows/{flow} | press Retry from here: stock | see Retrying stock",

@@ -1,121 +1,126 @@
-"""Layout of the workflow graph: top to bottom, narrow enough for a phone. Pure functions."""
+"""Boxes and edges of the workflow graph. Pure functions; the sizes match `workflows.css`."""
 
 from collections.abc import Mapping, Sequence
+from math import ceil
 from typing import Final, NamedTuple
 
-from croncord.operations.runs import FlowPart
+from croncord.features.workflows.layout import Place, height_of, lay_out
+from croncord.features.workflows.operations import StepStatus, WorkflowStep
+from croncord.web.format import duration
 
-BOX_WIDTH, BOX_HEIGHT = 120, 44
-_GAP, _DROP, _PASSING = 10, 28, 12
-PARTS_MAX: Final = 100
-"""Workflows with more steps get no graph."""
-_LABEL_CHARACTERS: Final = 14
-"""Characters that fit in a box."""
+STEPS_MAX: Final = 40
+"""Keeps the page of a workflow under 150 kB."""
+_CHARACTER, _LINE = 8, 18
+_BADGE_CHARACTERS, _CHARACTERS_MAX = 12, 30
+_FRAME_WIDTH, _FRAME_HEIGHT = 44, 40
+"""The size of a box without its name and notes."""
+_CONDITIONS: Final = {"failure": "on failure", "always": "on any result"}
 
 
 class Box(NamedTuple):
-    """A step's box, positioned by its top left corner."""
-
-    x: int
-    y: int
-    label: str
-    part: FlowPart
-
-
-class GraphLayout(NamedTuple):
-    """Template data for the graph."""
-
-    width: int
+    step: WorkflowStep
+    status: StepStatus | None
+    notes: list[str]
+    top: int
     height: int
-    boxes: tuple[Box, ...]
-    lines: tuple[str, ...]
-    """SVG paths from the bottom of a box to the top of a downstream box."""
-
-
-_Key = tuple[str, str, int]
-"""For a box, only the job. For an edge that crosses a row, also its target job and the row."""
-
-
-class _Place(NamedTuple):
-    """A box, or an edge that passes between the boxes of a row."""
-
-    key: _Key
-    before: tuple[_Key, ...]
-    """Its predecessors in the row above."""
+    has_arrow: bool
 
     @property
-    def is_box(self) -> bool:
-        return not self.key[1]
+    def took(self) -> str:
+        ms = self.status.duration_ms if self.status else None
+        return "" if ms is None else duration(ms / 1000)
 
     @property
     def width(self) -> int:
-        return BOX_WIDTH if self.is_box else _PASSING
+        texts = map(_characters, (self.step.job, *self.notes))
+        longest = max(_BADGE_CHARACTERS + len(self.took), *texts)
+        return _FRAME_WIDTH + _CHARACTER * min(longest, _CHARACTERS_MAX)
 
 
-def flow_picture(parts: Sequence[FlowPart]) -> GraphLayout | None:
-    """Lay out steps given in topological order. Return None for one step or too many."""
-    if not 1 < len(parts) <= PARTS_MAX:
-        return None
-    rows = _rows(parts)
-    width = max(_width(row) for row in rows)
-    middles: dict[_Key, int] = {}
-    for row in rows:
-        row.sort(key=lambda place: _preferred_x(place, middles))
-        x = (width - _width(row)) // 2
-        for place in row:
-            middles[place.key] = x + place.width // 2
-            x += place.width + _GAP
-    by_name = {part.job: part for part in parts}
-    boxes, lines = [], []
-    for number, row in enumerate(rows):
-        y = number * (BOX_HEIGHT + _DROP)
-        for place in row:
-            middle = middles[place.key]
-            for before in place.before:
-                start = middles[before]
-                bend = y - _DROP // 2
-                lines.append(f"M{start} {y - _DROP}C{start} {bend} {middle} {bend} {middle} {y}")
-            if place.is_box:
-                name = place.key[0]
-                label = (
-                    name if len(name) <= _LABEL_CHARACTERS else name[: _LABEL_CHARACTERS - 1] + "…"
-                )
-                boxes.append(Box(middle - BOX_WIDTH // 2, y, label, by_name[name]))
-            else:
-                lines.append(f"M{middle} {y}v{BOX_HEIGHT}")
-    height = len(rows) * (BOX_HEIGHT + _DROP) - _DROP
-    return GraphLayout(width, height, tuple(boxes), tuple(lines))
+class Column(NamedTuple):
+    width: int
+    boxes: list[Box]
+    lanes: list[int]
+    """The y of each edge that passes between the boxes."""
+    edges: dict[str, str]
+    """By condition, the SVG path of the edges in the gap to the left, which is 2 units wide."""
 
 
-def _rows(parts: Sequence[FlowPart]) -> list[list[_Place]]:
-    """Put each step below its deepest upstream step. Edges get a slot in each row they cross."""
-    rows: list[list[_Place]] = []
-    above: dict[str, set[str]] = {}
-    depth: dict[str, int] = {}
-    for part in parts:
-        name, after = part.job, part.after
-        far = set[str]().union(*(above[each] for each in after))
-        above[name] = far | {*after}
-        depth[name] = max((depth[each] + 1 for each in after), default=0)
-        before = []
-        for each in after:
-            if each in far:  # implied by a longer path
-                continue
-            key: _Key = (each, "", 0)
-            for number in range(depth[each] + 1, depth[name]):
-                rows[number].append(_Place((each, name, number), (key,)))
-                key = (each, name, number)
-            before.append(key)
-        if depth[name] == len(rows):
-            rows.append([])
-        rows[depth[name]].append(_Place((name, "", 0), tuple(before)))
-    return rows
+class Graph(NamedTuple):
+    height: int
+    columns: list[Column]
 
 
-def _width(row: Sequence[_Place]) -> int:
-    return sum(place.width + _GAP for place in row) - _GAP
+def nearest_steps(steps: Sequence[WorkflowStep], job_id: str) -> list[WorkflowStep]:
+    """Return the `STEPS_MAX` steps that are the fewest edges away from a job, in the given order."""
+    if len(steps) <= STEPS_MAX:
+        return [*steps]
+    linked = {step.job: [edge.job for edge in step.after] for step in steps}
+    for step in steps:
+        for edge in step.after:
+            linked[edge.job].append(step.job)
+    names = [next((step for step in steps if step.job_id == job_id), steps[0]).job]
+    for name in names:
+        fresh = [it for it in dict.fromkeys(linked[name]) if it not in names]
+        names.extend(fresh[: STEPS_MAX - len(names)])
+    return [step for step in steps if step.job in names]
 
 
-def _preferred_x(place: _Place, middles: Mapping[_Key, int]) -> float:
-    """Return the preferred x position: the mean of the predecessors' centers."""
-    return sum(middles[each] for each in place.before) / max(1, len(place.before))
+def draw(steps: Sequence[WorkflowStep], statuses: Mapping[str, StepStatus]) -> Graph:
+    """Draw one or more steps, given in dependency order, with their statuses by job ID."""
+    named = {step.job: step for step in steps}
+    conditions = {step.job: _conditions(step) for step in steps}
+    notes = {step.job: _notes(step, statuses.get(step.job_id)) for step in steps}
+    places = lay_out(
+        {name: [it for it in conditions[name] if it in named] for name in named},
+        {name: _FRAME_HEIGHT + _LINE * (_lines(name) + len(notes[name])) for name in named},
+    )
+
+    def box(place: Place) -> Box:
+        step, top = named[place.name], place.y - place.height // 2
+        status = statuses.get(step.job_id)
+        return Box(step, status, notes[step.job], top, place.height, bool(place.left))
+
+    columns = []
+    for column in places:
+        edges: dict[str, str] = {}
+        for place in column:
+            for source in place.left:
+                on = conditions[place.name][source.name] if place.height else "success"
+                curve = f"M0 {source.y}C1 {source.y} 1 {place.y} 2 {place.y}"
+                edges[on] = edges.get(on, "") + curve
+        boxes = [box(place) for place in column if place.height]
+        width = max(it.width for it in boxes)
+        columns.append(Column(width, boxes, [it.y for it in column if not it.height], edges))
+    return Graph(height_of(places), columns)
+
+
+def _conditions(step: WorkflowStep) -> dict[str, str]:
+    """Return one condition per upstream job. Two different ones cover every result."""
+    found: dict[str, str] = {}
+    for edge in step.after:
+        found[edge.job] = edge.on if found.get(edge.job, edge.on) == edge.on else "always"
+    return found
+
+
+def _notes(step: WorkflowStep, status: StepStatus | None) -> list[str]:
+    conditions = [*_conditions(step).values()]
+    nodes = "on every node" if step.every_node else ""
+    notes = [
+        f"after {step.after_mode} of {len(conditions)}" if len(conditions) > 1 else "",
+        _CONDITIONS.get(conditions[0], "") if len(set(conditions)) == 1 else "",
+        "also scheduled" if step.after and step.schedule else "",
+        status.summary if status and status.summary else nodes,
+        "paused" if step.paused else "",
+    ]
+    return [*filter(None, notes)]
+
+
+def _characters(text: str) -> int:
+    """Return an upper bound for the width. A fallback font may draw non-ASCII text twice as wide."""
+    return sum(1 if character.isascii() else 2 for character in text)
+
+
+def _lines(name: str) -> int:
+    width = _characters(name)
+    return 1 if width <= _CHARACTERS_MAX else ceil(width / (_CHARACTERS_MAX - 1))

@@ -1,37 +1,206 @@
-"""The workflow page: a graph of the steps and their states, and retry from a failed step."""
+"""The workflow list, the pages of a workflow and of one of its runs, and the card on a job's page."""
 
+from collections.abc import Sequence
+from typing import Any, Final
+
+import msgspec
 from aiohttp import web
 
-from croncord.features.workflows.graph import flow_picture
+from croncord.clock.pacing import checkpoint, paced
+from croncord.errors import NotFound
+from croncord.features.workflows.graph import STEPS_MAX, draw, nearest_steps
+from croncord.features.workflows.groups import neighbors
+from croncord.features.workflows.operations import WorkflowRun, WorkflowsQuery, WorkflowStep
+from croncord.features.workflows.service import WorkflowCatalog
+from croncord.features.workflows.timeline import main_rows, rows_of, timeline_of
+from croncord.operations.jobs import JobQuery
+from croncord.service import Caller
+from croncord.service.lookup import find_job, seen_jobs
 from croncord.web import auth
-from croncord.web.pages.frame import Frame, see_other
+from croncord.web.forms import form_of
+from croncord.web.pages.frame import Frame, Part, see_other
+from croncord.web.pages.jobs.detail import JOB_CARDS, ShownJob
+from croncord.web.pages.paging import shown
+from croncord.web.pages.runs.start_form import needs_values
+from croncord.web.query import address, job_path, local_path
+
+_PAGE_SIZE: Final = 20
+_SUGGESTIONS_MAX: Final = 500
+_CELLS_MAX: Final = 360
+"""Cells in the grid of steps by runs. A workflow with many steps shows fewer runs."""
 
 
-class WorkflowPage:
-    """Handlers for `/flows/{flow}` and for retrying a step."""
+def workflow_path(name: str, job_id: str) -> str:
+    return "/workflows" + job_path(name, job_id).removeprefix("/jobs")
+
+
+class WorkflowListPage:
+    """Handlers for `/workflows` and for starting a new workflow."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
 
     def routes(self) -> list[web.RouteDef]:
+        return [web.get("/workflows", self.show), web.get("/workflows/new", self.choose_first_job)]
+
+    async def show(self, request: web.Request) -> web.Response:
+        services, query = self._frame.services, request.query
+        search = WorkflowsQuery(
+            q=query.get("q", ""),
+            tag=tuple(query.getall("tag", ())),
+            limit=_PAGE_SIZE,
+            cursor=query.get("cursor", ""),
+        )
+        found = await services.get(WorkflowCatalog).search(auth.caller(request), search)
+        context = {
+            "workflows": found.items,
+            "search": search,
+            "pages": shown("/workflows", query, msgspec.structs.asdict(found), _PAGE_SIZE),
+            "workflow_path": workflow_path,
+        }
+        return await self._frame.page(request, "workflows.html", context)
+
+    async def choose_first_job(self, request: web.Request) -> web.Response:
+        """Ask for an existing job, and redirect to its graph."""
+        caller = auth.caller(request)
+        state = await self._frame.services.state_client.read()
+        jobs = [*seen_jobs(state, caller)]
+        error = None
+        if name := request.query.get("job", "").strip():
+            try:
+                job = find_job(state, caller, name)
+                return see_other(workflow_path(job.name, job.id))
+            except NotFound as missing:
+                error = missing
+        context = {"names": sorted(job.name for job in jobs[-_SUGGESTIONS_MAX:]), "error": error}
+        status = 422 if error else 200
+        return await self._frame.page(request, "workflow_new.html", context, status=status)
+
+
+class WorkflowPage:
+    """Handlers for `/workflows/{job}`, `/flows/{flow}` and their actions."""
+
+    def __init__(self, frame: Frame) -> None:
+        self._frame = frame
+        self._services = frame.services
+        self._catalog = frame.services.get(WorkflowCatalog)
+
+    def routes(self) -> list[web.RouteDef]:
         return [
-            web.get("/flows/{flow}", self.show),
+            web.get("/workflows/{job}", self.show),
+            web.post("/workflows/{job}/run", self.start),
+            web.get("/flows/{flow}", self.show_run),
             web.post("/runs/{run}/continue", self.retry_step),
         ]
 
     async def show(self, request: web.Request) -> web.Response:
+        """Show a job's workflow, with the run in `?run=` or the one that determines its status."""
+        caller, ref = auth.caller(request), request.match_info["job"]
+        workflow = await self._catalog.get(caller, JobQuery(job=ref))
+        job = find_job(self._services.replica.state, caller, ref)
+        selected = workflow.status
+        if run_id := request.query.get("run"):
+            selected = await self._catalog.run(caller, run_id)
+            if not any(step.job_id in selected.steps for step in workflow.steps):
+                return see_other(f"/flows/{selected.run}")
+        context = await self._drawings(caller, workflow.steps, job.id, selected)
+        context |= {
+            "workflow": workflow,
+            "job": job,
+            "runs": workflow.runs[: _CELLS_MAX // len(context["steps"])],
+            "rows": main_rows(context["rows"], STEPS_MAX),
+            "warnings": await self._warnings(caller, context["steps"]),
+            "last_steps": _last_steps(workflow.steps),
+        }
+        return await self._frame.page(request, "workflow.html", context)
+
+    async def show_run(self, request: web.Request) -> web.Response:
         caller = auth.caller(request)
-        flow = await self._frame.services.flows.get(caller, request.match_info["flow"])
-        context = {"flow": flow, "picture": flow_picture(flow.parts)}
+        state = await self._services.state_client.read()
+        run = self._services.runs.row(state, caller, request.match_info["flow"])
+        selected = await self._catalog.run(caller, run.id)
+        steps = await self._catalog.steps_of(selected)
+        context = await self._drawings(caller, steps, run.job_id, selected)
         return await self._frame.page(request, "flow.html", context)
 
-    async def retry_step(self, request: web.Request) -> web.Response:
-        """Retry a step and redirect to its workflow."""
+    async def _drawings(
+        self, caller: Caller, steps: Sequence[WorkflowStep], job_id: str, run: WorkflowRun | None
+    ) -> dict[str, Any]:
+        """Return the template context of the graph and the timeline."""
+        flow = await self._services.flows.get(caller, run.run, stale=True) if run else None
+        timeline = await timeline_of(flow.parts, self._services.clock.now()) if flow else None
+        await checkpoint()
+        drawn = nearest_steps(steps, job_id)
+        order = {step.job_id: index for index, step in enumerate(steps)}
+        parts = sorted(flow.parts if flow else (), key=lambda part: order.get(part.job_id, -1))
+        rows = [*rows_of(parts)]
+        return {
+            "rows": rows,
+            "row_count": len(rows),
+            "steps": drawn,
+            "step_count": len(steps),
+            "graph": draw(drawn, run.steps if run else {}) if drawn else None,
+            "selected": run,
+            "flow": flow,
+            "timeline": timeline,
+            "workflow_path": workflow_path,
+        }
+
+    async def _warnings(
+        self, caller: Caller, steps: Sequence[WorkflowStep]
+    ) -> list[tuple[str, str]]:
+        """Return the steps' warnings with their job names, such as for a join that cannot start."""
+        found = []
+        async for step in paced(steps):
+            query = JobQuery(job=step.job_id, stale="allow")
+            checked = await self._services.jobs.checks.warnings(caller, query)
+            found += [(step.job, warning) for warning in checked.warnings]
+        return found
+
+    async def start(self, request: web.Request) -> web.Response:
+        """Start a job and show the new workflow run, or ask for its required parameters."""
         caller = auth.caller(request)
-        run = await self._frame.services.reruns.resume(caller, request.match_info["run"])
+        job = await self._services.jobs.get(caller, request.match_info["job"])
+        if needs_values(job):
+            return see_other(f"{job_path(job.name, job.id)}/run")
+        run = await self._services.jobs.run(caller, job.id)
+        return see_other(address(workflow_path(job.name, job.id), {"run": run.id}))
+
+    async def retry_step(self, request: web.Request) -> web.Response:
+        """Retry a step and redirect to `next` or to its workflow run."""
+        caller, post = auth.caller(request), await form_of(request)
+        run = await self._services.reruns.resume(caller, request.match_info["run"])
         return see_other(
-            f"/flows/{run.id}", f"Retrying {run.job}. Its downstream jobs will run next."
+            local_path(str(post.get("next", "")), f"/flows/{run.id}"),
+            f"Retrying {run.job}. Its downstream jobs will run next.",
         )
 
 
-PAGES = (WorkflowPage,)
+def _last_steps(steps: Sequence[WorkflowStep]) -> list[str]:
+    """Return the steps that end a successful run. A join after a failure handler would not start."""
+    reached: dict[str, list[str]] = {}
+    for step in steps:
+        met = [edge.job for edge in step.after if edge.on != "failure" and edge.job in reached]
+        needs = all if step.after_mode == "all" else any
+        if not step.after or needs(edge.job in met for edge in step.after):
+            reached[step.job] = met
+    followed = {name for names in reached.values() for name in names}
+    return [name for name in reached if name not in followed]
+
+
+async def job_card(frame: Frame, request: web.Request, shown_job: ShownJob) -> Part:
+    caller, state = auth.caller(request), frame.services.replica.state
+    job = find_job(state, caller, shown_job.id)
+    upstream, downstream = neighbors(state, caller, job)
+    at = workflow_path(job.name, job.id)
+    return "workflow_card.html", {
+        "job": job,
+        "upstream": upstream,
+        "downstream": downstream,
+        "at": at,
+    }
+
+
+PAGES = (WorkflowListPage, WorkflowPage)
+LINKS = (("Workflows (DAGs)", "/workflows", "viewer"),)
+SLOTS = {JOB_CARDS: job_card}

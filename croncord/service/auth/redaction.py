@@ -98,7 +98,7 @@ def redacted_errors(
         yield
     except Conflict as error:
         taken = spec is not None and state.job_named(spec.name) not in (None, old)
-        after = _blocking(state, caller, old) if old is not None else []
+        after = deletion_blockers(state, caller, old) if old is not None else []
         if type(error) is not Conflict or sees_all(caller) or old is None or taken or not after:
             raise
         raise _dependents_error(caller, old, after) from None
@@ -112,7 +112,7 @@ def redacted_errors(
         raise Invalid([FieldError("after", message)]) from None
 
 
-def _blocking(state: ClusterState, caller: Caller, job: Job) -> list[Job]:
+def deletion_blockers(state: ClusterState, caller: Caller, job: Job) -> list[Job]:
     """Return the downstream jobs that prevent the caller from deleting a job."""
     ignored = set(suspended_by_deletion(state, caller, job.id))
     return [it for it in state.jobs_after(job.name) if it.id not in ignored]
@@ -129,7 +129,8 @@ def _dependents_error(caller: Caller, job: Job, after: Iterable[Job]) -> Conflic
         return Conflict(
             f"{_HIDDEN} depends on {job.name!r}", hint="Ask an admin to remove the dependency."
         )
+    noun, verb = ("job", "depends") if len(seen) == 1 else ("jobs", "depend")
     return Conflict(
-        f"{join_names(seen)} {'depends' if len(seen) == 1 else 'depend'} on {job.name!r}",
+        f"{noun} {join_names(seen)} {verb} on {job.name!r}",
         hint="Edit or delete the downstream jobs first.",
     )

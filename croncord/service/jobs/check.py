@@ -17,7 +17,7 @@ from croncord.schedule import clock_change_notes, reading_notes
 from croncord.schedule.explain import explain
 from croncord.service.auth.approval_permissions import AdminsOnly
 from croncord.service.auth.rbac import Caller, UserForbidden
-from croncord.service.auth.redaction import redact_job
+from croncord.service.auth.redaction import deletion_blockers, redact_job
 from croncord.service.auth.variable_permissions import settable_variables
 from croncord.service.auth.visibility import sees
 from croncord.service.concurrency_limit import Slots
@@ -75,6 +75,14 @@ class JobCheck:
     def has_downstream(self, caller: Caller, name: str) -> bool:
         """Whether a job that the caller can see depends on this one. Reads the local state."""
         return any(sees(caller, job) for job in self._state_client.state.jobs_after(name))
+
+    def blocking_dependents(self, caller: Caller, job_id: str) -> tuple[list[Job], bool]:
+        """Return the visible jobs that prevent a deletion, and whether hidden ones do too."""
+        state = self._state_client.state
+        job = state.jobs.get(job_id)
+        blockers = deletion_blockers(state, caller, job) if job is not None else []
+        visible = [it for it in blockers if sees(caller, it)]
+        return sorted(visible, key=lambda it: it.name), len(visible) < len(blockers)
 
     def settable_variables(self, caller: Caller, job_id: str) -> Collection[str]:
         """Return the job's variables that the caller may override. Reads the local state."""

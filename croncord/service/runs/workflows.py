@@ -117,6 +117,15 @@ class WorkflowService:
         rows = workflow_runs(state, self._ledger, run_record(state, self._ledger, run_id).flow_id)
         return workflow_outcome(rows, _jobs(state, rows))
 
+    async def outcome_of(self, run: Run) -> WorkflowOutcome:
+        """Like `workflow`, but with checkpoints, for callers that read many workflow runs."""
+        await checkpoint()
+        state = self._state_client.state
+        rows = workflow_runs(state, self._ledger, run.flow_id) or [run]
+        jobs = _jobs(state, rows)
+        await checkpoint()
+        return workflow_outcome(rows, jobs)
+
     def is_in_workflow(self, caller: Caller, run_id: str) -> bool:
         """Whether the run's workflow has other runs or steps. Reads the local state."""
         state = self._state_client.state

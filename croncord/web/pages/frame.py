@@ -240,6 +240,9 @@ class Frame:
             "has_hidden_upstream": lambda job_id: (
                 caller and self.services.jobs.checks.has_hidden_upstream(caller, job_id)
             ),
+            "blocking_dependents": lambda job_id: (
+                caller and self.services.jobs.checks.blocking_dependents(caller, job_id)
+            ),
             "csrf": caller.csrf if caller else "",
             "now": now,
             "pulse": HeaderStatus(self.services.cluster, now, has_public_url=has_public_url),

@@ -34,6 +34,8 @@ _SHARED: Final = _WITH_SAVED_VIEWS | {
     "/cluster",
     "/jobs/{job}",
     "/flows/{flow}",
+    "/workflows",
+    "/workflows/{job}",
 }
 
 

@@ -1,58 +1,70 @@
-"""A flow's picture: who follows stands lower, nothing covers anything, and a line leads to each."""
+"""Layout of the workflow graph."""
 
 import random
 from itertools import pairwise
-from types import SimpleNamespace
 
 import pytest
 
-from croncord.features.workflows.graph import BOX_HEIGHT, BOX_WIDTH, PARTS_MAX, flow_picture
+from croncord.features.workflows.graph import STEPS_MAX, draw, nearest_steps
+from croncord.features.workflows.layout import crossings, height_of, lay_out
+from croncord.features.workflows.operations import WorkflowEdge, WorkflowStep
 
 
-def parts(**after):
-    return [SimpleNamespace(job=name, after=list(before)) for name, before in after.items()]
-
-
-def test_two_branches_that_join_fit_on_a_phone():
-    picture = flow_picture(parts(a="", b="a", c="a", d="bc", e="da"))
-    assert picture.width <= 256
-    places = {box.part.job: (box.x, box.y) for box in picture.boxes}
-    assert places["b"][1] == places["c"][1] > places["a"][1]
-    assert places["a"][0] == places["d"][0] == places["e"][0]
-    assert len(picture.lines) == 5  # from a to e another way leads
-
-
-def test_one_part_or_too_many_have_no_picture():
-    assert flow_picture(parts(a="")) is None
-    many = parts(**{str(number): "" for number in range(PARTS_MAX + 1)})
-    assert flow_picture(many) is None
-
-
-def test_a_long_name_is_cut():
-    long = parts(**{"x" * 60: "", "b": ["x" * 60]})
-    assert flow_picture(long).boxes[0].label.endswith("x…")
-
-
-@pytest.mark.parametrize("seed", range(40))
-def test_boxes_never_touch_and_lie_within_the_picture(seed):
-    rng = random.Random(seed)
-    count = rng.randint(2, 40)
-    picture = flow_picture(
-        [
-            SimpleNamespace(
-                job=str(n),
-                after=[str(it) for it in rng.sample(range(n), min(n, rng.randint(0, 3)))],
-            )
-            for n in range(count)
-        ]
+def step(name, *after, mode="any"):
+    pairs = (it.partition(":") for it in after)
+    edges = [WorkflowEdge(job=job, on=on or "success") for job, _, on in pairs]
+    return WorkflowStep(
+        job=name,
+        job_id=name,
+        after=edges,
+        after_mode=mode,
+        schedule="",
+        every_node=False,
+        paused=False,
     )
-    assert len(picture.boxes) == count
-    for box in picture.boxes:
-        assert 0 <= box.x <= picture.width - BOX_WIDTH
-        assert 0 <= box.y <= picture.height - BOX_HEIGHT
-    rows = {}
-    for box in picture.boxes:
-        rows.setdefault(box.y, []).append(box.x)
-    for xs in rows.values():
-        xs.sort()
-        assert all(right - left > BOX_WIDTH for left, right in pairwise(xs))
+
+
+def columns_of(**upstream):
+    return lay_out(upstream, dict.fromkeys(upstream, 60))
+
+
+def test_a_join_is_centered_on_its_branches():
+    columns = columns_of(a="", b="a", c="a", d="bc")
+    assert [{it.name: it.y for it in column} for column in columns] == [
+        {"a": 76},
+        {"b": 38, "c": 114},
+        {"d": 76},
+    ]
+
+
+def test_only_unavoidable_crossings_remain():
+    assert crossings(columns_of(a="", b="", c="", d="ac", e="b", f="e", g="da")) == 0
+    assert crossings(columns_of(a="", b="", c="ab", d="ab")) == 1
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_every_dependency_has_an_edge_that_avoids_all_boxes(seed):
+    rng, upstream = random.Random(seed), {}
+    for number in range(rng.randint(1, STEPS_MAX)):
+        upstream[str(number)] = rng.sample([*upstream], min(number, rng.randint(0, 3)))
+    columns = lay_out(upstream, {name: rng.choice([58, 76, 130]) for name in upstream})
+    boxes = [it for column in columns for it in column if it.height]
+    assert {box.name: [it.name for it in box.left] for box in boxes} == upstream
+    for left, column in pairwise([[], *columns]):
+        assert all(source in left for it in column for source in it.left)
+        borders = [it.y + side * it.height / 2 for it in column for side in (-1, 1)]
+        assert [0, *borders, height_of(columns)] == sorted([0, *borders, height_of(columns)])
+
+
+def test_conditions_and_joins_are_marked():
+    steps = [step("a"), step("b", "a:failure"), step("c", "a", "a:failure", "b", mode="all")]
+    columns = draw(steps, {}).columns
+    assert [it.boxes[0].notes for it in columns] == [[], ["on failure"], ["after all of 2"]]
+    assert [set(it.edges) - {"success"} for it in columns] == [set(), {"failure"}, {"always"}]
+
+
+def test_a_large_workflow_shows_the_steps_around_the_job():
+    chain = [step("0"), *(step(str(n), str(n - 1)) for n in range(1, 200))]
+    shown = nearest_steps(chain, "100")
+    assert shown == chain[80:120]
+    assert len(draw(shown, {}).columns) == STEPS_MAX

@@ -184,7 +184,7 @@ async def test_other_team_cannot_block_a_deletion_or_inherit_the_name(office, jo
     await jobs.create(TEAM_B, upstream)
     await jobs.create(READER_OF_B, fields(after=[{"job": "exp"}]))
     await jobs.create(TEAM_B, upstream | {"name": "own", "after": [{"job": "exp"}]})
-    with pytest.raises(Conflict, match=r"^own depends on 'exp'"):
+    with pytest.raises(Conflict, match=r"^job own depends on 'exp'"):
         await jobs.delete(TEAM_B, "exp")
     await jobs.delete(TEAM_B, "own")
     with pytest.raises(Conflict, match="grab depends on 'exp'"):

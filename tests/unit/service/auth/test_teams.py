@@ -54,7 +54,7 @@ async def test_a_refusal_names_no_job_that_the_caller_does_not_see(shared):
     assert outcomes[:2] == ["reason hidden because it may name jobs that you cannot access"] * 2
     assert HIDDEN not in str(seen)
     await shared.job("follower", tags=["team-a"], after=[{"job": "grab"}])
-    with pytest.raises(Conflict, match=r"^follower depends on 'grab'$"):
+    with pytest.raises(Conflict, match=r"^job follower depends on 'grab'$"):
         await jobs.delete(TEAM_A, "grab")
 
 

@@ -83,7 +83,7 @@ async def test_changes_are_checked_on_top_of_each_other(office):
         None,
         "after: would create a dependency cycle: b after a after b",
         None,
-        "c depends on 'old'; edit or delete the downstream jobs first",
+        "job c depends on 'old'; edit or delete the downstream jobs first",
     ]
     assert items[0].warnings == ["Upstream job 'b' does not exist yet."]
 

@@ -1,0 +1,117 @@
+"""The runs of a workflow: the recent ones, and the one that determines its status."""
+
+from collections.abc import Sequence
+from datetime import datetime, timedelta
+from typing import Final
+
+from croncord.clock.pacing import paced
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.model import Job
+from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.outcome import StepOutcome
+from croncord.domain.runs.record import Run
+from croncord.domain.runs.summary import ms_between
+from croncord.features.workflows.groups import upstream_names
+from croncord.features.workflows.operations import StepStatus, WorkflowRun
+from croncord.protocol.ports import RunFilter
+from croncord.service import Caller, Services
+from croncord.service.auth.visibility import sees_job_id
+from croncord.service.runs.history import list_order, run_page
+
+_RECORDS_PER_RUN: Final = 100
+"""Workflows with more run records per run get a shorter history, which bounds the cost."""
+_BATCH: Final = 100
+_WORST_FIRST: Final = ("failed", "running", "incomplete", "succeeded")
+_WITHOUT_RUN: Final = {"open": "waiting", "not_needed": "not_needed"}
+
+
+class WorkflowHistory:
+    """Reads workflow runs for one request. Runs that are scheduled for later do not count."""
+
+    def __init__(self, services: Services, caller: Caller) -> None:
+        self._services = services
+        self._caller = caller
+        self._until = services.state_client.now() + timedelta(milliseconds=1)
+        self._by_flow: dict[str, WorkflowRun] = {}
+
+    async def containing(self, run: Run) -> WorkflowRun:
+        """Return the workflow run of a visible run. Its outcome includes hidden steps."""
+        if run.flow_id not in self._by_flow:
+            whole = await self._services.flows.outcome_of(run)
+            state = self._services.replica.state
+            steps = [it for it in whole.steps if sees_job_id(state, self._caller, it.job_id)]
+            self._by_flow[run.flow_id] = WorkflowRun(
+                run=next((step.group.runs[0].id for step in steps if step.group), run.id),
+                outcome=whole.state,
+                summary=whole.text_for(steps),
+                nominal_time=iso_utc(run.nominal_time),
+                steps={step.job_id: _status(step) async for step in paced(steps)},
+            )
+        return self._by_flow[run.flow_id]
+
+    async def recent(self, jobs: Sequence[Job], limit: int) -> list[WorkflowRun]:
+        """Return the newest workflow runs in which any of the jobs took part, newest first."""
+        state, ledger = self._services.replica.state, self._services.ledger
+        where = RunFilter(job_ids=frozenset(job.id for job in jobs), until=self._until)
+        found: dict[str, Run] = {}
+        before = ""
+        for _ in range(0, limit * _RECORDS_PER_RUN, _BATCH):
+            batch = await run_page(state, ledger, where, limit=_BATCH, before=before)
+            found |= {run.flow_id: run for run in batch}
+            if len(batch) < _BATCH or len(found) > limit:
+                break
+            before = batch[-1].id
+        newest = sorted(found.values(), key=list_order, reverse=True)[:limit]
+        return [await self.containing(run) for run in newest]
+
+    async def status(self, jobs: Sequence[Job]) -> WorkflowRun | None:
+        """Return the worst workflow run that is still current. `jobs` are in dependency order.
+
+        The newest one alone could hide a failure: it may cover only one step, or one of two first
+        steps. So each job's last run counts until a job upstream of it starts the workflow again.
+        """
+        current: list[Run] = []
+        restarted: dict[str, tuple[datetime, datetime]] = {}
+        async for job in paced(jobs):
+            starts = [restarted[name] for name in upstream_names(job) if name in restarted]
+            for run in await self._last_runs(job):
+                at = (run.nominal_time, run.decided_at)
+                if at >= max(starts, default=at):
+                    current.append(run)
+                if run.fire_dependents:
+                    starts.append(at)
+            if starts:
+                restarted[job.name] = max(starts)
+            active = self._services.replica.state.active_runs(job.id)
+            current += [run for run in active if run.state is RunState.RUNNING][:1]
+        runs = [await self.containing(it) for it in sorted(current, key=list_order, reverse=True)]
+        return min(runs, key=lambda run: _WORST_FIRST.index(run.outcome), default=None)
+
+    async def _last_runs(self, job: Job) -> list[Run]:
+        """Return a job's last run and, if that ran without downstream jobs, the last one with them."""
+        services, until = self._services, iso_utc(self._until)
+        rows = (await services.runs.recent(self._caller, [job.id])).get(job.id, ())
+        due = [row for row in rows if row["nominal_time"] < until]
+        found: list[Run] = []
+        for row in sorted(due, key=lambda row: (row["nominal_time"], row["order"]), reverse=True):
+            run = services.replica.state.run(row["id"]) or services.ledger.get(row["id"])
+            if run is not None:
+                if run.fire_dependents:
+                    return [*found, run]
+                found = found or [run]
+        return found
+
+
+def _status(step: StepOutcome) -> StepStatus:
+    group = step.group
+    if group is None:
+        state = _WITHOUT_RUN.get(step.result, "not_started")
+        return StepStatus(state=state, run=None, summary="", duration_ms=None)
+    started = min((run.started_at for run in group.runs if run.started_at), default=None)
+    finished = max((run.finished_at for run in group.runs if run.finished_at), default=None)
+    return StepStatus(
+        state=str(group.status),
+        run=group.run.id,
+        summary=group.text if len(group.runs) > 1 else "",
+        duration_ms=None if group.is_open else ms_between(started, finished),
+    )
