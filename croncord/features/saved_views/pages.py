@@ -13,11 +13,11 @@ from croncord.features.saved_views.service import SavedViewService
 from croncord.web import auth
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import LIST_FILTERS, Frame, Part, see_other
-from croncord.web.query import RUN_FILTERS, Pairs, address
+from croncord.web.query import JOB_FILTERS, RUN_FILTERS, Pairs, address
 
 _PARAMETERS: Mapping[Listing, tuple[str, ...]] = MappingProxyType(
     {
-        "jobs": ("q", "tag", "state", "node", "paused", "sort"),
+        "jobs": ("q", *JOB_FILTERS, "sort"),
         "runs": ("job", *RUN_FILTERS, "range", "since", "until", "skipped"),
     }
 )
