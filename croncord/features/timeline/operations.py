@@ -7,6 +7,7 @@ import msgspec
 
 from croncord.operations import Operation, ReadInput, View
 
+Sort = Literal["next_run", "last_run", "name"]
 Instant = Annotated[datetime, msgspec.Meta(tz=True)]
 
 
@@ -20,8 +21,8 @@ class TimelineQuery(ReadInput, frozen=True, kw_only=True):
     hours: Annotated[int, msgspec.Meta(ge=1, le=168)] = 24
     due: datetime | None = None
     """Only jobs that are scheduled in the minute from this time."""
-    sort: Literal["time", "name"] = "time"
-    """`time` lists jobs by their first planned run in the range, then the others by their last run."""
+    sort: Sort = "next_run"
+    """`next_run` and `last_run` consider only the range, and list running jobs first."""
     limit: Annotated[int, msgspec.Meta(ge=1, le=100)] = 40
     cursor: str = ""
 

@@ -2,7 +2,7 @@
 
 from datetime import UTC, datetime, timedelta
 from types import MappingProxyType
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, get_args
 
 from aiohttp import web
 from msgspec.structs import asdict
@@ -11,7 +11,7 @@ from multidict import MultiDict
 from croncord.clock.pacing import paced
 from croncord.errors import FieldError, Invalid
 from croncord.features.timeline import chart
-from croncord.features.timeline.operations import TimelineQuery
+from croncord.features.timeline.operations import Sort, TimelineQuery
 from croncord.features.timeline.service import JobTimelineService
 from croncord.features.timeline.window import Window
 from croncord.schedule import zone_info
@@ -85,7 +85,7 @@ class SchedulePage:
             since=start,
             hours=span.hours,
             due=due,
-            sort="name" if query.get("sort") == "name" else "time",
+            sort=next((it for it in get_args(Sort) if it == query.get("sort")), "next_run"),
             cursor=query.get("cursor", ""),
         )
         page = await services.get(JobTimelineService).rows(auth.caller(request), wanted)

@@ -38,9 +38,17 @@ class Results:
         self._now = now
         self._where = RunFilter(since=window.start, until=window.end, paused=False)
 
+    def is_running(self, job_id: str) -> bool:
+        """Whether the range includes the present, and the job has a run in progress."""
+        return self._window.start <= self._now < self._window.end and any(
+            run.state is RunState.RUNNING and run.claimed_at and run.claimed_at <= self._now
+            for run in self._state.runs_of_job(job_id)
+        )
+
     async def last(self, job_id: str) -> datetime | None:
         """Return the scheduled time of the job's last run."""
-        runs = await self._read(replace(self._where, job_id=job_id), 1)
+        until = min(self._window.end, self._now)
+        runs = await self._read(replace(self._where, job_id=job_id, until=until), 1)
         return runs[0].nominal_time if runs else None
 
     async def runs(self, job_id: str) -> tuple[list[TimelineRun], bool]:
@@ -73,12 +81,12 @@ class Results:
         lacks_nodes = run.state is RunState.SUCCEEDED and not outcome.succeeded
         state = "incomplete" if lacks_nodes else str(run.state)
         start, duration = run.nominal_time, timedelta()
-        if run.started_at:
+        if started := run.started_at or run.claimed_at:
             end = self._now if run.state is RunState.RUNNING else run.finished_at
-            duration = max(duration, (end or run.started_at) - run.started_at)
+            duration = max(duration, (end or started) - started)
             is_backfill = run.trigger is Trigger.BACKFILL or run.inherited.backfill
-            if not is_backfill and run.started_at < self._window.end:
-                start = max(start, run.started_at)
+            if not is_backfill and started < self._window.end:
+                start = max(start, started)
         return TimelineRun(id=run.id, state=state, start=start, end=start + duration)
 
     async def _condensed(self, where: RunFilter) -> list[TimelineRun]:

@@ -1,15 +1,13 @@
-"""Selection, order and rows of the schedule timeline."""
+"""The rows of the schedule timeline."""
 
-from collections.abc import Sequence
-from datetime import datetime, timedelta
-from functools import partial
+from datetime import timedelta
 from statistics import median
 from typing import Final
 
 from croncord.clock.pacing import paced
 from croncord.domain.model import Job
-from croncord.domain.runs.record import milliseconds
 from croncord.features.timeline import operations as ops
+from croncord.features.timeline.order import join_cursor, page_of, split_cursor
 from croncord.features.timeline.plan import Plan
 from croncord.features.timeline.results import Results
 from croncord.features.timeline.window import Window
@@ -17,12 +15,9 @@ from croncord.schedule import instant_in
 from croncord.service import Caller, Services
 from croncord.service.implements import implements
 from croncord.service.lookup import job_ids_with_tags
-from croncord.service.paging import page
 from croncord.service.runs.job_selection import jobs_named_like
 
 _RECENT_RUNS: Final = 30
-_PLANNED, _RAN, _IDLE = "0", "1", "2"
-"""Prefixes of the sort keys."""
 
 
 class JobTimelineService:
@@ -35,7 +30,8 @@ class JobTimelineService:
         caller.require("viewer")
         state = await self._state_client.read(stale=bool(query.stale))
         now = self._state_client.now()
-        start = instant_in(query.since or now, "UTC", field="since").replace(microsecond=0)
+        ordered_at, position = split_cursor(query.cursor, now)
+        start = instant_in(query.since or ordered_at, "UTC", field="since").replace(microsecond=0)
         window = Window(start, start + timedelta(hours=query.hours))
         job_ids = job_ids_with_tags(state, caller, query.tag)
         jobs = [job async for job in jobs_named_like(state, job_ids, query.q)]
@@ -43,11 +39,17 @@ class JobTimelineService:
             due = instant_in(query.due, "UTC", field="due")
             minute = Plan(state, Window(due, due + timedelta(minutes=1)), due)
             jobs = [job async for job in paced(jobs) if await minute.first(job)]
+        shown, following = await page_of(
+            jobs,
+            query,
+            position,
+            Plan(state, window, ordered_at),
+            Results(state, self._history, window, ordered_at),
+        )
         plan, results = Plan(state, window, now), Results(state, self._history, window, now)
-        shown, next_cursor = await _page_of(jobs, query, plan, results)
         return ops.TimelinePage(
             items=[await self._row(job, plan, results) async for job in paced(shown)],
-            next_cursor=next_cursor,
+            next_cursor=join_cursor(ordered_at, following),
             total=len(jobs),
             cluster_paused=state.paused,
         )
@@ -71,28 +73,3 @@ class JobTimelineService:
             planned=await plan.runs(job, timedelta(seconds=usual or 0)),
             blocked=await plan.blocked(job),
         )
-
-
-async def _page_of(
-    jobs: Sequence[Job], query: ops.TimelineQuery, plan: Plan, results: Results
-) -> tuple[list[Job], str | None]:
-    paging = partial(page, descending=False, limit=query.limit, cursor=query.cursor)
-    if query.sort == "name":
-        return paging([(job.name.casefold(), job.id, job) async for job in paced(jobs)])
-    entries, unplanned = [], []
-    async for job in paced(jobs):
-        if first := await plan.first(job):
-            entries.append(_entry(_PLANNED, first, job))
-        else:
-            unplanned.append(job)
-    shown, next_cursor = paging(entries)
-    if next_cursor:  # the page is full without a history lookup for each other job
-        return shown, next_cursor
-    async for job in paced(unplanned):
-        last = await results.last(job.id)
-        entries.append(_entry(_RAN if last else _IDLE, last, job))
-    return paging(entries)
-
-
-def _entry(group: str, at: datetime | None, job: Job) -> tuple[str, str, Job]:
-    return f"{group}{milliseconds(at) if at else 0:014}{job.name}", job.id, job

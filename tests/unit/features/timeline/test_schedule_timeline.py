@@ -135,3 +135,23 @@ async def test_page_full_of_runs_stays_small(visitor):
 async def test_invalid_parameter_is_named(visitor, query):
     await visitor.sign_in()
     assert f"<span>{query.partition('=')[0]}: " in await visitor.text(f"/schedule?{query}", 422)
+
+
+async def test_frequent_jobs_do_not_repeat_on_a_later_page(office, monkeypatch):
+    for name in "ab":
+        await office.job(name, schedule="* * * * *")
+    service, now = office.services.get(JobTimelineService), office.clock.now()
+    first = await service.rows(ADMIN, TimelineQuery(limit=1))
+    monkeypatch.setattr(office.clock, "now", lambda: now + 5 * MINUTE)
+    second = await rows(office, None, cursor=first.next_cursor)
+    assert [it.name for it in first.items + second] == ["a", "b"]
+
+
+@pytest.mark.parametrize(("sort", "expected"), [("next_run", "dacb"), ("last_run", "dcba")])
+async def test_running_jobs_come_first(office, sort, expected):
+    now = office.clock.now()
+    await office.job("a", schedule="* * * * *")
+    for name, age in (("b", 3), ("c", 2), ("d", 4)):
+        record_run(office, await office.job(name, schedule="@manual"), now - age * HOUR)
+    await office.launch((await office.run("d")).id)
+    assert "".join(it.name for it in await rows(office, now - 8 * HOUR, sort=sort)) == expected

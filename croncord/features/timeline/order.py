@@ -1,0 +1,66 @@
+"""Order and pagination of the timeline's jobs."""
+
+import re
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from functools import partial
+from typing import Final
+
+from croncord.clock.pacing import paced
+from croncord.domain.model import Job
+from croncord.domain.runs.record import milliseconds
+from croncord.features.timeline.operations import TimelineQuery
+from croncord.features.timeline.plan import Plan
+from croncord.features.timeline.results import Results
+from croncord.service.paging import bad_cursor, page
+
+_CURSOR: Final = re.compile(r"([0-9]{1,13})~(.+)")
+_RUNNING, _PLANNED, _RAN, _IDLE = range(4)
+_FAR_FUTURE_MS: Final = 10**13
+
+
+def split_cursor(cursor: str, now: datetime) -> tuple[datetime, str]:
+    """Return the time of the first page, and the position in the list.
+
+    All pages use the order of that time. Otherwise, frequent jobs would be next on every page.
+    """
+    if not cursor:
+        return now, ""
+    found = _CURSOR.fullmatch(cursor)
+    if found is None:
+        raise bad_cursor()
+    return datetime.fromtimestamp(int(found[1]) / 1000, UTC), found[2]
+
+
+def join_cursor(ordered_at: datetime, position: str | None) -> str | None:
+    return position and f"{milliseconds(ordered_at)}~{position}"
+
+
+async def page_of(
+    jobs: Sequence[Job], query: TimelineQuery, position: str, plan: Plan, results: Results
+) -> tuple[list[Job], str | None]:
+    """Return the jobs after the position, and the next position."""
+    paging = partial(page, descending=False, limit=query.limit, cursor=position)
+    if query.sort == "name":
+        return paging([(job.name.casefold(), job.id, job) async for job in paced(jobs)])
+    entries, others = [], []
+    async for job in paced(jobs):
+        if results.is_running(job.id):
+            entries.append(_entry(_RUNNING, 0, job))
+        elif query.sort == "next_run" and (first := await plan.first(job)):
+            entries.append(_entry(_PLANNED, milliseconds(first), job))
+        else:
+            others.append(job)
+    shown, following = paging(entries)
+    if following:  # the page is full without a history lookup for each other job
+        return shown, following
+    async for job in paced(others):
+        if last := await results.last(job.id):
+            entries.append(_entry(_RAN, _FAR_FUTURE_MS - milliseconds(last), job))
+        else:
+            entries.append(_entry(_IDLE, 0, job))
+    return paging(entries)
+
+
+def _entry(group: int, rank: int, job: Job) -> tuple[str, str, Job]:
+    return f"{group}{rank:014}{job.name}", job.id, job
