@@ -15,6 +15,11 @@ class PreviewQuery(Input, frozen=True, kw_only=True):
     dst: DstPolicy = "cron"
 
 
+class TimelineQuery(Input, frozen=True, kw_only=True):
+    tag: tuple[str, ...] = ()
+    """Only jobs that have all of these tags."""
+
+
 class TimelineStep(View, frozen=True, kw_only=True):
     """The number of finished runs in one time interval, by state."""
 
@@ -106,19 +111,19 @@ PREVIEW_SCHEDULE = Operation(
 )
 COUNT_PAST_RUNS = Operation(
     "GET /api/v1/timeline/past",
-    Input,
+    TimelineQuery,
     PastAnswer,
     "Count the finished runs of the last 12 hours by state",
 )
 COUNT_PLANNED_RUNS = Operation(
     "GET /api/v1/timeline/ahead",
-    Input,
+    TimelineQuery,
     AheadAnswer,
     "Count the scheduled runs in each minute of the next 24 hours",
 )
 LIST_UPCOMING_RUNS = Operation(
     "GET /api/v1/timeline/coming",
-    Input,
+    TimelineQuery,
     Coming,
     "List upcoming runs. Jobs that run hourly or more often are grouped by how often they run",
 )

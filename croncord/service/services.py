@@ -38,6 +38,8 @@ from croncord.service.live_pages import LivePages
 from croncord.service.metrics.service import MetricsService
 from croncord.service.patterns import PatternChecker
 from croncord.service.runs.approvals import ApprovalService
+from croncord.service.runs.failure_actions import FailureActions
+from croncord.service.runs.failures import FailureService
 from croncord.service.runs.input_files import InputFileService
 from croncord.service.runs.reruns import RerunService
 from croncord.service.runs.service import RunService
@@ -134,6 +136,8 @@ class Services:
         self.reruns = RerunService(
             state_client, ledger, self.runs, vault, given_files=given_files, patterns=patterns
         )
+        self.failures = FailureService(state_client, ledger, self.cluster.failing_jobs)
+        self.failure_actions = FailureActions(state_client, self.failures, self.reruns)
         self.jobs = JobService(
             state_client,
             self.runs,

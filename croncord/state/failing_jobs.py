@@ -18,12 +18,19 @@ class Failure(NamedTuple):
 
 
 def failure_of(state: ClusterState, job: Job, result: JobResult, since: datetime) -> Failure | None:
-    """Return the job's unrecovered failure after `since`, or its dropped runs of any age."""
-    failures = result.failures(job, state.nodes)
-    entries = [it for it in failures if (it.finished_at or it.nominal_time) >= since]
-    entries = entries or _dropped(state, job, result)
+    """Return the worst of `failing_runs`."""
+    entries = failing_runs(state, job, result, since)
     worst = worst_entry(entries)
     return None if worst is None else Failure(worst, describe_runs(entries))
+
+
+def failing_runs(
+    state: ClusterState, job: Job, result: JobResult, since: datetime
+) -> list[RunEntry]:
+    """Return the job's unrecovered failures after `since`, or its dropped runs of any age."""
+    failures = result.failures(job, state.nodes)
+    entries = [it for it in failures if (it.finished_at or it.nominal_time) >= since]
+    return entries or _dropped(state, job, result)
 
 
 def _dropped(state: ClusterState, job: Job, result: JobResult) -> list[RunEntry]:

@@ -46,7 +46,7 @@ async def test_a_night_that_stopped_is_mended_from_the_page(browser, tmp_path):
             await watched.go("/")
             attention = page.get_by_role("region", name="Needs attention")
             await expect(attention).to_contain_text("no region mars")
-            await attention.get_by_role("link", name="Failed").click()
+            await attention.get_by_role("link", name="no region mars").click()
             await page.get_by_role("link", name="Workflow", exact=True).click()
             await expect(
                 page.get_by_role("group", name="report, after order-sums and stock-sums")

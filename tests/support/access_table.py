@@ -51,6 +51,8 @@ ROWS = (
         POST /api/v1/jobs:validate
         POST /api/v1/jobs:check
         GET /api/v1/runs
+        GET /api/v1/failures
+        GET /api/v1/failures/groups
         GET /api/v1/calendars
         GET /api/v1/calendars/{calendar}
         GET /api/v1/views
@@ -106,6 +108,15 @@ ROWS = (
         GET /api/v1/jobs/{job}/addresses
         POST /api/v1/jobs/{job}/addresses
         DELETE /api/v1/jobs/{job}/addresses/{address}
+        """,
+    ),
+    Row(
+        "Rerun and acknowledge a job's current failures",
+        "– ✓ ✓ – ✓/404 ✓/– – ✓ – ✓",
+        """
+        POST /api/v1/failures:rerun
+        POST /api/v1/failures:acknowledge
+        POST /api/v1/failures:unacknowledge
         """,
     ),
     Row(

@@ -45,6 +45,10 @@ FORMS = {
     "POST /calendars/new": "/jobs | press Calendars | press New calendar | fill Name: holidays | fill Dates: 12-25 | press Save | see Calendar holidays saved.",
     "POST /calendar/{name}/edit": "/calendar/holidays | press Edit | choose Effect: Allow runs only at these times | press Save | see Jobs that use this calendar run only at these times.",
     "POST /calendar/{name}/delete": "/calendar/holidays | press Delete | press Delete | see Calendar holidays deleted.",
+    # Failures
+    "POST /failures/acknowledge": "/ | fail east west | go / | press Acknowledge: 2 jobs | see 2 failures acknowledged.",
+    "POST /failures/unacknowledge": "/ | press 2 jobs acknowledged and still failing | press Unacknowledge: 2 jobs | see 2 acknowledgments removed.",
+    "POST /failures/rerun": "/ | press Rerun all: 2 jobs | press Rerun all | see 2 reruns created.",
     # Machines
     "POST /nodes/{name}/drain": "/nodes | press Drain: n2 | see Draining n2",
     "POST /nodes/{name}/undrain": "/nodes | press Resume: n2 | see Resumed n2",

@@ -20,6 +20,16 @@ STATES = {
         "/ | key Control+k | see nightly backup",
         "/ | key Control+k | type nobody is called so | see No matches",
         "/ | session ends | see Your session has expired",
+        "/?tag=prod",
+    ],
+    "GET /failures": [
+        "/failures",
+        "/failures?acknowledged=true",
+        "/failures | fail east west | go /failures | open Show 2 jobs",
+        "/failures | open Show 2 jobs | press Details of all 2",
+    ],
+    "POST /failures/rerun": [
+        "/ | fail east west | go / | press Rerun all: 2 jobs | press Rerun all | press Rerun all: 2 jobs | press Rerun all | see Not started"
     ],
     "GET /day": ["/day"],
     "GET /schedule": ["/schedule", "/schedule?since=soon"],

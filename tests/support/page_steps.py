@@ -120,6 +120,15 @@ class Player:
         name = what.removeprefix("save ")
         await self.office.services.jobs.patch(ADMIN, name, {"description": "theirs"})
 
+    async def _fail(self, names):
+        """Create jobs that have failed with the same error, unless they exist."""
+        for name in names.split():
+            if not self.office.replica.state.job_named(name):
+                await self.office.job(name)
+                run = await self.office.run(name)
+                await self.office.launch(run.id)
+                await self.office.finish(run.id, "failed", excerpt="no route to db")
+
     async def _worker(self, name):
         """Have a worker with a reusable join token, whose changed labels wait for acceptance."""
         if name not in self.office.replica.state.nodes:

@@ -88,6 +88,15 @@ class RunEntry(Value, frozen=True, kw_only=True, array_like=True):
         return self.order > other.order
 
 
+class Acknowledgment(Value, frozen=True, kw_only=True):
+    """A user's confirmation that a failure is known."""
+
+    state: RunState
+    """The state of the run at that time. A lost run that turns out to have failed is a new failure."""
+    by: str
+    at: datetime
+
+
 class JobResult(Value, frozen=True, kw_only=True):
     """The summary of a job's finished runs. A scope is a node for per-node jobs, else empty."""
 
@@ -99,6 +108,12 @@ class JobResult(Value, frozen=True, kw_only=True):
     """By scope, the last run that was skipped or replaced unintentionally, after the conclusive one."""
     succeeded_at: datetime | None = None
     """When the job last finished successfully on all of its nodes."""
+
+    @property
+    def entries(self) -> dict[str, RunEntry]:
+        """All runs in it, by ID."""
+        tables = self.latest, self.conclusive, self.dropped
+        return {run.id: run for table in tables for run in table.values()}
 
     @property
     def current(self) -> list[RunEntry]:

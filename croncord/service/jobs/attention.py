@@ -1,6 +1,6 @@
 """Failing jobs: those with a failed or missed run and no success since."""
 
-from collections.abc import Iterable
+from collections.abc import AsyncIterator, Iterable
 from datetime import datetime, timedelta
 from heapq import heappush, heappushpop
 from typing import Final
@@ -10,13 +10,14 @@ from sortedcontainers import SortedList
 from croncord.clock.pacing import paced
 from croncord.domain.jobs.result import RunEntry
 from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import RunState
 from croncord.operations.cluster import TroubledJob
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees
 from croncord.service.state_client import StateClient
 from croncord.state.command import Command
-from croncord.state.failing_jobs import Failure, failure_of
+from croncord.state.failing_jobs import Failure, failing_runs, failure_of
 from croncord.state.state import Outcome
 
 FAILURE_WINDOW: Final = timedelta(hours=24)
@@ -66,11 +67,15 @@ class FailingJobs:
             for (_, job_id), failure in sorted(newest, reverse=True)
         ]
 
-    async def ids(self, caller: Caller) -> set[str]:
-        """Return the ids of all failing jobs that the caller may see."""
+    async def runs(self, job_ids: frozenset[str] | None) -> AsyncIterator[tuple[Job, RunEntry]]:
+        """Yield the runs that make these jobs fail. None stands for all jobs."""
         since = self._state_client.now() - FAILURE_WINDOW
-        candidates = paced(list(self._candidates))
-        return {job_id async for job_id in candidates if self._failure(caller, job_id, since)}
+        candidates = [it for it in self._candidates if job_ids is None or it in job_ids]
+        async for job_id in paced(candidates):
+            state = self._state_client.state
+            if job := state.jobs.get(job_id):
+                async for run in paced(failing_runs(state, job, state.result_of(job_id), since)):
+                    yield job, run
 
     def _failure(self, caller: Caller | None, job_id: str, since: datetime) -> Failure | None:
         state = self._state_client.state
@@ -97,8 +102,7 @@ class FailingJobs:
     def _runs_if_candidate(self, job_id: str) -> list[RunEntry]:
         state = self._state_client.state
         if (result := state.results.get(job_id)) is not None:
-            tables = result.latest, result.conclusive, result.dropped
-            return [run for it in tables for run in it.values()] if result.has_problems else []
+            return list(result.entries.values()) if result.has_problems else []
         rows = state.recent.get(job_id, ())
         is_candidate = any(row.state is not RunState.SUCCEEDED for row in rows)
         return [RunEntry.of(row) for row in rows] if is_candidate else []

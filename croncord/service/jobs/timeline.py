@@ -14,16 +14,16 @@ from typing import Generic, TypeVar
 
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.jobs.schedule_preview import iso_utc
-from croncord.operations import Input
 from croncord.operations import timeline as ops
 from croncord.protocol.ports import RunHistory
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.visibility import sees_all, visible_job_ids
+from croncord.service.auth.visibility import sees_all
+from croncord.service.filters import values_of
 from croncord.service.implements import implements
 from croncord.service.jobs.next_allowed_time import OpenTicks
 from croncord.service.jobs.planned_runs import PlannedRuns
 from croncord.service.jobs.upcoming import coming
-from croncord.service.lookup import seen_jobs
+from croncord.service.lookup import job_ids_with_tags, jobs_of
 from croncord.service.state_client import StateClient
 
 FRESH_SECONDS = (5.0, 60.0)
@@ -33,7 +33,7 @@ STEP_MINUTES = 30
 _CACHE_ENTRIES_MAX = 50
 
 T = TypeVar("T")
-_CacheKey = tuple[Grant, ...]
+_CacheKey = tuple[tuple[Grant, ...], frozenset[str]]
 
 
 class CachedValue(Generic[T]):
@@ -80,51 +80,52 @@ class TimelineService:
         self._ledger = ledger
         self._open_ticks = OpenTicks()
         self._cache: OrderedDict[_CacheKey, _Counts] = OrderedDict()
-        """LRU cache of counts, keyed by the caller's grants."""
+        """LRU cache of counts, keyed by the caller's grants and the tags."""
         self._planned: PlannedRuns | None = None
 
     @implements(ops.COUNT_PAST_RUNS)
-    async def past(self, caller: Caller, _: Input) -> ops.PastAnswer:
+    async def past(self, caller: Caller, query: ops.TimelineQuery) -> ops.PastAnswer:
         caller.require("viewer")
-        return await self._of(caller)[0].get()
+        return await self._of(caller, values_of(query.tag))[0].get()
 
     @implements(ops.COUNT_PLANNED_RUNS)
-    async def ahead(self, caller: Caller, _: Input) -> ops.AheadAnswer:
+    async def ahead(self, caller: Caller, query: ops.TimelineQuery) -> ops.AheadAnswer:
         """Count 25 hours from the last full hour, without paused jobs and times blocked by calendars."""
         caller.require("viewer")
-        return await self._of(caller)[1].get()
+        return await self._of(caller, values_of(query.tag))[1].get()
 
     @implements(ops.LIST_UPCOMING_RUNS)
-    async def coming(self, caller: Caller, _: Input) -> ops.Coming:
+    async def coming(self, caller: Caller, query: ops.TimelineQuery) -> ops.Coming:
         """Read from this node's local state."""
         caller.require("viewer")
         state, now = self._state_client.state, self._state_client.now()
-        return await coming(state, caller, now, self._open_ticks)
+        job_ids = job_ids_with_tags(state, caller, values_of(query.tag))
+        return await coming(state, job_ids, now, self._open_ticks)
 
     def forget_plan(self) -> None:
         """Invalidate the planned counts, so that a schedule change shows immediately."""
         for _, ahead in self._cache.values():
             ahead.forget()
 
-    def _of(self, caller: Caller) -> _Counts:
-        cache_key = () if sees_all(caller) else caller.grants
+    def _of(self, caller: Caller, tags: tuple[str, ...]) -> _Counts:
+        cache_key = (() if sees_all(caller) else caller.grants), frozenset(tags)
         if cache_key not in self._cache:
             self._cache[cache_key] = (
-                CachedValue(self._state_client, partial(self._count_past, caller)),
-                CachedValue(self._state_client, partial(self._count_ahead, caller)),
+                CachedValue(self._state_client, partial(self._count_past, caller, tags)),
+                CachedValue(self._state_client, partial(self._count_ahead, caller, tags)),
             )
             if len(self._cache) > _CACHE_ENTRIES_MAX:
                 self._cache.popitem(last=False)
         self._cache.move_to_end(cache_key)
         return self._cache[cache_key]
 
-    async def _count_past(self, caller: Caller) -> ops.PastAnswer:
+    async def _count_past(self, caller: Caller, tags: tuple[str, ...]) -> ops.PastAnswer:
         step = timedelta(minutes=STEP_MINUTES)
         now = self._state_client.now()
         end = _floor(now, STEP_MINUTES) + step
         since = end - timedelta(hours=PAST_HOURS)
         edges = [since + index * step for index in range(PAST_HOURS * 60 // STEP_MINUTES + 1)]
-        job_ids = visible_job_ids(self._state_client.state, caller)
+        job_ids = job_ids_with_tags(self._state_client.state, caller, tags)
         counts = await self._ledger.count_states(edges, job_ids)
         steps = [
             ops.TimelineStep(at=iso_utc(since + index * step), states=dict(count))
@@ -134,11 +135,12 @@ class TimelineService:
             since=iso_utc(since), step_minutes=STEP_MINUTES, steps=steps, is_partial=False
         )
 
-    async def _count_ahead(self, caller: Caller) -> ops.AheadAnswer:
+    async def _count_ahead(self, caller: Caller, tags: tuple[str, ...]) -> ops.AheadAnswer:
         state, now = self._state_client.state, self._state_client.now()
         if self._planned is None or self._planned.hour != _floor(now, 60):
             self._planned = PlannedRuns(_floor(now, 60))
-        return await self._planned.count(state, seen_jobs(state, caller), now)
+        jobs = jobs_of(state, job_ids_with_tags(state, caller, tags))
+        return await self._planned.count(state, jobs, now)
 
 
 def _floor(at: datetime, minutes: int) -> datetime:

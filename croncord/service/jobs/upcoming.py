@@ -12,8 +12,6 @@ from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.scheduled_times import pace
 from croncord.domain.model import Job
 from croncord.operations.timeline import Coming, NextJob, Pace
-from croncord.service.auth.rbac import Caller
-from croncord.service.auth.visibility import sees, visible_job_ids
 from croncord.service.jobs.next_allowed_time import OpenTicks
 from croncord.state.state import ClusterState
 
@@ -24,9 +22,9 @@ _BATCH = 50
 
 
 async def coming(
-    state: ClusterState, caller: Caller, now: datetime, open_ticks: OpenTicks
+    state: ClusterState, job_ids: frozenset[str] | None, now: datetime, open_ticks: OpenTicks
 ) -> Coming:
-    """Return the next runs.
+    """Return the next runs of these jobs, or of all jobs for None.
 
     Looks an hour ahead, and further until enough infrequent jobs are found, so the cost follows what
     is due and not the number of jobs.
@@ -36,7 +34,7 @@ async def coming(
     often: dict[int, list[tuple[datetime, str, Job]]] = {}
     # Add a minute: a run is scheduled before it is due, and then the job's next time applies.
     hour_ahead = now + timedelta(seconds=OFTEN_SECONDS, minutes=1)
-    async with aclosing(open_ticks.in_order(state, visible_job_ids(state, caller))) as due:
+    async with aclosing(open_ticks.in_order(state, job_ids)) as due:
         count = 0
         async for at, job in due:
             if at > hour_ahead and len(seldom) >= _SELDOM_MAX:
@@ -52,7 +50,7 @@ async def coming(
             found = seldom if seconds is None or seconds > OFTEN_SECONDS else later
             if len(found) < _SELDOM_MAX:
                 found.append(_next_job(job, at))
-    seldom = nsmallest(_SELDOM_MAX, [*seldom, *_delayed_manual_runs(state, caller)], key=_order)
+    seldom = nsmallest(_SELDOM_MAX, [*seldom, *_delayed_manual_runs(state, job_ids)], key=_order)
     seldom += later[: _SELDOM_MAX - len(seldom)]
     return Coming(
         seldom=sorted(seldom, key=_order),
@@ -70,11 +68,13 @@ async def coming(
     )
 
 
-def _delayed_manual_runs(state: ClusterState, caller: Caller) -> list[NextJob]:
+def _delayed_manual_runs(state: ClusterState, job_ids: frozenset[str] | None) -> list[NextJob]:
     """Return the next manual runs that were requested for a later time."""
     later = [run for job_id in state.jobs_with_later_runs() for run in state.later_runs(job_id)]
     jobs = ((run, state.jobs.get(run.job_id)) for run in later)
-    seen = ((job, run.due_at) for run, job in jobs if job is not None and sees(caller, job))
+    seen = (
+        (job, run.due_at) for run, job in jobs if job and (job_ids is None or job.id in job_ids)
+    )
     first = nsmallest(_SELDOM_MAX, seen, key=lambda it: (it[1], it[0].name))
     return [_once(job, at) for job, at in first]
 

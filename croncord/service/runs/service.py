@@ -236,10 +236,11 @@ class RunService:
                 break
         return sorted(names, key=str.casefold)
 
-    def active_counts(self, caller: Caller) -> Counter[RunState]:
+    def active_counts(self, caller: Caller, tags: Sequence[str] = ()) -> Counter[RunState]:
         """Count the queued and running runs that the caller can see. Reads the local state."""
         state = self._state_client.state
-        return Counter(run.state for run in open_runs_of(state, visible_job_ids(state, caller)))
+        job_ids = job_ids_with_tags(state, caller, tags)
+        return Counter(run.state for run in open_runs_of(state, job_ids))
 
     def _newest(self, state: ClusterState, job_id: str, n: int) -> Sequence[RunSummary]:
         rows = {row["id"]: row for row in self._ledger.newest(job_id, n)}

@@ -7,6 +7,7 @@ from datetime import datetime
 from sortedcontainers import SortedList
 
 from croncord.domain.jobs.result import (
+    Acknowledgment,
     JobResult,
     result_of_runs,
     was_never_due,
@@ -39,6 +40,8 @@ class RecentRuns(NotifyTables):
         """
         self.results = PackedTable(JobResult)
         """By job id, for jobs that finished a run at feature level 4 or later."""
+        self.acknowledgments = Table(dict[str, Acknowledgment])
+        """By job id and run id, for as long as the run is in the job's result."""
         self.by_last_state: dict[str, set[str]] = {str(it): set() for it in RunState}
         """The ids of the jobs with each `last_state`."""
         self._last_state: dict[str, str] = {}
@@ -70,6 +73,14 @@ class RecentRuns(NotifyTables):
         if rows and rows[-1].nominal_time > at:
             self.results.pop(job_id, None)
         self._set_recent(job_id, [row for row in rows if row.nominal_time <= at])
+
+    def set_acknowledgments(self, job_id: str, by_run: dict[str, Acknowledgment]) -> None:
+        """Replace a job's acknowledgments with those of these that still match its result."""
+        states = {run.id: run.state for run in self.result_of(job_id).entries.values()}
+        if kept := {run_id: it for run_id, it in by_run.items() if states.get(run_id) is it.state}:
+            self.acknowledgments[job_id] = kept
+        else:
+            self.acknowledgments.pop(job_id, None)
 
     def _add_recent(self, job: Job, run: Run) -> None:
         if self.level >= 4:
@@ -106,6 +117,8 @@ class RecentRuns(NotifyTables):
         else:
             self.recent.pop(job_id, None)
         self._index_last_state(job_id)
+        if job_id in self.acknowledgments:
+            self.set_acknowledgments(job_id, self.acknowledgments[job_id])
 
     def _index_last_state(self, job_id: str) -> None:
         if (old := self._last_state.pop(job_id, None)) is not None:

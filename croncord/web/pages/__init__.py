@@ -11,6 +11,7 @@ from croncord.service import Services
 from croncord.web.pages.add_node import AddNodePage
 from croncord.web.pages.auth.login import LoginPages
 from croncord.web.pages.cluster import ClusterPage
+from croncord.web.pages.failures import FailurePages
 from croncord.web.pages.find import FindPage
 from croncord.web.pages.frame import FRAME, Frame, setup_templates
 from croncord.web.pages.jobs.bulk import BulkPages
@@ -45,6 +46,7 @@ _CORE_PAGES: tuple[Any, ...] = (
     ChangeStream,
     LoginPages,
     Overview,
+    FailurePages,
     DayPage,
     FindPage,
     JobList,

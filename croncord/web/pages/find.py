@@ -32,6 +32,8 @@ _CORE_LINKS: tuple[Link, ...] = (
     ("Jobs", "/jobs", "viewer"),
     ("New job", "/jobs/new", "operator"),
     ("Runs", "/runs", "viewer"),
+    ("Failures by cause", "/failures", "viewer"),
+    ("Acknowledged failures", "/failures?acknowledged=true", "viewer"),
     ("Failed jobs", "/jobs?state=failed", "viewer"),
     ("Failed runs", "/runs?state=failed", "viewer"),
     ("Running now", "/runs?state=running", "viewer"),

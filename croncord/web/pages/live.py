@@ -29,6 +29,7 @@ SHARED_MAX: Final = 100
 _WITH_SAVED_VIEWS: Final = frozenset({"/jobs", "/runs"})
 _SHARED: Final = _WITH_SAVED_VIEWS | {
     "/",
+    "/failures",
     "/schedule",
     "/nodes",
     "/cluster",

@@ -1,119 +1,173 @@
 """The overview page: failures, active runs and upcoming runs."""
 
+from collections.abc import Iterable
 from datetime import UTC, datetime, timedelta
+from typing import Any, NamedTuple
 
+import msgspec
 from aiohttp import web
 
 from croncord.clock.pacing import checkpoint, paced
 from croncord.domain.jobs.result import FAILURE_STATES
+from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
-from croncord.operations import Input, ReadInput
-from croncord.operations.health_checks import voters_in
+from croncord.operations import ReadInput
+from croncord.operations.failures import FailuresQuery
+from croncord.operations.health_checks import judge, voters_in
 from croncord.operations.jobs import JobAnswer, JobsQuery
 from croncord.operations.nodes import NodeView
 from croncord.operations.runs import RunsQuery
-from croncord.operations.timeline import AheadAnswer, PastAnswer
+from croncord.operations.timeline import AheadAnswer, PastAnswer, TimelineQuery
 from croncord.protocol.ports import RunFilter
 from croncord.schedule import zone_info
 from croncord.service.alert_routing import reports_failures
+from croncord.service.auth.rbac import Caller
+from croncord.service.filters import values_of
 from croncord.service.jobs.attention import FAILURE_WINDOW
+from croncord.service.lookup import job_ids_with_tags
 from croncord.web import auth
 from croncord.web.charts import Quorum, stacks
 from croncord.web.format import instant, stamp
-from croncord.web.pages.attention import attention, failures_by_job
+from croncord.web.pages.attention import attention
 from croncord.web.pages.first_steps import first_steps
 from croncord.web.pages.frame import Frame, utc_now_text
 from croncord.web.pages.jobs.durations import usual
 from croncord.web.pages.jobs.history import history
+from croncord.web.pages.tag_bar import tag_bar
 
 _LIMIT = 200
-_RUNNING, _LATEST, _STRIP = 8, 8, 30
+_GROUPS, _RUNNING, _LATEST, _STRIP = 6, 8, 8, 30
 _LOOKED_AT = 50
 """Jobs examined for the latest runs. Paused or blocked jobs keep producing skipped runs."""
 
 
+class Failures(NamedTuple):
+    """A job's failed runs in the last 24 hours."""
+
+    latest: Run
+    runs: int
+    since: str
+
+
 class Overview:
-    """Handler for `GET /`."""
+    """Handler for `GET /`. `?tag=` narrows everything but the status of the cluster."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
+        self._services = frame.services
 
     def routes(self) -> list[web.RouteDef]:
         return [web.get("/", self.show)]
 
     async def show(self, request: web.Request) -> web.Response:
-        caller = auth.caller(request)
-        services = self._frame.services
-        now = services.clock.now()
-        running = await services.runs.list(caller, RunsQuery(state=("running",), limit=_RUNNING))
-        active = services.runs.active_counts(caller)
-        failures: list[Run] = []
-        async for state in paced(FAILURE_STATES):
-            where = RunFilter(state=state, since=now - FAILURE_WINDOW)
-            failures += await services.runs.rows(
-                services.replica.state, caller, where, limit=_LIMIT
-            )
-        jobs_total = (await services.jobs.list(caller, JobsQuery(limit=1, stale="allow"))).total
-        coming = await services.timeline.coming(caller, Input())
-        soonest = [*coming.seldom, *(job for pace in coming.often for job in pace.jobs)]
-        newest = await services.jobs.list(
-            caller, JobsQuery(sort="-last_run", limit=_LOOKED_AT, stale="allow")
+        caller, state = auth.caller(request), self._services.replica.state
+        tags = values_of(request.query.getall("tag", ()))
+        jobs = await self._services.jobs.list(
+            caller, JobsQuery(tag=tags, sort="-last_run", limit=_LOOKED_AT)
         )
-        latest = [job for job in newest.items if _has_run(job)][:_LATEST]
-        failed = failures_by_job(failures)
-        shown = [run.job_id for run in running.items]
-        shown += [job.id for job in latest]
-        recent = await services.runs.recent(caller, dict.fromkeys(shown), _STRIP)
-        await checkpoint()
-        cluster = await services.cluster.show(caller, ReadInput(stale="allow"))
-        unhealthy = await services.cluster.failing_jobs.ids(caller)
+        cluster = await self._services.cluster.show(caller, ReadInput(stale="allow"))
         voters = voters_in(cluster.nodes)
-        answering = sum(1 for node in voters if node.state != "down")
-        zone = self._frame.choices(request).zone
-        past, ahead = (
-            await services.timeline.past(caller, Input()),
-            await services.timeline.ahead(caller, Input()),
+        has_run = any(job.last_run for job in jobs.items)
+        steps = first_steps(
+            state, caller, jobs=cluster.jobs, has_run=has_run, nodes=len(cluster.nodes)
         )
-        steps = half_hours(past, ahead, now)
         context = {
+            "tags": tags,
+            "tag_bar": await tag_bar(self._frame, request),
+            "cluster": cluster,
+            # The page counts the failing jobs itself, by tag and acknowledgment.
+            "health": judge(msgspec.structs.replace(cluster, troubled_jobs=[])),
+            "fullest": fullest_disk(cluster.nodes),
+            "quorum": Quorum(len(voters) or 1, sum(node.state != "down" for node in voters)),
+            "jobs_total": jobs.total,
+            "reports_failures": reports_failures(state),
+            "first_steps": None if tags else steps,
+            **await self._attention(caller, tags),
+            **await self._runs(
+                caller, tags, [job for job in jobs.items if _has_run(job)][:_LATEST]
+            ),
+            **await self._timeline(caller, tags, self._frame.choices(request).zone),
+        }
+        return await self._frame.page(request, "overview.html", context)
+
+    async def _attention(self, caller: Caller, tags: tuple[str, ...]) -> dict[str, Any]:
+        services, state = self._services, self._services.replica.state
+        job_ids = job_ids_with_tags(state, caller, tags)
+        since = services.clock.now() - FAILURE_WINDOW
+        runs: list[Run] = []
+        async for run_state in paced(FAILURE_STATES):
+            where = RunFilter(state=run_state, since=since, job_ids=job_ids)
+            runs += await services.runs.rows(state, caller, where, limit=_LIMIT)
+        failed = _failures_by_job(runs)
+        current = await services.failures.current(caller, tags, stale=True)
+        groups = await services.failures.grouped(caller, current, FailuresQuery(limit=_GROUPS))
+        failing = {it.job.id for it in current}
+        return {
+            "rows": await attention(services, caller, groups.items),
+            "causes": groups.total,
+            "failing": len(failing),
+            "unacknowledged": len({it.job.id for it in current if not it.acknowledgment}),
+            "acknowledged": len({it.job.id for it in current if it.acknowledgment}),
+            "failed": failed,
+            "failed_runs": len(runs),
+            "recovered": [it for job_id, it in failed.items() if job_id not in failing],
+            "approvals": [
+                (run, services.approvals.may_approve(caller, run.id))
+                for run in services.approvals.waiting(caller)
+                if job_ids is None or run.job_id in job_ids
+            ],
+        }
+
+    async def _runs(
+        self, caller: Caller, tags: tuple[str, ...], latest: list[JobAnswer]
+    ) -> dict[str, Any]:
+        services = self._services
+        query = RunsQuery(state=("running",), tag=tags, limit=_RUNNING, stale="allow")
+        running = (await services.runs.list(caller, query)).items
+        active = services.runs.active_counts(caller, tags)
+        shown = [run.job_id for run in running] + [job.id for job in latest]
+        recent = await services.runs.recent(caller, dict.fromkeys(shown), _STRIP)
+        return {
+            "running": running,
+            "running_total": active[RunState.RUNNING],
+            "queued": active[RunState.PENDING],
+            "usual": {job_id: usual(rows) for job_id, rows in recent.items()},
+            "latest": latest,
+            "strips": {
+                job_id: await history(services, caller, job_id, rows, _STRIP)
+                async for job_id, rows in paced(recent.items())
+            },
+        }
+
+    async def _timeline(self, caller: Caller, tags: tuple[str, ...], zone: str) -> dict[str, Any]:
+        timeline, query = self._services.timeline, TimelineQuery(tag=tags)
+        now = self._services.clock.now()
+        coming = await timeline.coming(caller, query)
+        upcoming = [(job, None) for job in coming.seldom] + [
+            (it.jobs[0], it) for it in coming.often
+        ]
+        past = await timeline.past(caller, query)
+        steps = half_hours(past, await timeline.ahead(caller, query), now)
+        await checkpoint()
+        return {
             "stacks": stacks(steps, title=lambda at: stamp(at, zone)),
             "hours": hour_marks([at for at, _ in steps], zone),
             "step_minutes": past.step_minutes,
             "now_at": now_at(past, now),
-            "cluster": cluster,
-            "fullest": fullest_disk(cluster.nodes),
-            "quorum": Quorum(len(voters) or 1, answering),
-            "running": running.items,
-            "running_total": active[RunState.RUNNING],
-            "usual": {job_id: usual(rows) for job_id, rows in recent.items()},
-            "queued": active[RunState.PENDING],
-            "approvals": [
-                (run, services.approvals.may_approve(caller, run.id))
-                for run in services.approvals.waiting(caller)
-            ],
-            "failing": await attention(services, caller, failed),
-            "failing_total": len(unhealthy),
-            "failed_runs": sum(it.runs for it in failed.values()),
-            "recovered": [it for job_id, it in failed.items() if job_id not in unhealthy],
-            "next_job": min(soonest, key=lambda job: job.at, default=None),
-            "coming": coming,
-            "jobs_total": jobs_total,
-            "latest": latest,
-            "strips": {
-                job_id: await history(services, caller, job_id, rows, _STRIP)
-                for job_id, rows in recent.items()
-            },
-            "reports_failures": reports_failures(services.replica.state),
-            "first_steps": first_steps(
-                services.replica.state,
-                caller,
-                jobs=jobs_total,
-                has_run=any(job.last_run for job in newest.items),
-                nodes=len(cluster.nodes),
-            ),
+            "upcoming": sorted(upcoming, key=lambda it: it[0].at),
         }
-        return await self._frame.page(request, "overview.html", context)
+
+
+def _failures_by_job(failed: Iterable[Run]) -> dict[str, Failures]:
+    """Group failed runs by job ID, newest first."""
+    groups: dict[str, list[Run]] = {}
+    for run in sorted(failed, key=lambda run: (run.nominal_time, run.decided_at), reverse=True):
+        groups.setdefault(run.job_id, []).append(run)
+    return {
+        job_id: Failures(runs[0], len(runs), iso_utc(runs[-1].nominal_time))
+        for job_id, runs in groups.items()
+    }
 
 
 def _has_run(job: JobAnswer) -> bool:

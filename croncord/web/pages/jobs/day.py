@@ -8,8 +8,7 @@ from aiohttp import web
 from markupsafe import Markup
 
 from croncord.clock.pacing import paced
-from croncord.operations import Input
-from croncord.operations.timeline import AheadAnswer
+from croncord.operations.timeline import AheadAnswer, TimelineQuery
 from croncord.schedule import zone_info
 from croncord.web import auth
 from croncord.web.charts import minute_strip
@@ -41,7 +40,7 @@ class DayPage:
         return [web.get("/day", self.show)]
 
     async def show(self, request: web.Request) -> web.Response:
-        ahead = await self._frame.services.timeline.ahead(auth.caller(request), Input())
+        ahead = await self._frame.services.timeline.ahead(auth.caller(request), TimelineQuery())
         hours = hours_of(ahead, self._frame.choices(request).zone)
         collisions = [
             (it, [job for job in it.jobs if _can_spread(*job.schedule)])

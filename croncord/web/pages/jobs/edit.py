@@ -20,9 +20,9 @@ from croncord.errors import (
     TooLarge,
     VersionChanged,
 )
-from croncord.operations import Input
 from croncord.operations.jobs import JobAnswer, JobFields, JobQuery, JobRef, Report
 from croncord.operations.runs import RunView
+from croncord.operations.timeline import TimelineQuery
 from croncord.schedule import as_typed, zone_names
 from croncord.schedule.english import to_cron
 from croncord.service.auth.rbac import Caller
@@ -437,7 +437,7 @@ class JobEditor:
         first = instant(answers[0]["times"][0]) if expr and answers[0]["times"] else None
         if first is None or spread(expr) == expr:
             return None
-        ahead = await self._frame.services.timeline.ahead(caller, Input())
+        ahead = await self._frame.services.timeline.ahead(caller, TimelineQuery())
         since = instant(ahead.since)
         minute = int((first - since).total_seconds()) // 60 if since else -1
         planned = ahead.minutes[minute] if 0 <= minute < len(ahead.minutes) else 0

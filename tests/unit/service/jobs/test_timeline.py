@@ -5,7 +5,7 @@ import pytest
 from sample_services import ADMIN, VIEWER
 
 from croncord.domain.jobs.scheduled_times import pace
-from croncord.operations import Input
+from croncord.operations.timeline import TimelineQuery
 
 
 def at(text):
@@ -16,7 +16,7 @@ async def test_outcomes_are_counted_by_half_hours_up_to_now(office):
     await office.job()
     for state in ("succeeded", "succeeded", "failed"):
         await office.ran(state=state)
-    past = await office.services.timeline.past(VIEWER, Input())
+    past = await office.services.timeline.past(VIEWER, TimelineQuery())
     assert past.steps[-1].states == {"succeeded": 2, "failed": 1}
     assert all(step.states == {} for step in past.steps[:-1])
     first, last = at(past.steps[0].at), at(past.steps[-1].at)
@@ -30,7 +30,7 @@ async def test_launches_are_counted_minute_by_minute_from_the_full_hour(office):
     await office.job("often", schedule="*/5 * * * *")
     await office.job("paused", schedule="5 * * * *", paused=True)
     await office.job("hand", schedule="@manual")
-    ahead = await office.services.timeline.ahead(VIEWER, Input())
+    ahead = await office.services.timeline.ahead(VIEWER, TimelineQuery())
     assert at(ahead.since).minute == 0
     for hour in range(25):
         minutes = ahead.minutes[hour * 60 : hour * 60 + 60]
@@ -42,39 +42,39 @@ async def test_launches_are_counted_minute_by_minute_from_the_full_hour(office):
 async def test_jobs_with_a_lowercase_h_are_counted_at_their_own_minutes(office):
     for number in range(20):
         await office.job(f"j{number}", schedule="h * * * *")
-    ahead = await office.services.timeline.ahead(VIEWER, Input())
+    ahead = await office.services.timeline.ahead(VIEWER, TimelineQuery())
     assert max(ahead.minutes) < 20
 
 
 async def test_what_runs_more_than_once_a_minute_is_left_out_and_said(office):
     await office.job("breathless", schedule="@every 5s")
-    ahead = await office.services.timeline.ahead(VIEWER, Input())
+    ahead = await office.services.timeline.ahead(VIEWER, TimelineQuery())
     assert (ahead.often, sum(ahead.minutes)) == (1, 0)
 
 
 async def test_three_jobs_of_one_minute_collide_until_they_are_spread(office):
     for name in ("a", "b", "c"):
         await office.job(name, schedule="0 3 * * *")
-    (collision, *rest) = (await office.services.timeline.ahead(VIEWER, Input())).collisions
+    (collision, *rest) = (await office.services.timeline.ahead(VIEWER, TimelineQuery())).collisions
     assert rest == []
     assert at(collision.at).hour == 3
     assert [job.name for job in collision.jobs] == ["a", "b", "c"]
     await office.services.jobs.patch(ADMIN, "a", {"schedule": "H 4 * * *"})
     office.services.timeline.forget_plan()
-    assert (await office.services.timeline.ahead(VIEWER, Input())).collisions == []
+    assert (await office.services.timeline.ahead(VIEWER, TimelineQuery())).collisions == []
 
 
 async def test_who_looks_at_the_same_time_waits_for_one_count(office):
     await office.job("hourly", schedule="5 * * * *")
     timeline = office.services.timeline
-    answers = await asyncio.gather(*(timeline.ahead(VIEWER, Input()) for _ in range(5)))
+    answers = await asyncio.gather(*(timeline.ahead(VIEWER, TimelineQuery()) for _ in range(5)))
     assert all(answer is answers[0] for answer in answers)
 
 
 async def test_the_same_jobs_at_many_times_are_told_once_and_what_is_past_not_at_all(office):
     for name in ("a", "b", "c"):
         await office.job(name, schedule="*/15 * * * *")
-    (collision,) = (await office.services.timeline.ahead(VIEWER, Input())).collisions
+    (collision,) = (await office.services.timeline.ahead(VIEWER, TimelineQuery())).collisions
     assert 95 <= collision.times <= 100
     assert at(collision.at) >= office.clock.now() - timedelta(minutes=1)
 
@@ -85,7 +85,7 @@ async def test_what_comes_next_is_told_by_name_or_by_its_pace(office):
     await office.job("nightly", schedule="0 3 * * *", timezone="Europe/Berlin")
     await office.job("paused", schedule="0 3 * * *", paused=True)
     await office.job("hand", schedule="@manual")
-    coming = await office.services.timeline.coming(VIEWER, Input())
+    coming = await office.services.timeline.coming(VIEWER, TimelineQuery())
     assert [(job.name, job.timezone) for job in coming.seldom] == [("nightly", "Europe/Berlin")]
     assert at(coming.seldom[0].at) > office.clock.now()
     told = [(pace.every_seconds, pace.total) for pace in coming.often]
@@ -97,13 +97,13 @@ async def test_what_starts_often_and_not_soon_is_told_by_name_while_there_is_roo
     tomorrow = office.clock.now() + timedelta(days=1)
     await office.job("now", schedule="* * * * *")
     await office.job("from tomorrow", schedule="* * * * *", start_at=tomorrow.isoformat())
-    coming = await office.services.timeline.coming(VIEWER, Input())
+    coming = await office.services.timeline.coming(VIEWER, TimelineQuery())
     ((job,), (pace,)) = (coming.seldom, coming.often)
     assert (job.name, at(job.at) >= tomorrow) == ("from tomorrow", True)
     assert [job.name for job in pace.jobs] == ["now"]
     for number in range(8):
         await office.job(f"seldom-{number}", schedule="0 3 1 1 *")
-    coming = await office.services.timeline.coming(VIEWER, Input())
+    coming = await office.services.timeline.coming(VIEWER, TimelineQuery())
     assert {job.name[:6] for job in coming.seldom} == {"seldom"}
 
 

@@ -11,6 +11,7 @@ from waiting import eventually
 
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.operations.failures import FailuresQuery
 from croncord.operations.jobs import JobsQuery
 from croncord.service import Caller
 from croncord.state.runs.results import ConcludeRuns, Conclusion
@@ -182,9 +183,9 @@ async def test_the_overview_does_not_name_the_steps_of_other_teams(office):
     await workflow(office)
     await finish_workflow(office, failing="orders")
     grants = (Grant(role="operator", tags=("mine",)),)
-    (shown,) = await attention(
-        office.services, Caller("user:bob", "operator", "", grants=grants), {}
-    )
+    bob = Caller("user:bob", "operator", "", grants=grants)
+    groups = await office.services.failures.groups(bob, FailuresQuery())
+    (shown,) = await attention(office.services, bob, groups.items)
     assert shown.workflow.name in ("orders", "users")
     assert shown.workflow.blocked == "join"
 
@@ -198,7 +199,7 @@ async def test_a_dropped_request_needs_attention_until_the_job_succeeds(visitor)
     await office.do(ConcludeRuns(at=office.clock.now(), term=term, conclusions=(skip,)))
     await visitor.sign_in()
     page = await visitor.text("/")
-    assert "deploy (skipped) has not recovered" in page
+    assert "1 job needs attention" in page
     assert "deploy Skipped" in card(page, "Needs attention")
     await office.ran("deploy")
     assert "Nothing needs attention" in await visitor.text("/")

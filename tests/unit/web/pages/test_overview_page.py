@@ -63,11 +63,21 @@ async def test_what_runs_longer_than_usual_is_marked():
 async def test_jobs_that_start_all_the_time_share_a_line(visitor):
     for number in range(5):
         await visitor.office.job(f"check-{number}", schedule="*/5 * * * *")
-    await visitor.office.job("nightly", schedule="0 3 * * *")
+    await visitor.office.job("distant", schedule="@at 2099-01-01T03:00:00Z")
     await visitor.sign_in()
     coming = card(await visitor.text("/"), "Upcoming runs")
     assert "check-0 , check-1 , check-2 and 2 more Every 5 minutes" in coming
-    assert coming.index("nightly") < coming.index("check-0")
+    assert coming.index("check-0") < coming.index("distant")
+
+
+async def test_upcoming_runs_name_each_time_zone_but_the_viewers(visitor):
+    await visitor.office.job("utc", schedule="30 2 * * *")
+    await visitor.office.job("local", schedule="30 2 * * *", timezone="Europe/Berlin")
+    await visitor.sign_in()
+    answer = await visitor.get("/", cookies={"croncord_zone": "Europe%2FBerlin"})
+    coming = card(await answer.text(), "Upcoming runs")
+    assert "utc At 02:30 every day, UTC" in coming
+    assert "Berlin" not in coming
 
 
 async def test_the_first_steps_tick_themselves_and_lead_to_a_first_run(visitor):
@@ -139,13 +149,9 @@ async def test_who_may_start_a_job_that_failed_is_offered_to(office, reach, may)
         assert ("Run again" in page) == may
 
 
-async def test_what_failed_stands_first(office):
-    await office.job()
-    for state in ("succeeded", "failed"):
-        await office.ran(state=state)
-        async with visiting(office) as visitor:
-            await visitor.sign_in()
-            page = await visitor.text("/")
-        check_html(page)
-        order = [page.index(f'id="{name}"') for name in ("attention", "timeline")]
-        assert (order == sorted(order)) == (state == "failed")
+async def test_failures_come_before_the_checklist_and_the_totals(visitor):
+    await visitor.office.job()
+    await visitor.office.ran(state="failed")
+    await visitor.sign_in()
+    page = await visitor.text("/")
+    assert page.index("Needs attention") < page.index("Getting started") < page.index("Next run")

@@ -1,0 +1,125 @@
+"""`croncord failure`: list current failures by cause, and rerun or acknowledge them."""
+
+import argparse
+from functools import partial
+from typing import Any
+
+from croncord.cli import format as fmt
+from croncord.cli.calling import add_operation, connected, print_reply
+from croncord.cli.output import Column, echo, note, print_table
+from croncord.cli.parser import Nouns, SingleValue, Verbs, add_noun, add_verb
+from croncord.client.http import Client
+from croncord.errors import NotFound
+from croncord.operations import Operation
+from croncord.operations import failures as ops
+
+_Change = Operation[Any, ops.FailureReport]
+_NONE = "No failures match. Acknowledged failures are listed only with --acknowledged."
+
+
+def add_parser(nouns: Nouns[Any]) -> None:
+    verbs = add_noun(nouns, "failure", "list current failures by cause; rerun or acknowledge them")
+    groups = add_operation(
+        verbs,
+        "list",
+        ops.LIST_FAILURE_GROUPS,
+        _print_groups,
+        "list the failures that need attention, grouped by cause",
+        example="croncord failure list --tag billing",
+    )
+    show = add_operation(
+        verbs,
+        "show",
+        ops.LIST_FAILURES,
+        _print_failures,
+        "list the failed runs of one group, or of all groups",
+        example="croncord failure show 5d0c0d62a1f3",
+    )
+    rerun = _add_change(
+        verbs, "rerun", ops.RERUN_FAILURES, "queued", "rerun the failures of a group or a job"
+    )
+    acknowledge = _add_change(
+        verbs,
+        "acknowledge",
+        ops.ACKNOWLEDGE_FAILURES,
+        "acknowledged",
+        "acknowledge the failures of a group or a job; a new failure needs attention again",
+    )
+    undo = _add_change(
+        verbs,
+        "unacknowledge",
+        ops.UNACKNOWLEDGE_FAILURES,
+        "needs attention",
+        "undo the acknowledgment of the failures of a group or a job",
+    )
+    for verb in (show, rerun, acknowledge, undo):
+        verb.add_argument("group", nargs="?", metavar="GROUP", help="group ID from `failure list`")
+    for verb in (groups, show, rerun, acknowledge, undo):
+        verb.add_argument("--tag", action="append", help="only jobs with this tag; repeatable")
+    for verb in (groups, show, rerun):
+        verb.add_argument(
+            "--acknowledged", action="store_true", help="select the acknowledged failures instead"
+        )
+
+
+def _add_change(
+    verbs: Verbs[Any], name: str, operation: _Change, done: str, about: str
+) -> argparse.ArgumentParser:
+    example = f"croncord failure {name} 5d0c0d62a1f3\ncroncord failure {name} --job backup"
+    handler = connected(partial(_change, operation, done))
+    verb = add_verb(verbs, name, handler, about, example=example)
+    verb.add_argument("--job", action=SingleValue, metavar="NAME", help="only this job")
+    return verb
+
+
+async def _change(operation: _Change, done: str, client: Client, args: argparse.Namespace) -> int:
+    """Return the exit status 1 unless the change succeeded for every selected failure."""
+    body = {"group": args.group or "", "job": args.job or "", "tags": args.tag or []}
+    if "acknowledged" in args:
+        body["acknowledged"] = args.acknowledged
+    reply = await client.call(operation, operation.input(body=body))
+    report = reply.value
+    if not report.results:
+        raise NotFound(
+            "no current failure matches",
+            hint="List the groups with `croncord failure list`, with or without --acknowledged.",
+        )
+    print_reply(args, reply, partial(_print_report, done))
+    if report.remaining:
+        note(f"{fmt.plural(report.remaining, 'failure')} not processed yet. Repeat the command.")
+    return int(bool(report.remaining) or any(it.error for it in report.results))
+
+
+def _print_groups(found: ops.FailureGroupPage) -> None:
+    columns: list[Column[ops.FailureGroup]] = [
+        Column("GROUP", lambda it: fmt.cell(it.id)),
+        Column(
+            "JOBS", lambda it: _job(it.failures[0]) if it.runs == 1 else fmt.plural(it.jobs, "job")
+        ),
+        Column("CAUSE", lambda it: fmt.cell(it.failures[0].message or it.summary)),
+    ]
+    print_table(columns, found.items, _NONE)
+
+
+def _print_failures(found: ops.FailurePage) -> None:
+    columns: list[Column[ops.FailureView]] = [
+        Column("JOB", _job),
+        Column("RUN", lambda it: fmt.cell(it.run)),
+        Column("CAUSE", lambda it: fmt.cell(it.message or it.state)),
+    ]
+    if any(it.acknowledged_by for it in found.items):
+        columns[2:2] = [
+            Column("ACKNOWLEDGED BY", lambda it: fmt.cell(it.acknowledged_by)),
+            Column("AT", lambda it: fmt.cell(it.acknowledged_at)),
+        ]
+    print_table(columns, found.items, _NONE)
+
+
+def _print_report(done: str, report: ops.FailureReport) -> None:
+    for it in report.results:
+        result = it.error or ("waiting for approval" if it.awaits_approval else done)
+        echo(f"{_job(it)}: {fmt.cell(result)} (run {fmt.cell(it.rerun or it.run)})")
+
+
+def _job(failure: ops.FailureView | ops.FailureResult) -> str:
+    return fmt.cell(f"{failure.job} on {failure.node}" if failure.node else failure.job)

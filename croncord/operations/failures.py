@@ -1,0 +1,153 @@
+"""API operations for current failures: grouped by cause, rerun and acknowledged."""
+
+from datetime import datetime
+from typing import Annotated, Final
+
+import msgspec
+
+from croncord.domain.model import Value
+from croncord.operations import Input, Operation, ReadInput, Time, View
+
+FAILURES_IN_GROUP: Final = 20
+CHANGES_MAX: Final = 500
+
+
+class FailuresQuery(ReadInput, frozen=True, kw_only=True):
+    group: str = ""
+    """The ID of a group."""
+    tag: tuple[str, ...] = ()
+    """Only jobs that have all of these tags."""
+    acknowledged: bool = False
+    """List the acknowledged failures instead of those that need attention."""
+    limit: int = 100
+    cursor: str = ""
+
+
+class FailureView(View, frozen=True, kw_only=True):
+    """A run that failed, timed out, or was lost, missed or dropped, and that no success followed."""
+
+    run: str
+    job: str
+    job_id: str
+    node: str
+    """The node that the run was bound to, as for every-node jobs; otherwise empty."""
+    state: str
+    group: str
+    message: str
+    """The log line that describes the error best; empty without one."""
+    failed_at: Time
+    rerun: str | None
+    """The ID of a rerun that is queued or running."""
+    acknowledged_by: str | None
+    acknowledged_at: Time | None
+
+
+class FailurePage(View, frozen=True, kw_only=True):
+    """A page of failures, newest first."""
+
+    items: list[FailureView]
+    next_cursor: str | None
+    total: int
+
+
+class FailureGroup(View, frozen=True, kw_only=True):
+    """Failures with the same cause. `failures` lists the newest 20."""
+
+    id: str
+    summary: str
+    """The state, or for a single job a text such as "failed on 1 of 4 nodes"."""
+    jobs: int
+    runs: int
+    may_change: bool
+    """Whether you may rerun and acknowledge at least one of the failures."""
+    failures: list[FailureView]
+
+
+class FailureGroupPage(View, frozen=True, kw_only=True):
+    """A page of groups, starting with that of the newest failure."""
+
+    items: list[FailureGroup]
+    next_cursor: str | None
+    total: int
+
+
+class FailureSelection(Value, frozen=True, kw_only=True):
+    """The failures that meet all conditions. Set `group`, `job` or both.
+
+    Set `until` to the newest `failed_at` that you have seen. Later failures are then left alone, and
+    the request is safe to repeat.
+    """
+
+    group: str = ""
+    job: str = ""
+    tags: tuple[str, ...] = ()
+    until: Annotated[datetime, msgspec.Meta(tz=True)] | None = None
+
+
+class FailureRerunBody(FailureSelection, frozen=True, kw_only=True):
+    """A selection of failures that need attention or, with `acknowledged`, of acknowledged ones."""
+
+    acknowledged: bool = False
+
+
+class FailureChange(Input, frozen=True, kw_only=True):
+    body: FailureSelection
+
+
+class FailureRerun(Input, frozen=True, kw_only=True):
+    body: FailureRerunBody
+
+
+class FailureResult(View, frozen=True, kw_only=True):
+    """The result for one failure. `error` is empty on success."""
+
+    run: str
+    job: str
+    node: str
+    error: str = ""
+    rerun: str | None = None
+    """The ID of the run that repeats it."""
+    awaits_approval: bool = False
+
+
+class FailureReport(View, frozen=True, kw_only=True):
+    """The results for the selected failures; empty if none matched.
+
+    A request makes at most 500 changes, and stops if the cluster loses its leader. `remaining` counts
+    the failures that it did not get to: repeat the request for them.
+    """
+
+    results: list[FailureResult]
+    remaining: int
+
+
+LIST_FAILURES = Operation(
+    "GET /api/v1/failures", FailuresQuery, FailurePage, "List the current failures"
+)
+LIST_FAILURE_GROUPS = Operation(
+    "GET /api/v1/failures/groups",
+    FailuresQuery,
+    FailureGroupPage,
+    "List the current failures, grouped by cause",
+)
+ACKNOWLEDGE_FAILURES = Operation(
+    "POST /api/v1/failures:acknowledge",
+    FailureChange,
+    FailureReport,
+    "Acknowledge failures. Their jobs still count as failing",
+    role="operator",
+)
+UNACKNOWLEDGE_FAILURES = Operation(
+    "POST /api/v1/failures:unacknowledge",
+    FailureChange,
+    FailureReport,
+    "Undo the acknowledgment of failures",
+    role="operator",
+)
+RERUN_FAILURES = Operation(
+    "POST /api/v1/failures:rerun",
+    FailureRerun,
+    FailureReport,
+    "Rerun failures, each with the same inputs and in its workflow run",
+    role="operator",
+)

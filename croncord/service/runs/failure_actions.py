@@ -1,0 +1,121 @@
+"""Rerunning and acknowledging a selection of current failures."""
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any
+
+from croncord.clock.pacing import paced
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.runs.lifecycle import RunState
+from croncord.errors import CronCordError, FieldError, Invalid, NoLeader, OutcomeUnknown
+from croncord.operations import failures as ops
+from croncord.service.auth.rbac import Caller
+from croncord.service.idempotency import handling_repetition
+from croncord.service.implements import implements
+from croncord.service.lookup import find_job
+from croncord.service.runs.failures import CurrentFailure, FailureService
+from croncord.service.runs.reruns import RerunService
+from croncord.service.state_client import StateClient
+from croncord.state.cluster.feature_level import NeedsUpgrade
+from croncord.state.runs.acknowledgments import AcknowledgeFailure
+
+_Action = Callable[[Caller, CurrentFailure], Awaitable[ops.FailureResult]]
+
+
+class FailureActions:
+    """Each failure gets its own command, permission check and audit entry."""
+
+    def __init__(
+        self, state_client: StateClient, failures: FailureService, reruns: RerunService
+    ) -> None:
+        self._state_client = state_client
+        self._failures = failures
+        self._reruns = reruns
+
+    @implements(ops.ACKNOWLEDGE_FAILURES)
+    async def acknowledge(self, caller: Caller, change: ops.FailureChange) -> ops.FailureReport:
+        action = partial(self._acknowledge, undo=False)
+        return await self._for_each(caller, change.body, action, acknowledged=False)
+
+    @implements(ops.UNACKNOWLEDGE_FAILURES)
+    async def unacknowledge(self, caller: Caller, change: ops.FailureChange) -> ops.FailureReport:
+        action = partial(self._acknowledge, undo=True)
+        return await self._for_each(caller, change.body, action, acknowledged=True)
+
+    @implements(ops.RERUN_FAILURES)
+    async def rerun(self, caller: Caller, change: ops.FailureRerun) -> ops.FailureReport:
+        body = change.body
+        return await self._for_each(caller, body, self._rerun, acknowledged=body.acknowledged)
+
+    async def _for_each(
+        self, caller: Caller, wanted: ops.FailureSelection, action: _Action, *, acknowledged: bool
+    ) -> ops.FailureReport:
+        selected = await self._select(caller, wanted, acknowledged=acknowledged)
+        results: list[ops.FailureResult] = []
+        changes = 0
+        async for failure in paced(selected):
+            try:
+                find_job(self._state_client.state, caller, failure.job.id, "run")
+                # A repeated request selects other failures, so its commands must not reuse IDs.
+                with handling_repetition():
+                    results.append(await action(caller, failure))
+            except CronCordError as error:
+                results.append(_result(failure, error=f"{error.message}. {error.hint}".strip()))
+                if isinstance(error, NoLeader | OutcomeUnknown | NeedsUpgrade):
+                    if not changes:
+                        raise
+                    break
+            changes += not results[-1].error
+            if changes == ops.CHANGES_MAX:
+                break
+        return ops.FailureReport(results=results, remaining=len(selected) - len(results))
+
+    async def _select(
+        self, caller: Caller, wanted: ops.FailureSelection, *, acknowledged: bool
+    ) -> list[CurrentFailure]:
+        """Return the failures oldest first, which puts a step before those that depend on it."""
+        caller.require_some_job("run")
+        if not (wanted.group or wanted.job):
+            raise Invalid([FieldError("group", "is required unless you specify a job")])
+        found = await self._failures.current(caller, wanted.tags)
+        job_id = wanted.job and find_job(self._state_client.state, caller, wanted.job, "run").id
+        return [
+            it
+            for it in reversed(found)
+            if it.matches(wanted.group, acknowledged=acknowledged)
+            and job_id in ("", it.job.id)
+            and (wanted.until is None or it.at <= wanted.until)
+        ]
+
+    async def _acknowledge(
+        self, caller: Caller, failure: CurrentFailure, *, undo: bool
+    ) -> ops.FailureResult:
+        await self._state_client.propose(
+            lambda at: AcknowledgeFailure(
+                at=at, by=caller.name, job_id=failure.job.id, run_id=failure.run.id, undo=undo
+            )
+        )
+        return _result(failure)
+
+    async def _rerun(self, caller: Caller, failure: CurrentFailure) -> ops.FailureResult:
+        """Resume from the run, which the cluster does only once for each run."""
+        state, began = self._state_client.state, iso_utc(self._state_client.now())
+        if active := failure.active_rerun(state):
+            return _result(failure, rerun=active, error="a rerun is already queued or running.")
+        if failure.run.id not in state.result_of(failure.job.id).entries:
+            return _result(failure, error="the job has run again in the meantime.")
+        run = await self._reruns.resume(caller, failure.run.id)
+        # An earlier rerun that was canceled, rejected or skipped must not block a new one.
+        while run.state in (RunState.KILLED, RunState.SKIPPED) and run.decided_at < began:
+            run = await self._reruns.resume(caller, run.id)
+        if run.state in (RunState.KILLED, RunState.SKIPPED, RunState.MISSED):
+            reason = (run.reason or "").replace("_", " ")
+            return _result(failure, rerun=run.id, error=f"the rerun was {run.state}: {reason}.")
+        queued = self._state_client.state.open_runs.get(run.id)
+        awaits_approval = queued is not None and queued.awaits_approval
+        return _result(failure, rerun=run.id, awaits_approval=awaits_approval)
+
+
+def _result(failure: CurrentFailure, **fields: Any) -> ops.FailureResult:
+    run = failure.run
+    return ops.FailureResult(run=run.id, job=failure.job.name, node=run.target, **fields)

@@ -1,0 +1,155 @@
+"""Current failures, and their groups by cause."""
+
+from collections.abc import Collection, Sequence
+from datetime import datetime
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+from croncord.clock import to_milliseconds
+from croncord.clock.pacing import paced
+from croncord.domain.jobs.result import Acknowledgment, RunEntry
+from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.model import Job
+from croncord.domain.runs.failure_cause import Cause, cause_of, unknown_cause
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.outcome import describe_runs
+from croncord.errors import NotFound
+from croncord.operations import failures as ops
+from croncord.protocol.ports import RunHistory
+from croncord.service.auth.rbac import Caller
+from croncord.service.auth.redaction import redact_run
+from croncord.service.auth.visibility import sees_all
+from croncord.service.filters import values_of
+from croncord.service.implements import implements
+from croncord.service.jobs.attention import FailingJobs
+from croncord.service.lookup import job_ids_with_tags
+from croncord.service.paging import page
+from croncord.service.runs.workflows import run_record
+from croncord.service.state_client import StateClient
+from croncord.state.state import ClusterState
+
+_CAUSES_CACHED: Final = 20_000
+
+
+class CurrentFailure(NamedTuple):
+    job: Job
+    run: RunEntry
+    cause: Cause
+    acknowledgment: Acknowledgment | None
+    at: datetime
+
+    def matches(self, group: str, *, acknowledged: bool) -> bool:
+        return group in ("", self.cause.id) and (self.acknowledgment is not None) == acknowledged
+
+    def active_rerun(self, state: ClusterState) -> str | None:
+        """Return the ID of the queued or running run that repeats this one."""
+        failed = self.run
+        for run in state.runs_of_job(self.job.id):
+            is_same_step = (run.flow_id, run.inherited.lane) == (failed.flow, failed.lane)
+            if run.rerun_of == failed.id or (is_same_step and run.target == failed.target):
+                return run.id
+        return None
+
+
+class FailureService:
+    """Lists failures. Their causes are cached, so that a refresh reads only new run records."""
+
+    def __init__(self, state_client: StateClient, ledger: RunHistory, failing: FailingJobs) -> None:
+        self._state_client = state_client
+        self._ledger = ledger
+        self._failing = failing
+        self._cached_cause = lru_cache(_CAUSES_CACHED)(self._read_cause)
+
+    @implements(ops.LIST_FAILURES)
+    async def list(self, caller: Caller, query: ops.FailuresQuery) -> ops.FailurePage:
+        found = await self.current(caller, query.tag, stale=bool(query.stale))
+        entries = [
+            (iso_utc(it.at), it.run.id, it)
+            async for it in paced(found)
+            if it.matches(query.group, acknowledged=query.acknowledged)
+        ]
+        shown, cursor = page(entries, descending=True, limit=query.limit, cursor=query.cursor)
+        items = [self._view(it) async for it in paced(shown)]
+        return ops.FailurePage(items=items, next_cursor=cursor, total=len(entries))
+
+    @implements(ops.LIST_FAILURE_GROUPS)
+    async def groups(self, caller: Caller, query: ops.FailuresQuery) -> ops.FailureGroupPage:
+        found = await self.current(caller, query.tag, stale=bool(query.stale))
+        return await self.grouped(caller, found, query)
+
+    async def current(
+        self, caller: Caller, tags: Sequence[str], *, stale: bool = False
+    ) -> Sequence[CurrentFailure]:
+        """Return the failures of the visible jobs with these tags, newest first."""
+        caller.require("viewer")
+        state = await self._state_client.read(stale=stale)
+        job_ids = job_ids_with_tags(state, caller, values_of(tags))
+        found = [
+            CurrentFailure(
+                job,
+                run,
+                self._cause(caller, job, run),
+                state.acknowledgments.get(job.id, {}).get(run.id),
+                to_milliseconds(max(run.decided_at, run.finished_at or run.decided_at)),
+            )
+            async for job, run in self._failing.runs(job_ids)
+        ]
+        return sorted(found, key=lambda it: (it.at, it.run.id), reverse=True)
+
+    async def grouped(
+        self, caller: Caller, found: Collection[CurrentFailure], query: ops.FailuresQuery
+    ) -> ops.FailureGroupPage:
+        """Return a page of groups from the result of `current`."""
+        groups: dict[str, list[CurrentFailure]] = {}
+        async for it in paced(found):
+            if it.matches(query.group, acknowledged=query.acknowledged):
+                groups.setdefault(it.cause.id, []).append(it)
+        entries = [(iso_utc(it[0].at), key, it) async for key, it in paced(groups.items())]
+        shown, cursor = page(entries, descending=True, limit=query.limit, cursor=query.cursor)
+        items = [await self._group(caller, it) for it in shown]
+        return ops.FailureGroupPage(items=items, next_cursor=cursor, total=len(groups))
+
+    async def _group(self, caller: Caller, members: Sequence[CurrentFailure]) -> ops.FailureGroup:
+        jobs = len({it.job.id for it in members})
+        state = members[0].run.state.replace("_", " ")
+        tag_sets = {it.job.spec.tags for it in members}
+        return ops.FailureGroup(
+            id=members[0].cause.id,
+            summary=describe_runs([it.run for it in members]) if jobs == 1 else state,
+            jobs=jobs,
+            runs=len(members),
+            may_change=any(caller.may_job("run", tags) for tags in tag_sets),
+            failures=[self._view(it) async for it in paced(members[: ops.FAILURES_IN_GROUP])],
+        )
+
+    def _view(self, failure: CurrentFailure) -> ops.FailureView:
+        job, run, cause, acknowledgment, at = failure
+        return ops.FailureView(
+            run=run.id,
+            job=job.name,
+            job_id=job.id,
+            node=run.target,
+            state=run.state,
+            group=cause.id,
+            message=cause.message,
+            failed_at=iso_utc(at),
+            rerun=failure.active_rerun(self._state_client.state),
+            acknowledged_by=acknowledgment.by if acknowledgment else None,
+            acknowledged_at=iso_utc(acknowledgment.at) if acknowledgment else None,
+        )
+
+    def _cause(self, caller: Caller, job: Job, entry: RunEntry) -> Cause:
+        state = self._state_client.state
+        try:
+            cause, may_name_upstream = self._cached_cause(entry.id, entry.state)
+            if may_name_upstream and not sees_all(caller):
+                run = run_record(state, self._ledger, entry.id)
+                cause = cause_of(redact_run(state, self._ledger, caller, run))
+        except NotFound:
+            return unknown_cause(job.id, entry.state)
+        return cause
+
+    def _read_cause(self, run_id: str, _state: RunState) -> tuple[Cause, bool]:
+        # The state is part of the cache key, because a late result corrects a lost run.
+        run = run_record(self._state_client.state, self._ledger, run_id)
+        return cause_of(run), run.reason is Reason.START_FAILED and bool(run.upstream)

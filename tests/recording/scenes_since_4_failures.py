@@ -1,0 +1,21 @@
+"""Acknowledgment of failures, since feature level 4."""
+
+from scene import Scene, scene
+from scenes_of_notices import listened
+
+from croncord.domain.runs.lifecycle import RunState
+from croncord.state.runs.acknowledgments import AcknowledgeFailure
+
+
+@scene
+def failures_are_acknowledged() -> Scene:
+    """The first acknowledgment counts until it is undone or the job fails again."""
+    cluster = listened("chat")
+    job = cluster.job("dump")
+    for key in ("first", "second"):
+        run = cluster.finish(cluster.start(cluster.run(job, key)), RunState.FAILED)
+        for undo in (False, True, False, False):
+            cluster.do(AcknowledgeFailure, job_id=job.id, run_id=run.id, undo=undo)
+            cluster.wait(1)
+    cluster.do(AcknowledgeFailure, job_id=job.id, run_id="unknown")
+    return cluster
