@@ -18,61 +18,20 @@ from yarl import URL
 from croncord.cli.parser import Nouns, at_least_one
 from croncord.client.connection import Connection
 from croncord.client.http import Client
+from croncord.daemon import demo_data
+from croncord.daemon.bootstrap import admin_token
 from croncord.errors import CronCordError, NotReady
 from croncord.net.addresses import HTTP_PORT
 from croncord.node.process.cleanup import end_runs
-from croncord.operations import Input, jobs
+from croncord.operations import Input, ReadInput, jobs
 from croncord.operations.auth import CREATE_SIGNIN_LINK
+from croncord.operations.cluster import GET_CLUSTER
 from croncord.operations.nodes import LIST_NODES, NodesQuery
 from croncord.operations.runs import LIST_RUNS, RunsQuery
 
 NODES_MAX = 7
 START_SECONDS = 60.0
 STOP_SECONDS = 20.0
-
-SAMPLES: tuple[dict[str, Any], ...] = (
-    {
-        "name": "heartbeat",
-        "description": "Prints the name of the node it runs on, every ten seconds.",
-        "schedule": "*/10 * * * * *",
-        "tags": ["demo"],
-        "script": 'echo "alive on $CRONCORD_NODE at $(date -u +%T), fence $CRONCORD_FENCE"\n',
-    },
-    {
-        "name": "nightly-report",
-        "description": "Runs a Python script every night at 02:30 Berlin time.",
-        "schedule": "30 2 * * *",
-        "timezone": "Europe/Berlin",
-        "tags": ["demo", "report"],
-        "script": "#!/usr/bin/env python3\nimport os, platform\n"
-        'print("report from", platform.node(), "for", os.environ["CRONCORD_NOMINAL_TIME"])\n',
-    },
-    {
-        "name": "slow-import",
-        "description": "Runs for 90 seconds, so you can follow its logs live or kill it.",
-        "schedule": "*/3 * * * *",
-        "overlap": "skip",
-        "tags": ["demo"],
-        "script": 'for i in $(seq 1 90); do echo "row batch $i of 90"; sleep 1; done\n',
-    },
-    {
-        "name": "flaky-sync",
-        "description": "Fails about half of the time and is retried on another node.",
-        "schedule": "* * * * *",
-        "retries": {"count": 1, "delay_seconds": 5, "other_node": True},
-        "tags": ["demo"],
-        "script": 'if [ $((RANDOM % 2)) = 0 ]; then echo "no route to upstream" >&2; exit 1; fi\n'
-        "echo synced\n",
-    },
-    {
-        "name": "disk-check",
-        "description": "Runs on every node.",
-        "schedule": "*/5 * * * *",
-        "target": {"every_node": True},
-        "tags": ["demo", "ops"],
-        "script": "df -h / | tail -1\n",
-    },
-)
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
@@ -104,7 +63,8 @@ async def run_demo(count: int) -> int:
     try:
         await cluster.start(ended)
         if not ended.is_set():
-            await cluster.fill()
+            await cluster.fill(ended)
+        if not ended.is_set():
             await cluster.announce()
             await cluster.watch(ended)
     finally:
@@ -173,7 +133,7 @@ class _DemoCluster:
         async with self._client() as client:
             try:
                 async with asyncio.timeout(START_SECONDS):
-                    while not ended.is_set() and not await self._all_joined(client):
+                    while not ended.is_set() and not await self._is_ready(client):
                         await asyncio.sleep(0.2)
             except TimeoutError:
                 raise NotReady(
@@ -181,27 +141,34 @@ class _DemoCluster:
                     hint=f"End of their daemon logs: {self._log_tails()}",
                 ) from None
 
-    async def _all_joined(self, client: Client) -> bool:
+    async def _is_ready(self, client: Client) -> bool:
         dead = [process for process in self._processes if process.returncode is not None]
         if dead:
             raise NotReady("a demo node exited during startup", hint=self._log_tails())
         try:
             nodes = (await client.call(LIST_NODES, NodesQuery())).value.items
+            level = (await client.call(GET_CLUSTER, ReadInput())).value.level
         except CronCordError:
             return False
-        return len(nodes) == len(self._processes)
+        return len(nodes) == len(self._processes) and level.agreed == level.newest
 
     def _log_tails(self) -> str:
         logs = sorted(self._directory.glob("*.log"))
         return " | ".join(log.read_text(errors="replace").strip()[-300:] for log in logs)
 
-    async def fill(self) -> None:
-        """Create the sample jobs and start some of them."""
-        async with self._client() as client:
-            for sample in SAMPLES:
-                await client.call(jobs.PUT_JOB, jobs.JobUpdate(job=sample["name"], body=sample))
-            for name in ("nightly-report", "slow-import", "disk-check"):
-                await client.call(jobs.RUN_JOB, jobs.JobStart(job=name))
+    async def fill(self, ended: asyncio.Event) -> None:
+        """Create the sample jobs and their history, unless the stop signal comes first."""
+        _say("Creating sample jobs and running their last week …")
+        local_token = admin_token(self._directory / "n1")
+        local = Connection(urls=(URL(self._urls[0]),), token=local_token)
+        async with self._client() as client, Client(local) as requester:
+            filling = asyncio.create_task(demo_data.fill(client, requester, self._directory))
+            stopping = asyncio.create_task(ended.wait())
+            await asyncio.wait((filling, stopping), return_when=asyncio.FIRST_COMPLETED)
+            stopping.cancel()
+            filling.cancel()
+            with contextlib.suppress(asyncio.CancelledError):
+                await filling
 
     async def announce(self) -> None:
         async with self._client() as client:
@@ -212,6 +179,12 @@ class _DemoCluster:
         _say(
             f"To use the CLI:         export CRONCORD_URL={self._urls[0]} CRONCORD_TOKEN={self._token}"
         )
+        _say("")
+        _say("The jobs use sample data, and their history comes from backfills that just ran. Try:")
+        _say("  - Find out why the workflow daily-sales failed, fix it and retry the step.")
+        _say("  - Rerun the three crm jobs, which failed with the same error.")
+        _say("  - Approve the waiting run of refund-order and download its artifact.")
+        _say("")
         _say("Press Ctrl-C to stop the demo and delete its data.")
 
     async def watch(self, ended: asyncio.Event) -> None:
@@ -237,7 +210,7 @@ class _DemoCluster:
         with contextlib.suppress(CronCordError, TimeoutError):
             # This fails without a quorum; the scripts are still killed below.
             async with self._client() as client, asyncio.timeout(STOP_SECONDS / 2):
-                for name in [sample["name"] for sample in SAMPLES]:
+                for name in reversed(demo_data.sample_jobs(self._directory)):
                     await client.call(jobs.DELETE_JOB, jobs.JobDeletion(job=name, kill=True))
                 while (await client.call(LIST_RUNS, RunsQuery(state=("running",)))).value.items:
                     await asyncio.sleep(0.2)
