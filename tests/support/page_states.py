@@ -34,6 +34,7 @@ STATES = {
     "GET /day": ["/day"],
     "GET /schedule": ["/schedule", "/schedule?since=soon"],
     "GET /find": ["/find", "/find?q=crm", "/find?q=nothing"],
+    "GET /help": ["/help"],
     "GET /jobs": [
         "/jobs",
         "/jobs | press Kill: by hand",

@@ -1,4 +1,4 @@
-"""Routes shared by all pages: static assets, cluster status and display preferences."""
+"""Routes shared by all pages: static assets, cluster status, help and display preferences."""
 
 from aiohttp import web
 
@@ -6,10 +6,11 @@ from croncord.web import auth
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import KEYS, THEME, TIMES, Frame, see_other, set_preference
 from croncord.web.query import local_path
+from croncord.web.request_origin import visit_of
 
 
 class CommonRoutes:
-    """Handlers for `/static`, `/pulse` and `/preferences`."""
+    """Handlers for `/static`, `/pulse`, `/help` and `/preferences`."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
@@ -19,6 +20,7 @@ class CommonRoutes:
             web.get("/static/{hash}/{name}", self._frame.assets.serve),
             web.get("/favicon.ico", self.favicon),
             web.get("/pulse", self.pulse),
+            web.get("/help", self.help),
             web.post("/preferences", self.prefer),
         ]
 
@@ -30,6 +32,9 @@ class CommonRoutes:
         """Render only the status header and banner, which open pages poll."""
         auth.caller(request)
         return self._frame.fragment(request, "pulse_only.html")
+
+    async def help(self, request: web.Request) -> web.Response:
+        return await self._frame.page(request, "help.html", {"url": visit_of(request).url})
 
     async def prefer(self, request: web.Request) -> web.Response:
         """Store the theme, time zone and shortcut preferences, and redirect back."""
