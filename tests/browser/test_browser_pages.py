@@ -123,3 +123,16 @@ async def test_nine_tabs_with_live_output_are_all_alive(desk_window, office):
     tenth = await desk_window.context.new_page()
     await tenth.goto(f"{desk_window.base}/jobs")
     await expect(tenth.get_by_role("heading", level=1)).to_have_text("Jobs")
+
+
+async def test_custom_time_range_applies_until_another_range_is_selected(desk_window):
+    page = desk_window.page
+    await desk_window.go("/runs")
+    ranges, before = page.get_by_label("Time range"), page.get_by_label("Before", exact=True)
+    await expect(before).to_be_hidden()
+    await ranges.select_option(label="Custom range")
+    await before.fill("520w")
+    await expect(page.get_by_text("No runs match.")).to_be_visible()
+    await ranges.select_option(label="Last night")
+    await expect(page).to_have_url(desk_window.base + "/runs?range=night")
+    await expect(before).to_be_hidden()

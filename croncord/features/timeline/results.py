@@ -92,8 +92,8 @@ class Results:
     async def _condensed(self, where: RunFilter) -> list[TimelineRun]:
         """Return the worst run of each cell, with at most one index lookup per state and cell."""
         window = self._window
-        active = paced(list(self._state.runs_of_job(where.job_id)))
-        samples = [run async for run in active if window.start <= run.nominal_time < window.end]
+        active = list(self._state.runs_of_job(where.job_id))
+        samples = [it async for it in paced(active) if window.start <= it.nominal_time < window.end]
         for state in {*RunState} - OPEN_STATES:
             rest = replace(where, state=state)
             while found := await self._history.paced_page(rest, limit=1, before=""):
@@ -102,12 +102,20 @@ class Results:
                 await checkpoint()
         samples.sort(key=lambda run: -WORST_FIRST.index(run.state))
         worst = {window.cell(run.nominal_time): run async for run in paced(samples)}
-        return [
+        bars = [
             TimelineRun(
                 id=run.id,
                 state=str(run.state),
                 start=cell.start,
                 end=min(cell.end, max(self._now, run.nominal_time)),
             )
-            for cell, run in sorted(worst.items())
+            for cell, run in worst.items()
         ]
+        # A run that hangs lasts longer than its cell, and may be older than the range.
+        running = [
+            it for it in active if it.state is RunState.RUNNING and it.nominal_time < window.end
+        ]
+        if running and window.start <= self._now:
+            oldest = self._bar(group_outcome([min(running, key=lambda run: run.id)]))
+            bars = [oldest, *(bar for bar in bars if bar.id != oldest.id)]
+        return sorted(bars, key=lambda bar: bar.start)

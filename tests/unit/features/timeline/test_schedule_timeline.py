@@ -9,6 +9,7 @@ from page_visitor import check_html
 from past_runs import record_run
 from sample_services import ADMIN
 
+from croncord.domain.runs.lifecycle import Reason
 from croncord.features.timeline.chart import axis
 from croncord.features.timeline.operations import TimelineQuery
 from croncord.features.timeline.service import JobTimelineService
@@ -155,3 +156,15 @@ async def test_running_jobs_come_first(office, sort, expected):
         record_run(office, await office.job(name, schedule="@manual"), now - age * HOUR)
     await office.launch((await office.run("d")).id)
     assert "".join(it.name for it in await rows(office, now - 8 * HOUR, sort=sort)) == expected
+
+
+async def test_band_shows_a_run_that_has_hung_since_before_the_range(office, monkeypatch):
+    job, since = await office.job(), office.clock.now() + HOUR
+    run = await office.run()
+    await office.launch(run.id)
+    for n in range(101):
+        record_run(office, job, since + n * MINUTE, "skipped", reason=Reason.OVERLAP)
+    monkeypatch.setattr(office.clock, "now", lambda: since + 2 * HOUR)
+    (row,) = await rows(office, since)
+    assert row.runs_condensed
+    assert (row.runs[0].id, row.runs[0].end) == (run.id, since + 2 * HOUR)
