@@ -79,5 +79,4 @@ class AuditPage:
 
 
 PAGES = (AuditPage,)
-LINKS = (("Audit log", "/audit", "viewer"),)
 SETTINGS = (SettingsLink(60, "Audit log", "/audit", "Every change, with its author and time"),)

@@ -273,5 +273,4 @@ async def _typed(request: web.Request) -> dict[str, Any]:
 
 
 PAGES = (CalendarPages,)
-LINKS = (("Calendars", "/calendars", "viewer"),)
 SETTINGS = (SettingsLink(50, "Calendars", "/calendars", "Holidays and change freezes"),)

@@ -150,3 +150,4 @@ def _take_upload(typed: dict[str, Any], upload: object) -> None:
 
 
 PAGES = (ImportPage,)
+LINKS = (("Import jobs", "/jobs/import", "operator", "crontab cronicle dkron migrate"),)

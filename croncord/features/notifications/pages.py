@@ -6,6 +6,7 @@ from typing import Any, Final
 from aiohttp import web
 
 from croncord.domain.fields import write_fields
+from croncord.domain.notifications.channel_kinds import KINDS
 from croncord.domain.notifications.model import DEFAULT_SMTP_PORTS, JOB_KINDS, WEEKDAYS
 from croncord.errors import FieldError, Invalid
 from croncord.features.notifications import operations as ops
@@ -195,5 +196,11 @@ async def _job_history(frame: Frame, request: web.Request, job: ShownJob) -> Par
 PAGES = (NotificationPages, ChannelPage, RoutePage)
 SLOTS = {JOB_CARDS: _job_history}
 SETTINGS = (
-    SettingsLink(10, "Notifications", HERE, "Channels, routing rules and delivery history"),
+    SettingsLink(
+        10,
+        "Notifications",
+        HERE,
+        "Channels, routing rules and delivery history",
+        keywords="alerts routes email smtp webhooks " + " ".join(KINDS),
+    ),
 )

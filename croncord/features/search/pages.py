@@ -233,4 +233,4 @@ def _parts_of(text: str, wanted: str, *, match_case: bool) -> list[str]:
 
 
 PAGES = (LogSearch,)
-LINKS = (("Search logs", "/logs", "viewer"),)
+LINKS = (("Search logs", "/logs", "viewer", "output stdout stderr"),)

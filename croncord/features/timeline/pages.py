@@ -110,4 +110,4 @@ def _url_time(at: datetime) -> str:
 
 
 PAGES = (SchedulePage,)
-LINKS = (("Schedule", "/schedule", "viewer"),)
+LINKS = (("Schedule", "/schedule", "viewer", "timeline tonight upcoming"),)

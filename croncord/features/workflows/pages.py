@@ -202,5 +202,5 @@ async def job_card(frame: Frame, request: web.Request, shown_job: ShownJob) -> P
 
 
 PAGES = (WorkflowListPage, WorkflowPage)
-LINKS = (("Workflows (DAGs)", "/workflows", "viewer"),)
+LINKS = (("Workflows (DAGs)", "/workflows", "viewer", "pipelines dependencies graph"),)
 SLOTS = {JOB_CARDS: job_card}

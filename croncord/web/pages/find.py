@@ -1,4 +1,4 @@
-"""Quick search for pages, jobs, nodes and runs. Also used by the Ctrl+K palette."""
+"""Quick search for pages, jobs, tags, nodes and runs. Also used by the Ctrl+K palette."""
 
 import re
 from typing import NamedTuple
@@ -6,7 +6,7 @@ from typing import NamedTuple
 from aiohttp import web
 
 from croncord.domain.auth.credentials import Role
-from croncord.operations.jobs import JobAnswer, JobsQuery
+from croncord.operations.jobs import JobAnswer, JobsQuery, TagsQuery
 from croncord.service.auth.rbac import Caller
 from croncord.web import auth
 from croncord.web.format import job_state
@@ -14,7 +14,7 @@ from croncord.web.pages.frame import Frame, Link
 from croncord.web.pages.paging import NODES_SIZE
 from croncord.web.query import address, job_path
 
-_JOBS, _NODES = 8, 8
+_JOBS, _TAGS, _NODES = 8, 3, 8
 _RUN_ID = re.compile(r"[0-9a-v]{24}")
 
 
@@ -28,20 +28,24 @@ class SearchResult(NamedTuple):
 
 
 _CORE_LINKS: tuple[Link, ...] = (
-    ("Overview", "/", "viewer"),
-    ("Jobs", "/jobs", "viewer"),
-    ("New job", "/jobs/new", "operator"),
-    ("Runs", "/runs", "viewer"),
-    ("Failures by cause", "/failures", "viewer"),
-    ("Acknowledged failures", "/failures?acknowledged=true", "viewer"),
-    ("Failed jobs", "/jobs?state=failed", "viewer"),
-    ("Failed runs", "/runs?state=failed", "viewer"),
-    ("Running now", "/runs?state=running", "viewer"),
-    ("Paused jobs", "/jobs?state=paused", "viewer"),
-    ("Next 24 hours", "/day", "viewer"),
-    ("Nodes", "/nodes", "viewer"),
-    ("Cluster", "/cluster", "viewer"),
-    ("Settings", "/settings", "viewer"),
+    ("Overview", "/", "viewer", "dashboard home"),
+    ("Jobs", "/jobs", "viewer", "bulk edit export"),
+    ("New job", "/jobs/new", "operator", "create add"),
+    ("Tags", "/tags", "viewer", "teams"),
+    ("Runs", "/runs", "viewer", "history executions"),
+    ("Runs of last night", "/runs?range=night", "viewer", ""),
+    ("Failures by cause", "/failures", "viewer", "errors rerun"),
+    ("Acknowledged failures", "/failures?acknowledged=true", "viewer", ""),
+    ("Failed jobs", "/jobs?state=failed", "viewer", ""),
+    ("Failed runs", "/runs?state=failed", "viewer", ""),
+    ("Running now", "/runs?state=running", "viewer", "active kill"),
+    ("Paused jobs", "/jobs?state=paused", "viewer", "disabled"),
+    ("Next 24 hours", "/day", "viewer", "spread load"),
+    ("Nodes", "/nodes", "viewer", "machines hosts workers drain"),
+    ("Add node", "/cluster/join-token", "admin", "join token machine host worker"),
+    ("Cluster", "/cluster", "viewer", "leader quorum upgrade"),
+    ("Settings", "/settings", "viewer", "account password limits"),
+    ("Help and API", "/help", "viewer", "documentation docs manual openapi cli webhooks"),
 )
 
 
@@ -59,11 +63,6 @@ class FindPage:
         caller = auth.caller(request)
         typed = request.query.get("q", "").strip()[:200]
         words = typed.lower().split()
-        places = [
-            SearchResult("Page", name, href)
-            for name, href, role in (*_CORE_LINKS, *self._frame.links)
-            if _may_go(caller, role) and all(word in name.lower() for word in words)
-        ]
         jobs: list[JobAnswer] = []
         total = 0
         if words:
@@ -75,8 +74,14 @@ class FindPage:
             SearchResult("Job", job.name, job_path(job.name, job.id), job_state(job))
             for job in jobs
         ]
-        found += places
+        found += self._pages(caller, words)
         if words:
+            tags = await self._frame.services.tags.list(
+                caller, TagsQuery(q=typed, limit=_TAGS, stale="allow")
+            )
+            for tag in tags.items:
+                found.append(SearchResult("Tag", tag.name, address("/jobs", {}, tag=tag.name)))
+            found.sort(key=lambda it: _rank(it, words))
             nodes = await self._frame.services.cluster.nodes(stale=True)
             fitting = [n for n in nodes if all(word in n.name.lower() for word in words)]
             for node in fitting[:_NODES]:
@@ -95,6 +100,32 @@ class FindPage:
             "all_jobs": address("/jobs", {}, q=typed),
         }
         return await self._frame.page(request, "find.html", context)
+
+    def _pages(self, caller: Caller, words: list[str]) -> list[SearchResult]:
+        """Return the pages that the caller can use and whose label or keywords match."""
+        pages = [
+            (label, path, keywords)
+            for label, path, role, keywords in (*_CORE_LINKS, *self._frame.links)
+            if _may_go(caller, role)
+        ]
+        pages += [
+            (it.label, it.path, f"settings {it.summary} {it.keywords}")
+            for it in self._frame.settings_links
+            if it.is_shown_to(caller)
+        ]
+        return [
+            SearchResult("Page", label, path)
+            for label, path, keywords in pages
+            if all(it in label.lower() or f" {it}" in f" {keywords.lower()}" for it in words)
+        ]
+
+
+def _rank(result: SearchResult, words: list[str]) -> tuple[bool, bool, bool]:
+    """Sort exact names first, then matches in the name. Within these, pages come before jobs."""
+    name = result.name.lower()
+    is_exact = name.split() == words
+    has_words = all(word in name for word in words)
+    return not is_exact, not has_words, result.kind != ("Job" if is_exact else "Page")
 
 
 def _may_go(caller: Caller, role: Role) -> bool:

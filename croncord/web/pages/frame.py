@@ -160,8 +160,8 @@ class Slot(Generic[S]):
 LIST_FILTERS: Slot[Listing] = Slot()
 """Beside the filters of the job list and the run list."""
 
-Link = tuple[str, str, Role]
-"""An entry of the command palette: its label, its path and the role that it needs."""
+Link = tuple[str, str, Role, str]
+"""An entry of the command palette: label, path, required role and other words that find it."""
 Fill = Callable[["Frame", web.Request, Any], Awaitable[Part | None]]
 
 
@@ -174,7 +174,7 @@ class Frame:
         self._fills: list[Mapping[Slot[Any], Fill]] = [getattr(it, "SLOTS", {}) for it in features]
         self.links: list[Link] = [link for it in features for link in getattr(it, "LINKS", ())]
         added = (link for it in features for link in getattr(it, "SETTINGS", ()))
-        self._settings_links: list[SettingsLink] = sorted((*CORE_SETTINGS, *added))
+        self.settings_links: list[SettingsLink] = sorted((*CORE_SETTINGS, *added))
         self.assets = Assets()
         self._compiler = TemplateCompiler()
 
@@ -246,7 +246,7 @@ class Frame:
             "csrf": caller.csrf if caller else "",
             "now": now,
             "pulse": HeaderStatus(self.services.cluster, now, has_public_url=has_public_url),
-            "settings_links": self._settings_links,
+            "settings_links": self.settings_links,
             "choices": choices,
             "zone": choices.zone,
             "asset": self.assets.url,

@@ -14,6 +14,8 @@ class SettingsLink(NamedTuple):
     path: str
     summary: str
     is_shown_to: Callable[[Caller], bool] = lambda _caller: True
+    keywords: str = ""
+    """Words besides the label and summary that find the page in the command palette."""
 
 
 def _is_admin(caller: Caller) -> bool:
@@ -21,7 +23,14 @@ def _is_admin(caller: Caller) -> bool:
 
 
 CORE_SETTINGS: Final = (
-    SettingsLink(30, "Users", "/settings/users", "Accounts, roles and sessions", _is_admin),
+    SettingsLink(
+        30,
+        "Users",
+        "/settings/users",
+        "Accounts, roles and sessions",
+        _is_admin,
+        "grants permissions rbac",
+    ),
     SettingsLink(
         40, "API tokens", "/settings/tokens", "Access for the CLI, CI and scripts", _is_admin
     ),

@@ -1,3 +1,5 @@
+import re
+
 from many_nodes import crowd_of_nodes
 from page_visitor import check_html
 
@@ -35,3 +37,37 @@ async def test_a_node_among_hundreds_is_found_on_the_list_that_shows_it(visitor)
     assert f'href="/nodes?q={name}#node-{name}"' in page
     assert 'href="/nodes?q=web-09"' in page
     assert f'id="node-{name}"' in await visitor.text(f"/nodes?q={name}")
+
+
+async def results(visitor, typed):
+    page = await visitor.text(f"/find?q={typed}")
+    return re.findall(r'<a href="([^"]+)"><span class="wrap">', page)
+
+
+async def test_usual_terms_find_their_page_before_jobs_that_mention_them(visitor):
+    pages = {
+        "secret": "/settings/secrets",
+        "user": "/settings/users",
+        "token": "/settings/tokens",
+        "notification": "/settings/notifications",
+        "slack": "/settings/notifications",
+        "schedule": "/schedule",
+        "dag": "/workflows",
+        "holiday": "/calendars",
+        "crontab": "/jobs/import",
+        "openapi": "/help",
+    }
+    await visitor.office.job("user-sync", description=" ".join(pages), tags=["billing"])
+    await visitor.sign_in("admin")
+    assert {term: (await results(visitor, term))[0] for term in pages} == pages
+    assert await results(visitor, "webhook") == ["/help", "/settings/notifications"]
+    assert await results(visitor, "billing") == ["/jobs?tag=billing", "/jobs/user-sync"]
+
+
+async def test_every_page_offered_to_a_viewer_opens(visitor):
+    await visitor.sign_in("viewer")
+    offered = await results(visitor, "")
+    assert "/audit" in offered
+    assert "/settings/users" not in offered
+    for path in offered:
+        assert (await visitor.get(path)).status == 200, path
