@@ -22,6 +22,7 @@ from croncord.domain.auth.sso_group_roles import GroupRole, parse_group_role
 from croncord.domain.fields import field_types, wrong_fields
 from croncord.domain.model import LogLevel, Name, NodeRole
 from croncord.domain.public_url import public_url_error
+from croncord.domain.spellings import standard_spelling
 from croncord.errors import ConfigError, Invalid
 from croncord.net.addresses import (
     HTTP_PORT,
@@ -250,7 +251,7 @@ def load_settings(
     known = place_of(data_dir)
     _check_owner(given.get("name"), known.identity.name, data_dir)
     merged = {"name": known.identity.name or socket.gethostname(), "data_dir": str(data_dir)}
-    merged |= _addresses(given, known) | given
+    merged |= _addresses(given, known) | standard_spelling(Settings, given)
     try:
         settings = msgspec.convert(merged, Settings, strict=False, dec_hook=_path)
     except msgspec.ValidationError as error:

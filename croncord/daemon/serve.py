@@ -209,6 +209,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
     )
     add(
         "--log-level",
+        type=str.lower,
         choices=["debug", "info", "warning", "error"],
         help="daemon log level (default: info)",
     )

@@ -52,7 +52,7 @@ def parse(text: str, kind: str) -> Any:
     """Parse TOML, JSON or YAML. Raises ValueError with the location of the error."""
     try:
         if kind == "YAML":
-            return parse_yaml(text)
+            return _joined(parse_yaml(text))
         if kind == "TOML":
             return tomllib.loads(text, parse_float=exact_number)
         return json.loads(
@@ -65,6 +65,17 @@ def parse(text: str, kind: str) -> Any:
         raise ValueError("the data is nested too deeply") from None
     except OverflowError:
         raise ValueError("an escape sequence refers to an invalid Unicode character") from None
+
+
+def _joined(documents: Sequence[Any]) -> Any:
+    """Return the only YAML document, or the jobs of all. Empty documents do not count."""
+    filled = {number: it for number, it in enumerate(documents, start=1) if it is not None}
+    if len(filled) < 2:
+        return next(iter(filled.values()), None)
+    try:
+        return [job for number, it in filled.items() for job in jobs_in(it, f"document {number}")]
+    except ConfigError as error:
+        raise ValueError(error.message) from None
 
 
 def jobs_in(value: Any, name: str) -> Sequence[Mapping[str, Any]]:

@@ -15,19 +15,21 @@ _ESCAPES["\r"] = "\\r"
 
 def document(jobs: list[dict[str, Any]]) -> str:
     """Return a document with one `[[jobs]]` table for each job."""
-    return "\n".join("[[jobs]]\n" + table(job, "jobs.") for job in jobs)
+    return "\n".join("[[jobs]]\n" + table(job) for job in jobs)
 
 
-def table(fields: Mapping[str, Any], prefix: str = "") -> str:
-    """Serialize one table, omitting empty tables and None, which TOML cannot represent."""
-    present = {k: v for k, v in fields.items() if v is not None and v != {}}
-    simple = {k: v for k, v in present.items() if not isinstance(v, Mapping)}
-    lines = [f"{_key(k)} = {_value(v)}\n" for k, v in simple.items()]
-    for name, inner in present.items():
-        if isinstance(inner, Mapping):
-            lines.append(f"\n[{prefix}{_key(name)}]\n")
-            lines += [f"{_key(k)} = {_value(v)}\n" for k, v in inner.items() if v is not None]
-    return "".join(lines)
+def table(fields: Mapping[str, Any]) -> str:
+    """Serialize one table, omitting empty tables and None, which TOML cannot represent.
+
+    Inner tables use dotted keys: a header would capture the fields that users add below it.
+    """
+    pairs: list[tuple[str, Any]] = []
+    for name, value in fields.items():
+        if isinstance(value, Mapping):
+            pairs += [(f"{_key(name)}.{_key(key)}", inner) for key, inner in value.items()]
+        else:
+            pairs.append((_key(name), value))
+    return "".join(f"{key} = {_value(value)}\n" for key, value in pairs if value is not None)
 
 
 def _key(name: str) -> str:

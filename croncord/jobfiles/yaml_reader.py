@@ -35,8 +35,8 @@ class _WithPlus(int):
         return f"{int(self):+}"
 
 
-def parse_yaml(text: str) -> Any:
-    """Parse a YAML document.
+def parse_yaml(text: str) -> list[Any]:
+    """Parse the documents of a YAML file.
 
     Raises ValueError with the location of the error, or ConfigError if PyYAML is not installed.
     """
@@ -48,14 +48,12 @@ def parse_yaml(text: str) -> Any:
             hint=f"Run `{sys.prefix}/bin/pip install 'croncord[yaml]'`, or use TOML or JSON.",
         ) from None
     try:
-        root = yaml.compose(text, Loader=yaml.BaseLoader)
-        if root is None:
-            return None
-        if _size(root, {}) > VALUES_MAX:
+        roots = list(yaml.compose_all(text, Loader=yaml.BaseLoader))
+        if sum(_size(root, {}) for root in roots) > VALUES_MAX:
             raise ValueError(
                 f"the file has more than {VALUES_MAX:,} values after expanding aliases"
             )
-        return _value(root)
+        return [_value(root) for root in roots]
     except yaml.MarkedYAMLError as error:
         raise ValueError(_format_error(error, text)) from None
     except yaml.YAMLError as error:

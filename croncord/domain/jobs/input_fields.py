@@ -1,6 +1,6 @@
 """Normalization of the short forms of job fields in files, forms and requests.
 
-Examples: `timeout_seconds = "5 min"`, `end_at = 2027-01-31`, or one expression instead of a list.
+Examples: `timeout = "5 min"`, `end_at = 2027-01-31`, or one expression instead of a list.
 Invalid values are left unchanged for validation to report.
 """
 
@@ -14,12 +14,11 @@ from croncord.domain.fields import field_types
 from croncord.domain.jobs.field_table import Kind, fields_of_kind
 from croncord.domain.jobs.parameters import as_text, with_texts
 from croncord.domain.model import JobSpec
+from croncord.domain.spellings import SECONDS_SUFFIX, standard_spelling
 from croncord.errors import FieldError, ScheduleError
 from croncord.schedule import as_typed, instant_in
-from croncord.text.parsing import parse_seconds
 
-_SPANS: Final = tuple(name.rpartition(".")[::2] for name in fields_of_kind(Kind.SPAN))
-_SPAN_CHARACTERS_MAX: Final = 200
+_DURATIONS: Final = frozenset(fields_of_kind(Kind.SPAN))
 _OPTIONAL_TEXTS: Final = ("description", "owner")
 _OPTIONAL_FIELDS: Final = frozenset(field_types(JobSpec)) - {"name", "script"}
 _DEFAULT_JOB: Final = JobSpec(name="", script="")
@@ -29,12 +28,6 @@ def plain_fields(fields: Mapping[str, Any]) -> dict[str, Any]:
     """Return the fields with durations in seconds, times in UTC and schedules in a list."""
     plain = expand_short_forms(fields)
     plain |= {name: "" for name in _OPTIONAL_TEXTS if plain.get(name, "") is None}
-    for group, name in _SPANS:
-        holder = plain.get(group) if group else plain
-        text = holder.get(name) if isinstance(holder, Mapping) else None
-        if holder and isinstance(text, str) and len(text) <= _SPAN_CHARACTERS_MAX:
-            with contextlib.suppress(ValueError):
-                plain |= _put(group, holder, name, parse_seconds(text))
     for name in ("start_at", "end_at"):
         if isinstance(text := plain.get(name), str | date):
             with contextlib.suppress(ScheduleError):
@@ -64,7 +57,7 @@ def expand_short_forms(fields: Mapping[str, Any]) -> dict[str, Any]:
             name: as_text(value) if _is_number(value) and name not in _OPTIONAL_FIELDS else value
             for name, value in variables.items()
         }
-    return full
+    return standard_spelling(JobSpec, full)
 
 
 def dependency(text: str) -> dict[str, str]:
@@ -84,13 +77,19 @@ def misplaced_field_warnings(spec: JobSpec) -> list[str]:
             ("target.labels", spec.target.labels),
         )
         for name in names
-        if name in _OPTIONAL_FIELDS and getattr(spec, name) == getattr(_DEFAULT_JOB, name)
+        for field in (name, name + SECONDS_SUFFIX)
+        if field in _OPTIONAL_FIELDS and getattr(spec, field) == getattr(_DEFAULT_JOB, field)
     ]
 
 
-def explain_misplaced(error: FieldError) -> FieldError:
-    """Return the error, with its likely cause if it is about a job field inside `environment`."""
+def explain_error(error: FieldError) -> FieldError:
+    """Return the error, with more help if it is about a duration or a misplaced job field."""
     table, _, name = error.field.rpartition(".")
+    if error.field + SECONDS_SUFFIX in _DURATIONS:
+        message = f"cannot be combined with {name}{SECONDS_SUFFIX}; use only one of them"
+        return FieldError(error.field, message)
+    if error.field in _DURATIONS:
+        return FieldError(error.field, f"{error.message} (seconds), or a duration such as 1h30m")
     if table in ("environment", "target.labels") and name in _OPTIONAL_FIELDS:
         return FieldError(error.field, f"{error.message}. `{name}` {_misplaced(table)}")
     return error
@@ -105,7 +104,3 @@ def _misplaced(table: str) -> str:
 
 def _is_number(value: object) -> bool:
     return isinstance(value, int | float | Decimal) and not isinstance(value, bool)
-
-
-def _put(group: str, holder: Mapping[str, Any], name: str, value: int) -> dict[str, Any]:
-    return {group: {**holder, name: value}} if group else {name: value}

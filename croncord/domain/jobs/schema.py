@@ -10,6 +10,7 @@ import msgspec
 
 from croncord.domain.jobs.validation import READ_ONLY
 from croncord.domain.model import JobSpec
+from croncord.domain.spellings import SECONDS_SUFFIX
 
 DIALECT: Final = "https://json-schema.org/draft/2020-12/schema"
 _REF: Final = "#/$defs/{name}"
@@ -49,15 +50,37 @@ def _or(schema: Schema, short: Schema) -> Schema:
     return {"anyOf": [full, short], **kept}
 
 
+def _add_spellings(struct: Schema) -> None:
+    """Accept choices in any case, and durations as text and under their short names."""
+    properties = struct["properties"]
+    for name, schema in list(properties.items()):
+        if name.endswith(SECONDS_SUFFIX):
+            short = name.removesuffix(SECONDS_SUFFIX)
+            properties[name] = properties[short] = or_text(schema)
+            struct.setdefault("dependentSchemas", {})[short] = {"not": {"required": [name]}}
+        else:
+            properties[name] = _in_any_case(schema)
+
+
+def _in_any_case(schema: Schema) -> Schema:
+    if "items" in schema:
+        return schema | {"items": _in_any_case(schema["items"])}
+    if "anyOf" in schema:
+        return schema | {"anyOf": [_in_any_case(it) for it in schema["anyOf"]]}
+    if "enum" not in schema:
+        return schema
+    words = (
+        "".join(f"[{c}{c.upper()}]" if c.isalpha() else c for c in it) for it in schema["enum"]
+    )
+    return _or(schema, {"type": "string", "pattern": f"^({'|'.join(words)})$"})
+
+
 def job_schema() -> Schema:
     """Return the schema of one job, as the API and `job apply` read it."""
     _, components = msgspec.json.schema_components([JobSpec], ref_template=_REF)
     defs = {name: _with_short_description(schema) for name, schema in components.items()}
     for struct in defs.values():
-        struct["properties"] = {
-            name: or_text(schema) if name.endswith("_seconds") else schema
-            for name, schema in struct["properties"].items()
-        }
+        _add_spellings(struct)
     parameter = defs["Parameter"]["properties"]
     parameter["default"] = or_scalar(parameter["default"])
     parameter["choices"]["items"] = or_scalar(parameter["choices"]["items"])

@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from croncord.domain.fields import ERRORS_MAX, utc_milliseconds, wrong_fields
-from croncord.domain.jobs.input_fields import explain_misplaced, plain_fields
+from croncord.domain.jobs.input_fields import explain_error, plain_fields
 from croncord.domain.jobs.locks import parse_lock
 from croncord.domain.jobs.parameters import (
     PatternCheck,
@@ -93,7 +93,7 @@ def read_job_fields(fields: Mapping[str, Any]) -> JobSpec:
     if isinstance(tidy.get("script"), str):
         tidy["script"] = tidy_script(tidy["script"])
     typed = islice(wrong_fields(JobSpec, tidy), ERRORS_MAX)
-    errors = [explain_misplaced(error) for error in typed if error.field != "schedule"]
+    errors = [explain_error(error) for error in typed if error.field != "schedule"]
     errors += _timing_errors(tidy)
     invalid_fields = {error.field.partition(".")[0] for error in errors}
     for name, check in _CHECKS.items():

@@ -77,7 +77,18 @@ def test_short_forms_are_accepted(read):
 
 @pytest.mark.parametrize(
     "fields",
-    [{"after": "a"}, {"after": ["a"]}, {"retries": 3}, {"environment": {"A": 1}}, {"owner": None}],
+    [
+        {"after": "a"},
+        {"after": ["a"]},
+        {"retries": 3},
+        {"environment": {"A": 1}},
+        {"owner": None},
+        {"timeout": "10m"},
+        {"timeout": 600.0},
+        {"retries": {"delay": "1m"}},
+        {"overlap": "Skip"},
+        {"notify": {"on": ["FAILURE"]}},
+    ],
 )
 def test_the_schema_accepts_short_forms(fields):
     job = {"name": "t", "script": "true", **fields}
@@ -88,7 +99,11 @@ def test_the_schema_accepts_short_forms(fields):
 @pytest.mark.parametrize(
     ("line", "message"),
     [
-        ("timeout: 10m", "did you mean timeout_seconds?"),
+        ("timeout: soon", "(seconds), or a duration such as 1h30m"),
+        ("timeout: 1.5", "must be a whole number"),
+        ("timeout: 10m\ntimeout_seconds: 600", "cannot be combined with timeout_seconds"),
+        ("retries: {delay: 1, delay_seconds: 2}", "cannot be combined with delay_seconds"),
+        ("command: ls", "did you mean script?"),
         ("env: {A: b}", "did you mean environment?"),
         ("cron: '@daily'", "did you mean schedule?"),
         ("Schedule: '@daily'", "did you mean schedule?"),
@@ -112,3 +127,38 @@ def test_a_job_field_below_a_table_causes_a_warning(read):
     assert warning.startswith("`schedule` is inside [environment]")
     intended = read("toml", TOML + "owner = 'ada'\n[environment]\nowner = 'db'\nname = 'x'")
     assert misplaced_field_warnings(intended) == []
+
+
+def test_a_short_field_name_below_a_table_causes_a_warning(read):
+    (warning,) = misplaced_field_warnings(read("toml", TOML + "[environment]\ntimeout = '10m'"))
+    assert warning.startswith("`timeout` is inside [environment]")
+
+
+def test_the_schema_rejects_both_names_of_a_duration():
+    job = {"name": "t", "script": "true", "timeout": 1, "timeout_seconds": 1}
+    assert not Draft202012Validator(job_schema()).is_valid(job)
+
+
+def test_other_spellings_are_stored_in_full_and_apply_only_once(croncord, node, tmp_path):
+    path = tmp_path / "jobs.yaml"
+    path.write_text(
+        f"---\n{YAML}timeout: 10m\njitter_seconds: 60.0\nretries: {{count: 2, delay: 1m}}\n"
+        "parameters: [{name: A, kind: CHOICE, choices: [EU], default: EU}]\n"
+        "---\njobs: [{name: u, script: ls, after: t}]\n---\n"
+    )
+    assert croncord("job", "apply", "-f", str(path))[0] == 0
+    job = node.job("t")
+    assert (job.timeout_seconds, job.jitter_seconds, job.retries.delay_seconds) == (600, 60, 60)
+    assert (job.parameters[0].kind, job.parameters[0].choices) == ("choice", ("EU",))
+    assert croncord("job", "apply", "-f", str(path))[:2] == (0, "2 unchanged.\n")
+
+
+def test_a_yaml_document_without_jobs_is_named(read):
+    with pytest.raises(ConfigError, match=r"job\.yaml .* document 2 defines no jobs"):
+        read("yaml", YAML + "---\ntimeout: 5")
+
+
+def test_a_field_appended_to_an_export_belongs_to_the_job(croncord, node, read):
+    node.do(node.office.job("t", environment={"MODE": "full"}))
+    job = read("toml", croncord("job", "export")[1] + "owner = 'ada'\n")
+    assert (job.owner, job.environment) == ("ada", {"MODE": "full"})
