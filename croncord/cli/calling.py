@@ -53,6 +53,14 @@ def print_reply(args: argparse.Namespace, reply: Reply[T], show: Callable[[T], N
         show(reply.value)
 
 
+def print_done(args: argparse.Namespace, message: str, /, **fields: object) -> None:
+    """Confirm a change that has no response: print the fields with `--json`, or else the message."""
+    if args.json:
+        print_json(fields)
+    else:
+        echo(message)
+
+
 def add_operation(
     verbs: Verbs[Any],
     name: str,
@@ -61,13 +69,14 @@ def add_operation(
     about: str,
     *,
     example: str,
+    state: str = "deleted",
 ) -> argparse.ArgumentParser:
     """Add a command that calls one operation and prints its output.
 
     Path parameters become arguments, described by their `Meta(title=METAVAR, description=HELP)`.
     An option that you add to the returned parser sets the field of the input or its body with the
     same name. `show` may be a message with input fields in braces. For a list, `--json` prints the
-    items, and all pages are fetched.
+    items, and all pages are fetched. Without a response, it prints the arguments and `state`.
     """
     types = field_types(operation.input)
     output: Any = operation.output
@@ -85,15 +94,16 @@ def add_operation(
             reply = Reply(pages[-1] | {"items": items}, output)
         else:
             reply = await client.call(operation, given)
-        if getattr(args, "json", False):
+        if args.json and output is NO_CONTENT:
+            print_json({it: fields[it] for it in operation.path_parameters} | {"state": state})
+        elif args.json:
             print_json(reply.json["items"] if is_list else reply.json)
         elif isinstance(show, str):
             echo(show.format_map({name: cell(value) for name, value in fields.items()}))
         else:
             show(reply.value)
 
-    has_output = output is not NO_CONTENT
-    verb = add_verb(verbs, name, connected(call), about, example=example, prints_data=has_output)
+    verb = add_verb(verbs, name, connected(call), about, example=example)
     for parameter in operation.path_parameters:
         meta = typing.get_args(types[parameter])[1]
         verb.add_argument(parameter, metavar=meta.title, help=meta.description)

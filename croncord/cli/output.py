@@ -28,6 +28,7 @@ _STATE_COLOURS = {
     "lost": "red",
     "missed": "red",
     "down": "red",
+    "rejected": "red",
     "killed": "yellow",
     "skipped": "yellow",
     "draining": "yellow",
@@ -118,8 +119,8 @@ def print_table(columns: Sequence[Column[T]], rows: Sequence[T], empty: str) -> 
         for texts in itertools.zip_longest(*wrapped, fillvalue=""):
             echo(_line(widths, texts, coloured=True))
     if hidden := [it.heading for it in columns if it not in widths and not _is_blank(cells[it])]:
-        message = f"Hidden: {', '.join(hidden)}. To see all columns, add `| less -S`."
-        note(paint(textwrap.fill(message, shutil.get_terminal_size().columns), "grey", sys.stderr))
+        message = f"Hidden: {', '.join(hidden)}.\nTo see all columns, add `| less -S`."
+        note(paint(message, "grey", sys.stderr))
 
 
 def _fit(

@@ -84,6 +84,19 @@ def write_fields(value: object) -> Any:
     return msgspec.to_builtins(value)
 
 
+def merge_patch(target: Any, patch: Any) -> Any:
+    """Apply a JSON merge patch: null removes, objects merge, other values replace."""
+    if not isinstance(patch, Mapping):
+        return patch
+    merged = dict(target) if isinstance(target, Mapping) else {}
+    for name, value in patch.items():
+        if value is None:
+            merged.pop(name, None)
+        else:
+            merged[name] = merge_patch(merged.get(name), value)
+    return merged
+
+
 def read_fields(kind: type[S], data: Mapping[str, Any], *, from_text: bool = False) -> S:
     """Convert a JSON object to `kind`. Raises Invalid with every invalid field.
 

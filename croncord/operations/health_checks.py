@@ -4,6 +4,7 @@ The web UI, `cluster status`, `doctor`, `/readyz`, `/metrics` and the systemd st
 result. For a node of an older release, the CLI evaluates the response itself.
 """
 
+import shlex
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from datetime import datetime
@@ -233,11 +234,17 @@ def _up(nodes: Sequence[NodeView], *, can_remove: bool) -> list[HealthCheck]:
         if node.state == "down":
             advice = "Check the service on that node: systemctl status croncord."
             if can_remove:
-                advice += f" If the node is permanently gone: croncord node remove {name}"
+                advice += (
+                    f" If the node is permanently gone: croncord node remove {shlex.quote(name)}"
+                )
             found.append(HealthCheck("nodes", "bad", _problem(node), advice))
         elif node.state == "draining":
             summary = f"{name} is draining: it accepts no new runs"
-            found.append(HealthCheck("nodes", "warning", summary, f"croncord node undrain {name}"))
+            found.append(
+                HealthCheck(
+                    "nodes", "warning", summary, f"croncord node undrain {shlex.quote(name)}"
+                )
+            )
         elif node.state == "joining":
             summary = (
                 f"{name} is joining: it does not count toward the quorum until it has caught up"
@@ -354,7 +361,7 @@ def _stranded(cluster: ClusterFacts) -> Iterator[HealthCheck]:
         f"{first.job} has been waiting for a node since {_clock_time(first.due_at)}: {first.reason}"
     )
     summary += f" (and {len(runs) - 1} more)" if len(runs) > 1 else ""
-    yield HealthCheck("runs", "bad", summary, f"croncord job why {first.job}")
+    yield HealthCheck("runs", "bad", summary, f"croncord job why {shlex.quote(first.job)}")
 
 
 def _delay(cluster: ClusterFacts) -> Iterator[HealthCheck]:
@@ -384,4 +391,4 @@ def _jobs(cluster: ClusterFacts) -> Iterator[HealthCheck]:
     summaries = (job.summary or job.state.replace("_", " ") for job in jobs)
     summary = named([f"{job.job} ({text})" for job, text in zip(jobs, summaries, strict=True)])
     summary += f" {'has' if len(jobs) == 1 else 'have'} not recovered yet"
-    yield HealthCheck("jobs", "warning", summary, f"croncord job why {jobs[0].job}")
+    yield HealthCheck("jobs", "warning", summary, f"croncord job why {shlex.quote(jobs[0].job)}")

@@ -62,8 +62,8 @@ def _argument(then: Json, now: Json | None, name: str) -> Iterator[str]:
     if now is None:
         yield f"{name} is gone"
         return
-    may_be_left_out = (then["values"], now["values"]) == ("1", "?")
-    if then["values"] != now["values"] and not may_be_left_out:
+    is_wider = then["values"] == "1" and now["values"] in ("?", "*")
+    if then["values"] != now["values"] and not is_wider:
         yield f"{name} took {then['values']} values and takes {now['values']}"
     gone = set(then["choices"]) - set(now["choices"])
     if now["choices"] and (gone or not then["choices"]):

@@ -11,7 +11,7 @@ from croncord.cli.auth.permissions import (
     describe_token,
     permission_fields,
 )
-from croncord.cli.calling import connected, print_reply
+from croncord.cli.calling import connected, print_done, print_reply
 from croncord.cli.output import Column, echo, note, print_json, print_table
 from croncord.cli.parser import Nouns, add_noun, add_verb, duration
 from croncord.client.http import Client
@@ -65,7 +65,6 @@ def add_parser(nouns: Nouns[Any]) -> None:
         connected(revoke_token),
         "revoke an API token",
         example="croncord token revoke deploy",
-        prints_data=False,
     )
     revoke.add_argument("token_ref", metavar="NAME|ID", help="token name or ID")
 
@@ -120,7 +119,7 @@ async def list_tokens(client: Client, args: argparse.Namespace) -> None:
 async def revoke_token(client: Client, args: argparse.Namespace) -> None:
     token = await _find(client, args.token_ref)
     await remove_creator(client, ops.REVOKE_TOKEN, ops.TokenRef(id=token.id), f"token:{token.name}")
-    echo(f"Revoked {fmt.cell(token.name)}.")
+    print_done(args, f"Revoked {fmt.cell(token.name)}.", id=token.id, state="revoked")
 
 
 async def _find(client: Client, ref: str) -> ops.TokenAnswer:

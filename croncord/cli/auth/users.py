@@ -15,7 +15,7 @@ from croncord.cli.auth.permissions import (
     permission_fields,
     run_limits,
 )
-from croncord.cli.calling import add_operation, connected, print_reply
+from croncord.cli.calling import add_operation, connected, print_done, print_reply
 from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import Nouns, add_noun, add_verb
 from croncord.client.http import Client
@@ -65,6 +65,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "{name} is signed out everywhere.",
         "sign a user out of all browser sessions",
         example="croncord user sign-out ada",
+        state="signed_out",
     )
     add_operation(
         verbs,
@@ -73,6 +74,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "All users are signed out everywhere.",
         "sign out all users, including single sign-on (SSO) sessions, and revoke all sign-in links",
         example="croncord user sign-out-all",
+        state="signed_out",
     )
     remove = add_verb(
         verbs,
@@ -80,7 +82,6 @@ def add_parser(nouns: Nouns[Any]) -> None:
         connected(remove_user),
         "remove a user",
         example="croncord user remove ada",
-        prints_data=False,
     )
     remove.add_argument("name", metavar="NAME", help="username")
 
@@ -163,4 +164,4 @@ async def list_users(client: Client, args: argparse.Namespace) -> None:
 
 async def remove_user(client: Client, args: argparse.Namespace) -> None:
     await remove_creator(client, ops.REMOVE_USER, ops.UserRef(name=args.name), f"user:{args.name}")
-    echo(f"Removed {fmt.cell(args.name)}.")
+    print_done(args, f"Removed {fmt.cell(args.name)}.", name=args.name, state="removed")

@@ -2,6 +2,7 @@
 
 import argparse
 import contextlib
+import shlex
 from datetime import UTC, datetime
 from typing import Any, get_args
 
@@ -286,7 +287,7 @@ def _requested_labels(node: NodeView) -> str:
     if node.requested_labels is None:
         return "-"
     labels = fmt.cell(node.requested_labels or "none")
-    return f"{labels} (to accept: croncord node accept {fmt.cell(node.name)})"
+    return f"{labels} (to accept: croncord node accept {shlex.quote(fmt.cell(node.name))})"
 
 
 def _ephemeral(seconds: int | None) -> str:

@@ -3,6 +3,7 @@
 These setups work, so the results are warnings and do not affect the cluster's health.
 """
 
+import shlex
 from collections.abc import Iterator, Sequence
 from typing import Final
 
@@ -29,7 +30,7 @@ async def worker_checks(client: Client, cluster: ClusterView) -> list[HealthChec
         checks = [HealthCheck(_KEYS, "ok", message)]
     if waiting := [it.name for it in workers if it.requested_labels is not None]:
         message = f"changed labels wait for acceptance: {named(waiting)}"
-        advice = f"Review and accept them: croncord node accept {waiting[0]}"
+        advice = f"Review and accept them: croncord node accept {shlex.quote(waiting[0])}"
         checks.append(HealthCheck("worker labels", "warning", message, advice))
     return checks
 

@@ -20,12 +20,13 @@ from croncord.cli.jobs.checks import (
     note_warnings,
 )
 from croncord.cli.jobs.files import names_left_out, read_jobs
+from croncord.cli.jobs.selection import add_selection, listed_jobs, selected_jobs
 from croncord.cli.output import ask, can_ask, echo, note, paint, print_bytes, print_json
 from croncord.cli.parser import SingleValue, Verbs, add_verb, existing_path
 from croncord.client.http import Client
 from croncord.domain.fields import write_fields
 from croncord.domain.jobs.schema import file_schema, job_schema
-from croncord.errors import Forbidden, Invalid
+from croncord.errors import Forbidden
 from croncord.jobfiles.export import write_jobs
 from croncord.jobfiles.plan import JobChange, in_saving_order, likely_renames, plan
 from croncord.operations import Input
@@ -50,7 +51,7 @@ def add_verbs_export_and_apply(verbs: Verbs[Any]) -> None:
         "print job definitions as a job file for `job apply`",
         example="croncord job export > jobs.toml\ncroncord job export backup report --json",
     )
-    export.add_argument("jobs", nargs="*", metavar="NAME", help="job names; default: all")
+    add_selection(export, about="job names; default: all")
     apply = add_verb(
         verbs,
         "apply",
@@ -100,26 +101,11 @@ def show_schema(args: argparse.Namespace) -> int:
 
 async def export_jobs(client: Client, args: argparse.Namespace) -> None:
     """Print job definitions in the format that `apply` reads."""
-    jobs = await (_named_jobs(client, args.jobs) if args.jobs else _all_jobs(client))
+    if args.jobs or args.with_tag:
+        jobs = await selected_jobs(client, args, scripts=True)
+    else:
+        jobs = await listed_jobs(client, scripts=True)
     print_bytes(write_jobs(jobs, as_json=args.json).encode())
-
-
-async def _named_jobs(client: Client, names: Sequence[str]) -> list[dict[str, Any]]:
-    return [(await get_job(client, name)).json for name in names]
-
-
-async def _listed_jobs(client: Client, *, scripts: bool = False) -> list[dict[str, Any]]:
-    """Return the jobs as the node sent them, so that unknown fields are not silently dropped."""
-    reply = await client.call_all(ops.LIST_JOBS, ops.JobsQuery(scripts=scripts))
-    return list(reply.json)
-
-
-async def _all_jobs(client: Client) -> list[dict[str, Any]]:
-    try:
-        return await _listed_jobs(client, scripts=True)
-    except Invalid:  # nodes of earlier releases do not list scripts
-        listed = await _listed_jobs(client)
-        return await _named_jobs(client, [job["name"] for job in listed])
 
 
 async def apply_jobs(client: Client, args: argparse.Namespace) -> int:
@@ -127,7 +113,7 @@ async def apply_jobs(client: Client, args: argparse.Namespace) -> int:
     files = read_jobs(args.file)
     if files.left_out:
         note(f"Skipped (not .toml, .json or .yaml files): {_names(files.left_out)}")
-    current = {job["name"]: job for job in await _listed_jobs(client)}
+    current = {job["name"]: job for job in await listed_jobs(client)}
     changes = plan(files.jobs, current, prune=args.prune)
     if any(c.kind == "delete" for c in changes):
         me = (await client.call(GET_ME, Input())).value

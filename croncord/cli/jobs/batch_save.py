@@ -29,9 +29,11 @@ _NOT_APPLIED = (Forbidden, Unauthenticated, Malformed, NoLeader, NotReady)
 class BatchSave:
     """A sequence of steps and their results."""
 
-    def __init__(self, steps: Sequence[Step]) -> None:
+    def __init__(self, steps: Sequence[Step], *, continue_if_forbidden: bool = False) -> None:
+        self._tolerated = (*_ABOUT_ONE_JOB, Forbidden) if continue_if_forbidden else _ABOUT_ONE_JOB
         self._steps = steps
         self.done: list[str] = []
+        self.uncertain: list[str] = []
         self.refused: dict[str, CronCordError] = {}
 
     async def run(self, doing: str) -> None:
@@ -46,7 +48,7 @@ class BatchSave:
                     progress.step(name)
                     try:
                         await save()
-                    except _ABOUT_ONE_JOB as error:
+                    except self._tolerated as error:
                         self.refused[name] = error
                     else:
                         self.done.append(name)
@@ -59,12 +61,12 @@ class BatchSave:
 
     def _report(self, *, is_unknown: bool) -> None:
         rest = [name for name, _ in self._steps[len(self.done) + len(self.refused) :]]
-        unknown = rest[:1] if is_unknown else []
+        self.uncertain = rest[:1] if is_unknown else []
         note(f"Stopped after {len(self.done)} of {fmt.plural(len(self._steps), 'change')}.")
         for heading, names in (
             ("Applied", self.done),
-            ("May or may not have been applied", unknown),
-            ("Not applied", [*self.refused, *rest[len(unknown) :]]),
+            ("May or may not have been applied", self.uncertain),
+            ("Not applied", [*self.refused, *rest[len(self.uncertain) :]]),
         ):
             if names:
                 note(f"{heading}: {fmt.printable(', '.join(names))}")

@@ -7,8 +7,8 @@ from typing import Any
 import msgspec
 
 from croncord.cli import format as fmt
-from croncord.cli.calling import add_operation, connected, print_reply
-from croncord.cli.jobs import apply, edit, tags, versions
+from croncord.cli.calling import connected, print_reply
+from croncord.cli.jobs import apply, edit, lifecycle, tags, versions
 from croncord.cli.jobs import run as job_run
 from croncord.cli.jobs.checks import get_job, note_warnings, print_with_warnings, warnings_of
 from croncord.cli.jobs.options import add_field_options, fields_of
@@ -45,7 +45,10 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
         "q", nargs="*", metavar="WORD", help="search in name, description, owner, tags and script"
     )
     listing.add_argument(
-        "--tag", action="append", help="only jobs with this tag; repeat to require several tags"
+        "--tag",
+        "--with-tag",
+        action="append",
+        help="only jobs with this tag; repeat to require several tags",
     )
     listing.add_argument(
         "--state",
@@ -92,27 +95,7 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
     create.add_argument("name", metavar="NAME", help="job name")
     add_field_options(create, new=True)
     edit.add_verb_edit(verbs)
-    delete = add_operation(
-        verbs,
-        "delete",
-        ops.DELETE_JOB,
-        "Deleted {job}.",
-        "delete a job; its run history is retained",
-        example="croncord job delete backup --kill",
-    )
-    delete.add_argument("--kill", action="store_true", help="also kill the job's active runs")
-    for name, about in (
-        ("pause", "its scheduled runs are skipped until you resume it"),
-        ("resume", "it runs on its schedule again"),
-    ):
-        verb = add_verb(
-            verbs,
-            name,
-            connected(pause_or_resume),
-            f"{name} a job: {about}",
-            example=f"croncord job {name} backup",
-        )
-        verb.add_argument("job", metavar="NAME", help="job name")
+    lifecycle.add_verbs(verbs)
     job_run.add_verb_run(verbs)
     job_run.add_verb_try(verbs)
     job_run.add_verb_why(verbs)
@@ -284,15 +267,7 @@ async def create_job(client: Client, args: argparse.Namespace) -> None:
     await edit.print_saved(client, job, "Created", as_json=args.json)
 
 
-async def pause_or_resume(client: Client, args: argparse.Namespace) -> None:
-    operation = ops.PAUSE_JOB if args.verb == "pause" else ops.RESUME_JOB
-    job = await client.call(operation, ops.JobRef(job=args.job))
-    await edit.print_saved(
-        client, job, "Paused" if job.value.paused else "Resumed", as_json=args.json
-    )
-
-
 async def show_history(client: Client, args: argparse.Namespace) -> None:
     """Print the runs of a job. A deleted job can be specified by ID."""
     runs = await find_runs(client, args)
-    print_runs(runs, as_json=args.json)
+    print_runs(runs, as_json=args.json, of_one_job=True)

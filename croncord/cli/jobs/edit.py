@@ -12,6 +12,8 @@ from typing import Any
 from croncord.cli import errors
 from croncord.cli import format as fmt
 from croncord.cli.calling import connected
+from croncord.cli.jobs.bulk import add_bulk_options, is_bulk
+from croncord.cli.jobs.bulk_edit import edit_jobs
 from croncord.cli.jobs.changes import (
     add_list_options,
     apply_list_changes,
@@ -85,10 +87,11 @@ def add_verb_edit(verbs: Verbs[Any]) -> None:
         example=(
             "croncord job edit backup\n"
             "croncord job edit backup --schedule '0 4 * * *' --timeout 1h --script backup.sh\n"
-            "croncord job edit backup --add-tag prod --remove-tag staging"
+            "croncord job edit backup --add-tag prod --remove-tag staging\n"
+            "croncord job edit --with-tag billing --timeout 30m --dry-run"
         ),
     )
-    edit.add_argument("job", metavar="NAME", help="job name")
+    add_bulk_options(edit, sets_tags=True)
     edit.add_argument(
         "--name",
         dest="new_name",
@@ -99,29 +102,32 @@ def add_verb_edit(verbs: Verbs[Any]) -> None:
     add_list_options(edit)
 
 
-async def edit_job(client: Client, args: argparse.Namespace) -> None:
+async def edit_job(client: Client, args: argparse.Namespace) -> int:
     """Change a job. Variables and labels given as options are added, lists are replaced."""
+    if is_bulk(args):
+        return await edit_jobs(client, args)
     fields, changes = fields_of(args), list_changes(args)
     if args.new_name is not None:
         fields["name"] = args.new_name
-    job = await get_job(client, args.job)
+    job = await get_job(client, args.jobs[0])
     for remark in apply_list_changes(fields, job.json, changes):
         note(remark)
     changed: Reply[ops.JobAnswer] | None
     if fields:
         # The new lists were computed from this version, so a concurrent edit must not be overwritten.
         version = job.value.version if changes else None
-        update = ops.JobUpdate(job=args.job, body=fields)
+        update = ops.JobUpdate(job=args.jobs[0], body=fields)
         changed = await client.call(ops.PATCH_JOB, update, if_match=version)
     else:
         changed = await _edit_in_editor(client, job)
     if changed is None:
         note("Nothing was changed.")
-        return
+        return 0
     await print_saved(client, changed, "Updated", as_json=args.json)
     if not args.json:
         for line in list(describe_changes(job.json, changed.json)) or ["no field changed"]:
             echo(f"  {line}")
+    return 0
 
 
 async def print_saved(
@@ -137,7 +143,9 @@ async def print_saved(
     if due := job.next_run:
         then = f"Next run: {fmt.absolute(due, datetime.now(UTC))}."
     elif job.paused:
-        then = f"No scheduled runs start until you run `croncord job resume {job.name}`."
+        then = (
+            f"No scheduled runs start until you run `croncord job resume {shlex.quote(job.name)}`."
+        )
     elif job.target.on_boot:
         then = "It runs when its host boots."
     elif job.after:

@@ -1,13 +1,17 @@
 """`croncord job run`, `try` and `why`: manual runs, test runs and run explanations."""
 
 import argparse
+import contextlib
+import sys
 import uuid
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
 from croncord.cli import format as fmt
-from croncord.cli.calling import connected
+from croncord.cli.calling import connected, print_reply
+from croncord.cli.jobs.bulk import add_bulk_options, is_bulk
+from croncord.cli.jobs.bulk_run import run_jobs
 from croncord.cli.jobs.checks import get_job, note_warnings, print_with_warnings, warnings_of
 from croncord.cli.jobs.files import is_job_file, read_jobs
 from croncord.cli.jobs.options import read_script
@@ -82,17 +86,18 @@ def add_verb_run(verbs: Verbs[Any]) -> None:
         verbs,
         "run",
         connected(run_job),
-        "start a manual run of a job, now or at a later time",
+        "start a manual run of one or more jobs, now or at a later time",
         example=(
             "croncord job run backup --wait\n"
             "croncord job run extract --wait-workflow\n"
+            "croncord job run --with-tag reports --wait\n"
             "croncord job run restore --param CUSTOMER=4711 --wait\n"
             "croncord job run restore --param CUSTOMER=4711 --at 2027-01-31T22:00\n"
             "croncord job run load --param REPORT=@/tmp/report.csv\n"
             "croncord job run report --env MONTH=2026-10 --node node-2 --follow"
         ),
     )
-    run.add_argument("job", metavar="NAME", help="job name")
+    add_bulk_options(run)
     run.add_argument(
         "--wait",
         action="store_true",
@@ -143,8 +148,10 @@ def add_verb_run(verbs: Verbs[Any]) -> None:
 
 async def run_job(client: Client, args: argparse.Namespace) -> int:
     """Start a run. Return 1 if it was awaited and did not succeed."""
-    given = ops.JobStart(job=args.job)
-    reply = await start(client, ops.RUN_JOB, given, _run_request(args), job=args.job)
+    if is_bulk(args):
+        return await run_jobs(client, args, _run_request(args))
+    given = ops.JobStart(job=args.jobs[0])
+    reply = await start(client, ops.RUN_JOB, given, _run_request(args), job=given.job)
     run = reply.value
     waits = _wait_message(run)
     if not (args.wait or args.wait_workflow or args.follow):
@@ -203,9 +210,8 @@ def add_verb_try(verbs: Verbs[Any]) -> None:
         example=(
             "croncord job try sweep.sh\n"
             "croncord job try backup.sh --job backup   # use the settings of the job backup\n"
-            "croncord job try new-job.toml"
+            "croncord job try new-job.toml --json   # the logs go to standard error"
         ),
-        prints_data=False,
     )
     trying.add_argument(
         "file", metavar="FILE", help="a script, or a .toml, .json or .yaml file with one job"
@@ -220,10 +226,11 @@ async def try_job(client: Client, args: argparse.Namespace) -> int:
     definition = ops.JobFields(body=await _test_definition(client, args))
     run = (await client.call(ops.TRY_JOB, definition)).value
     note(f"Test run {run.id}:")
-    await follow_run(client, run.id, run.attempt)
-    run = (await wait_until_ended(client, run.id)).value
-    note(summary(run))
-    return 0 if run.state == RunState.SUCCEEDED else 1
+    with contextlib.redirect_stdout(sys.stderr if args.json else sys.stdout):
+        await follow_run(client, run.id, run.attempt)
+    reply = await wait_until_ended(client, run.id)
+    print_reply(args, reply, lambda run: note(summary(run)))
+    return 0 if reply.value.state == RunState.SUCCEEDED else 1
 
 
 async def _test_definition(client: Client, args: argparse.Namespace) -> Json:

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 
 from croncord.cli import format as fmt
-from croncord.cli.calling import add_operation, connected
+from croncord.cli.calling import add_operation, connected, print_reply
 from croncord.cli.output import (
     Column,
     echo,
@@ -30,11 +30,13 @@ from croncord.cli.parser import (
 from croncord.cli.runs.approval import add_verbs_approval, print_inputs
 from croncord.cli.runs.job_filter import add_job_and_tag, require_known_job
 from croncord.cli.runs.logs import add_verb_log
+from croncord.cli.runs.reference import add_run_argument, find_active_runs, with_run
 from croncord.cli.runs.wait import wait_until_ended
 from croncord.cli.since_until import add_since_and_until, since_and_until
 from croncord.client.http import Client
 from croncord.client.typed import Reply
-from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.lifecycle import OPEN_STATES, Reason, RunState, Trigger
+from croncord.errors import Conflict
 from croncord.operations import Json
 from croncord.operations.runs import (
     GET_RUN,
@@ -45,6 +47,7 @@ from croncord.operations.runs import (
     KillBody,
     KillView,
     RunKill,
+    RunQuery,
     RunsQuery,
     RunView,
     RunWithOutcome,
@@ -81,22 +84,27 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
     )
     add_job_and_tag(listing)
     add_run_filters(listing)
-    add_operation(
+    show = add_verb(
         verbs,
         "show",
-        GET_RUN,
-        _print_run,
+        with_run(show_run),
         "show the details of a run",
-        example="croncord run show 06kh1v7qbs8n2g5m9k3d0r4c",
+        example="croncord run show 06kh1v7qbs8n2g5m9k3d0r4c\ncroncord run show backup",
     )
+    add_run_argument(show)
     kill = add_verb(
         verbs,
         "kill",
         connected(kill_run),
         "kill a running run and all its processes, or cancel a queued run",
-        example="croncord run kill 06kh1v7qbs8n2g5m9k3d0r4c --grace 30 --wait",
+        example="croncord run kill 06kh1v7qbs8n2g5m9k3d0r4c --grace 30 --wait\ncroncord run kill backup --all",
     )
-    kill.add_argument("run", metavar="RUN", help="run ID")
+    add_run_argument(kill, "active")
+    kill.add_argument(
+        "--all",
+        action="store_true",
+        help="kill all active runs of the job; --json then prints a list",
+    )
     kill.add_argument(
         "--grace",
         metavar="SECONDS",
@@ -196,14 +204,14 @@ def _series_row(series: SeriesView) -> Json:
     }
 
 
-def print_runs(runs: Reply[list[Row]], *, as_json: bool) -> None:
+def print_runs(runs: Reply[list[Row]], *, as_json: bool, of_one_job: bool = False) -> None:
     if as_json:
         print_json(runs.json)
         return
     now = datetime.now(UTC)
     columns: list[Column[Row]] = [
         Column("RUN", lambda r: r.id),
-        Column("JOB", lambda r: fmt.cell(r.job), priority="essential"),
+        Column("JOB", lambda r: fmt.cell(r.job), priority="low" if of_one_job else "essential"),
         Column("STATE", lambda r: r.state, colour=state_colour),
         Column("REASON", lambda r: fmt.cell(r.reason)),
         Column("SCHEDULED", lambda r: fmt.relative(r.nominal_time, now), priority="high"),
@@ -219,6 +227,10 @@ def format_exit(run: Row | RunView) -> str:
     if run.signal:
         return f"signal {run.signal}"
     return "-" if run.exit_code is None else str(run.exit_code)
+
+
+async def show_run(client: Client, args: argparse.Namespace) -> None:
+    print_reply(args, await client.call(GET_RUN, RunQuery(run=args.run)), _print_run)
 
 
 def _print_run(run: RunWithOutcome) -> None:
@@ -320,18 +332,39 @@ def _describe_kill(kill: KillView | None, now: datetime) -> str:
 
 async def kill_run(client: Client, args: argparse.Namespace) -> int:
     """Request a kill and, with `--wait`, wait for it. Return 1 if processes survived."""
-    request = RunKill(run=args.run, body=KillBody(grace_seconds=args.grace))
-    reply = await client.call(KILL_RUN, request)
+    replies = []
+    for run_id in await find_active_runs(client, args.run, several=args.all):
+        if reply := await _request_kill(client, args, run_id):
+            replies.append(reply)
+            if not args.json and (not args.wait or run_id != args.run):
+                echo(f"Kill requested for run {run_id} of {fmt.cell(reply.value.job)}.")
     if args.wait:
-        reply = await wait_until_ended(client, reply.value.id)
-    run = reply.value
+        replies = [await wait_until_ended(client, it.value.id) for it in replies]
     if args.json:
-        print_json(reply.json)
-    elif args.wait:
-        echo(summary(run))
-    else:
-        echo(f"Kill requested for run {run.id} of {fmt.cell(run.job)}.")
-    if run.kill and run.kill.survivors:
-        note(f"Still running: process {fmt.cell(run.kill.survivors)}.")
-        return 1
-    return 0
+        print_json([it.json for it in replies] if args.all else replies[0].json)
+    status = 0
+    for run in (it.value for it in replies):
+        if args.wait and not args.json:
+            echo(summary(run))
+        if run.kill and run.kill.survivors:
+            note(f"Still running: process {fmt.cell(run.kill.survivors)}.")
+            status = 1
+    return status
+
+
+async def _request_kill(
+    client: Client, args: argparse.Namespace, run_id: str
+) -> Reply[RunView] | None:
+    """Return None if one of `--all` runs has finished since it was listed."""
+    try:
+        return await client.call(
+            KILL_RUN, RunKill(run=run_id, body=KillBody(grace_seconds=args.grace))
+        )
+    except Conflict:
+        if (
+            not args.all
+            or (await client.call(GET_RUN, RunQuery(run=run_id))).value.state in OPEN_STATES
+        ):
+            raise
+    note(f"Run {run_id} has already finished.")
+    return None

@@ -11,6 +11,7 @@ from croncord.cli.calling import connected
 from croncord.cli.output import note, print_bytes
 from croncord.cli.parser import SingleValue, Verbs, add_old_name, add_verb, whole_number
 from croncord.cli.runs.log_stream import Piece, Position, read_output
+from croncord.cli.runs.reference import add_run_argument, find_run
 from croncord.cli.runs.wait import wait_for_attempt_after
 from croncord.client.http import Client
 from croncord.operations.runs import GET_RUN, LogQuery, RunQuery
@@ -24,11 +25,11 @@ def add_verb_log(verbs: Verbs[Any]) -> None:
         "print the logs (stdout and stderr) of a run, unmodified",
         example=(
             "croncord run logs 06kh1v7qbs8n2g5m9k3d0r4c > backup.out\n"
-            "croncord run logs -f --tail 20 06kh1v7qbs8n2g5m9k3d0r4c"
+            "croncord run logs -f --tail 20 backup"
         ),
         prints_data=False,
     )
-    log.add_argument("run", metavar="RUN", help="run ID")
+    add_run_argument(log)
     log.add_argument(
         "-f", "--follow", action="store_true", help="stream the logs until the run finishes"
     )
@@ -46,6 +47,7 @@ def add_verb_log(verbs: Verbs[Any]) -> None:
 
 
 async def show_log(client: Client, args: argparse.Namespace) -> None:
+    args.run = await find_run(client, args.run, "newest" if args.follow else "newest started")
     attempt = args.attempt
     if attempt is None:
         attempt = (await client.call(GET_RUN, RunQuery(run=args.run))).value.attempt

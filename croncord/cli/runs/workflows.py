@@ -16,13 +16,15 @@ class _Row(NamedTuple):
     run: RunView | None
 
 
-async def _wait_for_workflow(client: Client, run_id: str) -> Reply[FlowView]:
+async def wait_for_workflow(
+    client: Client, run_id: str, *, note_steps: bool = True
+) -> Reply[FlowView]:
     """Return the workflow of a run once it has finished. Print each step whose state changes."""
     before: dict[str, str] | None = None
     async with aclosing(watch(client, GET_WORKFLOW, WorkflowQuery(flow=run_id))) as replies:
         async for reply in replies:
             flow = reply.value
-            if flow.state == "running" or before is not None:
+            if note_steps and (flow.state == "running" or before is not None):
                 before = _note_changes(flow, before or {})
             if flow.state == "running":
                 continue
@@ -64,7 +66,7 @@ async def report_workflow(
 
     `quiet` leaves standard output to the logs.
     """
-    reply = await _wait_for_workflow(client, run_id)
+    reply = await wait_for_workflow(client, run_id)
     flow = reply.value
     result = describe_result(flow)
     if quiet:
@@ -86,13 +88,13 @@ def print_steps(flow: FlowView) -> None:
     columns: list[Column[_Row]] = [
         Column("JOB", lambda r: fmt.cell((r.run or r.part).job)),
         Column("STATE", lambda r: (r.run or r.part).state, colour=state_colour),
-        Column("RUN", lambda r: fmt.cell(r.run and r.run.id), priority="essential"),
+        Column("RUN", lambda r: fmt.cell(r.run and r.run.id), priority="high"),
         Column("NODE", lambda r: fmt.cell(r.run and r.run.node)),
         Column(
             "TYPICAL DURATION", lambda r: fmt.took(r.part.usual_ms), align="right", priority="low"
         ),
         Column("DEPENDS ON", lambda r: fmt.cell(r.part.after)),
-        Column("DETAILS", lambda r: fmt.cell(_step_details(*r)), priority="high", wraps=True),
+        Column("DETAILS", lambda r: fmt.cell(_step_details(*r)), priority="essential", wraps=True),
     ]
     print_table(columns, rows, "")
 

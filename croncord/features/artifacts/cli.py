@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from croncord.cli import format as fmt
-from croncord.cli.calling import connected
 from croncord.cli.output import Column, echo, note, print_json, print_table
 from croncord.cli.parser import Verbs, add_old_name, add_verb, whole_number
+from croncord.cli.runs.reference import add_run_argument, with_run
 from croncord.client.http import Client
 from croncord.errors import ConfigError, NotFound, Unreachable
 from croncord.features.artifacts.operations import (
@@ -29,14 +29,14 @@ def add_verbs(verbs: Verbs[Any]) -> None:
     files = add_verb(
         verbs,
         "artifacts",
-        connected(show_files),
+        with_run(show_files, "newest started"),
         "list or download the artifacts of a run: the files it wrote to $CRONCORD_FILES",
         example=(
             "croncord run artifacts 06kh1v7qbs8n2g5m9k3d0r4c\n"
             "croncord run artifacts 06kh1v7qbs8n2g5m9k3d0r4c report.pdf --to /tmp"
         ),
     )
-    files.add_argument("run", metavar="RUN", help="run ID")
+    add_run_argument(files)
     files.add_argument("names", nargs="*", metavar="NAME", help="artifact names; default: all")
     files.add_argument(
         "--to", type=Path, metavar="DIR", help="download the artifacts into this directory"

@@ -95,7 +95,7 @@ async def show_audit(client: Client, args: argparse.Namespace) -> None:
 def _print_entries(page: ops.AuditPage) -> None:
     columns: list[Column[ops.AuditView]] = [
         Column("TIME", lambda e: e.at.partition(".")[0] + "Z"),
-        Column("ACTOR", lambda e: fmt.cell(e.by) or "-"),
+        Column("ACTOR", lambda e: fmt.cell(e.by) or "-", priority="essential"),
         Column("SOURCE", lambda e: fmt.cell(e.address) or "-", priority="low"),
         Column("ACTION", lambda e: fmt.cell(e.action), priority="essential"),
         Column("SUBJECT", lambda e: fmt.cell(e.subject), priority="essential"),

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from croncord.cli import format as fmt
-from croncord.cli.calling import connected
+from croncord.cli.calling import connected, print_done
 from croncord.cli.output import Column, echo, note, print_json, print_table
 from croncord.cli.parser import Nouns, add_noun, add_old_name, add_verb
 from croncord.client.http import Client
@@ -77,7 +77,6 @@ def add_parser(nouns: Nouns[Any]) -> None:
         connected(revoke_webhook),
         "revoke a webhook or ping URL",
         example="croncord webhook revoke deploy gitlab",
-        prints_data=False,
     )
     revoke.add_argument("job", metavar="JOB", help="job name")
     revoke.add_argument("webhook", metavar="NAME|ID", help="name or ID of the webhook or ping URL")
@@ -167,4 +166,4 @@ async def revoke_webhook(client: Client, args: argparse.Namespace) -> None:
             hint="See `croncord webhook list JOB`.",
         )
     await client.call(ops.REVOKE_WEBHOOK, ops.WebhookRef(job=args.job, address=found.id))
-    echo(f"Revoked {fmt.cell(found.name)}.")
+    print_done(args, f"Revoked {fmt.cell(found.name)}.", id=found.id, state="revoked")

@@ -4,9 +4,10 @@ import argparse
 from typing import Any
 
 from croncord.cli import format as fmt
-from croncord.cli.calling import connected, print_reply
+from croncord.cli.calling import print_reply
 from croncord.cli.output import echo, note
 from croncord.cli.parser import Verbs, add_old_name, add_verb, pair
+from croncord.cli.runs.reference import add_run_argument, with_run
 from croncord.cli.runs.start import start
 from croncord.cli.runs.workflows import describe_result, print_steps, report_workflow
 from croncord.client.http import Client
@@ -28,21 +29,21 @@ def add_verbs(verbs: Verbs[Any]) -> None:
     flow = add_verb(
         verbs,
         "workflow",
-        connected(show_flow),
+        with_run(show_flow),
         "show the state of each step in the workflow (DAG) that a run belongs to",
         example="croncord run workflow 06kh1v7qbs8n2g5m9k3d0r4c",
     )
-    flow.add_argument("run", metavar="RUN", help="run ID")
+    add_run_argument(flow)
     add_wait_option(flow)
     add_old_name(verbs, "flow", of="workflow")
     continue_parser = add_verb(
         verbs,
         "continue",
-        connected(continue_flow),
+        with_run(continue_flow, "newest finished"),
         "retry a workflow from a step that did not succeed; the downstream steps run afterward",
         example="croncord run continue 06kh1v7qbs8n2g5m9k3d0r4c --env DAY=2026-11-24",
     )
-    continue_parser.add_argument("run", metavar="RUN", help="run ID")
+    add_run_argument(continue_parser, "newest finished")
     add_wait_option(continue_parser)
     continue_parser.add_argument(
         "--param",
@@ -62,11 +63,11 @@ def add_verbs(verbs: Verbs[Any]) -> None:
     again = add_verb(
         verbs,
         "rerun",
-        connected(rerun),
+        with_run(rerun, "newest finished"),
         "run a job again with the same parameters, scheduled time and upstream results",
         example="croncord run rerun 06kh1v7qbs8n2g5m9k3d0r4c --wait",
     )
-    again.add_argument("run", metavar="RUN", help="run ID")
+    add_run_argument(again, "newest finished")
     add_wait_option(again)
 
 

@@ -1,6 +1,7 @@
 """Removal of nodes from the cluster, and conversion of a member to a worker."""
 
 import asyncio
+import shlex
 from datetime import datetime
 from typing import Final
 
@@ -40,7 +41,7 @@ class MembershipService:
             if any(removed.name == name for removed in state.removed.values()):
                 hint = (
                     "It has already left the cluster. For the secrets that it received and its "
-                    f"join token, run `croncord node secrets {name}`."
+                    f"join token, run `croncord node secrets {shlex.quote(name)}`."
                 )
             raise NotFound(f"node {name[:128]!r} not found", hint=hint)
         self._check_quorum_without(name)

@@ -1,5 +1,6 @@
 """Admin decisions about nodes: their labels, their reservation, and whether workers need keys."""
 
+import shlex
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -46,7 +47,7 @@ class NodeTrustService:
         """Give a worker the labels that it has requested. Raises NotFound, Conflict."""
         caller.require("admin")
         await self._cluster.node(given.name)
-        with _on_conflict(f"Check the labels with `croncord node show {given.name}`."):
+        with _on_conflict(f"Check the labels with `croncord node show {shlex.quote(given.name)}`."):
             await self._state_client.propose(
                 lambda at: AcceptLabels(
                     at=at, by=caller.name, name=given.name, labels=given.body.labels

@@ -13,7 +13,7 @@ import msgspec
 from croncord.clock.pacing import checkpoint, paced
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.auth.credentials import Token
-from croncord.domain.fields import utc_milliseconds
+from croncord.domain.fields import merge_patch, utc_milliseconds
 from croncord.domain.jobs.eligibility import exclusions, may_run
 from croncord.domain.jobs.input_fields import expand_short_forms
 from croncord.domain.jobs.schedule_preview import Preview, iso_utc, preview
@@ -106,19 +106,6 @@ def _has_words(spec: JobSpec, words: Sequence[str]) -> bool:
     facts = (spec.name, spec.description, spec.owner, *spec.tags, *spec.schedule, spec.timezone)
     text = "\n".join((*facts, script)).lower()
     return all(word in text for word in words)
-
-
-def merge_patch(target: Any, patch: Any) -> Any:
-    """Apply a JSON merge patch: null removes, objects merge, other values replace."""
-    if not isinstance(patch, Mapping):
-        return patch
-    merged = dict(target) if isinstance(target, Mapping) else {}
-    for name, value in patch.items():
-        if value is None:
-            merged.pop(name, None)
-        else:
-            merged[name] = merge_patch(merged.get(name), value)
-    return merged
 
 
 PREVIEW_MAX = 100

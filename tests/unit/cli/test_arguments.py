@@ -23,7 +23,7 @@ WRONG = [
     (["job"], "the following arguments are required: COMMAND"),
     (["job", "lst"], "Did you mean `list`?"),
     (["job", "list", "--jsn"], "Did you mean `--json`?"),
-    (["job", "delete", "a", "--yes"], "Run `croncord --help` for usage"),
+    (["job", "delete", "a", "--prune"], "Run `croncord --help` for usage"),
     (["job", "list", "--js"], "unrecognized arguments: --js"),
     (["job", "list", "--limit", "0"], "'0' is not a positive integer"),
     (["job", "list", "--limit", "many"], "'many' is not a positive integer"),

@@ -55,7 +55,7 @@ def shown_on_terminal(monkeypatch, columns, *rows):
 def test_name_and_state_stay_whole_and_hidden_columns_are_named(capsys, monkeypatch):
     lines = shown_on_terminal(monkeypatch, COLUMNS, row("a" * 100, "5", "failed"))
     assert [line.split() for line in lines] == [["NAME", "NOTE"], ["a" * 100, "failed"]]
-    assert capsys.readouterr().err.startswith("Hidden: SIZE. To see all columns")
+    assert capsys.readouterr().err.startswith("Hidden: SIZE.\nTo see all columns")
 
 
 def test_blank_columns_are_hidden_first_and_then_those_of_low_priority(capsys, monkeypatch):

@@ -149,7 +149,7 @@ def test_a_file_of_settings_is_read_as_people_write_it(tmp_path, saved, setting,
             "# für alle\n".encode("latin1"),
             r"croncord.toml: line 1 is not valid UTF-8 (it looks like",
         ),
-        (b'log_level = "INFO"', "log_level: 'INFO' is not one of debug, info, warning, error"),
+        (b'log_level = "LOUD"', "log_level: 'LOUD' is not one of debug, info, warning, error"),
         (b'http = "http://127.0.0.1:8000/"', "http: 'http://127.0.0.1:8000/' is a URL"),
         (b"x = " + b"[" * 100_000, "croncord.toml is nested too deeply"),
     ],
@@ -292,3 +292,10 @@ def test_only_members_need_the_cluster_secret_on_a_network(tmp_path, role, files
             load(flags)
     else:
         assert load(flags).secret_file is None
+
+
+def test_choices_ignore_case(tmp_path):
+    file = tmp_path / "croncord.toml"
+    file.write_text('log_level = "INFO"')
+    settings = load({}, {"CRONCORD_LOG_FORMAT": "JSON"}, file)
+    assert (settings.log_level, settings.log_format) == ("info", "json")

@@ -122,6 +122,15 @@ def test_a_file_is_tried_without_saving_it(croncord, node, tmp_path, file, text,
     assert list(node.state.jobs) == [node.state.job_named("backup").id]
 
 
+def test_a_test_run_with_json_sends_its_logs_to_standard_error(croncord, node, tmp_path):
+    (tmp_path / "t.sh").write_text("true")
+    playing = node.start(play(node.office, b"out\n", state="failed"))
+    status, out, err = croncord("job", "try", str(tmp_path / "t.sh"), "--json")
+    playing.result()
+    assert (status, json.loads(out)["state"]) == (1, "failed")
+    assert "out\n" in err
+
+
 def test_only_one_job_is_tried_at_a_time(croncord, tmp_path):
     path = tmp_path / "jobs.json"
     path.write_text('{"jobs": [{"name": "a", "script": "1"}, {"name": "b", "script": "1"}]}')

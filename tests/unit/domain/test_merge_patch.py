@@ -1,6 +1,6 @@
 import pytest
 
-from croncord.service.jobs.service import merge_patch
+from croncord.domain.fields import merge_patch
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,132 @@
+"""The RUN argument: a run ID, or the name of a job, which stands for one of its runs."""
+
+import argparse
+import re
+import shlex
+from collections.abc import Iterable
+from datetime import UTC, datetime
+from typing import Final, Literal
+
+from croncord.cli import format as fmt
+from croncord.cli.calling import Call, connected
+from croncord.cli.output import note
+from croncord.cli.parser import Handler
+from croncord.cli.runs.wait import outcome_of
+from croncord.client.http import Client
+from croncord.domain.runs.lifecycle import OPEN_STATES, RunState
+from croncord.errors import Conflict, NotFound
+from croncord.operations.jobs import GET_JOB, JobAnswer, JobQuery
+from croncord.operations.runs import GET_RUN, LIST_RUNS, RunQuery, RunsQuery, RunView
+
+Which = Literal["newest", "newest started", "newest finished"]
+
+_RUN_ID: Final = re.compile(r"0[0-9a-v]{23}")
+_EXECUTED: Final = (
+    RunState.SUCCEEDED,
+    RunState.FAILED,
+    RunState.TIMED_OUT,
+    RunState.KILLED,
+    RunState.LOST,
+)
+_LISTED_MAX: Final = 10
+
+
+def add_run_argument(parser: argparse.ArgumentParser, which: str = "newest") -> None:
+    parser.add_argument("run", metavar="RUN|JOB", help=f"run ID, or a job name for its {which} run")
+
+
+def with_run(call: Call, which: Which = "newest") -> Handler:
+    """Like `connected`, but first replaces a job name in `args.run` with a run ID."""
+
+    async def resolved(client: Client, args: argparse.Namespace) -> int | None:
+        args.run = await find_run(client, args.run, which)
+        return await call(client, args)
+
+    return connected(resolved)
+
+
+async def find_run(client: Client, ref: str, which: Which) -> str:
+    """Return the run ID that `ref` stands for. For a job, print which run that is."""
+    if _RUN_ID.fullmatch(ref):
+        return ref
+    job = await _job(client, ref)
+    run_id = await _choose(client, job, which)
+    if run_id is None:
+        raise _no_run(job, f"{which} run".removeprefix("newest "))
+    run = (await client.call(GET_RUN, RunQuery(run=run_id))).value
+    note(f"Using the {which} run of {fmt.cell(job.name)}: {_describe(run)}")
+    if (last := job.last_run) and last.nominal_time > run.nominal_time:
+        note(f"A later run exists: {last.id} ({last.state.replace('_', ' ')}).")
+    if run.shard_count > 1:
+        note(f"This run covers one of {run.shard_count} nodes. {_history_hint(job)}")
+    elif job.running > (run.state in OPEN_STATES):
+        note(f"The job has {fmt.plural(job.running, 'active run')}. {_history_hint(job)}")
+    return run.id
+
+
+async def find_active_runs(client: Client, ref: str, *, several: bool) -> list[str]:
+    """Return a run ID, or the active runs of a job, queued ones first so that none takes over."""
+    if _RUN_ID.fullmatch(ref):
+        return [ref]
+    job = await _job(client, ref)
+    runs = await _runs(client, job, OPEN_STATES)
+    if not runs:
+        raise _no_run(job, "active run")
+    if len(runs) > 1 and not several:
+        for run in runs[:_LISTED_MAX]:
+            note(f"  {_describe(run)}")
+        raise Conflict(
+            f"job {job.name!r} has {len(runs)} active runs", hint="Pass one run ID, or add --all."
+        )
+    return [run.id for run in sorted(runs, key=lambda run: run.state != RunState.PENDING)]
+
+
+async def _choose(client: Client, job: JobAnswer, which: Which) -> str | None:
+    """Prefer a running run, then a queued one, then the worst node of the last result."""
+    last = job.last_run
+    if which == "newest finished":
+        return last.id if last else None
+    active = await _runs(client, job, OPEN_STATES) if job.running else []
+    running = [run for run in active if run.started_at or run.attempt > 1]
+    queued = [run for run in active if which == "newest" and not run.is_later]
+    if current := running or queued:
+        return current[0].id
+    if which == "newest":
+        return last.id if last else next((run.id for run in reversed(active)), None)
+    executed = [run for run in await _runs(client, job, _EXECUTED, at_most=100) if run.started_at]
+    if not executed:
+        return None
+    newest = (await client.call(GET_RUN, RunQuery(run=executed[0].id))).value
+    worst = (await outcome_of(client, newest)).run
+    started = (await client.call(GET_RUN, RunQuery(run=worst))).value.started_at
+    return worst if started else newest.id
+
+
+async def _job(client: Client, ref: str) -> JobAnswer:
+    try:
+        return (await client.call(GET_JOB, JobQuery(job=ref))).value
+    except NotFound as error:
+        raise NotFound(
+            f"run or job {ref!r} not found", hint=f"A run ID has 24 characters. {error.hint}"
+        ) from None
+
+
+async def _runs(
+    client: Client, job: JobAnswer, states: Iterable[RunState], *, at_most: int | None = None
+) -> list[RunView]:
+    query = RunsQuery(job=job.id, state=tuple(sorted(state.value for state in states)))
+    return (await client.call_all(LIST_RUNS, query, at_most=at_most)).value
+
+
+def _describe(run: RunView) -> str:
+    where = f" on {fmt.cell(node)}" if (node := run.node or run.target) else ""
+    when = fmt.relative(run.started_at or run.nominal_time, datetime.now(UTC))
+    return f"{run.id} ({run.state.replace('_', ' ')}{where}, {when})"
+
+
+def _no_run(job: JobAnswer, kind: str) -> NotFound:
+    return NotFound(f"job {job.name!r} has no {kind}", hint=_history_hint(job))
+
+
+def _history_hint(job: JobAnswer) -> str:
+    return f"List all runs with `croncord job history {fmt.printable(shlex.quote(job.name))}`."

@@ -1,0 +1,143 @@
+"""Job commands with several names or a tag."""
+
+import json
+import tomllib
+
+import pytest
+from waiting import eventually
+
+from croncord.cli.jobs import bulk
+from croncord.client.http import Client
+from croncord.errors import OutcomeUnknown
+from croncord.operations.jobs import PAUSE_JOB
+
+
+@pytest.fixture(autouse=True)
+def jobs(node):
+    node.do(node.office.job("a", tags=["team", "prod"], environment={"KEEP": "1"}))
+    node.do(node.office.job("b", tags=["team"], timeout_seconds=60))
+    node.do(node.office.job("c", tags=["other"]))
+
+
+@pytest.fixture
+def results(croncord):
+    def run(line):
+        status, out, _ = croncord("job", *line.split(), "--json")
+        return status, {it["job"]: it["result"] for it in json.loads(out)}
+
+    return run
+
+
+def test_tags_narrow_the_selection_and_paused_jobs_are_unchanged(results, node):
+    assert results("pause --tag team --tag prod") == (0, {"a": "paused"})
+    assert results("pause --with-tag team") == (0, {"a": "unchanged", "b": "paused"})
+    assert results("resume a c a") == (0, {"a": "resumed", "c": "unchanged"})
+    assert [node.job(name).paused for name in "abc"] == [False, True, False]
+
+
+@pytest.mark.parametrize(
+    ("words", "status", "message"),
+    [
+        (["pause"], 2, "either job names or --with-tag"),
+        (["pause", "a", "--tag", "team"], 2, "either job names or --with-tag"),
+        (["edit", "--tag", "team"], 2, "either job names or --with-tag"),
+        (["delete", "--yes", "--tag", ""], 2, "the tag is empty"),
+        (["pause", "--tag", "taem"], 5, "no job is tagged 'taem'"),
+        (["pause", "a", "typo"], 5, "job 'typo' not found"),
+        (["delete", "a", "b"], 1, "add --yes"),
+        (["edit", "a", "b"], 2, "the editor works only with one job"),
+        (["edit", "a", "b", "--name", "x"], 2, "--name works only with one job"),
+        (["edit", "a", "b", "--retries", "1000"], 1, "2 rejected"),
+        (["edit", "a", "b", "--calendar", "nope", "--dry-run"], 1, "2 rejected"),
+        (["run", "a", "b", "--follow"], 2, "--follow works only with one job"),
+        (["edit", "a", "--timeout", "5", "--dry-run"], 0, "1 planned"),
+        (["delete", "a", "--dry-run"], 0, "1 planned"),
+        (["run", "--tag", "team", "--dry-run"], 0, "2 planned"),
+    ],
+)
+def test_mistakes_and_dry_runs_change_nothing(croncord, node, words, status, message):
+    before = dict(node.state.jobs)
+    got, _, err = croncord("job", *words)
+    assert (got, message in err) == (status, True), err
+    assert dict(node.state.jobs) == before
+    assert not node.state.open_runs
+
+
+@pytest.mark.parametrize("answer", [False, True])
+def test_a_terminal_previews_the_change_and_asks(croncord, node, monkeypatch, answer):
+    monkeypatch.setattr(bulk, "can_ask", lambda: True)
+    monkeypatch.setattr(bulk, "ask", lambda _: answer)
+    status, _, err = croncord("job", "edit", "a", "b", "--timeout", "2m")
+    assert "b: timeout_seconds: 60 -> 120" in err
+    assert (status, node.job("b").timeout_seconds) == ((0, 120) if answer else (1, 60))
+
+
+def test_edit_keeps_the_other_values_of_each_job(results, node):
+    assert results("edit a b --timeout 1m") == (0, {"a": "updated", "b": "unchanged"})
+    results("edit --with-tag team --remove-tag team --add-tag new --env X=2")
+    assert [node.job(name).tags for name in "abc"] == [("prod", "new"), ("new",), ("other",)]
+    assert node.job("a").environment == {"KEEP": "1", "X": "2"}
+
+
+def test_a_workflow_is_deleted_only_with_its_downstream_jobs(results, node):
+    node.do(node.office.job("d", after=["a"]))
+    assert results("delete a b --yes") == (1, {"a": "rejected", "b": "planned"})
+    assert results("delete a b d --yes") == (0, dict.fromkeys("abd", "deleted"))
+    assert [job.name for job in node.state.jobs.values()] == ["c"]
+
+
+def test_a_limited_token_selects_only_its_jobs_and_each_denial_is_reported(croncord, results):
+    def token(role, tag):
+        return croncord("token", "create", role, "--role", role, "--tag", tag)[1].strip()
+
+    denied = (4, {"a": "rejected", "b": "rejected"})
+    assert results(f"pause a b --token {token('viewer', 'team')}") == denied
+    assert results(f"pause --tag team --token {token('operator', 'prod')}") == (0, {"a": "paused"})
+
+
+def test_an_outage_reports_how_far_the_action_got(results, node, monkeypatch):
+    call = Client.call
+
+    async def failing(self, operation, *args, **kwargs):
+        if operation is PAUSE_JOB and node.job("a").paused:
+            raise OutcomeUnknown("no response")
+        return await call(self, operation, *args, **kwargs)
+
+    monkeypatch.setattr(Client, "call", failing)
+    expected = {"a": "paused", "b": "unknown", "c": "planned"}
+    assert results("pause a b c") == (OutcomeUnknown.exit_code, expected)
+
+
+def test_waiting_covers_downstream_jobs_without_starting_them_twice(results, node):
+    node.do(node.office.job("d", after=["a"]))
+    node.do(node.office.job("e", after=["d"], tags=["team"]))
+
+    async def execute():
+        for _ in "abde":
+            await eventually(lambda: node.state.open_runs)
+            run = next(iter(node.state.open_runs.values()))
+            await node.office.launch(run.id)
+            await node.office.finish(run.id, "failed" if run.job == "e" else "succeeded")
+
+    executing = node.start(execute())
+    expected = {"a": "failed", "b": "succeeded", "e": "downstream"}
+    assert results("run --tag team --wait") == (1, expected)
+    executing.result()
+    assert not node.state.open_runs
+
+
+def test_export_by_tag(croncord):
+    exported = tomllib.loads(croncord("job", "export", "--tag", "team")[1])["jobs"]
+    assert [(job["name"], job["script"]) for job in exported] == [("a", "true\n"), ("b", "true\n")]
+
+
+def test_deletions_print_json(croncord):
+    croncord("calendar", "set", "holidays", "--date", "12-25")
+    for noun, name in (("job", "a"), ("calendar", "holidays")):
+        out = croncord(noun, "delete", name, "--json")[1]
+        assert json.loads(out) == {noun: name, "state": "deleted"}
+
+
+def test_an_advised_command_quotes_the_name(croncord, node):
+    node.do(node.office.job("DB Backup"))
+    assert "`croncord job resume 'DB Backup'`" in croncord("job", "pause", "DB Backup")[1]

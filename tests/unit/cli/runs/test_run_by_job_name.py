@@ -1,0 +1,77 @@
+"""Run commands accept a job name in place of a run ID."""
+
+import json
+from datetime import timedelta
+
+import pytest
+from waiting import eventually
+
+
+@pytest.fixture(autouse=True)
+def job(node):
+    node.do(node.office.job("backup", overlap="allow"))
+
+
+async def execute(office, text, state):
+    next_millisecond = office.clock.now() + timedelta(milliseconds=1)
+    await eventually(lambda: office.clock.now() > next_millisecond)
+    run = (await office.run()).id
+    await office.launch(run)
+    await office.write(run, text)
+    await office.finish(run, state)
+    return run
+
+
+def test_each_command_picks_the_newest_run_that_it_can_use(croncord, node):
+    node.do(execute(node.office, b"old\n", "succeeded"))
+    failed = node.do(execute(node.office, b"new\n", "failed"))
+    queued = node.do(node.office.run()).id
+    status, out, err = croncord("run", "logs", "backup")
+    assert (status, out) == (0, "new\n")
+    assert f"{failed} (failed on n1" in err
+    assert "The job has 1 active run" in err
+    assert json.loads(croncord("run", "show", "backup", "--json")[1])["id"] == queued
+    assert croncord("run", "kill", "backup")[1] == f"Kill requested for run {queued} of backup.\n"
+
+
+def test_rerun_repeats_the_newest_finished_run(croncord, node):
+    failed = node.do(execute(node.office, b"x\n", "failed"))
+    assert json.loads(croncord("run", "rerun", "backup", "--json")[1])["rerun_of"] == failed
+
+
+@pytest.mark.parametrize("failing", ["n1", "n2"])
+def test_an_every_node_job_stands_for_the_node_that_failed(croncord, node, failing):
+    node.do(node.office.job("disk", target={"every_node": True}))
+    node.do(node.office.run("disk"))
+    for run in list(node.state.open_runs.values()):
+        state = "failed" if run.target == failing else "succeeded"
+        node.do(node.office.launch(run.id, node=run.target))
+        node.do(node.office.finish(run.id, state, node=run.target))
+    for verb in ("show", "logs", "rerun"):
+        err = croncord("run", verb, "disk")[2]
+        assert f"(failed on {failing}" in err
+        assert "This run covers one of" in err
+
+
+def test_killing_several_runs_needs_all(croncord, node):
+    runs = {node.do(node.office.run()).id for _ in range(2)}
+    status, _, err = croncord("run", "kill", "backup")
+    assert (status, set(node.state.open_runs)) == (6, runs)
+    assert all(run in err for run in runs)
+    killed = json.loads(croncord("run", "kill", "backup", "--all", "--wait", "--json")[1])
+    assert {run["id"] for run in killed} == runs
+    assert not node.state.open_runs
+
+
+@pytest.mark.parametrize(
+    ("verb", "name", "message"),
+    [
+        ("logs", "backup", "has no started run"),
+        ("kill", "backup", "has no active run"),
+        ("show", "bakup", "Did you mean backup?"),
+    ],
+)
+def test_a_missing_run_or_job_is_explained(croncord, verb, name, message):
+    status, _, err = croncord("run", verb, name)
+    assert status == 5
+    assert message in err
