@@ -98,7 +98,7 @@ ROWS = (
         POST /api/v1/jobs/{job}/resume
         POST /api/v1/jobs/{job}/run
         POST /api/v1/jobs/{job}/backfill
-        POST /api/v1/jobs/{job}/backfill/preview
+        POST /api/v1/jobs/{job}/backfill-preview
         DELETE /api/v1/jobs/{job}/backfill/{backfill}
         POST /api/v1/runs/{run}/kill
         POST /api/v1/runs/{run}/rerun

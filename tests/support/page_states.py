@@ -67,6 +67,7 @@ STATES = {
         "/jobs/by%20hand",
         "/jobs/resting",
         "/jobs/sums",
+        "/jobs/disk%20check | see Results by node",
         "/jobs/report%20of%20the%20day",
         f"{JOB} | press Delete",
         "/jobs/missing",

@@ -115,6 +115,8 @@ async def fill_corners(office):
         "waiting": waiting,
     }
 
+    await office.job("disk check", target={"every_node": True})
+    await office.ran("disk check", state="failed")
     office.run_ids["flow"] = await _flow(office)
     await services.jobs.patch(ADMIN, "crm-sync", {"script": "echo two\n", "owner": "ops"})
     await _add_calendars(office)

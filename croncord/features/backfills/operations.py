@@ -73,7 +73,7 @@ START_BACKFILL = Operation(
     status=202,
 )
 PREVIEW_BACKFILL = Operation(
-    "POST /api/v1/jobs/{job}/backfill/preview",
+    "POST /api/v1/jobs/{job}/backfill-preview",
     BackfillStart,
     BackfillPreview,
     "Count the runs that a backfill would create, without starting it",

@@ -7,13 +7,14 @@ from typing import Final
 from aiohttp import web
 from msgspec.structs import asdict
 
+from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import Conflict, CronCordError, FieldError, Invalid
 from croncord.features.backfills import operations as ops
 from croncord.features.backfills.service import PARALLEL_MAX, BackfillService
 from croncord.operations.jobs import JobAnswer
 from croncord.operations.runs import RunsQuery
-from croncord.schedule import instant_in
+from croncord.schedule.relative import past_instant
 from croncord.state.runs.backfills import TICKS_MAX
 from croncord.web import auth
 from croncord.web.forms import form_of
@@ -21,7 +22,7 @@ from croncord.web.pages.frame import Frame, Part, see_other
 from croncord.web.pages.jobs.detail import JOB_LINKS
 from croncord.web.query import job_path
 
-_FIELDS: Final = {"since": "", "until": "", "max_parallel": "1", "fire_dependents": ""}
+_FIELDS: Final = {"since": "", "until": "now", "max_parallel": "1", "fire_dependents": ""}
 _NOT_QUEUED: Final = tuple(it for it in RunState if it is not RunState.PENDING)
 _RUNS_SHOWN: Final = 15
 
@@ -47,18 +48,24 @@ class BackfillPages:
     async def preview(self, request: web.Request) -> web.Response:
         job, typed = await self._job(request), _typed(request.query)
         try:
-            start = ops.BackfillStart(job=job.id, body=_body(typed, job.timezone))
+            start = ops.BackfillStart(job=job.id, body=self._body(typed, job.timezone))
             preview = await self._backfills.preview(auth.caller(request), start)
         except Invalid as error:
             return await self._form(request, job, typed, error)
-        context = {"job": job, "typed": typed, "preview": preview, "key": secrets.token_hex(16)}
+        # A relative time would select other runs by the time the user confirms.
+        confirmed = typed | {
+            "since": iso_utc(start.body.since),
+            "until": iso_utc(start.body.until),
+            "idempotency_key": secrets.token_hex(16),
+        }
+        context = {"job": job, "typed": typed, "preview": preview, "confirmed": confirmed}
         return await self._frame.page(request, "backfill_preview.html", context)
 
     async def start(self, request: web.Request) -> web.Response:
         job, form = await self._job(request), await form_of(request)
         typed = _typed(form)
         try:
-            body = _body(typed, job.timezone, str(form.get("idempotency_key", "")))
+            body = self._body(typed, job.timezone, str(form.get("idempotency_key", "")))
             await self._backfills.start(auth.caller(request), job.id, **asdict(body))
         except (Invalid, Conflict) as error:
             return await self._form(request, job, typed, error)
@@ -71,6 +78,22 @@ class BackfillPages:
         )
         await self._backfills.cancel(auth.caller(request), cancel)
         return see_other(_path(job), "Backfill canceled.")
+
+    def _body(
+        self, typed: Mapping[str, str], zone: str, idempotency_key: str = ""
+    ) -> ops.BackfillBody:
+        try:
+            max_parallel = int(typed["max_parallel"])
+        except ValueError:
+            raise Invalid([FieldError("max_parallel", "must be an integer")]) from None
+        now = self._frame.services.state_client.now()
+        return ops.BackfillBody(
+            since=past_instant(typed["since"], zone, now, field="since"),
+            until=past_instant(typed["until"], zone, now, field="until"),
+            max_parallel=max_parallel,
+            fire_dependents=typed["fire_dependents"] == "true",
+            idempotency_key=idempotency_key,
+        )
 
     async def _job(self, request: web.Request) -> JobAnswer:
         return await self._frame.services.jobs.get(auth.caller(request), request.match_info["job"])
@@ -108,20 +131,6 @@ class BackfillPages:
 
 def _typed(given: Mapping[str, object]) -> dict[str, str]:
     return {name: str(given.get(name, default)).strip() for name, default in _FIELDS.items()}
-
-
-def _body(typed: Mapping[str, str], zone: str, idempotency_key: str = "") -> ops.BackfillBody:
-    try:
-        max_parallel = int(typed["max_parallel"])
-    except ValueError:
-        raise Invalid([FieldError("max_parallel", "must be an integer")]) from None
-    return ops.BackfillBody(
-        since=instant_in(typed["since"], zone, field="since"),
-        until=instant_in(typed["until"], zone, field="until"),
-        max_parallel=max_parallel,
-        fire_dependents=typed["fire_dependents"] == "true",
-        idempotency_key=idempotency_key,
-    )
 
 
 def _path(job: JobAnswer) -> str:

@@ -43,10 +43,16 @@ async def test_preview_start_and_cancel(visitor, office):
     assert runs[first].kill
 
 
+async def test_the_preview_fixes_a_relative_period(visitor):
+    preview = await visitor.text(f"{PAGE}/preview?since=7d")
+    assert re.findall(r'name="(\w+)" value="[\dT:.-]{23}Z"', preview) == ["since", "until"]
+    assert f'href="{PAGE}?since=7d&amp;until=now' in preview
+
+
 @pytest.mark.parametrize(
     ("field", "value", "message"),
     [
-        ("since", "soon", "is not a time such as"),
+        ("since", "soon", "is not a"),
         ("since", "2020-01-01", "more than 1000 scheduled times"),
         ("until", "2190-01-01", "must not be in the future"),
         ("max_parallel", "two", "must be an integer"),

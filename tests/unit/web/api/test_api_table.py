@@ -76,7 +76,7 @@ WORKS = {
     ("PUT", "/api/v1/nodes/{name}/log-level"): ({"json": {"level": "debug"}}, 200),
     ("POST", "/api/v1/jobs/{job}/addresses"): ({"json": {"name": "gitlab"}}, 201),
     ("POST", "/api/v1/jobs/{job}/backfill"): ({"json": PAST}, 202),
-    ("POST", "/api/v1/jobs/{job}/backfill/preview"): ({"json": PAST}, 200),
+    ("POST", "/api/v1/jobs/{job}/backfill-preview"): ({"json": PAST}, 200),
     ("PUT", "/api/v1/secrets/{secret}"): ({"json": {"value": "long enough"}}, 200),
     ("PUT", "/api/v1/views/{listing}/{view}"): ({"json": {"query": "state=failed"}}, 200),
     ("PUT", "/api/v1/notifications/settings"): ({"json": {"on": ["lost"]}}, 200),

@@ -11,10 +11,12 @@ from msgspec.structs import replace
 from page_visitor import check_html, visiting
 from sample_services import ADMIN, OPERATOR, STDERR, VIEWER
 
+from croncord.domain.auth.credentials import Grant
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import run_id
 from croncord.errors import Unreachable
 from croncord.operations.runs import RunRead
+from croncord.service import Caller
 from croncord.service.runs.context import RunContextService
 
 START = datetime(2026, 1, 1, tzinfo=UTC)
@@ -64,8 +66,8 @@ async def history(office, results, node="", start=START, **fields):
     return runs
 
 
-async def context(office, run):
-    return await office.services.get(RunContextService).get(VIEWER, RunRead(run=run.id))
+async def context(office, run, caller=VIEWER):
+    return await office.services.get(RunContextService).get(caller, RunRead(run=run.id))
 
 
 async def test_stderr_is_preferred_and_linked_to_its_line(visitor, office):
@@ -91,7 +93,7 @@ async def test_stderr_is_preferred_and_linked_to_its_line(visitor, office):
             b"1\n2\n3\n4\n5\n6",
             "Timeout exceeded Show in logs Last log lines 2 3 4 5 6",
         ),
-        ("failed", {"reason": Reason.LIMIT_MEMORY}, b"", "Memory limit exceeded There are no log"),
+        ("failed", {"reason": Reason.LIMIT_MEMORY}, b"", "Memory limit exceeded No log lines"),
         (
             "failed",
             {"reason": Reason.START_FAILED, "detail": "no user pg"},
@@ -134,7 +136,7 @@ async def test_the_first_failure_and_the_last_success(visitor, office):
     runs = await history(office, "F.sTFF")
     assert (await cause(visitor, f"/runs/{runs[4].id}")).endswith(
         "Failing since Thu 1 Jan 03:00 UTC Last success Thu 1 Jan 01:00 UTC "
-        "Job changes from then to this run not changed"
+        "Job changes between that run and this one not changed"
     )
     page = await visitor.text(f"/runs/{runs[3].id}")
     links = re.findall(r'rel="(prev|next)" href="/runs/(\w+)"', page)
@@ -160,6 +162,17 @@ async def test_changes_end_at_the_version_of_the_run(visitor, office):
     assert "version 1 to 2 (no longer retained)" in await cause(visitor, f"/runs/{run.id}")
     await office.services.jobs.delete(ADMIN, "backup")
     assert "Failing since this run" in await cause(visitor, f"/runs/{run.id}")
+
+
+async def test_changes_do_not_reveal_a_hidden_upstream_job(office):
+    await office.job("hidden")
+    await office.job(tags=["mine"])
+    await history(office, ".")
+    await office.services.jobs.patch(ADMIN, "backup", {"after": [{"job": "hidden"}]})
+    (run,) = await history(office, "F", start=START + timedelta(days=1), job_version=2)
+    limited = Caller("user:bob", "viewer", "", grants=(Grant(role="viewer", tags=("mine",)),))
+    assert (await context(office, run)).changes.fields == ["after"]
+    assert (await context(office, run, limited)).changes.fields == []
 
 
 async def test_successes_on_other_nodes_do_not_count(visitor, office):
