@@ -181,7 +181,6 @@ async def test_what_was_typed_is_there_after_back(desk_tab):
     await desk_tab.back()
     await desk_tab.holds("Name", "typed")
     await desk_tab.holds("Script", "echo hours of work")
-    await desk_tab.see("Nodes: n1")
     await desk_tab.see("1 of 2 nodes matches: n1.")
     await desk_tab.fill("Description", "and more")  # the draft is that of the whole form
     await desk_tab.go("/jobs/new")

@@ -24,7 +24,6 @@ def _names(state: ClusterState, caller: Caller, field: str) -> Iterator[str]:
     if field == "after":
         yield from (job.name for job in seen_jobs(state, caller))
     elif field == "tags":
-        yield from caller.granted_tags or ()
         yield from (tag for job in seen_jobs(state, caller) for tag in job.spec.tags)
     elif field == "secrets":
         yield from [it.name for it in state.secrets.values() if may_use_secret(caller, it)]

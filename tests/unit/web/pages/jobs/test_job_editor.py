@@ -43,7 +43,7 @@ class FormFields(HTMLParser):
         if self._area:
             self.values[self._area] = data.removeprefix("\n")
 
-    def handle_endtag(self, tag):
+    def handle_endtag(self, _tag):
         self._area = ""
 
 

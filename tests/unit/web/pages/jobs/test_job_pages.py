@@ -5,7 +5,7 @@ from io import BytesIO
 
 import pytest
 from aiohttp import FormData
-from page_visitor import check_html, on_one_line, refused
+from page_visitor import check_html, refused
 from sample_services import ADMIN
 
 from croncord.operations.jobs import JobsQuery
