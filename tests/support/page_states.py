@@ -62,6 +62,7 @@ STATES = {
     ],
     "POST /jobs/new": ["/jobs/new | fill Schedule: 99 * * * * | press Save"],
     "GET /jobs/{job}": [
+        "/jobs/stock | press Delete | see Other jobs depend on stock",
         JOB,
         "/jobs/crm-sync",
         "/jobs/by%20hand",

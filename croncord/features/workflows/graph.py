@@ -1,7 +1,8 @@
 """Boxes and edges of the workflow graph. Pure functions; the sizes match `workflows.css`."""
 
 from collections.abc import Mapping, Sequence
-from math import ceil
+from functools import cache
+from textwrap import wrap
 from typing import Final, NamedTuple
 
 from croncord.features.workflows.layout import Place, height_of, lay_out
@@ -26,22 +27,26 @@ class Box(NamedTuple):
     has_arrow: bool
 
     @property
+    def lines(self) -> list[str]:
+        return _lines(self.step.job)
+
+    @property
     def took(self) -> str:
         ms = self.status.duration_ms if self.status else None
         return "" if ms is None else duration(ms / 1000)
 
     @property
     def width(self) -> int:
-        texts = map(_characters, (self.step.job, *self.notes))
+        texts = map(_characters, self.lines + self.notes)
         longest = max(_BADGE_CHARACTERS + len(self.took), *texts)
-        return _FRAME_WIDTH + _CHARACTER * min(longest, _CHARACTERS_MAX)
+        return _FRAME_WIDTH + _CHARACTER * longest
 
 
 class Column(NamedTuple):
     width: int
     boxes: list[Box]
-    lanes: list[int]
-    """The y of each edge that passes between the boxes."""
+    lanes: dict[str, list[int]]
+    """By condition, the y of each edge that passes between the boxes."""
     edges: dict[str, str]
     """By condition, the SVG path of the edges in the gap to the left, which is 2 units wide."""
 
@@ -73,7 +78,7 @@ def draw(steps: Sequence[WorkflowStep], statuses: Mapping[str, StepStatus]) -> G
     notes = {step.job: _notes(step, statuses.get(step.job_id)) for step in steps}
     places = lay_out(
         {name: [it for it in conditions[name] if it in named] for name in named},
-        {name: _FRAME_HEIGHT + _LINE * (_lines(name) + len(notes[name])) for name in named},
+        {name: _FRAME_HEIGHT + _LINE * len(_lines(name) + notes[name]) for name in named},
     )
 
     def box(place: Place) -> Box:
@@ -81,17 +86,28 @@ def draw(steps: Sequence[WorkflowStep], statuses: Mapping[str, StepStatus]) -> G
         status = statuses.get(step.job_id)
         return Box(step, status, notes[step.job], top, place.height, bool(place.left))
 
+    @cache
+    def condition(source: str, target: Place) -> str:
+        """Return an edge's condition. A lane that serves different conditions is drawn solid."""
+        if target.height:
+            return conditions[target.name][source]
+        served = {condition(source, it) for it in target.right}
+        return served.pop() if len(served) == 1 else "success"
+
     columns = []
     for column in places:
         edges: dict[str, str] = {}
+        lanes: dict[str, list[int]] = {}
         for place in column:
+            if not place.height:
+                lanes.setdefault(condition(place.name, place), []).append(place.y)
             for source in place.left:
-                on = conditions[place.name][source.name] if place.height else "success"
+                on = condition(source.name, place)
                 curve = f"M0 {source.y}C1 {source.y} 1 {place.y} 2 {place.y}"
                 edges[on] = edges.get(on, "") + curve
         boxes = [box(place) for place in column if place.height]
         width = max(it.width for it in boxes)
-        columns.append(Column(width, boxes, [it.y for it in column if not it.height], edges))
+        columns.append(Column(width, boxes, lanes, edges))
     return Graph(height_of(places), columns)
 
 
@@ -121,6 +137,6 @@ def _characters(text: str) -> int:
     return sum(1 if character.isascii() else 2 for character in text)
 
 
-def _lines(name: str) -> int:
-    width = _characters(name)
-    return 1 if width <= _CHARACTERS_MAX else ceil(width / (_CHARACTERS_MAX - 1))
+def _lines(name: str) -> list[str]:
+    width = max(_CHARACTERS_MAX - (_characters(name) - len(name)), _CHARACTERS_MAX // 2)
+    return wrap(name, width, drop_whitespace=False)

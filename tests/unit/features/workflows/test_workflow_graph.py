@@ -60,7 +60,13 @@ def test_conditions_and_joins_are_marked():
     steps = [step("a"), step("b", "a:failure"), step("c", "a", "a:failure", "b", mode="all")]
     columns = draw(steps, {}).columns
     assert [it.boxes[0].notes for it in columns] == [[], ["on failure"], ["after all of 2"]]
-    assert [set(it.edges) - {"success"} for it in columns] == [set(), {"failure"}, {"always"}]
+    assert [set(it.edges) for it in columns[1:]] == [{"failure", "always"}, {"success", "always"}]
+    assert set(columns[1].lanes) == {"always"}
+
+
+def test_a_long_name_wraps_at_hyphens():
+    (column,) = draw([step("integration-tests-against-the-staging-database")], {}).columns
+    assert column.boxes[0].lines == ["integration-tests-against-the-", "staging-database"]
 
 
 def test_a_large_workflow_shows_the_steps_around_the_job():
