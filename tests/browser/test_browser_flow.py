@@ -57,7 +57,7 @@ async def test_a_night_that_stopped_is_mended_from_the_page(browser, tmp_path):
             await page.get_by_role("button", name="Retry from here").click()
             main = page.locator("main")
             await expect(main).to_contain_text("8 of 8 steps succeeded")
-            mended = page.get_by_role("row", name="stock-sums").filter(has_text="Succeeded")
+            mended = page.get_by_role("group", name="stock-sums, after stock")
             await mended.get_by_role("link", name="Succeeded").click()
             async with page.expect_download() as download:
                 await page.get_by_role("link", name="report.csv").click()

@@ -160,7 +160,10 @@ STATES = {
         "/runs/{asked} | as eve | go /runs/{asked} | see must approve the run",
     ],
     "GET /workflows": ["/workflows", "/workflows?q=nothing&tag=prod"],
-    "GET /workflows/new": ["/workflows/new?job=nothing"],
+    "GET /workflows/new": [
+        "/workflows/new",
+        "/workflows/new | fill First job: nothing | press Open graph | see not found",
+    ],
     "GET /workflows/{job}": ["/workflows/stock | tick Select sums", "/workflows/resting"],
     "GET /flows/{flow}": [
         "/flows/{flow}",
