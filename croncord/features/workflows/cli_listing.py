@@ -41,7 +41,7 @@ def _print_list(workflows: ops.WorkflowList) -> None:
         Column("STATUS", lambda it: it.status.outcome if it.status else "not run yet"),
         Column("STEPS", lambda it: str(len(it.jobs)), "right"),
         Column("RUN", lambda it: fmt.cell(it.status and it.status.run)),
-        Column("SCHEDULE", lambda it: fmt.cell("; ".join(it.schedules))),
+        Column("SCHEDULE", lambda it: fmt.cell("; ".join(it.schedules)), wraps=True),
     ]
     empty = "No workflows found. To create one, use `croncord job edit JOB --after UPSTREAM`."
     print_table(columns, workflows.items, empty)
@@ -55,8 +55,8 @@ def _print_steps(workflow: ops.WorkflowGraph) -> None:
     columns: list[Column[ops.WorkflowStep]] = [
         Column("STEP", lambda it: fmt.cell(it.job)),
         Column("STATE", lambda it: fmt.cell(states.get(it.job_id))),
-        Column("AFTER", _upstream),
-        Column("SCHEDULE", lambda it: fmt.cell(it.schedule)),
+        Column("AFTER", _upstream, priority="essential", wraps=True),
+        Column("SCHEDULE", lambda it: fmt.cell(it.schedule), wraps=True),
     ]
     print_table(columns, workflow.steps, "")
     if status:
