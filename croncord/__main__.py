@@ -1,9 +1,11 @@
 """Entry point of the `croncord` command: client subcommands and node subcommands."""
 
+import os
 import sys
 from collections.abc import Sequence
 from importlib.util import find_spec
 
+from croncord.cli.completion import complete
 from croncord.cli.errors import report
 from croncord.cli.main import NOUNS as CORE_NOUNS
 from croncord.cli.main import run_command
@@ -38,6 +40,8 @@ NOUNS = _all_nouns()
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run a command (by default from `sys.argv`) and return its exit status."""
+    if "_ARGCOMPLETE" in os.environ:
+        complete(NOUNS)
     given = sys.argv[1:] if arguments is None else arguments
     if not RUNS_NODES and {*given[:1]} & {*NODE_NOUNS}:
         hint = "Connect to a Linux node instead: croncord --url https://HOST:8470 cluster status"

@@ -9,7 +9,7 @@ import importlib
 import io
 import os
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from typing import Any
 
 from croncord import __version__
@@ -46,17 +46,46 @@ NOUNS: Nouns = {
     "setup-link": Noun(
         "croncord.cli.auth.setup_link", "print a one-time link to set up an admin in the web UI"
     ),
+    "completion": Noun(
+        "croncord.cli.completion", "print a completion script for bash, zsh or fish"
+    ),
 }
+
+_SECTIONS = {
+    "job commands": (
+        "job",
+        "run",
+        "workflow",
+        "schedule",
+        "calendar",
+        "secret",
+        "webhook",
+        "notification",
+    ),
+    "cluster commands": ("doctor", "cluster", "node", "join", "serve"),
+    "access commands": ("user", "token", "setup-link", "audit"),
+    "getting started": ("demo", "crontab", "import", "completion"),
+}
+"""The order of `croncord --help`. Other commands are added to the first section."""
+
+
+def _command_list(nouns: Nouns) -> str:
+    sections = {title: [it for it in names if it in nouns] for title, names in _SECTIONS.items()}
+    placed = {name for names in sections.values() for name in names}
+    sections["job commands"] += [name for name in nouns if name not in placed]
+    return "\n\n".join(
+        "\n".join([f"{title}:", *(f"  {name:<14}{nouns[name].about}" for name in names)])
+        for title, names in sections.items()
+    )
 
 
 def root_parser(nouns: Nouns) -> Parser:
     """Return the parser of the global options that precede the noun."""
-    listed = "\n".join(f"  {name:<14}{noun.about}" for name, noun in nouns.items())
     parser = Parser(
         prog="croncord",
         usage="croncord [--url URL] [--token TOKEN] [--ca FILE] COMMAND …",
-        description=DESCRIPTION,
-        epilog=f"commands:\n{listed}\n\nexamples:\n  croncord demo\n  croncord job --help",
+        description=f"{DESCRIPTION}\n\n{_command_list(nouns)}",
+        epilog="examples:\n  croncord demo\n  croncord job --help",
     )
     parser.add_argument("--version", action="version", version=f"croncord {__version__}")
     add_connection_options(parser)
@@ -68,6 +97,21 @@ def noun_parser(noun: Noun) -> Parser:
     """Return the parser of one noun and its subcommands."""
     parser = Parser(prog="croncord")
     add_command(parser.add_subparsers(dest="noun"), noun)
+    return parser
+
+
+def whole_parser(nouns: Nouns, *, only: Container[str] | None = None) -> Parser:
+    """Return all commands, for completion and the man page. `only` names those to load in full."""
+    parser = Parser(prog="croncord", description=DESCRIPTION)
+    parser.add_argument("--version", action="store_true", help="print the version")
+    add_connection_options(parser)
+    commands = parser.add_subparsers(title="commands", metavar="COMMAND")
+    for name, noun in nouns.items():
+        if only is None or name in only:
+            add_command(commands, noun)
+        else:
+            commands.add_parser(name, help=noun.about)
+    parser.drop_old_names()
     return parser
 
 

@@ -107,6 +107,7 @@ def add_system_files(tree: Path, version: str, *, zsh_place: Path) -> None:
         texts = {path.name: path.read_text() for path in Path(made).iterdir()}
     write(tree / "usr/share/bash-completion/completions/croncord", texts["bash"])
     write(tree / zsh_place / "_croncord", texts["zsh"])
+    write(tree / "usr/share/fish/vendor_completions.d/croncord.fish", texts["fish"])
     write_compressed(tree / "usr/share/man/man1/croncord.1.gz", texts["croncord.1"])
 
 

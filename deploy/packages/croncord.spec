@@ -57,5 +57,6 @@ fi
 /usr/lib/systemd/system/croncord.service
 /usr/share/bash-completion/completions/croncord
 /usr/share/zsh/site-functions/_croncord
+/usr/share/fish/vendor_completions.d/croncord.fish
 /usr/share/doc/croncord
 /usr/share/man/man1/croncord.1.gz

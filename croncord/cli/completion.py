@@ -1,0 +1,83 @@
+"""Shell completion of commands, options and job names, with argcomplete.
+
+Every command imports this module, and the shell runs one for each Tab, so slow imports are deferred.
+"""
+
+import argparse
+import contextlib
+import os
+from typing import Any, Final
+
+from croncord.cli.main import Nouns, whole_parser
+from croncord.cli.output import echo
+from croncord.cli.parser import Verbs
+from croncord.client.connection import find_connection
+from croncord.errors import CronCordError
+from croncord.text.printable import printable
+
+SHELLS: Final = ("bash", "zsh", "fish")
+_WAIT_SECONDS: Final = 3
+_EXAMPLES: Final = """\
+examples:
+  croncord completion bash > ~/.croncord.bash   # source it in ~/.bashrc
+  croncord completion zsh > ~/.croncord.zsh     # source it after compinit
+  croncord completion fish > ~/.config/fish/completions/croncord.fish"""
+
+
+def add_parser(nouns: Verbs[Any]) -> None:
+    parser = nouns.add_parser(
+        "completion",
+        help="print a shell completion script",
+        description="Print a script that makes your shell complete commands, options and job names.",
+        epilog=_EXAMPLES,
+    )
+    parser.add_argument("shell", choices=SHELLS, help="your shell")
+    parser.set_defaults(handler=_print_script)
+
+
+def _print_script(args: argparse.Namespace) -> int:
+    echo(completion_script(args.shell))
+    return 0
+
+
+def completion_script(shell: str) -> str:
+    from argcomplete.shell_integration import shellcode  # noqa: PLC0415
+
+    return shellcode(["croncord"], shell=shell)
+
+
+def complete(nouns: Nouns) -> None:
+    """Send the shell the completions of its command line, and exit."""
+    from argcomplete import autocomplete  # noqa: PLC0415
+
+    parser = whole_parser(nouns, only=os.environ.get("COMP_LINE", "").split())
+    _add_completers(parser)
+    autocomplete(parser, always_complete_options=False)
+
+
+def _add_completers(parser: argparse.ArgumentParser) -> None:
+    for action in parser._actions:  # noqa: SLF001  # argparse has no public list
+        if isinstance(action.choices, dict):
+            for command in action.choices.values():
+                _add_completers(command)
+        elif action.dest in ("job", "jobs", "after") or action.metavar == "RUN|JOB":
+            vars(action)["completer"] = _job_names
+
+
+def _job_names(prefix: str, parsed_args: argparse.Namespace, **_: object) -> dict[str, str]:
+    """Return names with descriptions; none on errors, which would garble the prompt."""
+    import asyncio  # noqa: PLC0415
+
+    from croncord.client.http import Client  # noqa: PLC0415
+    from croncord.operations.jobs import LIST_JOBS, JobsQuery  # noqa: PLC0415
+
+    async def fetch() -> dict[str, str]:
+        url, token, ca = (getattr(parsed_args, it, None) for it in ("url", "token", "ca"))
+        connection = find_connection(url, token, os.environ, ca)
+        async with asyncio.timeout(_WAIT_SECONDS), Client(connection) as client:
+            jobs = (await client.call_all(LIST_JOBS, JobsQuery(q=prefix))).value
+        return {job.name: printable(job.description.partition("\n")[0]) for job in jobs}
+
+    with contextlib.suppress(CronCordError, TimeoutError):
+        return asyncio.run(fetch())
+    return {}

@@ -1,0 +1,43 @@
+"""Shell completion, with the printed script in a real bash."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+TAB = """
+COMP_LINE=$1 COMP_POINT=${#1} COMP_TYPE=9
+_python_argcomplete croncord
+printf '%s\\n' "${COMPREPLY[@]}"
+"""
+
+
+@pytest.fixture
+def complete(croncord, tmp_path):
+    program = tmp_path / "croncord"
+    program.write_text(f'#!/bin/sh\nexec "{sys.executable}" -m croncord "$@"\n')
+    program.chmod(0o755)
+    script = croncord("completion", "bash")[1] + TAB
+
+    def press_tab(line):
+        environment = os.environ | {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
+        words = ["bash", "-c", script, "bash", f"croncord {line}"]
+        done = subprocess.run(words, env=environment, capture_output=True, text=True, check=True)
+        assert done.stderr == ""
+        return done.stdout.strip()
+
+    return press_tab
+
+
+@pytest.mark.parametrize(
+    ("line", "word"), [("cal", "calendar"), ("run lo", "logs"), ("job pause --wi", "--with-tag")]
+)
+def test_commands_and_options_are_completed(complete, line, word):
+    assert complete(line) == word
+
+
+def test_job_names_are_completed_with_quoting(complete, node):
+    node.do(node.office.job("DB $HOME"))
+    assert complete("run logs D") == r"DB\ \$HOME"
+    assert complete("--token wrong run logs D") == ""
