@@ -96,7 +96,12 @@ def _print_groups(found: ops.FailureGroupPage) -> None:
         Column(
             "JOBS", lambda it: _job(it.failures[0]) if it.runs == 1 else fmt.plural(it.jobs, "job")
         ),
-        Column("CAUSE", lambda it: fmt.cell(it.failures[0].message or it.summary)),
+        Column(
+            "CAUSE",
+            lambda it: fmt.cell(it.failures[0].message or it.summary),
+            priority="essential",
+            wraps=True,
+        ),
     ]
     print_table(columns, found.items, _NONE)
 
@@ -105,7 +110,9 @@ def _print_failures(found: ops.FailurePage) -> None:
     columns: list[Column[ops.FailureView]] = [
         Column("JOB", _job),
         Column("RUN", lambda it: fmt.cell(it.run)),
-        Column("CAUSE", lambda it: fmt.cell(it.message or it.state)),
+        Column(
+            "CAUSE", lambda it: fmt.cell(it.message or it.state), priority="essential", wraps=True
+        ),
     ]
     if any(it.acknowledged_by for it in found.items):
         columns[2:2] = [

@@ -56,6 +56,7 @@ _SECTIONS = {
         "job",
         "run",
         "workflow",
+        "failure",
         "schedule",
         "calendar",
         "secret",

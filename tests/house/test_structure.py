@@ -45,6 +45,7 @@ LIBRARIES = {
     "aiosmtplib": ("croncord.features.notifications.channels.smtp",),
     "idna": ("croncord.features.notifications.channels.mail",),
     "yaml": ("croncord.jobfiles.yaml_reader",),
+    "argcomplete": ("croncord.cli.completion",),
     "aiohttp.web": ("croncord.web", "croncord.features"),
     "aiohttp_jinja2": ("croncord.web",),
     "jwt": ("croncord.features.sso.id_token",),

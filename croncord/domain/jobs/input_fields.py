@@ -88,6 +88,8 @@ def explain_error(error: FieldError) -> FieldError:
     if error.field + SECONDS_SUFFIX in _DURATIONS:
         message = f"cannot be combined with {name}{SECONDS_SUFFIX}; use only one of them"
         return FieldError(error.field, message)
+    if error.field == "retries":
+        return FieldError(error.field, f"{error.message}, or a number without quotes, such as 3")
     if error.field in _DURATIONS:
         return FieldError(error.field, f"{error.message} (seconds), or a duration such as 1h30m")
     if table in ("environment", "target.labels") and name in _OPTIONAL_FIELDS:

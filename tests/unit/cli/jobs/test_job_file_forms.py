@@ -103,6 +103,7 @@ def test_the_schema_accepts_short_forms(fields):
         ("timeout: 1.5", "must be a whole number"),
         ("timeout: 10m\ntimeout_seconds: 600", "cannot be combined with timeout_seconds"),
         ("retries: {delay: 1, delay_seconds: 2}", "cannot be combined with delay_seconds"),
+        ("retries: '3'", "or a number without quotes"),
         ("command: ls", "did you mean script?"),
         ("env: {A: b}", "did you mean environment?"),
         ("cron: '@daily'", "did you mean schedule?"),
