@@ -6,6 +6,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
+from croncord.domain.fields import merge_patch
 from croncord.domain.model import JobSpec
 from croncord.errors import CronCordError, FieldError, Invalid, NoLeader, ScheduleError
 from croncord.operations import Json
@@ -16,7 +17,7 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job
 from croncord.service.implements import implements
 from croncord.service.jobs.check import REJECTIONS
-from croncord.service.jobs.service import JobService, merge_patch
+from croncord.service.jobs.service import JobService
 from croncord.service.jobs.views import spec_json
 from croncord.service.lookup import find_job
 from croncord.service.state_client import StateClient
