@@ -38,7 +38,11 @@ def add_parser(nouns: Nouns[Any]) -> None:
 def _print_list(workflows: ops.WorkflowList) -> None:
     columns: list[Column[ops.WorkflowSummary]] = [
         Column("NAME", lambda it: fmt.cell(it.name)),
-        Column("STATUS", lambda it: it.status.outcome if it.status else "not run yet"),
+        Column(
+            "STATUS",
+            lambda it: it.status.outcome if it.status else "not run yet",
+            priority="essential",
+        ),
         Column("STEPS", lambda it: str(len(it.jobs)), "right"),
         Column("RUN", lambda it: fmt.cell(it.status and it.status.run)),
         Column("SCHEDULE", lambda it: fmt.cell("; ".join(it.schedules)), wraps=True),
@@ -54,7 +58,7 @@ def _print_steps(workflow: ops.WorkflowGraph) -> None:
     )
     columns: list[Column[ops.WorkflowStep]] = [
         Column("STEP", lambda it: fmt.cell(it.job)),
-        Column("STATE", lambda it: fmt.cell(states.get(it.job_id))),
+        Column("STATE", lambda it: fmt.cell(states.get(it.job_id)), priority="essential"),
         Column("AFTER", _upstream, priority="essential", wraps=True),
         Column("SCHEDULE", lambda it: fmt.cell(it.schedule), wraps=True),
     ]
