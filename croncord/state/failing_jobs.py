@@ -30,10 +30,10 @@ def failing_runs(
     """Return the job's unrecovered failures after `since`, or its dropped runs of any age."""
     failures = result.failures(job, state.nodes)
     entries = [it for it in failures if (it.finished_at or it.nominal_time) >= since]
-    return entries or _dropped(state, job, result)
+    return entries or dropped_runs(state, job, result)
 
 
-def _dropped(state: ClusterState, job: Job, result: JobResult) -> list[RunEntry]:
+def dropped_runs(state: ClusterState, job: Job, result: JobResult) -> list[RunEntry]:
     """Return the unintended skips that caused an alert. A paused job has none."""
     watch = state.watches.get(job.id)
     if watch is None or job.spec.paused or state.level < 4:

@@ -35,6 +35,7 @@ BELOW_A_PATH = [
 
 
 SECTIONS = (
+    "/failures",
     "/jobs/new",
     "/jobs/{job}/",
     "/jobs",

@@ -17,7 +17,7 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees
 from croncord.service.state_client import StateClient
 from croncord.state.command import Command
-from croncord.state.failing_jobs import Failure, failing_runs, failure_of
+from croncord.state.failing_jobs import Failure, dropped_runs, failing_runs, failure_of
 from croncord.state.state import Outcome
 
 FAILURE_WINDOW: Final = timedelta(hours=24)
@@ -73,9 +73,14 @@ class FailingJobs:
         candidates = [it for it in self._candidates if job_ids is None or it in job_ids]
         async for job_id in paced(candidates):
             state = self._state_client.state
-            if job := state.jobs.get(job_id):
-                async for run in paced(failing_runs(state, job, state.result_of(job_id), since)):
-                    yield job, run
+            if (job := state.jobs.get(job_id)) is None:
+                continue
+            result = state.result_of(job_id)
+            runs = failing_runs(state, job, result, since)
+            if job_id in state.acknowledgments:  # it must not hide the runs dropped after it
+                runs += [it for it in dropped_runs(state, job, result) if it not in runs]
+            async for run in paced(runs):
+                yield job, run
 
     def _failure(self, caller: Caller | None, job_id: str, since: datetime) -> Failure | None:
         state = self._state_client.state

@@ -13,10 +13,13 @@ from sample_services import ADMIN, Office, fast_directory
 from test_overview_page import card
 
 from croncord.domain.auth.credentials import Grant
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.errors import Conflict, NotFound
 from croncord.operations import failures as ops
 from croncord.operations.runs import RunKill
 from croncord.service import Caller
+from croncord.state.runs.results import ConcludeRuns, Conclusion
+from croncord.state.snapshot import decode_state, encode_state
 
 ERROR = "cannot connect to <db>"
 
@@ -212,6 +215,24 @@ async def test_an_acknowledgment_ends_with_its_run_or_job(office):
     assert not office.replica.state.acknowledgments
     (group,) = await groups(office)
     assert {it.job for it in group.failures} == {"again", "lost"}
+
+
+async def test_an_acknowledgment_does_not_hide_later_dropped_runs(office):
+    await fail(office, "crm")
+    await acknowledge(office, "crm")
+    run = await office.run("crm")
+    skip = Conclusion(run_id=run.id, attempt=1, state=RunState.SKIPPED, reason=Reason.OVERLAP)
+    term = office.replica.state.term
+    await office.do(ConcludeRuns(at=office.clock.now(), term=term, conclusions=(skip,)))
+    assert [it.summary for it in await groups(office)] == ["skipped"]
+
+
+async def test_a_snapshot_keeps_acknowledgments(office):
+    await fail(office, "crm")
+    await acknowledge(office, "crm")
+    restored = decode_state(encode_state(office.replica.state))
+    assert len(restored.acknowledgments) == 1
+    assert restored.digest() == office.replica.state.digest()
 
 
 async def test_acknowledging_needs_feature_level_4(visitor):

@@ -1,0 +1,33 @@
+import json
+
+import pytest
+
+
+@pytest.fixture
+def group(croncord, node):
+    office = node.office
+    for name in ("crm", "mail"):
+        node.do(office.job(name, tags=[name]))
+        run = node.do(office.run(name))
+        node.do(office.launch(run.id))
+        node.do(office.finish(run.id, "failed", excerpt="no route to db"))
+    (found,) = json.loads(croncord("failure", "list", "--json")[1])
+    return found["id"]
+
+
+def test_acknowledged_failures_are_listed_separately(croncord, group):
+    assert f"{group}  2 jobs  no route to db" in croncord("failure", "list")[1]
+    status, out, _ = croncord("failure", "acknowledge", group, "--tag", "crm", "--json")
+    assert (status, [it["job"] for it in json.loads(out)["results"]]) == (0, ["crm"])
+    assert "crm" not in croncord("failure", "show", group)[1].split()
+    assert "crm" in croncord("failure", "show", "--acknowledged")[1].split()
+    assert "crm: needs attention" in croncord("failure", "unacknowledge", "--job", "crm")[1]
+
+
+def test_a_rerun_fails_unless_every_run_was_created(croncord, group):
+    assert croncord("failure", "rerun", "--job", "crm")[0] == 0
+    status, out, _ = croncord("failure", "rerun", group)
+    assert status == 1
+    assert "crm: a rerun is already queued or running." in out
+    assert "mail: queued" in out
+    assert "no current failure matches" in croncord("failure", "rerun", "unknown")[2]
