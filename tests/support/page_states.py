@@ -62,7 +62,6 @@ STATES = {
     ],
     "POST /jobs/new": ["/jobs/new | fill Schedule: 99 * * * * | press Save"],
     "GET /jobs/{job}": [
-        "/jobs/stock | press Delete | see Other jobs depend on stock",
         JOB,
         "/jobs/crm-sync",
         "/jobs/by%20hand",
@@ -71,6 +70,7 @@ STATES = {
         "/jobs/disk%20check | see Results by node",
         "/jobs/report%20of%20the%20day",
         f"{JOB} | press Delete",
+        "/jobs/stock | press Delete | see Other jobs depend on stock",
         "/jobs/missing",
     ],
     "GET /jobs/{job}/edit": [
@@ -117,6 +117,7 @@ STATES = {
         "/jobs | tick Select all | press Edit… | fill Add tags: team-a | press Preview changes | see Nothing is saved yet",
         "/jobs?q=crm-sync | tick Select all | press Edit… | fill Retries: 7 | press Preview changes | others save crm-sync | press Change * | see edited after the preview",
     ],
+    "POST /jobs/bulk/export": ["/jobs | press Export | see No jobs selected"],
     "POST /jobs/bulk/{action}": [
         "/jobs | press Delete…",
         "/jobs | tick Select all | press Delete…",

@@ -74,5 +74,5 @@ class SettingsPages:
 def _password_change(post: Form) -> dict[str, str]:
     fields = {name: str(post.get(name, "")) for name in ("current_password", "password")}
     if post.get("password_again") != fields["password"]:
-        raise Invalid([FieldError("password_again", "the passwords do not match")])
+        raise Invalid([FieldError("new password", "the passwords do not match")])
     return fields
