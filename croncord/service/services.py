@@ -149,7 +149,7 @@ class Services:
             vault=vault,
         )
         self.bulk_edit = BulkEditService(state_client, self.jobs)
-        self.tags = TagService(state_client)
+        self.tags = TagService(state_client, self.cluster.failing_jobs)
         self.trials = JobTestService(state_client, self.runs, patterns)
         self.why = WhyService(state_client, ledger, node_reports)
         self.metrics = MetricsService(state_client, self.cluster, ledger, name)

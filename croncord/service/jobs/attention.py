@@ -1,6 +1,6 @@
 """Failing jobs: those with a failed or missed run and no success since."""
 
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Container, Iterable
 from datetime import datetime, timedelta
 from heapq import heappush, heappushpop
 from typing import Final
@@ -67,7 +67,7 @@ class FailingJobs:
             for (_, job_id), failure in sorted(newest, reverse=True)
         ]
 
-    async def runs(self, job_ids: frozenset[str] | None) -> AsyncIterator[tuple[Job, RunEntry]]:
+    async def runs(self, job_ids: Container[str] | None) -> AsyncIterator[tuple[Job, RunEntry]]:
         """Yield the runs that make these jobs fail. None stands for all jobs."""
         since = self._state_client.now() - FAILURE_WINDOW
         candidates = [it for it in self._candidates if job_ids is None or it in job_ids]

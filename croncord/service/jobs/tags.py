@@ -9,6 +9,7 @@ from croncord.operations import jobs as ops
 from croncord.service.auth.rbac import Caller
 from croncord.service.filters import values_of
 from croncord.service.implements import implements
+from croncord.service.jobs.attention import FailingJobs
 from croncord.service.jobs.views import busy_state
 from croncord.service.lookup import job_ids_with_tags
 from croncord.service.paging import page
@@ -21,7 +22,8 @@ JobIds = AbstractSet[str]
 class TagService:
     """Counts by intersecting the indexes of the state, because open pages ask on each refresh."""
 
-    def __init__(self, state_client: StateClient) -> None:
+    def __init__(self, state_client: StateClient, failing: FailingJobs) -> None:
+        self._failing = failing
         self._state_client = state_client
 
     @implements(ops.LIST_TAGS)
@@ -30,7 +32,7 @@ class TagService:
         state = await self._state_client.read(stale=bool(query.stale))
         selected, text = values_of(query.tag), query.q.strip().lower()
         among = job_ids_with_tags(state, caller, selected)
-        by_state = await _worst_first(state)
+        by_state = await _worst_first(state, self._failing)
         failing = set[str]().union(*(by_state[it] for it in FAILED_STATES))
         entries = []
         async for name in paced(state.tagged.names()):
@@ -45,11 +47,17 @@ class TagService:
         return ops.TagPage(items=items, next_cursor=next_cursor, total=len(entries))
 
 
-async def _worst_first(state: ClusterState) -> dict[str, JobIds]:
+async def _worst_first(state: ClusterState, failing: FailingJobs) -> dict[str, JobIds]:
     """Return the jobs in each state except `waiting` and `succeeded`. A job can be in several."""
     busy = {it: busy_state(state, it) async for it in paced(list(state.jobs_with_runs()))}
+    failed = {str(it): set(state.by_last_state[it]) for it in FAILED_STATES}
+    # Neither a success on another node nor a skipped run ends a failure.
+    for last_state in ("succeeded", "skipped"):
+        async for job, run in failing.runs(state.by_last_state[last_state]):
+            if run.state in failed:
+                failed[run.state].add(job.id)
     return {
-        **{str(it): state.by_last_state[it] - state.paused_jobs for it in FAILED_STATES},
+        **{it: ids - state.paused_jobs for it, ids in failed.items()},
         "paused": state.paused_jobs,
         "skipped": state.by_last_state["skipped"],
         "running": {job_id for job_id, it in busy.items() if it == "running"},

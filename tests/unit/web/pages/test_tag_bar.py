@@ -104,3 +104,18 @@ async def test_with_1000_tags_the_bar_keeps_failures_and_links_to_the_rest(visit
 async def test_search_excludes_tags_and_selects_owners(visitor, search, names):
     page = await visitor.text(f"/jobs?q={search}")
     assert re.findall(r'<a id="n\d+"[^>]*>(\w+)', page) == names
+
+
+@pytest.mark.parametrize("level", [3, 4])
+async def test_success_on_another_node_does_not_hide_a_failure(office, level):
+    office.replica.state.level = level
+    await office.job("disk", tags=["ops"], target={"every_node": True})
+    for node, state, shown in (
+        ("n2", "failed", "failed"),
+        ("n1", "succeeded", "failed"),
+        ("n2", "succeeded", "succeeded"),
+    ):
+        run = await office.run("disk", node=node)
+        await office.launch(run.id, node=node)
+        await office.finish(run.id, state, node=node)
+        assert await tags(office) == {"ops": (1, shown, 1)}
