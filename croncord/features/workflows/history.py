@@ -5,10 +5,11 @@ from datetime import datetime, timedelta
 from typing import Final
 
 from croncord.clock.pacing import paced
+from croncord.domain.jobs.result import worst_entry
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import RunState
-from croncord.domain.runs.outcome import StepOutcome
+from croncord.domain.runs.outcome import StepOutcome, event_order
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.summary import ms_between
 from croncord.features.workflows.groups import upstream_names
@@ -21,6 +22,7 @@ from croncord.service.runs.history import list_order, run_page
 _RECORDS_PER_RUN: Final = 100
 """Workflows with more run records per run get a shorter history, which bounds the cost."""
 _BATCH: Final = 100
+_LAST_RUNS_MAX: Final = 30
 _WORST_FIRST: Final = ("failed", "running", "incomplete", "succeeded")
 _WITHOUT_RUN: Final = {"open": "waiting", "not_needed": "not_needed"}
 
@@ -77,7 +79,7 @@ class WorkflowHistory:
             for run in await self._last_runs(job):
                 at = (run.nominal_time, run.decided_at)
                 if at >= max(starts, default=at):
-                    current.append(run)
+                    current += [run, *self._node_failure(job)]
                 if run.fire_dependents:
                     starts.append(at)
             if starts:
@@ -89,17 +91,26 @@ class WorkflowHistory:
 
     async def _last_runs(self, job: Job) -> list[Run]:
         """Return a job's last run and, if that ran without downstream jobs, the last one with them."""
-        services, until = self._services, iso_utc(self._until)
-        rows = (await services.runs.recent(self._caller, [job.id])).get(job.id, ())
-        due = [row for row in rows if row["nominal_time"] < until]
-        found: list[Run] = []
-        for row in sorted(due, key=lambda row: (row["nominal_time"], row["order"]), reverse=True):
-            run = services.replica.state.run(row["id"]) or services.ledger.get(row["id"])
-            if run is not None:
-                if run.fire_dependents:
-                    return [*found, run]
-                found = found or [run]
-        return found
+        state, ledger = self._services.replica.state, self._services.ledger
+        where = RunFilter(job_id=job.id, until=self._until)
+        runs = await run_page(state, ledger, where, limit=2, before="")
+        if runs[1:] and (
+            runs[0].nominal_time == runs[1].nominal_time or not runs[0].fire_dependents
+        ):
+            runs = await run_page(state, ledger, where, limit=_LAST_RUNS_MAX, before="")
+        runs.sort(key=lambda run: (run.nominal_time, event_order(run)), reverse=True)
+        if runs and not runs[0].fire_dependents:
+            return [runs[0], *(run for run in runs if run.fire_dependents)][:2]
+        return runs[:1]
+
+    def _node_failure(self, job: Job) -> list[Run]:
+        """Return an every-node job's worst failure that no success on the same node has followed."""
+        state = self._services.replica.state
+        if not job.spec.target.every_node or job.id not in state.jobs:
+            return []
+        worst = worst_entry(state.result_of(job.id).failures(job, state.nodes))
+        run = (self._services.ledger.get(worst.id) or state.run(worst.id)) if worst else None
+        return [run] if run else []
 
 
 def _status(step: StepOutcome) -> StepStatus:

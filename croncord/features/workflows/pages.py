@@ -55,6 +55,7 @@ class WorkflowListPage:
         context = {
             "workflows": found.items,
             "search": search,
+            "live_jobs": (),  # too costly to redraw for each run; the periodic refresh is enough
             "pages": shown("/workflows", query, msgspec.structs.asdict(found), _PAGE_SIZE),
             "workflow_path": workflow_path,
         }

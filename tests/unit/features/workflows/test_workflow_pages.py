@@ -127,6 +127,27 @@ async def test_a_step_shows_a_failure_on_one_node(office, visitor):
     assert "<p>failed on 1 of 2 nodes</p>" in await page(visitor, "/workflows/start")
 
 
+@ALL_LEVELS
+async def test_a_success_on_another_node_does_not_hide_a_failure(office):
+    await add(office, "start", target={"every_node": True})
+    await add(office, "report", "start")
+    await execute(office, "start", "n2")
+    await execute(office, "start", node="n1")
+    assert (await workflow(office)).status.outcome == "failed"
+    await execute(office, "start", node="n2")
+    assert (await workflow(office)).status.outcome == "succeeded"
+
+
+async def test_the_list_neither_follows_each_run_nor_evicts_cached_histories(
+    office, visitor, monkeypatch
+):
+    await diamond(office)
+    await execute(office, "start")
+    await visitor.sign_in()
+    monkeypatch.delattr(type(office.ledger), "newest")
+    assert 'data-live-jobs=""' in await page(visitor, "/workflows")
+
+
 async def test_steps_are_added_from_the_graph(office, visitor):
     await visitor.sign_in()
     assert "No workflows yet" in await page(visitor, "/workflows")
