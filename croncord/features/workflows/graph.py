@@ -9,8 +9,7 @@ from croncord.features.workflows.layout import Place, height_of, lay_out
 from croncord.features.workflows.operations import StepStatus, WorkflowStep
 from croncord.web.format import duration
 
-STEPS_MAX: Final = 40
-"""Keeps the page of a workflow under 150 kB."""
+STEPS_MAX: Final = 100
 _CHARACTER, _LINE = 8, 18
 _BADGE_CHARACTERS, _CHARACTERS_MAX = 12, 30
 _FRAME_WIDTH, _FRAME_HEIGHT = 44, 40

@@ -1,5 +1,6 @@
 """The workflow list, the pages of a workflow and of one of its runs, and the card on a job's page."""
 
+import asyncio
 from collections.abc import Sequence
 from typing import Any, Final
 
@@ -7,8 +8,9 @@ import msgspec
 from aiohttp import web
 
 from croncord.clock.pacing import checkpoint, paced
+from croncord.domain.runs.outcome import FAILED_STATES
 from croncord.errors import NotFound
-from croncord.features.workflows.graph import STEPS_MAX, draw, nearest_steps
+from croncord.features.workflows.graph import draw, nearest_steps
 from croncord.features.workflows.groups import neighbors
 from croncord.features.workflows.operations import WorkflowRun, WorkflowsQuery, WorkflowStep
 from croncord.features.workflows.service import WorkflowCatalog
@@ -26,8 +28,10 @@ from croncord.web.query import address, job_path, local_path
 
 _PAGE_SIZE: Final = 20
 _SUGGESTIONS_MAX: Final = 500
-_CELLS_MAX: Final = 360
-"""Cells in the grid of steps by runs. A workflow with many steps shows fewer runs."""
+_ROWS, _ROWS_BELOW_LARGE_GRAPH = 40, 15
+"""Rows of the grid and of the timeline. A large graph takes most of the 150 kB of a page."""
+_CELLS_PER_ROW: Final = 9
+"""In a full grid of steps by runs. Fewer steps leave room for more runs."""
 
 
 def workflow_path(name: str, job_id: str) -> str:
@@ -105,11 +109,14 @@ class WorkflowPage:
             if not any(step.job_id in selected.steps for step in workflow.steps):
                 return see_other(f"/flows/{selected.run}")
         context = await self._drawings(caller, workflow.steps, job.id, selected)
+        limit = _ROWS if len(workflow.steps) <= _ROWS else _ROWS_BELOW_LARGE_GRAPH
+        runs = workflow.runs[: _CELLS_PER_ROW * limit // min(len(workflow.steps), limit)]
         context |= {
             "workflow": workflow,
             "job": job,
-            "runs": workflow.runs[: _CELLS_MAX // len(context["steps"])],
-            "rows": main_rows(context["rows"], STEPS_MAX),
+            "runs": runs,
+            "grid_steps": _grid_steps(workflow.steps, runs, job.id, limit),
+            "rows": main_rows(context["rows"], limit),
             "warnings": await self._warnings(caller, context["steps"]),
             "last_steps": _last_steps(workflow.steps),
         }
@@ -132,6 +139,8 @@ class WorkflowPage:
         timeline = await timeline_of(flow.parts, self._services.clock.now()) if flow else None
         await checkpoint()
         drawn = nearest_steps(steps, job_id)
+        # The layout of many long edges would block the event loop.
+        graph = await asyncio.to_thread(draw, drawn, run.steps if run else {}) if drawn else None
         order = {step.job_id: index for index, step in enumerate(steps)}
         parts = sorted(flow.parts if flow else (), key=lambda part: order.get(part.job_id, -1))
         rows = [*rows_of(parts)]
@@ -140,7 +149,7 @@ class WorkflowPage:
             "row_count": len(rows),
             "steps": drawn,
             "step_count": len(steps),
-            "graph": draw(drawn, run.steps if run else {}) if drawn else None,
+            "graph": graph,
             "selected": run,
             "flow": flow,
             "timeline": timeline,
@@ -175,6 +184,16 @@ class WorkflowPage:
             local_path(str(post.get("next", "")), f"/flows/{run.id}"),
             f"Retrying {run.job}. Its downstream jobs will run next.",
         )
+
+
+def _grid_steps(
+    steps: Sequence[WorkflowStep], runs: Sequence[WorkflowRun], job_id: str, limit: int
+) -> list[WorkflowStep]:
+    """Shorten the steps. Prefer the given job, then those that failed in one of the runs."""
+    failed = {key for run in runs for key, it in run.steps.items() if it.state in FAILED_STATES}
+    ranked = sorted((it.job_id for it in steps), key=lambda it: (it != job_id, it not in failed))
+    kept = set(ranked[:limit])
+    return [step for step in steps if step.job_id in kept]
 
 
 def _last_steps(steps: Sequence[WorkflowStep]) -> list[str]:

@@ -72,5 +72,5 @@ def test_a_long_name_wraps_at_hyphens():
 def test_a_large_workflow_shows_the_steps_around_the_job():
     chain = [step("0"), *(step(str(n), str(n - 1)) for n in range(1, 200))]
     shown = nearest_steps(chain, "100")
-    assert shown == chain[80:120]
+    assert shown == chain[50:150]
     assert len(draw(shown, {}).columns) == STEPS_MAX

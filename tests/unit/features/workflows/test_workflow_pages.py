@@ -230,14 +230,17 @@ async def test_the_run_of_a_deleted_job_keeps_its_page(office, visitor):
 @pytest.mark.heavy
 async def test_a_large_workflow_states_its_limits_and_stays_small(office, visitor):
     await add(office, "start")
-    for number in range(44):
+    for number in range(104):
         last = await add(office, f"export-customer-accounts-{number:02}", "start")
-    for _ in range(9):
-        await execute(office, "start", last.name)
+    for _ in range(8):
+        await execute(office, "start", "start")
+    await execute(office, "start", last.name)
     await visitor.sign_in()
     text = await (await visitor.get("/workflows/start")).text()
-    assert "nearest 40 of 45 steps" in text
-    assert "Showing 40 of 45 rows" in text
+    assert "nearest 100 of 105 steps" in text
+    assert "Showing 15 of 105 rows" in text
+    assert "Showing 15 of 105 steps" in text
+    assert f'<th scope="row">{last.name}</th>' in text
     assert f"Retry from here: {last.name}" in text
     assert len(text.encode()) < 150_000
 
