@@ -1,7 +1,4 @@
-"""Make the pictures of the README and the docs: a demo cluster, seen by a real Chromium.
-
-A few more jobs catch up with the last twelve hours first, so that the pictures show a working day: each run
-in them took place.
+"""Take the screenshots of the README and the manual, from `croncord demo` in Chromium.
 
 .venv/bin/python docs/screenshots/make.py
 """
@@ -12,16 +9,9 @@ import re
 import shutil
 import signal
 import sys
-from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from playwright.async_api import Browser, Page, async_playwright
-from yarl import URL
-
-from croncord.client.connection import Connection
-from croncord.client.http import Client
-from croncord.features.backfills.operations import START_BACKFILL, BackfillBody, BackfillStart
-from croncord.operations.jobs import PUT_JOB, JobUpdate
 
 HERE = Path(__file__).parent
 FLAGS = [
@@ -33,34 +23,13 @@ FLAGS = [
     "--disable-component-update",
     "--disable-sync",
 ]
-SIZE = {"width": 1280, "height": 800}
+WIDTH, HEIGHT = 1280, 800
 PAGES = {
     "overview": "/",
     "jobs": "/jobs",
-    "new-job": "/jobs/new",
-    "job": "/jobs/thumbnails",
-    "runs": "/runs",
-    "logs": "/logs?q=fence",
-    "drill": "/cluster/drill",
-    "day": "/day",
-    "nodes": "/nodes",
-    "cluster": "/cluster",
-}
-WARM_UP_SECONDS = 100
-"""So that there are finished, failed and running runs to see."""
-FAILS_LATELY = """\
-age=$(($(date +%s) - $(date -d "$CRONCORD_NOMINAL_TIME" +%s)))
-if [ $age -lt 9000 ]; then echo "disk full on /data" >&2; exit 1; fi
-echo 412 contacts read
-"""
-JOBS = {
-    "thumbnails": (
-        "*/15 * * * *",
-        "sleep 0.$((RANDOM % 9)); echo $((RANDOM % 400)) thumbnails generated\n",
-    ),
-    "invoice-export": ("*/20 * * * *", "echo $((RANDOM % 90)) invoices exported\n"),
-    "crm-sync": ("7 * * * *", FAILS_LATELY),
-    "warehouse-backup": ("0 */6 * * *", "echo saved\n"),
+    "logs": "/logs?q=failed+to+connect",
+    "schedule": "/schedule",
+    "settings": "/settings/notifications/channels?kind=slack",
 }
 
 
@@ -69,9 +38,7 @@ async def main() -> None:
         *(sys.executable, "-m", "croncord", "demo"), stdout=asyncio.subprocess.PIPE
     )
     try:
-        (link,) = await _next(demo, rb"(http\S+/login\?token=\S+)")
-        await _fill(await _next(demo, rb"CRONCORD_URL=(\S+) CRONCORD_TOKEN=(\S+)"))
-        await asyncio.sleep(WARM_UP_SECONDS)
+        link = await _sign_in_link(demo)
         async with async_playwright() as playwright:
             chromium = os.environ.get("CRONCORD_CHROMIUM") or shutil.which("chromium")
             browser = await playwright.chromium.launch(executable_path=chromium, args=FLAGS)
@@ -82,61 +49,59 @@ async def main() -> None:
         await demo.wait()
 
 
-async def _next(demo: asyncio.subprocess.Process, pattern: bytes) -> list[str]:
-    """Return the groups of the first line of the demo that matches."""
+async def _sign_in_link(demo: asyncio.subprocess.Process) -> str:
     assert demo.stdout is not None
     async for line in demo.stdout:
-        found = re.search(pattern, line)
-        if found:
-            return [group.decode() for group in found.groups()]
+        if found := re.search(r"http\S+/login\?token=\S+", line.decode()):
+            return found[0]
     raise SystemExit("the demo did not start")
 
 
-async def _fill(access: list[str]) -> None:
-    """Create the jobs and backfill their last twelve hours."""
-    until = datetime.now(UTC).replace(microsecond=0)
-    backfill = BackfillBody(since=until - timedelta(hours=12), until=until, max_parallel=2)
-    async with Client(Connection(urls=(URL(access[0]),), token=access[1])) as client:
-        for name, (schedule, script) in JOBS.items():
-            job = {"schedule": schedule, "script": script, "tags": ["shop"]}
-            await client.call(PUT_JOB, JobUpdate(job=name, body=job))
-            await client.call(START_BACKFILL, BackfillStart(job=name, body=backfill))
-
-
 async def _shoot(browser: Browser, link: str) -> None:
-    address = link.partition("/login")[0]
-    context = await browser.new_context(viewport=SIZE, reduced_motion="reduce", locale="en-GB")
+    context = await browser.new_context(
+        base_url=link.partition("/login")[0], reduced_motion="reduce", locale="en-GB"
+    )
     page = await context.new_page()
     await page.goto(link)
     await page.get_by_role("button", name="Sign in").click()
-    await page.wait_for_load_state()
+    await page.wait_for_selector("body[data-signed-in]")
     for name, path in PAGES.items():
-        await _picture(page, address + path, HERE / f"{name}.png")
-    await page.goto(f"{address}/runs?job=slow-import")
-    await page.locator("tr:not(:has-text('Skipped')) a[href^='/runs/']").first.click()
-    await page.wait_for_load_state()
-    await _picture(page, page.url, HERE / "run.png")
+        await page.goto(path)
+        await _save(page, name)
+
+    await page.goto("/workflows/daily-sales")
+    await _save(page, "workflow", height=1410)
+    await page.goto("/")
+    await page.get_by_role("link", name="extract-stock:").click()
+    await _save(page, "run")
     await page.get_by_role("link", name="Why?").click()
-    await page.wait_for_load_state()
-    await page.screenshot(path=HERE / "why.png")
-    await page.goto(f"{address}/jobs/heartbeat/edit")
-    await page.get_by_label("Schedule", exact=True).fill("*/10 * * * *")
-    await page.get_by_role("button", name="Review changes").click()
-    await page.wait_for_load_state()
-    await page.screenshot(path=HERE / "review.png")
-    await page.goto(address)
-    await page.keyboard.press("Control+k")
-    await page.wait_for_timeout(800)
-    await page.screenshot(path=HERE / "palette.png")
-    await page.emulate_media(color_scheme="dark")
-    await _picture(page, address + "/", HERE / "overview-dark.png")
+    await _save(page, "why")
+
+    await page.goto("/jobs/disk-check")
+    await _save(page, "node-grid")
+
+    await page.goto("/jobs?tag=sales")
+    await page.get_by_label("Select all").check()
+    await page.get_by_role("button", name="Edit…").click()
+    await page.get_by_label("Timeout").fill("30m")
+    await page.get_by_role("button", name="Preview changes").click()
+    await _save(page, "bulk-edit", height=520)
+
+    await page.goto("/jobs/new")
+    typed = {"Name": "disk-usage", "Script": "df -h", "Schedule": "weekdays 8:00"}
+    for label, text in typed.items():
+        await page.get_by_label(label, exact=True).fill(text)
+    await page.get_by_text("0 8 * * 1-5").first.wait_for()
+    await _save(page, "new-job")
     await context.close()
 
 
-async def _picture(page: Page, address: str, file: Path) -> None:
-    await page.goto(address)
-    await page.wait_for_timeout(800)
-    await page.screenshot(path=file)
+async def _save(page: Page, name: str, height: int = HEIGHT) -> None:
+    await page.set_viewport_size({"width": WIDTH, "height": height})
+    await page.wait_for_selector("html[data-ready]")
+    await page.evaluate("scrollTo(0, 0)")
+    await page.mouse.move(0, 0)
+    await page.screenshot(path=HERE / f"{name}.png")
 
 
 if __name__ == "__main__":
