@@ -163,6 +163,8 @@ _encoded = lru_cache(maxsize=4096)(urlencode)
 @lru_cache(maxsize=4096)
 def job_path(name: str, job_id: str) -> str:
     """Return the path of a job's page. Use the ID if the name collides with a built-in page."""
+    if name in _RESERVED_NAMES and not job_id:
+        return f"/jobs?q={name}"
     return f"/jobs/{job_id if name in _RESERVED_NAMES else quote(name, safe='')}"
 
 

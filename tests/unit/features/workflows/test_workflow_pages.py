@@ -255,3 +255,11 @@ async def test_the_job_page_names_its_neighbors_and_what_prevents_deletion(offic
     assert "/jobs/left/delete" not in text
     assert "Job join depends on" in await (await visitor.post("/jobs/left/delete")).text()
     assert "/jobs/join/delete" in await page(visitor, "/jobs/join")
+
+
+async def test_an_upstream_job_named_like_a_page_has_no_dead_link(office, visitor):
+    job = await add(office, "new")
+    await add(office, "report", "new")
+    await visitor.sign_in()
+    links = re.findall('href="([^"]+)">new<', await page(visitor, "/jobs/report"))
+    assert links == ["/jobs?q=new", f"/jobs/{job.id}"]
