@@ -6,11 +6,12 @@ outside the caller's grants is reported as not found.
 
 import difflib
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import AsyncIterator, Collection, Iterator
 from typing import Literal, overload
 
 import msgspec
 
+from croncord.clock.pacing import paced
 from croncord.domain.auth.credentials import Scope, Secret
 from croncord.domain.jobs.validation import composed, look_alike_errors
 from croncord.domain.model import Job, JobSpec
@@ -22,6 +23,7 @@ from croncord.service.auth.visibility import sees, visible_job_ids
 from croncord.state.state import ClusterState
 
 _LIKE_AN_ID = re.compile(r"[0-9a-f]{16}")
+_NAMES_AT_ONCE = 500
 _RUNS_PER_LOOKUP = 8
 """Looking up the active runs of a job costs as much as testing this many runs."""
 
@@ -120,6 +122,34 @@ def job_ids_with_tags(
     return tagged if visible_ids is None else tagged & visible_ids
 
 
+def search_key(text: str) -> str:
+    """Normalize typed text for a search in case-folded names."""
+    return composed(text).strip().casefold()
+
+
+async def jobs_named_like(
+    state: ClusterState, job_ids: frozenset[str] | None, text: str
+) -> AsyncIterator[Job]:
+    """Yield those of the jobs whose name contains `text`, ignoring case."""
+    part, jobs = search_key(text), jobs_of(state, job_ids)
+    async for start in paced(range(0, len(jobs), _NAMES_AT_ONCE)):
+        for job in jobs[start : start + _NAMES_AT_ONCE]:
+            if part in job.spec.name.casefold():
+                yield job
+
+
+async def job_ids_by_tag(
+    state: ClusterState, job_ids: frozenset[str] | None, text: str = ""
+) -> dict[str, frozenset[str]]:
+    """Group these jobs, or all jobs for None, by those of their tags that contain `text`."""
+    part = search_key(text)
+    return {
+        tag: tagged
+        async for tag in paced(state.tagged.names())
+        if part in search_key(tag) and (tagged := state.tagged.with_tag(tag, job_ids))
+    }
+
+
 def open_runs_of(state: ClusterState, job_ids: frozenset[str] | None) -> Collection[Run]:
     """Return the active runs of these jobs, or of all jobs for None, in no particular order."""
     runs = state.open_runs.values()
@@ -139,7 +169,7 @@ def may_use_secret(caller: Caller, secret: Secret) -> bool:
 
 def _suggestion(state: ClusterState, caller: Caller, ref: str) -> str:
     names = [job.name for job in seen_jobs(state, caller)]
-    part = ref.casefold()
+    part = search_key(ref)
     close = difflib.get_close_matches(ref[:64], names[:1000], n=3)
     close = close or [name for name in names if part in name.casefold()][:3]
     return f"Did you mean {' or '.join(close)}?" if close else "List jobs with `croncord job list`."

@@ -78,8 +78,6 @@ class Results:
     def _bar(self, outcome: GroupOutcome) -> TimelineRun:
         """Place a run at its start; a backfill or a start after the range at its scheduled time."""
         run = outcome.run
-        lacks_nodes = run.state is RunState.SUCCEEDED and not outcome.succeeded
-        state = "incomplete" if lacks_nodes else str(run.state)
         start, duration = run.nominal_time, timedelta()
         if started := run.started_at or run.claimed_at:
             end = self._now if run.state is RunState.RUNNING else run.finished_at
@@ -87,7 +85,7 @@ class Results:
             is_backfill = run.trigger is Trigger.BACKFILL or run.inherited.backfill
             if not is_backfill and started < self._window.end:
                 start = max(start, started)
-        return TimelineRun(id=run.id, state=state, start=start, end=start + duration)
+        return TimelineRun(id=run.id, state=str(outcome.status), start=start, end=start + duration)
 
     async def _condensed(self, where: RunFilter) -> list[TimelineRun]:
         """Return the worst run of each cell, with at most one index lookup per state and cell."""

@@ -14,8 +14,7 @@ from croncord.features.timeline.window import Window
 from croncord.schedule import instant_in
 from croncord.service import Caller, Services
 from croncord.service.implements import implements
-from croncord.service.lookup import job_ids_with_tags
-from croncord.service.runs.job_selection import jobs_named_like
+from croncord.service.lookup import job_ids_with_tags, jobs_named_like
 
 _RECENT_RUNS: Final = 30
 

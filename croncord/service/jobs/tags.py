@@ -11,7 +11,7 @@ from croncord.service.filters import values_of
 from croncord.service.implements import implements
 from croncord.service.jobs.attention import FailingJobs
 from croncord.service.jobs.views import busy_state
-from croncord.service.lookup import job_ids_with_tags
+from croncord.service.lookup import job_ids_by_tag, job_ids_with_tags
 from croncord.service.paging import page
 from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
@@ -30,18 +30,17 @@ class TagService:
     async def list(self, caller: Caller, query: ops.TagsQuery) -> ops.TagPage:
         caller.require("viewer")
         state = await self._state_client.read(stale=bool(query.stale))
-        selected, text = values_of(query.tag), query.q.strip().lower()
+        selected = values_of(query.tag)
         among = job_ids_with_tags(state, caller, selected)
         by_state = await _worst_first(state, self._failing)
         failing = set[str]().union(*(by_state[it] for it in FAILED_STATES))
         entries = []
-        async for name in paced(state.tagged.names()):
-            if text in name.lower() and (ids := state.tagged.with_tag(name, among)):
-                rank = ""
-                if query.sort == "relevance":
-                    group = 0 if name in selected else 2 if failing.isdisjoint(ids) else 1
-                    rank = f"{group}{10**9 - len(ids):09}"
-                entries.append((rank, name, (name, ids)))
+        async for name, ids in paced((await job_ids_by_tag(state, among, query.q)).items()):
+            rank = ""
+            if query.sort == "relevance":
+                group = 0 if name in selected else 2 if failing.isdisjoint(ids) else 1
+                rank = f"{group}{10**9 - len(ids):09}"
+            entries.append((rank, name, (name, ids)))
         shown, next_cursor = page(entries, descending=False, limit=query.limit, cursor=query.cursor)
         items = [_view(state, name, ids, by_state) async for name, ids in paced(shown)]
         return ops.TagPage(items=items, next_cursor=next_cursor, total=len(entries))

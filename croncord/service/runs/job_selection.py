@@ -1,15 +1,12 @@
 """The jobs that a run list or a log search covers: by ID, name, part of a name and tags."""
 
-from collections.abc import AsyncIterator
 from typing import NamedTuple
 
 from croncord.clock.pacing import paced
-from croncord.domain.jobs.validation import composed
-from croncord.domain.model import Job
 from croncord.operations.runs import JobFilterInput
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees, sees_all
-from croncord.service.lookup import job_ids_with_tags, jobs_of
+from croncord.service.lookup import job_ids_with_tags, jobs_named_like, search_key
 from croncord.state.state import ClusterState
 
 
@@ -26,25 +23,11 @@ async def select_jobs(state: ClusterState, caller: Caller, query: JobFilterInput
         return JobSelection(query.job, job_ids)
     found = {job.id async for job in jobs_named_like(state, job_ids, query.job)}
     if job_ids is None:
-        part = _folded(query.job)
+        part = search_key(query.job)
         async for name, ids in paced(list(state.deleted.items())):
             found.update(ids if part in name.casefold() else ())
     # Without a match, the text may still be the ID of a deleted job.
     return JobSelection("", frozenset(found)) if found else JobSelection(query.job, job_ids)
-
-
-async def jobs_named_like(
-    state: ClusterState, job_ids: frozenset[str] | None, text: str
-) -> AsyncIterator[Job]:
-    """Yield those of the jobs whose name contains `text`, ignoring case."""
-    part = _folded(text)
-    async for job in paced(jobs_of(state, job_ids)):
-        if part in job.name.casefold():
-            yield job
-
-
-def _folded(text: str) -> str:
-    return composed(text).strip().casefold()
 
 
 def _is_exact(state: ClusterState, caller: Caller, ref: str) -> bool:

@@ -36,7 +36,12 @@ from croncord.service.auth.redaction import redact_run, redact_text
 from croncord.service.auth.visibility import sees_all, sees_job_id, visible_job_ids
 from croncord.service.filters import Values, combinations, values_of
 from croncord.service.implements import implements
-from croncord.service.lookup import is_own_test_run, job_ids_with_tags, open_runs_of
+from croncord.service.lookup import (
+    is_own_test_run,
+    job_ids_with_tags,
+    jobs_named_like,
+    open_runs_of,
+)
 from croncord.service.paging import check_limit
 from croncord.service.runs.history import (
     job_ids_of,
@@ -46,7 +51,7 @@ from croncord.service.runs.history import (
     within,
 )
 from croncord.service.runs.input_files import stored_files
-from croncord.service.runs.job_selection import jobs_named_like, select_jobs
+from croncord.service.runs.job_selection import select_jobs
 from croncord.service.runs.pending_reason import waits_for
 from croncord.service.runs.skipped_series import Series, Which, series_view, shorten
 from croncord.service.runs.views import run_view

@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 from croncord.domain.runs.lifecycle import OPEN_STATES
 from croncord.operations.runs import RunView
+from croncord.service.runs.context import FAILURES
 from croncord.web.format import duration, instant, person, seconds_between
 
 
@@ -42,7 +43,7 @@ def steps(run: RunView, *, with_scheduler: bool = False) -> Iterator[Step]:
         yield Step(word, at, remark, "mute" if word == "Scheduled" else "run" if is_open else "ok")
         before = at
     if run.finished_at:
-        tone = "ok" if run.state == "succeeded" else "bad" if _is_bad(run) else "warn"
+        tone = "ok" if run.state == "succeeded" else "bad" if run.state in FAILURES else "warn"
         yield Step("Finished", run.finished_at, _since(before, run.finished_at), tone)
     elif is_open:
         is_running = run.state == "running"
@@ -77,7 +78,3 @@ def kill_steps(run: RunView) -> Iterator[Step]:
 def _since(before: str | None, at: str) -> str:
     passed = seconds_between(before, at)
     return "" if passed is None or instant(before) is None else f"+{duration(passed)}"
-
-
-def _is_bad(run: RunView) -> bool:
-    return run.state in {"failed", "timed_out", "lost"}

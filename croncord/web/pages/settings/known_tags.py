@@ -5,10 +5,10 @@ import heapq
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from croncord.clock.pacing import paced
 from croncord.domain.auth.credentials import Grant
 from croncord.service import Caller, Services
 from croncord.service.auth.visibility import visible_job_ids
+from croncord.service.lookup import job_ids_by_tag
 
 _CHECKBOXES_MAX: Final = 40
 _SUGGESTIONS_MAX: Final = 300
@@ -27,12 +27,8 @@ class KnownTags:
     @classmethod
     async def load(cls, services: Services, caller: Caller) -> "KnownTags":
         state = services.replica.state
-        visible = visible_job_ids(state, caller)
-        counts = {
-            tag: len(state.tagged.with_tag(tag, visible))
-            async for tag in paced(state.tagged.names())
-        }
-        return cls({tag: count for tag, count in counts.items() if count})
+        tagged = await job_ids_by_tag(state, visible_job_ids(state, caller))
+        return cls({tag: len(job_ids) for tag, job_ids in tagged.items()})
 
     def warning(self, tags: Iterable[str]) -> str:
         """Name the tags that no job has, each with the closest tag. Empty if there are none."""
