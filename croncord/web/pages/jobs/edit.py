@@ -47,7 +47,7 @@ from croncord.web.pages.jobs.form import (
     typed_from_job,
     typed_from_post,
 )
-from croncord.web.pages.jobs.merge import FieldConflict, merge_edits, merge_pause
+from croncord.web.pages.jobs.merge import FieldConflict, edited_job, merge_edits, merge_pause
 from croncord.web.pages.runs.start_form import needs_values
 from croncord.web.query import job_path, local_path, spread
 
@@ -181,7 +181,7 @@ class JobEditor:
             current = await self._frame.services.jobs.get(caller, typed.get("job_id") or ref)
             if conflict := await self._merge(caller, typed, current):
                 return await self._form(request, typed, ref=ref, form_error=conflict)
-            fields = merge_into_job(current, fields_from(typed))
+            fields = edited_job(current, typed)
             job = await self._frame.services.jobs.replace(
                 caller, current.id, fields, if_match=current.version
             )
@@ -198,7 +198,7 @@ class JobEditor:
             job = await self._frame.services.jobs.get(caller, typed.get("job_id") or ref)
             if conflict := await self._merge(caller, typed, job):
                 return await self._form(request, typed, ref=ref, form_error=conflict)
-            after = merge_into_job(job, fields_from(typed))
+            after = edited_job(job, typed)
             verdict = await self._frame.services.jobs.checks.validate(
                 caller, JobFields(body={**after, "id": job.id})
             )

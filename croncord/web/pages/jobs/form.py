@@ -91,7 +91,8 @@ def typed_from_job(job: Mapping[str, Any]) -> Typed:
     values: dict[str, str] = {}
     for name in (*TEXTS, *SPANS, *NUMBERS, *TIMES):
         value = value_of(job, name)
-        values[name] = "" if value is None else str(value).removesuffix(".0")
+        text = "" if value is None else str(value)
+        values[name] = text.removesuffix(".0") if isinstance(value, float) else text
     for name in TICKS:
         values[name] = "true" if value_of(job, name) else ""
     for name in LISTS:

@@ -1,11 +1,22 @@
 """Three-way merge of a job form with a version that was saved after the form was opened. No I/O."""
 
+import re
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+from msgspec import to_builtins
+
 from croncord.domain.jobs.field_table import FIELDS, TITLES
+from croncord.operations.jobs import JobAnswer
 from croncord.web.pages.jobs.diff import DiffLine, compare
-from croncord.web.pages.jobs.form import BOXES, Typed, fields_from, typed_from_job, typed_from_post
+from croncord.web.pages.jobs.form import (
+    BOXES,
+    Typed,
+    fields_from,
+    merge_into_job,
+    typed_from_job,
+    typed_from_post,
+)
 
 
 class FieldConflict(NamedTuple):
@@ -52,6 +63,16 @@ def merge_edits(
         titles = ", ".join(TITLES[name] for name in taken)
         typed.notes.append(f"Merged with the changes of version {version}: {titles}.")
     return []
+
+
+def edited_job(job: JobAnswer, typed: Typed) -> dict[str, Any]:
+    """Apply the form to a job. Untouched fields keep their exact value, which a form would trim."""
+    shown = typed_from_job(to_builtins(job))
+    # A text area turns a carriage return within a line into a line break.
+    shown.values["script"] = re.sub(r"\r(?!\n)", "\n", shown.get("script"))
+    untouched = fields_from(typed_from_post(shown.values.items())) | {"script": shown.get("script")}
+    changed = {name: it for name, it in fields_from(typed).items() if it != untouched.get(name)}
+    return merge_into_job(job, changed)
 
 
 def _parsed(typed: Typed) -> dict[str, Any]:

@@ -192,3 +192,19 @@ async def test_the_form_of_a_renamed_job_is_still_saved(admin):
     await others_save(admin, name="archive")
     assert (await admin.post(EDIT, form | {"owner": "me"})).headers["Location"] == "/jobs/archive"
     assert saved(admin, "archive").owner == "me"
+
+
+async def test_untouched_fields_keep_their_exact_values(admin):
+    await admin.office.job(
+        "app-1.0",
+        working_directory="/opt/app-2.0",
+        description="From a job file.\n",
+        script="tr -d '\r'\n",
+        parameters=[{"name": "SEPARATOR", "default": "; "}],
+    )
+    before, path = saved(admin, "app-1.0"), "/jobs/app-1.0/edit"
+    form = await form_at(admin, path)
+    assert (form["name"], form["working_directory"]) == ("app-1.0", "/opt/app-2.0")
+    form["script"] = re.sub("[\r\n]", "\r\n", form["script"])
+    assert (await admin.post(path, form)).status == 303
+    assert saved(admin, "app-1.0") == before
