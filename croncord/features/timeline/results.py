@@ -88,15 +88,19 @@ class Results:
         return TimelineRun(id=run.id, state=str(outcome.status), start=start, end=start + duration)
 
     async def _condensed(self, where: RunFilter) -> list[TimelineRun]:
-        """Return the worst run of each cell, with at most one index lookup per state and cell."""
+        """Return the worst run of each cell, with one index lookup per state and cell, or rerun."""
         window = self._window
         active = list(self._state.runs_of_job(where.job_id))
         samples = [it async for it in paced(active) if window.start <= it.nominal_time < window.end]
+        manual = await self._read(replace(where, trigger=Trigger.MANUAL), RUNS_MAX)
+        superseded = {run.rerun_of for run in manual}
         for state in {*RunState} - OPEN_STATES:
-            rest = replace(where, state=state)
-            while found := await self._history.paced_page(rest, limit=1, before=""):
-                samples += found
-                rest = replace(rest, until=window.cell(found[0].nominal_time).start)
+            rest, before = replace(where, state=state), ""
+            while found := await self._history.paced_page(rest, limit=1, before=before):
+                before = found[0].id
+                if before not in superseded:
+                    samples += found
+                    rest = replace(rest, until=window.cell(found[0].nominal_time).start)
                 await checkpoint()
         samples.sort(key=lambda run: -WORST_FIRST.index(run.state))
         worst = {window.cell(run.nominal_time): run async for run in paced(samples)}

@@ -168,3 +168,17 @@ async def test_band_shows_a_run_that_has_hung_since_before_the_range(office, mon
     (row,) = await rows(office, since)
     assert row.runs_condensed
     assert (row.runs[0].id, row.runs[0].end) == (run.id, since + 2 * HOUR)
+
+
+async def test_band_shows_a_failure_until_each_failed_run_has_been_rerun(office):
+    job = await office.job()
+    ids = [
+        record_run(office, job, PAST + n * MINUTE, "failed" if n in (25, 26) else "succeeded")
+        for n in range(120)
+    ]
+    for failed, remaining in ((ids[26], [ids[25]]), (ids[25], [])):
+        rerun = await office.services.reruns.resume(ADMIN, failed)
+        await office.launch(rerun.id)
+        await office.finish(rerun.id, "succeeded")
+        (row,) = await rows(office, PAST)
+        assert [it.id for it in row.runs if it.state != "succeeded"] == remaining
