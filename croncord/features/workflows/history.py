@@ -118,11 +118,11 @@ def _status(step: StepOutcome) -> StepStatus:
     if group is None:
         state = _WITHOUT_RUN.get(step.result, "not_started")
         return StepStatus(state=state, run=None, summary="", duration_ms=None)
-    started = min((run.started_at for run in group.runs if run.started_at), default=None)
-    finished = max((run.finished_at for run in group.runs if run.finished_at), default=None)
+    durations = (ms_between(run.started_at, run.finished_at) for run in group.runs)
+    longest = max((it for it in durations if it is not None), default=None)
     return StepStatus(
         state=str(group.status),
         run=group.run.id,
         summary=group.text if len(group.runs) > 1 else "",
-        duration_ms=None if group.is_open else ms_between(started, finished),
+        duration_ms=None if group.is_open else longest,
     )

@@ -58,6 +58,7 @@ class StepStatus(View, frozen=True, kw_only=True):
     summary: str
     """For several runs, for example `failed on 1 of 4 nodes`; otherwise empty."""
     duration_ms: int | None
+    """For several runs, that of the longest."""
 
 
 class WorkflowResult(View, frozen=True, kw_only=True):

@@ -23,7 +23,7 @@ from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, Part, see_other
 from croncord.web.pages.jobs.detail import JOB_CARDS, ShownJob
 from croncord.web.pages.paging import shown
-from croncord.web.pages.runs.start_form import needs_values
+from croncord.web.pages.runs.start_form import needs_values, retry_message
 from croncord.web.query import address, job_path, local_path
 
 _PAGE_SIZE: Final = 20
@@ -181,8 +181,7 @@ class WorkflowPage:
         caller, post = auth.caller(request), await form_of(request)
         run = await self._services.reruns.resume(caller, request.match_info["run"])
         return see_other(
-            local_path(str(post.get("next", "")), f"/flows/{run.id}"),
-            f"Retrying {run.job}. Its downstream jobs will run next.",
+            local_path(str(post.get("next", "")), f"/flows/{run.id}"), retry_message(run)
         )
 
 

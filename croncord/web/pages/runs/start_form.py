@@ -12,6 +12,7 @@ from croncord.domain.jobs.parameters import read_value
 from croncord.domain.model import Parameter
 from croncord.errors import FieldError, Invalid
 from croncord.operations.jobs import JobAnswer
+from croncord.operations.runs import RunView
 from croncord.service.auth.rbac import Caller
 from croncord.service.runs.input_files import Files
 from croncord.web import auth
@@ -140,9 +141,7 @@ class StartFormPage:
             parameters=parameter_values,
             files=files,
         )
-        return see_other(
-            f"/flows/{run.id}", f"Retrying {run.job}. Its downstream jobs will run next."
-        )
+        return see_other(f"/flows/{run.id}", retry_message(run))
 
     async def _form(
         self,
@@ -197,6 +196,14 @@ class StartFormPage:
         }
         status = error.status if error and is_submitted else 200
         return await self._frame.page(request, "run_with.html", context, status=status)
+
+
+def retry_message(retry: RunView) -> str:
+    """Describe a retry. A run is retried only once, so a second request returns the first retry."""
+    if retry.finished_at:
+        state = retry.state.replace("_", " ")
+        return f"The retry of this {retry.job} run has already finished: {state}."
+    return f"Retrying {retry.job}. Its downstream jobs will run next."
 
 
 def needs_values(job: JobAnswer) -> bool:

@@ -263,3 +263,16 @@ async def test_an_upstream_job_named_like_a_page_has_no_dead_link(office, visito
     await visitor.sign_in()
     links = re.findall('href="([^"]+)">new<', await page(visitor, "/jobs/report"))
     assert links == ["/jobs?q=new", f"/jobs/{job.id}"]
+
+
+async def test_a_late_retry_on_one_node_runs_once_and_adds_no_duration(office, visitor):
+    job = await add(office, "start", target={"every_node": True})
+    await execute(office, "start", "n2")
+    retry = f"/runs/{(await workflow(office)).status.steps[job.id].run}/continue"
+    office.clock.step(20)
+    await visitor.sign_in()
+    await visitor.post(retry)
+    await drain(office)
+    assert (await workflow(office)).status.steps[job.id].duration_ms == 5000
+    path = (await visitor.post(retry)).headers["Location"]
+    assert "has already finished: succeeded" in await page(visitor, path)
