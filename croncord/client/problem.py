@@ -8,6 +8,7 @@ from croncord import errors
 from croncord.client.wire import SEVERAL
 from croncord.errors import CronCordError, FieldError, Invalid
 
+_NO_ENDPOINT_BEFORE_0_4 = "there is nothing at this address"
 _BY_STATUS: dict[int, type[CronCordError]] = {
     400: errors.Malformed,
     401: errors.Unauthenticated,
@@ -33,6 +34,8 @@ def error_of(status: int, body: bytes, url: str) -> CronCordError:
         return errors.NoLeader(detail, hint=hint)
     if status == errors.Unauthenticated.status:
         hint = hint or "Pass an API token with --token, CRONCORD_TOKEN or CRONCORD_TOKEN_FILE."
+    if detail == _NO_ENDPOINT_BEFORE_0_4:
+        hint = hint or "The node runs an older release. Upgrade it, or pass --url of a newer node."
     return _BY_STATUS.get(status, CronCordError)(detail, hint=hint)
 
 

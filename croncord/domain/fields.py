@@ -19,6 +19,7 @@ import msgspec
 from msgspec import inspect
 
 from croncord.domain.auth.credentials import NODE_LABEL_PATTERN
+from croncord.domain.feature_level import drop_unset
 from croncord.domain.model import (
     DATE_PATTERN,
     IONICE_PATTERN,
@@ -82,6 +83,13 @@ def write_fields(value: object) -> Any:
     if isinstance(value, list | tuple):
         return type(value)(map(write_fields, value))
     return msgspec.to_builtins(value)
+
+
+def write_compatible(value: msgspec.Struct) -> dict[str, Any]:
+    """Like `write_fields`, but without unset newer fields, which an older release rejects."""
+    fields: dict[str, Any] = write_fields(value)
+    drop_unset(value, fields)
+    return fields
 
 
 def merge_patch(target: Any, patch: Any) -> Any:

@@ -1,10 +1,10 @@
-"""The command line of an earlier release, on machines that are upgraded later, against today's nodes."""
+"""The CLI and a node of different releases, as during an upgrade."""
 
 import subprocess
 import sys
 
 import pytest
-from fleet import Fleet
+from fleet import TOKEN, Fleet
 from releases import releases
 
 pytestmark = pytest.mark.cluster
@@ -32,3 +32,21 @@ def test_jobs_are_made_exported_and_applied_as_before(tmp_path, release):
         croncord("job", "apply", "-f", str(jobs), "--yes")
         assert "0 3 * * *" in croncord("job", "show", "backup")
         assert "done" in croncord("job", "run", "backup", "--follow")
+
+
+def test_the_current_cli_works_with_a_node_of_release_0_3(tmp_path):
+    fleet, jobs = Fleet(tmp_path, 1), tmp_path / "jobs.toml"
+    (node,) = fleet.nodes
+    node.release = next(it for it in releases() if it.level == 3)
+    jobs.write_text('[[jobs]]\nname = "backup"\nscript = "echo done"\ntimeout = "10m"\n')
+
+    def croncord(*words):
+        command = [sys.executable, "-m", "croncord", "--url", node.url, "--token", TOKEN, *words]
+        return subprocess.run(command, capture_output=True, text=True, check=False)
+
+    with fleet:
+        croncord("job", "apply", "-f", jobs)
+        assert node.get("/api/v1/jobs/backup")["timeout_seconds"] == 600
+        fleet.wait_run(node.post("/api/v1/jobs/backup/run")["id"])
+        assert croncord("run", "logs", "backup").stdout == "done\n"
+        assert "older release" in croncord("failure", "list").stderr

@@ -24,7 +24,7 @@ from croncord.cli.jobs.selection import add_selection, listed_jobs, selected_job
 from croncord.cli.output import ask, can_ask, echo, note, paint, print_bytes, print_json
 from croncord.cli.parser import SingleValue, Verbs, add_verb, existing_path
 from croncord.client.http import Client
-from croncord.domain.fields import write_fields
+from croncord.domain.fields import write_compatible
 from croncord.domain.jobs.schema import file_schema, job_schema
 from croncord.errors import Forbidden
 from croncord.jobfiles.export import write_jobs
@@ -240,7 +240,7 @@ def _step(client: Client, change: JobChange) -> Callable[[], Awaitable[object]]:
         return lambda: client.call(
             ops.DELETE_JOB, ops.JobDeletion(job=change.name), if_match=change.version
         )
-    update = ops.JobUpdate(job=change.name, body=write_fields(change.spec))
+    update = ops.JobUpdate(job=change.name, body=write_compatible(change.spec))
     return lambda: client.call(ops.PUT_JOB, update, if_match=change.version)
 
 

@@ -26,7 +26,7 @@ from croncord.cli.output import ask, can_ask, echo, note
 from croncord.cli.parser import Verbs, add_verb
 from croncord.client.http import Client
 from croncord.client.typed import Reply
-from croncord.domain.fields import write_fields
+from croncord.domain.fields import write_compatible, write_fields
 from croncord.domain.jobs.validation import READ_ONLY, read_job
 from croncord.errors import ConfigError, CronCordError
 from croncord.jobfiles import toml_writer
@@ -187,5 +187,4 @@ def _read(text: str) -> dict[str, Any]:
         fields = parse(text, "TOML")
     except ValueError as e:
         raise ConfigError(f"invalid TOML: {e}") from e
-    spec: dict[str, Any] = write_fields(read_job(fields))
-    return spec
+    return write_compatible(read_job(fields))

@@ -23,7 +23,7 @@ from croncord.cli.runs.start import start
 from croncord.cli.runs.wait import outcome_of, wait_for_all_nodes, wait_until_ended
 from croncord.cli.runs.workflows import report_workflow
 from croncord.client.http import Client
-from croncord.domain.fields import write_fields
+from croncord.domain.fields import write_compatible
 from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import ConfigError
 from croncord.operations import Json
@@ -245,8 +245,7 @@ async def _test_definition(client: Client, args: argparse.Namespace) -> Json:
         raise ConfigError(
             f"{args.file} defines {len(jobs)} jobs", hint="Use a file with exactly one job."
         )
-    fields: Json = write_fields(jobs[0])
-    return fields
+    return write_compatible(jobs[0])
 
 
 def _wait_message(run: RunView) -> str:

@@ -114,8 +114,13 @@ async def _job(client: Client, ref: str) -> JobAnswer:
 async def _runs(
     client: Client, job: JobAnswer, states: Iterable[RunState], *, at_most: int | None = None
 ) -> list[RunView]:
-    query = RunsQuery(job=job.id, state=tuple(sorted(state.value for state in states)))
-    return (await client.call_all(LIST_RUNS, query, at_most=at_most)).value
+    """Return the runs, newest first. Nodes before 0.4 accept only one state per request."""
+    found: dict[str, RunView] = {}
+    for state in sorted(states):  # pending before running, to see a run that starts meanwhile
+        query = RunsQuery(job=job.id, state=(state.value,))
+        reply = await client.call_all(LIST_RUNS, query, at_most=at_most)
+        found |= {run.id: run for run in reply.value}
+    return sorted(found.values(), key=lambda run: run.id, reverse=True)[:at_most]
 
 
 def _describe(run: RunView) -> str:

@@ -17,7 +17,7 @@ from croncord.cli.output import echo, note, paint, print_json
 from croncord.cli.parser import Nouns, Verbs, add_noun, add_verb, at_least_one
 from croncord.client.http import Client
 from croncord.clock import SystemClock
-from croncord.domain.fields import write_fields
+from croncord.domain.fields import write_compatible
 from croncord.domain.model import JobSpec, Origin
 from croncord.errors import CronCordError
 from croncord.features.imports.cli_checks import (
@@ -178,7 +178,7 @@ async def _save(client: Client, items: Sequence[ImportedJob]) -> None:
 
 async def _put(client: Client, item: ImportedJob) -> None:
     assert item.spec is not None
-    update = job_ops.JobUpdate(job=item.spec.name, body=write_fields(item.spec))
+    update = job_ops.JobUpdate(job=item.spec.name, body=write_compatible(item.spec))
     await client.call(job_ops.PUT_JOB, update, if_match=item.version)
 
 

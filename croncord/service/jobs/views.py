@@ -7,8 +7,7 @@ from typing import Final
 
 import msgspec
 
-from croncord.domain.feature_level import drop_unset
-from croncord.domain.fields import write_fields
+from croncord.domain.fields import write_compatible
 from croncord.domain.jobs.result import JobResult
 from croncord.domain.jobs.schedule_preview import iso_or_none, iso_utc
 from croncord.domain.model import Job, JobSpec, script_sha256
@@ -26,8 +25,7 @@ _LISTED_MAX: Final = 500
 
 def spec_json(spec: JobSpec, *, script: bool = True) -> Json:
     """Return the job definition in request format."""
-    fields: Json = write_fields(spec)
-    drop_unset(spec, fields)
+    fields = write_compatible(spec)
     fields["schedule"] = spec.schedule[0] if len(spec.schedule) == 1 else list(spec.schedule)
     fields["tags"], fields["target"]["nodes"] = list(spec.tags), list(spec.target.nodes)
     fields["calendars"], fields["secrets"] = list(fields["calendars"]), list(fields["secrets"])

@@ -15,7 +15,7 @@ from croncord.cli.output import ask, can_ask, echo, note, print_json
 from croncord.cli.parser import Nouns, add_noun, add_verb
 from croncord.client.http import Client
 from croncord.clock import SystemClock
-from croncord.domain.fields import write_fields
+from croncord.domain.fields import write_compatible
 from croncord.errors import ConfigError, CronCordError
 from croncord.features.imports.cli_checks import (
     current_jobs,
@@ -233,7 +233,7 @@ async def _put(client: Client, item: ImportedLine) -> None:
     spec, change = item.spec, item.change
     assert spec is not None
     assert change is not None
-    fields = write_fields(spec)
+    fields = write_compatible(spec)
     if "script" in item.kept:
         current = await client.call(job_ops.GET_JOB, job_ops.JobQuery(job=spec.name))
         fields["script"] = current.value.script
