@@ -5,7 +5,6 @@ from collections.abc import Sequence
 from typing import Any
 
 from croncord.cli.jobs.checks import get_job
-from croncord.cli.parser import entries
 from croncord.client.http import Client
 from croncord.errors import ConfigError, Invalid, NotFound
 from croncord.operations import jobs as ops
@@ -22,18 +21,17 @@ def add_selection(
     parser.add_argument(
         "--with-tag",
         *(() if sets_tags else ("--tag",)),
-        action="extend",
-        type=_tags,
+        action="append",
+        type=_tag,
         metavar="TAG",
         help="select all jobs with this tag instead of naming them; repeat to require several tags",
     )
 
 
-def _tags(text: str) -> list[str]:
-    tags = entries(text)
-    if not tags or not all(tag.strip() for tag in tags):
+def _tag(text: str) -> str:
+    if not text.strip():
         raise argparse.ArgumentTypeError("the tag is empty")
-    return tags
+    return text
 
 
 async def selected_jobs(

@@ -2,7 +2,7 @@
 
 import argparse
 
-from croncord.cli.parser import SingleValue, entries
+from croncord.cli.parser import SingleValue
 from croncord.client.http import Client
 from croncord.operations.jobs import GET_JOB, JobQuery
 from croncord.operations.runs import LIST_RUNS, RunsQuery
@@ -12,8 +12,7 @@ def add_job_and_tag(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--job", action=SingleValue, metavar="NAME", help="only runs of this job")
     parser.add_argument(
         "--tag",
-        action="extend",
-        type=entries,
+        action="append",
         metavar="TAG",
         help="only runs of jobs with this tag; repeat it to require several tags",
     )

@@ -141,3 +141,12 @@ def test_deletions_print_json(croncord):
 def test_an_advised_command_quotes_the_name(croncord, node):
     node.do(node.office.job("DB Backup"))
     assert "`croncord job resume 'DB Backup'`" in croncord("job", "pause", "DB Backup")[1]
+
+
+def test_a_tag_with_a_comma_selects_the_jobs_that_job_list_shows(croncord, results, node):
+    node.do(node.office.job("d", tags=["team,prod"]))
+    node.do(node.office.ran("d"))
+    for noun, field in (("job", "name"), ("run", "job")):
+        listed = json.loads(croncord(noun, "list", "--tag", "team,prod", "--json")[1])
+        assert [it[field] for it in listed] == ["d"]
+    assert results("delete --tag team,prod --yes") == (0, {"d": "deleted"})
