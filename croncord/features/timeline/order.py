@@ -17,6 +17,7 @@ from croncord.service.paging import bad_cursor, page
 _CURSOR: Final = re.compile(r"([0-9]{1,13})~(.+)")
 _RUNNING, _PLANNED, _RAN, _IDLE = range(4)
 _FAR_FUTURE_MS: Final = 10**13
+_SCANNED_MAX: Final = 4000
 
 
 def split_cursor(cursor: str, now: datetime) -> tuple[datetime, str]:
@@ -52,14 +53,22 @@ async def page_of(
         else:
             others.append(job)
     shown, following = paging(entries)
-    if following:  # the page is full without a history lookup for each other job
+    if following or not others:
+        return shown, following
+    # One scan usually fills the page, and costs far less than a lookup for each job.
+    newest, has_more = await results.last_among_newest(min(len(others), _SCANNED_MAX))
+    entries += [_past_entry(job, newest[job.id]) async for job in paced(others) if job.id in newest]
+    shown, following = paging(entries)
+    if following:
         return shown, following
     async for job in paced(others):
-        if last := await results.last(job.id):
-            entries.append(_entry(_RAN, _FAR_FUTURE_MS - milliseconds(last), job))
-        else:
-            entries.append(_entry(_IDLE, 0, job))
+        if job.id not in newest:
+            entries.append(_past_entry(job, await results.last(job.id) if has_more else None))
     return paging(entries)
+
+
+def _past_entry(job: Job, last: datetime | None) -> tuple[str, str, Job]:
+    return _entry(_RAN, _FAR_FUTURE_MS - milliseconds(last), job) if last else _entry(_IDLE, 0, job)
 
 
 def _entry(group: int, rank: int, job: Job) -> tuple[str, str, Job]:

@@ -51,6 +51,14 @@ class Results:
         runs = await self._read(replace(self._where, job_id=job_id, until=until), 1)
         return runs[0].nominal_time if runs else None
 
+    async def last_among_newest(self, limit: int) -> tuple[dict[str, datetime], bool]:
+        """Return `last` for the jobs that ran most recently, and whether other jobs may have run."""
+        runs = await self._read(replace(self._where, until=min(self._window.end, self._now)), limit)
+        has_more = len(runs) == limit
+        if has_more:  # the limit may have cut off runs of the oldest time
+            runs = [run for run in runs if run.nominal_time > runs[-1].nominal_time]
+        return {run.job_id: run.nominal_time for run in reversed(runs)}, has_more
+
     async def runs(self, job_id: str) -> tuple[list[TimelineRun], bool]:
         """Return the job's runs, and whether they are condensed."""
         where = replace(self._where, job_id=job_id)

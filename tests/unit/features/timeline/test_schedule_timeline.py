@@ -182,3 +182,18 @@ async def test_band_shows_a_failure_until_each_failed_run_has_been_rerun(office)
         await office.finish(rerun.id, "succeeded")
         (row,) = await rows(office, PAST)
         assert [it.id for it in row.runs if it.state != "succeeded"] == remaining
+
+
+async def test_order_by_last_run_needs_lookups_only_beyond_the_newest_runs(office, monkeypatch):
+    ran = {"a": [], "b": [1], "c": [2], "d": [2], "e": [2], "f": [3, 5], "g": [4, 6], "h": [7]}
+    for name, times in ran.items():
+        job = await office.job(name)
+        for hour in times:
+            record_run(office, job, PAST + hour * HOUR)
+    service, found, cursor = office.services.get(JobTimelineService), [], ""
+    while cursor is not None:
+        page = await service.rows(ADMIN, TimelineQuery(since=PAST, limit=2, cursor=cursor))
+        found, cursor = found + page.items, page.next_cursor
+    assert "".join(it.name for it in found) == "hgfcdeba"
+    monkeypatch.delattr("croncord.features.timeline.results.Results.last")
+    assert [it.name for it in await rows(office, PAST, limit=2)] == ["h", "g"]
