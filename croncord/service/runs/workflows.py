@@ -86,6 +86,7 @@ class WorkflowService:
             )
         usual = await self._usual(caller, jobs)
         names = {step.job for step in shown.steps}
+        succeeded = {run.id for run in rows if run.state is RunState.SUCCEEDED}
         parts = []
         async for step in paced(shown.steps):
             runs = by_job.get(step.job_id, [])
@@ -94,6 +95,8 @@ class WorkflowService:
             if waiting := next((run for run in runs if run.state is RunState.PENDING), None):
                 text = self._waits(self._state_client.state, caller, waiting)
                 part = msgspec.structs.replace(part, text=text)
+            if step.group and _is_unblocked(step, succeeded):
+                part = msgspec.structs.replace(part, go_on_from=[step.group.run.id])
             parts.append(part)
         return FlowView(
             flow=requested.flow_id,
@@ -247,6 +250,14 @@ def _has_stopped(run: Run) -> bool:
     """Whether the workflow stopped at this run rather than at an upstream run."""
     is_good = run.is_open or run.state is RunState.SUCCEEDED
     return not is_good and run.reason is not Reason.DEPENDENCY_FAILED
+
+
+def _is_unblocked(step: StepOutcome, succeeded: set[str]) -> bool:
+    """Whether a step was skipped because of a lost run that has since turned into a success."""
+    if step.group is None or step.text:
+        return False
+    run = step.group.run
+    return run.reason is Reason.DEPENDENCY_FAILED and {run.upstream, *run.joined} <= succeeded
 
 
 def _usual_ms(rows: Iterable[RunSummary]) -> int | None:

@@ -276,3 +276,18 @@ async def test_a_late_retry_on_one_node_runs_once_and_adds_no_duration(office, v
     assert (await workflow(office)).status.steps[job.id].duration_ms == 5000
     path = (await visitor.post(retry)).headers["Location"]
     assert "has already finished: succeeded" in await page(visitor, path)
+
+
+async def test_a_workflow_can_continue_after_its_lost_step_is_closed(office, visitor):
+    await add(office, "start")
+    await add(office, "load", "start")
+    await add(office, "report", "load")
+    run = await office.run("start")
+    await office.launch(run.id)
+    await office.lose(run.id)
+    await visitor.sign_in()
+    await visitor.post(f"/runs/{run.id}/resolve", state="succeeded")
+    (retry,) = re.findall(r'action="(/runs/\w+/continue)"', await page(visitor, "/workflows/start"))
+    await visitor.post(retry)
+    await drain(office)
+    assert (await workflow(office)).status.summary == "3 of 3 steps succeeded"
