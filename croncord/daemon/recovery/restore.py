@@ -38,6 +38,7 @@ from croncord.features.backups.cli import described, print_backup
 from croncord.logs.history.job_retention import RetentionLimits
 from croncord.node.vault import SecretVault
 from croncord.raft.installing import install
+from croncord.schedule import zone_info, zone_names
 from croncord.state.restoring import BY, RestoreParameters, Restoring
 from croncord.state.secrets import SealedValue, put_sealed, sealed_values
 from croncord.state.state import ClusterState
@@ -139,6 +140,9 @@ def restore(args: argparse.Namespace) -> int:
         else None,
     )
     old_nodes = dict(state.nodes)
+    # The owner of the data directory may be unable to read the installation's time zone files.
+    for zone in {job.spec.timezone for job in state.jobs.values()}.intersection(zone_names()):
+        zone_info(zone)
     with open_backup(args.file) as file, editing(settings.data_dir):
         if (settings.data_dir / RESTORING).exists():
             clean(settings.data_dir)
