@@ -3,7 +3,7 @@
 Example: `backup tag:prod -tag:test owner:ops state:failed node:web-1 "two words"`
 
 A word with a known name before a colon is a filter; everything else is search text. Filters are
-query parameters, so links and bookmarks preserve the state of a page.
+query parameters, so links and bookmarks preserve the state of a page. Inside quotes, `""` is a quote.
 """
 
 import re
@@ -17,7 +17,8 @@ from croncord.operations.jobs import JobsQuery
 
 Pairs = Iterable[tuple[str, str]]
 
-_WORD = re.compile(r'(?:(-?[A-Za-z]+):)?(?:"([^"]*)"?|(\S+))')
+_WORD = re.compile(r'(?:(-?[A-Za-z]+):)?(?:"((?:[^"]|"")*)"?|(\S+))')
+_NEEDS_QUOTES = re.compile(r'[\s"]')
 _NAMES = {
     "tag": "tag",
     "-tag": "-tag",
@@ -69,8 +70,11 @@ class JobSearch(NamedTuple):
 
     def text(self) -> str:
         """Format the search for the search box."""
-        terms = (f'{name}:"{it}"' if " " in it else f"{name}:{it}" for name, it in self.filters)
-        return " ".join(filter(None, (self.q, *terms)))
+        words = (it if parse_search(it).q == it else _quoted(it) for it in self.q.split())
+        terms = (
+            f"{name}:{_quoted(it) if _NEEDS_QUOTES.search(it) else it}" for name, it in self.filters
+        )
+        return " ".join((*words, *terms))
 
     def terms(self) -> list[tuple[str, str]]:
         """Return each term as written, and the search without it."""
@@ -86,7 +90,7 @@ def parse_search(text: str) -> JobSearch:
     words: list[str] = []
     filters: list[tuple[str, str]] = []
     for match in _WORD.finditer(text):
-        value = match[2] if match[2] is not None else match[3]
+        value = match[2].replace('""', '"') if match[2] is not None else match[3]
         if name := _filter_name(match):
             filters.append((name, value))
         else:
@@ -114,6 +118,10 @@ def search_box(query: Mapping[str, str]) -> str:
 def without_filter(text: str, name: str) -> str:
     """Return the text of the search box without the terms of one filter."""
     return " ".join(it[0] for it in _WORD.finditer(text) if _filter_name(it) != name)
+
+
+def _quoted(text: str) -> str:
+    return '"' + text.replace('"', '""') + '"'
 
 
 def _filter_name(term: re.Match[str]) -> str:

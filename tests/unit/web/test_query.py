@@ -40,12 +40,12 @@ def test_no_search_is_an_error(text):
     parse_search(text)
 
 
-words = st.text("abc-1", min_size=1, max_size=8)
+words = st.text('abc-1":', min_size=1, max_size=8)
 
 
 @given(
-    q=words | st.just(""),
-    filters=st.lists(st.tuples(st.sampled_from(JOB_FILTERS), words), unique=True),
+    q=words | st.sampled_from(["", "tag:a"]),
+    filters=st.lists(st.tuples(st.sampled_from(JOB_FILTERS), words | st.just('" a')), unique=True),
 )
 def test_what_was_searched_can_be_written_back_into_the_box(q, filters):
     search = JobSearch(q, tuple(filters))
