@@ -85,7 +85,7 @@ async def test_the_pages_show_a_failure_on_one_node(visitor):
     await visitor.sign_in()
     overview = await visitor.text("/")
     check_html(overview)
-    assert f"Failed on 1 of 8 nodes {failed.target}: exit 1" in card(overview, "Needs attention")
+    assert f"Failed on 1 of 8 nodes · {failed.target}: exit 1" in card(overview, "Needs attention")
     assert "Recovered" not in overview
     jobs = await visitor.text("/jobs")
     assert "Last 1 run: 1 failed" in jobs
