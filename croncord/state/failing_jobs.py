@@ -5,7 +5,9 @@ from typing import NamedTuple
 
 from croncord.domain.jobs.result import JobResult, RunEntry, is_current_scope, worst_entry
 from croncord.domain.model import Job
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.outcome import describe_runs
+from croncord.domain.runs.record import Run
 from croncord.state.state import ClusterState
 
 
@@ -29,8 +31,24 @@ def failing_runs(
 ) -> list[RunEntry]:
     """Return the job's unrecovered failures after `since`, or its dropped runs of any age."""
     failures = result.failures(job, state.nodes)
+    # A lost run that turns out to have succeeded no longer reports the steps skipped for it.
+    failures += [
+        entry
+        for entry, upstream in blocked_steps(state, result)
+        if upstream.state is RunState.SUCCEEDED
+    ]
     entries = [it for it in failures if (it.finished_at or it.nominal_time) >= since]
     return entries or dropped_runs(state, job, result)
+
+
+def blocked_steps(state: ClusterState, result: JobResult) -> list[tuple[RunEntry, Run]]:
+    """Return the current runs that were skipped because of a recent upstream run, with that run."""
+    skipped = ((it, state.run(it.id)) for it in result.current if it.state is RunState.SKIPPED)
+    return [
+        (entry, upstream)
+        for entry, run in skipped
+        if run and run.reason is Reason.DEPENDENCY_FAILED and (upstream := state.run(run.upstream))
+    ]
 
 
 def dropped_runs(state: ClusterState, job: Job, result: JobResult) -> list[RunEntry]:

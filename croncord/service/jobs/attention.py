@@ -17,7 +17,13 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees
 from croncord.service.state_client import StateClient
 from croncord.state.command import Command
-from croncord.state.failing_jobs import Failure, dropped_runs, failing_runs, failure_of
+from croncord.state.failing_jobs import (
+    Failure,
+    blocked_steps,
+    dropped_runs,
+    failing_runs,
+    failure_of,
+)
 from croncord.state.state import Outcome
 
 FAILURE_WINDOW: Final = timedelta(hours=24)
@@ -107,7 +113,8 @@ class FailingJobs:
     def _runs_if_candidate(self, job_id: str) -> list[RunEntry]:
         state = self._state_client.state
         if (result := state.results.get(job_id)) is not None:
-            return list(result.entries.values()) if result.has_problems else []
+            may_fail = result.has_problems or blocked_steps(state, result)
+            return list(result.entries.values()) if may_fail else []
         rows = state.recent.get(job_id, ())
         is_candidate = any(row.state is not RunState.SUCCEEDED for row in rows)
         return [RunEntry.of(row) for row in rows] if is_candidate else []

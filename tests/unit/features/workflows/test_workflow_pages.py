@@ -291,3 +291,29 @@ async def test_a_workflow_can_continue_after_its_lost_step_is_closed(office, vis
     await visitor.post(retry)
     await drain(office)
     assert (await workflow(office)).status.summary == "3 of 3 steps succeeded"
+
+
+async def test_a_step_skipped_for_a_lost_run_needs_attention_after_that_run_succeeds(
+    office, visitor
+):
+    async def failing():
+        found = await office.services.failures.current(ADMIN, ())
+        return [(it.job.name, it.run.state) for it in found]
+
+    await add(office, "start")
+    await add(office, "load", "start")
+    await add(office, "report", "load")
+    run = await office.run("start")
+    await office.launch(run.id)
+    await office.lose(run.id)
+    assert await failing() == [("start", "lost")]
+    await visitor.sign_in()
+    await visitor.post(f"/runs/{run.id}/resolve", state="succeeded")
+    assert await failing() == [("load", "skipped")]
+    overview = await page(visitor, "/")
+    assert "1 job needs attention" in overview
+    (retry,) = re.findall(r'action="(/runs/\w+/continue)"', overview)
+    await visitor.post(retry)
+    await drain(office)
+    assert await failing() == []
+    assert (await workflow(office)).status.summary == "3 of 3 steps succeeded"
