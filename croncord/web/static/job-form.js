@@ -27,6 +27,8 @@ function startPreview(form) {
     tick();
   });
   form.addEventListener("input", ({ target }) => isRelevant(target.name) && preview());
+  // Leaving the page cancels a pending request, and Back can restore the page as it was.
+  addEventListener("pageshow", ({ persisted }) => persisted && preview());
   form.addEventListener("click", ({ target }) => {
     if (!target.dataset.preset) return;
     if (form.elements.preset) form.elements.preset.value = ""; // the user chose this schedule
