@@ -139,7 +139,7 @@ def wrong_fields(
 def field_types(kind: type[msgspec.Struct]) -> dict[str, Any]:
     """Return the annotations of a struct's fields, in order."""
     hints = typing.get_type_hints(kind, include_extras=True)
-    return {field.name: hints[field.name] for field in msgspec.structs.fields(kind)}
+    return {field.encode_name: hints[field.name] for field in msgspec.structs.fields(kind)}
 
 
 @cache

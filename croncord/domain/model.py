@@ -228,6 +228,76 @@ class Origin(Value, frozen=True, kw_only=True):
     """Digest of each field at import, to detect later edits."""
 
 
+ExitCodeList = Annotated[
+    tuple[Annotated[int, msgspec.Meta(ge=0, le=255)], ...], msgspec.Meta(max_length=256)
+]
+
+
+class ExitCodes(Value, frozen=True, kw_only=True):
+    """The meaning of the script's exit codes. Any other code is a failure."""
+
+    success: ExitCodeList = (0,)
+    warning: ExitCodeList = ()
+    """A success that is reported as a warning."""
+    nothing: ExitCodeList = ()
+    """There was nothing to do, so jobs that depend on a success do not start."""
+    no_retry: ExitCodeList = ()
+    """A failure that is not retried."""
+
+
+class BusinessDays(Value, frozen=True, kw_only=True):
+    """The days that schedules and `wait_for` count as business days."""
+
+    week: Annotated[str, msgspec.Meta(max_length=64)] = "MON-FRI"
+    calendars: Annotated[tuple[Name, ...], msgspec.Meta(max_length=20)] = ()
+    """A date is a holiday if one of these calendars blocks its 12:00."""
+
+
+class WaitCondition(Value, frozen=True, kw_only=True):
+    """A condition for starting a run: either a job's success or a file."""
+
+    job: Annotated[str, msgspec.Meta(max_length=128)] = ""
+    date: Literal["same", "previous"] = "same"
+    """For a job: the run's business date, or the business day before it."""
+    file: Annotated[str, msgspec.Meta(max_length=4096)] = ""
+    """An absolute path, which can contain `*`, `{date}` and `{date:%Y%m%d}`."""
+    min_bytes: Annotated[int, msgspec.Meta(ge=0, le=2**50)] = 0
+    steady_seconds: Annotated[int, msgspec.Meta(ge=0, le=86400)] = 5
+    """How long the file's size and modification time must stay unchanged."""
+    new: bool = False
+    """Accept only a file that arrived after the one that the previous run got."""
+
+
+ITEMS_MAX: Final = 1000
+Item = Annotated[str, msgspec.Meta(min_length=1, max_length=256, pattern=r"^[^\x00-\x1f\x7f]+$")]
+
+
+class ForEach(Value, frozen=True, kw_only=True):
+    """Fan-out: one run for each item of a list."""
+
+    items: Annotated[tuple[Item, ...], msgspec.Meta(max_length=ITEMS_MAX)] = ()
+    from_job: Annotated[str, msgspec.Meta(max_length=128)] = msgspec.field(default="", name="from")
+    """The upstream job whose `::item VALUE` lines are the list."""
+
+
+PERCENT_PATTERN = r"^(100|[1-9]?[0-9])%$"
+Percent = Annotated[str, msgspec.Meta(max_length=4, pattern=PERCENT_PATTERN)]
+"""A share of the whole group, such as `10%`."""
+
+
+class Rollout(Value, frozen=True, kw_only=True):
+    """The pace of a run group: the runs of an every-node or `for_each` job for one trigger."""
+
+    first: Annotated[int, msgspec.Meta(ge=0, le=100_000)] = 0
+    """Canary runs: this many must succeed before any other starts."""
+    batch: Annotated[int, msgspec.Meta(ge=1, le=100_000)] | Percent | None = None
+    """Maximum number of active runs; None for no limit."""
+    pause_seconds: Seconds = 0
+    """Time between the end of a run and the start of the run that takes its place."""
+    max_failures: Annotated[int, msgspec.Meta(ge=0, le=100_000)] | Percent | None = None
+    """More failures than this stop the rollout; None for no limit."""
+
+
 class JobSpec(Value, frozen=True, kw_only=True):
     """The definition of a job."""
 
@@ -284,6 +354,19 @@ class JobSpec(Value, frozen=True, kw_only=True):
     """Role of the second user who must approve a manual run."""
     approve_in_workflow: Annotated[bool, since(4)] = False
     """Whether `approver` applies in every workflow run, even a scheduled or already approved one."""
+    exit_codes: Annotated[ExitCodes, since(4)] = ExitCodes()
+    business_days: Annotated[BusinessDays, since(4)] = BusinessDays()
+    day_starts_at: Annotated[str, msgspec.Meta(max_length=16), since(4)] = "00:00"
+    """The time in the job's zone at which the business date changes."""
+    wait_for: Annotated[
+        Annotated[tuple[WaitCondition, ...], msgspec.Meta(max_length=20)], since(4)
+    ] = ()
+    """Conditions that must all be met before a run starts."""
+    wait_until: Annotated[str, msgspec.Meta(max_length=64), since(4)] = ""
+    """The end of the wait, written like `must_end_by`. Default: `24h`, or none with `@after-end`."""
+    wait_expired: Annotated[Literal["miss", "skip", "run"], since(4)] = "miss"
+    for_each: Annotated[ForEach, since(4)] = ForEach()
+    rollout: Annotated[Rollout, since(4)] = Rollout()
 
     def default_parameter_values(self) -> dict[str, str]:
         """Return the default parameter values, except those of secret and file parameters."""

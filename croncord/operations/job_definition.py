@@ -82,6 +82,39 @@ class JobParameter(View, frozen=True, kw_only=True):
     by_schedule: dict[str, str]
 
 
+class JobExitCodes(View, frozen=True, kw_only=True):
+    success: list[int]
+    warning: list[int]
+    nothing: list[int]
+    no_retry: list[int]
+
+
+class JobBusinessDays(View, frozen=True, kw_only=True):
+    week: str
+    calendars: list[str]
+
+
+class JobWaitCondition(View, frozen=True, kw_only=True):
+    job: str
+    date: str
+    file: str
+    min_bytes: int
+    steady_seconds: int
+    new: bool
+
+
+class JobForEach(View, frozen=True, kw_only=True):
+    items: list[str]
+    from_job: str = msgspec.field(name="from")
+
+
+class JobRollout(View, frozen=True, kw_only=True):
+    first: int
+    batch: int | str | None
+    pause_seconds: int
+    max_failures: int | str | None
+
+
 class JobDefinition(View, frozen=True, kw_only=True, omit_defaults=True):
     name: str
     script: str = ""
@@ -124,6 +157,14 @@ class JobDefinition(View, frozen=True, kw_only=True, omit_defaults=True):
     parameters: list[JobParameter] = msgspec.field(default_factory=list)
     approver: str = "none"
     approve_in_workflow: bool = False
+    exit_codes: JobExitCodes | None = None
+    business_days: JobBusinessDays | None = None
+    day_starts_at: str = "00:00"
+    wait_for: list[JobWaitCondition] = msgspec.field(default_factory=list)
+    wait_until: str = ""
+    wait_expired: str = "miss"
+    for_each: JobForEach | None = None
+    rollout: JobRollout | None = None
 
     @property
     def schedules(self) -> list[str]:

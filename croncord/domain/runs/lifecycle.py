@@ -161,10 +161,28 @@ class Reason(StrEnum):
     """An ephemeral worker left before it started its share of an every-node job. Since level 4."""
     CLUSTER_DELAY = "cluster_delay"
     """The previous run was still active only because the cluster was late. Since level 4."""
+    WARNING = "warning"
+    """A success with a warning, from `exit_codes` or a `::warning` line. Since level 4."""
+    NOTHING_TO_DO = "nothing_to_do"
+    """The script, its `for_each` list or an upstream job had no work. Since level 4."""
+    WAIT_EXPIRED = "wait_expired"
+    """`wait_until` passed before the job's `wait_for` conditions were met. Since level 4."""
+    ROLLOUT_STOPPED = "rollout_stopped"
+    """Too many other runs of its group failed. Since level 4."""
 
 
 _SINCE_2 = since(2, "clock_set_back", "refused")
-_SINCE_4 = since(4, "outside_dates", "permission_revoked", "node_left", "cluster_delay")
+_SINCE_4 = since(
+    4,
+    "outside_dates",
+    "permission_revoked",
+    "node_left",
+    "cluster_delay",
+    "warning",
+    "nothing_to_do",
+    "wait_expired",
+    "rollout_stopped",
+)
 KnownReason = Annotated[Reason, _SINCE_2, _SINCE_4]
 """A reason with its feature level marks, for fields of the replicated state."""
 MaybeReason = Annotated[Reason | None, _SINCE_2, _SINCE_4]

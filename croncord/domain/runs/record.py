@@ -3,7 +3,7 @@
 
 import base64
 import hashlib
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta
 from typing import Annotated, Final, Literal
 
 import msgspec
@@ -197,6 +197,8 @@ class Run(Value, frozen=True, kw_only=True):
     job_version: int
     script_sha256: str
     nominal_time: datetime
+    business_date: Annotated[date | None, since(4)] = None
+    """The date that it processes."""
     due_at: datetime
     """Earliest start: the scheduled time plus jitter, or the end of the retry delay."""
     trigger: KnownTrigger
@@ -217,6 +219,8 @@ class Run(Value, frozen=True, kw_only=True):
     approval: Annotated[Approval | None, since(2)] = None
     target: str = ""
     """The node that it must run on; empty for any matching node."""
+    item: Annotated[str, since(4)] = ""
+    """Its entry of the job's `for_each` list."""
     upstream: str = ""
     """The upstream run that triggered this one."""
     joined: Annotated[tuple[str, ...], since(2)] = ()
@@ -236,6 +240,8 @@ class Run(Value, frozen=True, kw_only=True):
     """Maximum number of concurrent runs of its backfill."""
     locks: tuple[str, ...] = ()
     """Held from the assignment to the end."""
+    group: Annotated[str, since(4)] = ""
+    """ID of its run group, if the job has `for_each` or `rollout`."""
     shard_index: int = 0
     shard_count: int = 1
     node: str | None = None
