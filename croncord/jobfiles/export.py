@@ -7,7 +7,7 @@ import msgspec
 
 from croncord.domain.fields import write_fields
 from croncord.domain.jobs.validation import read_job_fields
-from croncord.domain.model import JobSpec, Parameter
+from croncord.domain.model import JobSpec, Parameter, WaitCondition
 from croncord.jobfiles import toml_writer
 
 
@@ -16,9 +16,9 @@ def job_fields(job: Mapping[str, Any]) -> dict[str, Any]:
     fields: dict[str, Any] = write_fields(read_job_fields(job))
     plain: dict[str, Any] = write_fields(JobSpec(name=job["name"], script=job["script"]))
     kept = {k: _without_defaults(v, plain[k]) for k, v in fields.items() if v != plain[k]}
-    if "parameters" in kept:
-        usual = write_fields(Parameter(name=""))
-        kept["parameters"] = [_without_defaults(it, usual) for it in kept["parameters"]]
+    for name, default in (("parameters", Parameter(name="")), ("wait_for", WaitCondition())):
+        if name in kept:
+            kept[name] = [_without_defaults(it, write_fields(default)) for it in kept[name]]
     rest = {k: v for k, v in kept.items() if k not in {"schedule", "script"}}
     first = {"name": job["name"], "schedule": job["schedule"]}
     return {**first, **rest, "script": job["script"]}

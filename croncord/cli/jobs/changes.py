@@ -8,6 +8,7 @@ from croncord.cli import format as fmt
 from croncord.cli.jobs.options import set_field
 from croncord.cli.parser import entries
 from croncord.domain.jobs.field_table import FIELDS, JobField, Kind, value_of
+from croncord.domain.jobs.field_text import wait_condition_text
 from croncord.errors import FieldError, Invalid
 
 Job = Mapping[str, Any]
@@ -75,6 +76,8 @@ def _change(name: str, old: Any, new: Any) -> str:
         old, new = ({it["name"]: it for it in value} for value in (old, new))
     elif name == "after":
         old, new = ([f"{it['job']}:{it['on']}" for it in value] for value in (old, new))
+    elif name == "wait_for":
+        old, new = ([*map(wait_condition_text, value)] for value in (old, new))
     elif name == "schedule":
         old, new = ([value] if isinstance(value, str) else value for value in (old, new))
     if not isinstance(new, list | dict):

@@ -7,13 +7,21 @@ from typing import Any, Final
 
 from croncord.cli.parser import at_least_one, duration, entries, moment, option_type, pair
 from croncord.domain.jobs.field_table import FIELDS, JobField, Kind
+from croncord.domain.jobs.field_text import parse_exit_codes, parse_share, wait_condition
 from croncord.domain.jobs.input_fields import dependency
 from croncord.domain.model import SCRIPT_BYTES_MAX
 from croncord.errors import FieldError, Invalid
 from croncord.text.files import decode_text, name_of, read_bytes
 from croncord.text.parsing import parse_pairs
 
-_labels = option_type(lambda text: [*parse_pairs(text).items()])
+_NO_LIMIT: Final = "none"
+_LIST_READERS: Final[Mapping[Kind, Callable[[str], Any]]] = MappingProxyType(
+    {
+        Kind.PAIRS: option_type(lambda text: [*parse_pairs(text).items()]),
+        Kind.LIST: entries,
+        Kind.CODES: option_type(parse_exit_codes),
+    }
+)
 _READERS: Final[Mapping[Kind, Callable[[str], Any]]] = MappingProxyType(
     {
         Kind.TEXT: str,
@@ -21,6 +29,7 @@ _READERS: Final[Mapping[Kind, Callable[[str], Any]]] = MappingProxyType(
         Kind.COUNT: int,
         Kind.NUMBER: float,
         Kind.TIME: moment,
+        Kind.SHARE: option_type(lambda text: text if text == _NO_LIMIT else parse_share(text)),
     }
 )
 
@@ -36,7 +45,7 @@ def add_field_options(parser: argparse.ArgumentParser, *, new: bool) -> None:
     )
     for field in FIELDS:
         if field.option:
-            replaces = not new and field.typed.kind in {Kind.LIST, Kind.OWN}
+            replaces = not new and field.typed.kind in {Kind.LIST, Kind.CODES, Kind.OWN}
             about = field.about + ("; replaces the whole list" if replaces else "")
             group.add_argument(
                 field.option, dest=field.name, help=about, **_argparse_options(field)
@@ -53,9 +62,8 @@ def _argparse_options(field: JobField) -> dict[str, Any]:
     if kind is Kind.CHOICE:
         choices = [value for value, _ in field.words]
         return {"choices": choices, "metavar": "|".join(choices)}
-    if kind in {Kind.PAIRS, Kind.LIST}:
-        read_several = _labels if kind is Kind.PAIRS else entries
-        return {"action": "extend", "type": read_several, "metavar": field.value}
+    if kind in _LIST_READERS:
+        return {"action": "extend", "type": _LIST_READERS[kind], "metavar": field.value}
     if kind is Kind.OWN:
         return {"action": "append", "metavar": field.value}
     read = at_least_one if kind is Kind.COUNT and least else _READERS[kind]
@@ -74,6 +82,10 @@ def fields_of(args: argparse.Namespace) -> dict[str, Any]:
             continue
         if field.typed.kind is Kind.PAIRS:
             value = _once(field, value)
+        elif field.typed.kind is Kind.SHARE and value == _NO_LIMIT:
+            value = None
+        elif field.name == "wait_for":
+            value = [wait_condition(it) for it in value if it]
         set_field(fields, field.name, value)
     if args.script is not None:
         fields["script"] = read_script(args.script)

@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 from msgspec import inspect
 
 from croncord.domain.fields import write_fields
+from croncord.domain.jobs.field_text import wait_condition_text
 from croncord.domain.model import JobSpec
 from croncord.domain.notifications.model import JOB_KINDS
 
@@ -29,6 +30,10 @@ class Kind(StrEnum):
     TICK = "tick"
     LIST = "list"
     PAIRS = "pairs"
+    CODES = "codes"
+    """A list of exit codes."""
+    SHARE = "share"
+    """A number or a percentage."""
     OWN = "own"
     """Each consumer parses it with custom code."""
 
@@ -118,13 +123,89 @@ FIELDS: Final = (
         "also run once on each matching node when its host boots",
         "where", "Also run once on a matching node when its host boots",
     ),
+    JobField(
+        "for_each.items", "Items", "--for-each-items", "ITEM",
+        "start one run for each item, which the script gets as $CRONCORD_ITEM; repeatable",
+    ),
+    JobField(
+        "for_each.from", "Items from job", "--for-each-from", "JOB",
+        "take the items from the `::item VALUE` lines of this upstream job", "rollout",
+        "Instead of a fixed list: an upstream job that prints a line “::item VALUE” for each item.",
+    ),
+    JobField(
+        "rollout.first", "Canary runs", "--rollout-first", "N",
+        "N runs of an every-node or for-each job must succeed before the others start", "rollout",
+        "With items or “Every node”: this many runs must succeed before the others start.",
+    ),
+    JobField(
+        "rollout.batch", "Batch size", "--rollout-batch", "N|PERCENT",
+        "maximum number of active runs of a rollout; 'none' for no limit", "rollout",
+        "Maximum number of active runs, such as 5 or 10%. Leave empty for no limit.",
+    ),
+    JobField(
+        "rollout.pause_seconds", "Rollout pause", "--rollout-pause", "DURATION",
+        "time between the end of a run and the start of the next one in its place", "rollout",
+        "Time between the end of a run and the start of the next one in its place.",
+    ),
+    JobField(
+        "rollout.max_failures", "Tolerated failures", "--rollout-max-failures", "N|PERCENT",
+        "stop a rollout when more runs than this have failed; 'none' for no limit", "rollout",
+        "The rollout stops when more runs than this have failed, such as 0 or 5%. Leave empty to never stop.",
+    ),
+    JobField(
+        "business_days.week", "Working week", "--business-week", "DAYS",
+        "weekdays that are business days; default MON-FRI", "business",
+        "Such as MON-FRI or SUN-THU. The schedule 0 6 3B * * runs at 06:00 on the third business day of each month.",
+    ),
+    JobField(
+        "business_days.calendars", "Holiday calendars", "--business-calendar", "NAME",
+        "calendar whose blocked dates are not business days; repeatable",
+    ),
+    JobField(
+        "day_starts_at", "Day starts at", "--day-starts-at", "HH:MM",
+        "time at which the business date changes; default 00:00", "business",
+        "A run that is scheduled before this time has the previous day as its business date.",
+    ),
+    JobField(
+        "wait_for", "Waits for", "--wait-for", "JOB[:previous]|/PATH[,OPTION...]",
+        "wait for a job's success on the same business date (or the previous business day), or for a file; "
+        "file options: min_bytes=N, steady=DURATION, new; repeatable",
+    ),
+    JobField(
+        "wait_until", "Wait until", "--wait-until", "TIME",
+        "end of the wait: a time of day, or a duration after the scheduled time; default 24h", "wait",
+        "A time of day such as 06:00, or a duration after the scheduled time. Default: 24h, or no limit with @after-end.",
+    ),
+    JobField(
+        "wait_expired", "If the wait expires", "--wait-expired", "", "what to do when --wait-until has passed", "wait", "",
+        (("miss", "Record the run as missed"), ("skip", "Skip the run"), ("run", "Run anyway")),
+    ),
+    JobField(
+        "exit_codes.success", "Success exit codes", "--exit-codes-success", "CODES",
+        "exit codes that mean success, such as 0,1 or 0-7; default 0", "exit_codes",
+        "Separated by commas, or a range such as 0-7. A code that is in none of these lists is a failure.",
+    ),
+    JobField(
+        "exit_codes.warning", "Warning exit codes", "--exit-codes-warning", "CODES",
+        "exit codes that mean success with a warning", "exit_codes",
+        "The run succeeds with a warning, such as 24 for rsync.",
+    ),
+    JobField(
+        "exit_codes.nothing", "Nothing-to-do exit codes", "--exit-codes-nothing", "CODES",
+        "exit codes that mean that there was nothing to do", "exit_codes",
+        "The run succeeds, but jobs that depend on its success do not start.",
+    ),
+    JobField(
+        "exit_codes.no_retry", "No-retry exit codes", "--exit-codes-no-retry", "CODES",
+        "exit codes of failures that are not retried", "exit_codes", "The run fails and is not retried.",
+    ),
     JobField("calendars", "Calendars", "--calendar", "NAME", "calendar that allows or blocks automatic runs; repeatable"),
     JobField(
         "after", "Depends on", "--after", "JOB[:success|failure|always]",
         "workflow dependency: run after each run of JOB (default: only on success); repeatable",
     ),
     JobField(
-        "after_mode", "Wait for", "--after-mode", "",
+        "after_mode", "Start after", "--after-mode", "",
         "'any' runs the job each time an upstream job finishes; 'all' runs it once, when all of them have finished",
         "after", "With “All”, this job starts once all upstream jobs have finished in the same workflow run.",
         (("any", "Any of the jobs above"), ("all", "All of the jobs above")),
@@ -341,9 +422,24 @@ def unusual(job: Mapping[str, Any], *, but: Collection[str] = ()) -> list[tuple[
     `but` excludes the fields that the caller displays separately.
     """
     found = ((field, value_of(job, field.name)) for field in FIELDS if field.name not in but)
-    return [(field.title, value) for field, value in found if value != value_of({}, field.name)]
+    return [
+        (field.title, _readable(field, value))
+        for field, value in found
+        if value != value_of({}, field.name)
+    ]
 
 
+def _readable(field: JobField, value: Any) -> Any:
+    if field.name == "wait_for":
+        return [*map(wait_condition_text, value)]
+    if field.typed.kind is Kind.SPAN and value:
+        return f"{value} s"
+    if isinstance(value, list) and len(value) > _ENTRIES_SHOWN:
+        return [*value[:_ENTRIES_SHOWN], f"and {len(value) - _ENTRIES_SHOWN} more"]
+    return value
+
+
+_ENTRIES_SHOWN: Final = 50
 _DEFAULTS: Final[Mapping[str, Any]] = write_fields(JobSpec(name="", script=""))
 
 
@@ -365,17 +461,21 @@ def section(name: str) -> list[JobField]:
 
 @cache
 def _typed(name: str) -> Typed:
-    if name in {"script", "schedule", "after", "parameters"}:
+    if name in {"script", "schedule", "after", "parameters", "wait_for"}:
         return Typed(Kind.OWN)
     found: inspect.Type = inspect.type_info(JobSpec)
     for part in name.split("."):
         assert isinstance(found, inspect.StructType)
-        found = next(field.type for field in found.fields if field.name == part)
+        found = next(field.type for field in found.fields if field.encode_name == part)
         if isinstance(found, inspect.Metadata):
             found = found.type
     may_be_none = isinstance(found, inspect.UnionType)
     if isinstance(found, inspect.UnionType):
-        found = next(each for each in found.types if not isinstance(each, inspect.NoneType))
+        found, *others = (each for each in found.types if not isinstance(each, inspect.NoneType))
+        if others:
+            return Typed(Kind.SHARE, may_be_none)
+    if isinstance(found, inspect.VarTupleType) and isinstance(found.item_type, inspect.IntType):
+        return Typed(Kind.CODES)
     if isinstance(found, inspect.IntType):
         kind = Kind.SPAN if name.endswith("_seconds") else Kind.COUNT
         return Typed(kind, may_be_none, found.ge)

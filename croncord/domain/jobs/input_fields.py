@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from croncord.domain.fields import field_types
 from croncord.domain.jobs.field_table import Kind, fields_of_kind
+from croncord.domain.jobs.field_text import wait_condition
 from croncord.domain.jobs.parameters import as_text, with_texts
 from croncord.domain.model import JobSpec
 from croncord.domain.spellings import SECONDS_SUFFIX, standard_spelling
@@ -48,10 +49,16 @@ def expand_short_forms(fields: Mapping[str, Any]) -> dict[str, Any]:
     full = dict(fields)
     if _is_number(retries := full.get("retries")):
         full["retries"] = {"count": retries}
-    if isinstance(after := full.get("after"), str):
-        after = [after]
-    if isinstance(after, list | tuple):
-        full["after"] = [dependency(it) if isinstance(it, str) else it for it in after]
+    for name, parse in (("after", dependency), ("wait_for", wait_condition)):
+        if isinstance(entries := full.get(name), str):
+            entries = [entries]
+        if isinstance(entries, list | tuple):
+            full[name] = [parse(it) if isinstance(it, str) else it for it in entries]
+    if isinstance(fan_out := full.get("for_each"), list | tuple):
+        fan_out = {"items": fan_out}
+    if isinstance(fan_out, Mapping) and isinstance(items := fan_out.get("items"), list | tuple):
+        texts = [as_text(it) if _is_number(it) else it for it in items]
+        full["for_each"] = {**fan_out, "items": texts}
     if isinstance(variables := full.get("environment"), Mapping):
         full["environment"] = {
             name: as_text(value) if _is_number(value) and name not in _OPTIONAL_FIELDS else value
@@ -90,6 +97,10 @@ def explain_error(error: FieldError) -> FieldError:
         return FieldError(error.field, message)
     if error.field == "retries":
         return FieldError(error.field, f"{error.message}, or a number without quotes, such as 3")
+    if error.field in fields_of_kind(Kind.SHARE) and error.message.startswith("must be a whole"):
+        return FieldError(
+            error.field, f'{error.message} without quotes, or a percentage such as "10%"'
+        )
     if error.field in _DURATIONS:
         return FieldError(error.field, f"{error.message} (seconds), or a duration such as 1h30m")
     if table in ("environment", "target.labels") and name in _OPTIONAL_FIELDS:

@@ -87,11 +87,14 @@ def job_schema() -> Schema:
     job = defs.pop("JobSpec")
     properties = job["properties"]
     properties["schedule"] = one_or_many(properties["schedule"])
-    after, variables = properties["after"], properties["environment"]
-    after["items"] = _or(after["items"], {"type": "string"})
+    for name in ("after", "wait_for"):
+        properties[name]["items"] = _or(properties[name]["items"], {"type": "string"})
+        properties[name] = _or(properties[name], {"type": "string"})
+    items, variables = defs["ForEach"]["properties"]["items"], properties["environment"]
+    items["items"] = _or(items["items"], {"type": "number"})
     variables["additionalProperties"] = _or(variables["additionalProperties"], {"type": "number"})
     properties |= {
-        "after": _or(after, {"type": "string"}),
+        "for_each": _or(properties["for_each"], items),
         "retries": _or(properties["retries"], defs["Retries"]["properties"]["count"]),
         "description": _or(properties["description"], {"type": "null"}),
         "owner": _or(properties["owner"], {"type": "null"}),

@@ -22,21 +22,29 @@ function cron(line) {
   return translated?.textContent ?? line.trim();
 }
 
-const BY_KIND = { list, pairs, number, count: number, span: number, tick: Boolean };
+function codeRange(word) {
+  const [, first, last = first] = /^(\d{1,3})(?:-(\d{1,3}))?$/.exec(word) ?? [];
+  return last - first >= 0 ? Array.from({ length: last - first + 1 }, (_, it) => Number(first) + it) : word;
+}
+
+const codes = (text) => text.split(/[\s,]+/).filter(Boolean).flatMap(codeRange);
+const share = (text) => number(text.replace(/\s%/, "%"));
+
+const BY_KIND = { list, pairs, codes, share, number, count: number, span: number, tick: Boolean };
 const BY_NAME = {
   schedule: (text) => lines(text).map(cron),
   after: (text) => lines(text).map(dependency),
   environment: (text) => Object.fromEntries(lines(text).map(pair)),
 };
-const IN_PARAMETER = { choices: list, by_schedule: pairs, required: Boolean };
+const IN_ROW = { choices: list, by_schedule: pairs, required: Boolean, min_bytes: number, new: Boolean };
 
-function parameter(row, data) {
+function rowOf(row, data) {
   const found = {};
   const kind = row.querySelector("select").value;
   for (const field of row.querySelectorAll("[name]")) {
     const [key, text] = [field.name.split(".")[2], data.get(field.name)?.trim()];
     const applies = field.closest("[data-kinds]")?.dataset.kinds.includes(kind) ?? true;
-    if (text && applies) found[key] = (IN_PARAMETER[key] ?? String)(text);
+    if (text && applies) found[key] = (IN_ROW[key] ?? String)(text);
   }
   return found;
 }
@@ -51,9 +59,12 @@ function jobOf(form, fields) {
     const holder = group ? (job[group] ??= {}) : job;
     holder[key] = !text && nullable ? null : (BY_NAME[name] ?? BY_KIND[kind] ?? String)(text);
   }
-  const rows = [...form.querySelectorAll(".parameter")].map((row) => parameter(row, data));
-  const parameters = rows.filter((it) => !it.remove && Object.keys(it).length > 1);
-  return parameters.length ? { ...job, parameters } : job;
+  const rows = (selector) => [...form.querySelectorAll(selector)].map((row) => rowOf(row, data)).filter((it) => !it.remove);
+  const parameters = rows(".parameter").filter((it) => Object.keys(it).length > 1);
+  const conditions = rows(".condition").filter((it) => it.job || it.file);
+  if (parameters.length) job.parameters = parameters;
+  if (conditions.length) job.wait_for = conditions.map((it) => ({ ...it, kind: undefined }));
+  return job;
 }
 
 export function startJobFile(form) {

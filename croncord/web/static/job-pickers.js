@@ -1,4 +1,4 @@
-// Pickers for upstream jobs, tags and secrets. They edit the text fields that the form submits.
+// Pickers for jobs, tags and secrets. They edit the text fields that the form submits.
 
 import { debounce, urlFor } from "./ask.js";
 import { dependency, entries, lines, unquote } from "./field-text.js";
@@ -93,7 +93,23 @@ function startUpstream(form) {
   addEventListener("pageshow", read, { once: true }); // after the browser has restored the fields
 }
 
+function startJobName(input) {
+  const box = Object.assign(document.createElement("div"), { className: "acts suggestions", hidden: Boolean(input.value) });
+  input.after(box);
+  input.parentElement.classList.add("full");
+  input.addEventListener("input", ({ isTrusted }) => (box.hidden = !isTrusted && Boolean(input.value)));
+  suggest(input, box, "after", {
+    query: () => input.value.trim(),
+    taken: () => [input.form.elements.name.value],
+    pick({ value }) {
+      setValue(input, value);
+      input.focus();
+    },
+  });
+}
+
 export function startPickers(form) {
+  form.querySelectorAll('.condition [name$=".job"]').forEach(startJobName);
   startUpstream(form);
   startList(form.elements.tags);
   startList(form.elements.secrets);

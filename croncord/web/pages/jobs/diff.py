@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final, Literal, NamedTuple
 
 from croncord.domain.fields import write_fields
+from croncord.domain.jobs.field_text import wait_condition_text
 from croncord.domain.model import JobSpec
 
 LINES_MAX: Final = 600
@@ -72,6 +73,8 @@ def _flat(definition: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
         if isinstance(value, Mapping) and name != "environment":
             for inner, inner_value in value.items():
                 yield f"{name}.{inner}", _text(inner_value)
+        elif name == "wait_for":
+            yield name, "\n".join(map(wait_condition_text, value))
         else:
             yield name, _text(value)
 

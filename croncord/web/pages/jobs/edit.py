@@ -33,7 +33,7 @@ from croncord.web.app_keys import is_refresh
 from croncord.web.format import count, instant, sentence
 from croncord.web.forms import Upload, form_of
 from croncord.web.pages.frame import Frame, see_other
-from croncord.web.pages.jobs import form_sections, parameter_rows
+from croncord.web.pages.jobs import form_sections, parameter_rows, wait_rows
 from croncord.web.pages.jobs.diff import compare
 from croncord.web.pages.jobs.form import (
     JOB_FILE_FIELDS,
@@ -369,6 +369,7 @@ class JobEditor:
             "calendars": [calendar.spec for calendar in calendars],
             "listed": listed,
             "parameter_rows": parameter_rows,
+            "wait_rows": wait_rows,
             "form_sections": form_sections,
             "job_file_fields": JOB_FILE_FIELDS,
             "channels": self._channels(auth.caller(request)),

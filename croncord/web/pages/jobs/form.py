@@ -13,6 +13,7 @@ from typing import Any
 import msgspec
 
 from croncord.domain.jobs.field_table import FIELDS, Kind, fields_of_kind, value_of
+from croncord.domain.jobs.field_text import parse_exit_codes, parse_share
 from croncord.domain.jobs.validation import READ_ONLY, SCHEDULES_MAX, tidy_script
 from croncord.domain.model import JobSpec
 from croncord.errors import FieldError, Invalid, ScheduleError
@@ -30,18 +31,21 @@ from croncord.text.parsing import (
     parse_seconds,
     quoted,
 )
-from croncord.web.pages.jobs import parameter_rows
+from croncord.web.pages.jobs import parameter_rows, wait_rows
 
 TEXTS = fields_of_kind(Kind.TEXT, Kind.CHOICE)
 SPANS = fields_of_kind(Kind.SPAN)
 NUMBERS = fields_of_kind(Kind.COUNT, Kind.NUMBER)
+SHARES = fields_of_kind(Kind.SHARE)
+CODES = fields_of_kind(Kind.CODES)
 TIMES = fields_of_kind(Kind.TIME)
 TICKS = fields_of_kind(Kind.TICK)
 LISTS = fields_of_kind(Kind.LIST)
-BOXES = frozenset({"target.nodes", "calendars", "notify.on", "notify.channels"})
+BOXES = frozenset(
+    {"target.nodes", "calendars", "business_days.calendars", "notify.on", "notify.channels"}
+)
 """Lists with one checkbox per entry. A browser sends nothing if none is checked."""
 PAIRS = fields_of_kind(Kind.PAIRS)
-MAY_BE_NONE = frozenset(field.name for field in FIELDS if field.typed.may_be_none)
 _HIDDEN = (
     "job_id",  # identifies the job even if it is renamed while the form is open
     "version",  # the version that the form was opened on
@@ -64,6 +68,7 @@ _FIRST = (
 )
 _ORDER = dict.fromkeys((*_FIRST, *sorted(NAMES)))
 
+_WHEN_EMPTY = {name: value_of({}, name) for name in ("business_days.week", "day_starts_at")}
 _CONDITIONS = ("success", "failure", "always")
 
 
@@ -89,14 +94,14 @@ class Typed:
 def typed_from_job(job: Mapping[str, Any]) -> Typed:
     """Fill the form from a job in API format."""
     values: dict[str, str] = {}
-    for name in (*TEXTS, *SPANS, *NUMBERS, *TIMES):
+    for name in (*TEXTS, *SPANS, *NUMBERS, *SHARES, *TIMES):
         value = value_of(job, name)
         text = "" if value is None else str(value)
         values[name] = text.removesuffix(".0") if isinstance(value, float) else text
     for name in TICKS:
         values[name] = "true" if value_of(job, name) else ""
-    for name in LISTS:
-        values[name] = ", ".join(listed(entry) for entry in value_of(job, name))
+    for name in (*LISTS, *CODES):
+        values[name] = ", ".join(listed(str(entry)) for entry in value_of(job, name))
     variables = job["environment"].items()
     values["environment"] = "\n".join(f"{k}={quoted(v, ',')}" for k, v in variables)
     values["target.labels"] = pairs_text(job["target"]["labels"])
@@ -104,6 +109,7 @@ def typed_from_job(job: Mapping[str, Any]) -> Typed:
     values["schedule"] = schedule if isinstance(schedule, str) else "\n".join(schedule)
     values["after"] = "\n".join(_after_line(it["job"], it["on"]) for it in job["after"])
     values |= parameter_rows.typed_rows(value_of(job, "parameters"))
+    values |= wait_rows.typed_rows(value_of(job, "wait_for"))
     values["script"] = job["script"]
     values["was_paused"] = "yes" if values["paused"] else "no"
     values["job_id"] = job.get("id", "")
@@ -115,7 +121,8 @@ def typed_from_post(pairs: Iterable[tuple[str, str]]) -> Typed:
     """Collect the submitted fields without validation. Checkboxes of one name form a list."""
     values: dict[str, str] = {}
     for name, value in pairs:
-        if name.removeprefix("keep.") in NAMES or parameter_rows.is_field(name):
+        is_in_row = parameter_rows.is_field(name) or wait_rows.is_field(name)
+        if is_in_row or name.removeprefix("keep.") in NAMES:
             text = value if name in {"script", "environment"} else value.strip()
             values[name] = f"{values[name]}, {text}" if name in values and text else text
     # Browsers send every line break in a text area as CRLF.
@@ -153,12 +160,13 @@ def fields_from(typed: Typed) -> dict[str, Any]:
     get = typed.values
     for name in TEXTS:
         if name in get:
-            _put(fields, name, get[name])
+            _put(fields, name, get[name] or _WHEN_EMPTY.get(name, ""))
     lines = [expr for _, expr in schedules(typed)]
     fields["schedule"] = lines[0] if len(lines) == 1 else lines or ""
     fields["script"] = typed.get("script")
     fields["parameters"] = parameter_rows.read_rows(get)
-    for name in (*SPANS, *NUMBERS, *TIMES):
+    fields["wait_for"] = wait_rows.read_rows(get)
+    for name in (*SPANS, *NUMBERS, *SHARES, *CODES, *TIMES):
         if name in get:
             _scalar(typed, fields, name, get[name])
     for name in TICKS:
@@ -197,10 +205,9 @@ def errors_by_field(errors: Sequence[FieldError]) -> dict[str, list[str]]:
 
 
 def _scalar(typed: Typed, fields: dict[str, Any], name: str, text: str) -> None:
-    """Set a number, duration or time. An empty value means null or the default."""
+    """Set a number, duration or time. An empty value means the default."""
     if not text:
-        if name in MAY_BE_NONE:
-            _put(fields, name, None)
+        _put(fields, name, value_of({}, name))
         return
     try:
         _put(fields, name, _read(name, text))
@@ -208,7 +215,11 @@ def _scalar(typed: Typed, fields: dict[str, Any], name: str, text: str) -> None:
         typed.problems.append(FieldError(name, str(error)))
 
 
-def _read(name: str, text: str) -> int | float | str:
+def _read(name: str, text: str) -> int | float | str | list[int]:
+    if name in CODES:
+        return parse_exit_codes(text)
+    if name in SHARES:
+        return parse_share(text)
     if name in TIMES:
         return text
     if name in SPANS:

@@ -3,7 +3,7 @@
 from typing import Final, NamedTuple
 
 from croncord.domain.jobs.field_table import FIELDS, JobField, Kind
-from croncord.web.pages.jobs import parameter_rows
+from croncord.web.pages.jobs import parameter_rows, wait_rows
 from croncord.web.pages.jobs.form import DEFAULTS, Typed
 
 _VALUE_CHARACTERS: Final = 60
@@ -20,8 +20,18 @@ class Section(NamedTuple):
 SECTIONS: Final = {
     "what": Section("General", "description, tags, owner", ("description", "tags")),
     "after": Section("Dependencies", "run after other jobs", ("after",)),
+    "wait": Section(
+        "Waiting", "wait for files or for jobs with their own schedules", ("wait_for",)
+    ),
+    "business": Section(
+        "Business days", "working week, holidays, business date", ("business_days.calendars",)
+    ),
     "where": Section("Placement", "nodes, labels, every node", ("target.nodes",)),
+    "rollout": Section(
+        "Fan-out and rollout", "one run per item, canary, batch size", ("for_each.items",)
+    ),
     "trouble": Section("Timeouts and retries", "timeout, concurrency policy, missed runs, retries"),
+    "exit_codes": Section("Exit codes", "warning, nothing to do, no retry"),
     "notify": Section(
         "Notifications", "channels, missed-run alerts, deadlines", ("notify.channels", "notify.on")
     ),
@@ -52,6 +62,9 @@ def summaries(typed: Typed) -> dict[str, str]:
 def _summary(field: JobField, typed: Typed) -> str:
     if field.name == "parameters":
         return _shorten(", ".join(row["name"] for row in parameter_rows.read_rows(typed.values)))
+    if field.name == "wait_for":
+        conditions = wait_rows.read_rows(typed.values)
+        return _shorten(", ".join(it["job"] or it["file"] for it in conditions))
     text = typed.get(field.name).strip()
     if text in ("", DEFAULTS[field.name]):
         return ""

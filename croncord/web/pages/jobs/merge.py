@@ -88,7 +88,7 @@ def _parsed(typed: Typed) -> dict[str, Any]:
 
 
 def _field_of(key: str) -> str:
-    return "parameters" if key.startswith("parameters.") else key
+    return key.partition(".")[0] if key.startswith(("parameters.", "wait_for.")) else key
 
 
 def _conflicts(names: list[str], saved: Typed, mine: Typed) -> list[FieldConflict]:

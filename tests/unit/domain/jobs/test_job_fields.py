@@ -10,15 +10,14 @@ from croncord.domain.jobs.field_table import FIELDS, Kind, unusual
 from croncord.domain.model import JobSpec
 from croncord.service.jobs.views import spec_json
 
-NESTED = {"target", "misfire", "retries", "limits", "retention", "notify"}
-
 
 def names(kind=JobSpec, prefix=""):
     for field in inspect.type_info(kind).fields:
-        if field.name in NESTED:
-            yield from names(field.type.cls, f"{field.name}.")
+        inner = field.type.type if isinstance(field.type, inspect.Metadata) else field.type
+        if isinstance(inner, inspect.StructType) and field.name != "origin":
+            yield from names(inner.cls, f"{field.name}.")
         else:
-            yield prefix + field.name
+            yield prefix + field.encode_name
 
 
 def test_every_field_that_a_person_sets_has_its_line():

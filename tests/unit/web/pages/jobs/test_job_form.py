@@ -1,13 +1,11 @@
 import re
 
-import msgspec
 import pytest
 from page_visitor import visiting
 from sample_services import ADMIN
 
-from croncord.domain.fields import field_types
+from croncord.domain.jobs.field_table import FIELDS, value_of
 from croncord.domain.jobs.validation import read_job
-from croncord.domain.model import JobSpec
 from croncord.errors import FieldError
 from croncord.features.notifications.operations import ChannelDefinition
 from croncord.service.jobs.views import spec_json
@@ -99,22 +97,28 @@ FULL = {
     },
     "expect_within_seconds": 7200,
     "must_end_by": "06:30",
+    "exit_codes": {"success": [0, 1], "warning": [24], "nothing": [99], "no_retry": [64, 65]},
+    "business_days": {"week": "SUN-THU", "calendars": ["holidays", "with, comma"]},
+    "day_starts_at": "05:00",
+    "wait_for": [
+        {"job": "rates", "date": "previous"},
+        {"file": "/in/a, b-{date}*.csv", "min_bytes": 1, "steady_seconds": 0, "new": True},
+    ],
+    "wait_until": "06:00",
+    "wait_expired": "run",
+    "rollout": {"first": 1, "batch": "10%", "pause_seconds": 60, "max_failures": 0},
     "origin": {
         "crontab": "crontab of ada on n1",
         "line": "0 3 * * * a",
         "imported": {"user": "1f"},
     },
 }
-NOT_IN_THE_FORM = {"origin": "an import writes it, and finds the job by it again"}
-"""Fields of a job that the form leaves out, each with its reason."""
-
-
-def job_fields(kind=JobSpec, path=""):
-    for name, annotation in field_types(kind).items():
-        if isinstance(annotation, type) and issubclass(annotation, msgspec.Struct):
-            yield from job_fields(annotation, f"{path}{name}.")
-        else:
-            yield path + name
+VARIANTS = [
+    FULL,
+    FULL | {"target": {}, "wait_for": [], "for_each": {"items": ["eu", "a, b", '"q"', "7"]}},
+    FULL | {"target": {}, "wait_for": [], "for_each": {"from": "extract"}},
+]
+"""Some fields exclude each other."""
 
 
 async def test_every_field_of_a_job_is_in_the_form(office):
@@ -127,26 +131,44 @@ async def test_every_field_of_a_job_is_in_the_form(office):
         )
         page = await visitor.text("/jobs/new")
     shown = set(re.findall(r'<(?:input|select|textarea)[^>]* name="([^"]+?)(?:\.0\.\w+)?"', page))
-    assert set(job_fields()) - shown == set(NOT_IN_THE_FORM)
-    assert set(job_fields()) - NAMES == set(NOT_IN_THE_FORM)
+    assert {it.name for it in FIELDS} <= shown & NAMES
 
 
-def test_the_test_of_the_way_through_the_form_changes_every_field():
-    usual, full = spec_json(JobSpec(name="-", script="")), spec_json(read_job(FULL))
-    for name in job_fields():
-        group, _, inner = name.partition(".")
-        one, other = usual.get(group), full[group]
-        assert (one.get(inner) != other[inner]) if inner else (one != other), name
+def test_the_round_trip_changes_every_field():
+    jobs = [spec_json(read_job(it)) for it in VARIANTS]
+    for field in FIELDS:
+        assert any(value_of(job, field.name) != value_of({}, field.name) for job in jobs), (
+            field.name
+        )
 
 
-def test_a_job_survives_the_way_through_the_form_and_back():
-    spec = read_job(FULL)
+@pytest.mark.parametrize("definition", VARIANTS)
+def test_a_job_survives_the_way_through_the_form_and_back(definition):
+    spec = read_job(definition)
     job = spec_json(spec) | {"version": 4}
     typed = typed_from_post(typed_from_job(job).values.items())
     fields = fields_from(typed)
     assert typed.problems == []
     assert read_job(merge_into_job(job, fields)) == spec
     assert typed.get("version") == "4"
+
+
+def test_an_emptied_field_returns_to_its_default():
+    job = spec_json(read_job(FULL)) | {"version": 4}
+    emptied = [
+        "rollout.first",
+        "rollout.batch",
+        "exit_codes.success",
+        "exit_codes.warning",
+        "business_days.week",
+        "day_starts_at",
+        "retries.count",
+        "jitter_seconds",
+    ]
+    values = typed_from_job(job).values | dict.fromkeys(emptied, "") | {"wait_for.1.remove": "true"}
+    saved = spec_json(read_job(merge_into_job(job, fields_from(typed_from_post(values.items())))))
+    assert [value_of(saved, it) for it in emptied] == [0, None, [0], [], "MON-FRI", "00:00", 0, 0]
+    assert [it["job"] for it in saved["wait_for"]] == ["rates"]
 
 
 def test_an_untouched_new_form_means_the_defaults():
