@@ -32,11 +32,7 @@ def failing_runs(
     """Return the job's unrecovered failures after `since`, or its dropped runs of any age."""
     failures = result.failures(job, state.nodes)
     # A lost run that turns out to have succeeded no longer reports the steps skipped for it.
-    failures += [
-        entry
-        for entry, upstream in blocked_steps(state, result)
-        if upstream.state is RunState.SUCCEEDED
-    ]
+    failures += [entry for entry, upstream in blocked_steps(state, result) if upstream.did_work]
     entries = [it for it in failures if (it.finished_at or it.nominal_time) >= since]
     return entries or dropped_runs(state, job, result)
 

@@ -16,6 +16,7 @@ from croncord.domain.model import Instant, Job
 from croncord.domain.notifications.alert_rules import with_alert
 from croncord.domain.notifications.model import Watch
 from croncord.domain.notifications.routing import kinds_of
+from croncord.domain.runs.exit_codes import meaning_of
 from croncord.domain.runs.external import (
     MESSAGE_CHARACTERS_MAX,
     REPEAT_WINDOW,
@@ -178,6 +179,9 @@ class _Tracker:
     def end(self, ping: RecordPing) -> Run | None:
         """Record a result. Return its run record, or None for a duplicate."""
         result = RunState.SUCCEEDED if ping.event == "success" else RunState.FAILED
+        reason = None
+        if ping.exit_code is not None:
+            result, reason = meaning_of(self._job.spec.exit_codes, ping.exit_code)
         before = next((it for it in self._runs.ended if it.rid == ping.rid), None)
         if run := self._runs.active_run(ping.rid):
             row = self._record(run, result)
@@ -197,7 +201,8 @@ class _Tracker:
             begun_at = None if ping.rid or self._runs.active else self._address.begun_at
             run = self._new(ping.rid, min(begun_at or ping.at, ping.at))
             row = replace(self._record(run, result), started_at=begun_at and run.started_at)
-        row = replace(row, exit_code=ping.exit_code, excerpt=_excerpt(run.messages + ping.text))
+        excerpt = _excerpt(run.messages + ping.text)
+        row = replace(row, reason=reason, exit_code=ping.exit_code, excerpt=excerpt)
         self._finish(run, row)
         return row
 

@@ -31,6 +31,8 @@ class StateStyle(NamedTuple):
 LOOKS = MappingProxyType(
     {
         "succeeded": StateStyle("Succeeded", "succeeded", "ok"),
+        "warning": StateStyle("Warning", "warning", "warn"),
+        "nothing_to_do": StateStyle("Nothing to do", "succeeded", "mute"),
         "failed": StateStyle("Failed", "failed", "bad"),
         "timed_out": StateStyle("Timed out", "timed-out", "bad"),
         "killed": StateStyle("Killed", "killed", "warn"),
@@ -59,6 +61,7 @@ NOTICES = MappingProxyType(
         "lost": "Lost runs",
         "late": "No success within the expected time",
         "too_long": "Long runs",
+        "warning": "Warnings",
         "success": "Every successful run",
     }
 )
@@ -76,6 +79,8 @@ REASONS = MappingProxyType(
         "lock_held": "another run held the lock",
         "no_quorum": "the cluster had no quorum",
         "dependency_failed": "an upstream job did not succeed",
+        "warning": "succeeded with a warning",
+        "nothing_to_do": "there was nothing to do",
         "limit_memory": "memory limit exceeded",
         "limit_processes": "process limit exceeded",
         "restored": "the cluster was restored from a backup",

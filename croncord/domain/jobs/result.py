@@ -15,7 +15,14 @@ import msgspec
 from croncord.domain.jobs.eligibility import may_run
 from croncord.domain.model import Job, Node, Value
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.domain.runs.outcome import counted_runs, describe_runs, slots_overlap, worst_state
+from croncord.domain.runs.outcome import (
+    counted_runs,
+    describe_runs,
+    is_exempt,
+    slots_overlap,
+    success_rank,
+    worst_state,
+)
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
 
@@ -33,6 +40,7 @@ _ON_PURPOSE: Final = frozenset(
         Reason.CLOCK_SET_BACK,
         Reason.DEPENDENCY_FAILED,
         Reason.NODE_LEFT,
+        Reason.NOTHING_TO_DO,
     }
 )
 """Skip reasons that do not reflect on the health of the skipped job."""
@@ -56,6 +64,7 @@ class RunEntry(Value, frozen=True, kw_only=True, array_like=True):
     finished_at: datetime | None
     exit_code: int | None
     node_left: bool = False
+    reason: Reason | None = None
 
     @classmethod
     def of(cls, run: Run) -> Self:
@@ -74,6 +83,7 @@ class RunEntry(Value, frozen=True, kw_only=True, array_like=True):
             finished_at=run.finished_at,
             exit_code=run.exit_code,
             node_left=run.node_left,
+            reason=run.reason,
         )
 
     @property
@@ -165,7 +175,10 @@ def worst_entry(entries: Collection[RunEntry]) -> RunEntry | None:
         return next(iter(entries), None)
     entries = counted_runs(entries)
     state = worst_state(it.state for it in entries)
-    return max((it for it in entries if it.state is state), key=lambda it: (it.order, it.id))
+    return max(
+        (it for it in entries if it.state is state),
+        key=lambda it: (-success_rank(it.state, it.reason), it.order, it.id),
+    )
 
 
 def _lacks_nodes(entries: Iterable[RunEntry]) -> bool:
@@ -213,7 +226,7 @@ def with_run(result: JobResult, run: Run, job: Job, nodes: Mapping[str, Node]) -
         if _is_dropped(run):
             dropped = dropped | {scope: entry}
     result = msgspec.structs.replace(result, latest=latest, conclusive=conclusive, dropped=dropped)
-    is_counted = conclusive.get(scope) is entry or (entry.node_left and entry in latest.values())
+    is_counted = conclusive.get(scope) is entry or (is_exempt(entry) and entry in latest.values())
     if is_counted and _completes_success(result, entry, job, nodes):
         ended = run.finished_at or run.decided_at
         return msgspec.structs.replace(
@@ -259,13 +272,13 @@ def _with_newer(
 def _completes_success(
     result: JobResult, entry: RunEntry, job: Job, nodes: Mapping[str, Node]
 ) -> bool:
-    if entry.state is not RunState.SUCCEEDED and not entry.node_left:
+    if entry.state is not RunState.SUCCEEDED and not is_exempt(entry):
         return False
     done = sum(it.nominal_time >= entry.nominal_time for it in result.conclusive.values())
     left = {
         it.target
         for it in result.latest.values()
-        if it.node_left and it.nominal_time == entry.nominal_time
+        if is_exempt(it) and it.nominal_time == entry.nominal_time
     }
     return done >= max(1, entry.shard_count - len(left)) and not result.failures(job, nodes)
 

@@ -24,6 +24,7 @@ from croncord.domain.jobs.parameters import (
 )
 from croncord.domain.model import SCRIPT_BYTES_MAX, JobSpec
 from croncord.domain.notifications.sla_deadline import deadline
+from croncord.domain.runs.exit_codes import exit_code_errors
 from croncord.errors import FieldError, Invalid, ScheduleError
 from croncord.schedule import check_schedule
 from croncord.schedule.english import reject_english
@@ -295,6 +296,7 @@ def _contradictions(spec: JobSpec, check_pattern: PatternCheck) -> Iterator[Fiel
     if both := next((name for name in spec.secrets if name in spec.environment), None):
         yield FieldError("secrets", f"{both} is also defined in `environment`")
     yield from declaration_errors(spec, check_pattern)
+    yield from exit_code_errors(spec.exit_codes)
     names = [parse_lock(lock)[0] for lock in spec.locks]
     if twice := next((name for name in names if names.count(name) > 1), None):
         yield FieldError("locks", f"lists {twice} twice")

@@ -118,7 +118,12 @@ def _is_dropped(run: Run) -> bool:
     """Return whether CronCord dropped the run for a cause that has no alert of its own."""
     if run.state is RunState.KILLED:
         return run.reason is Reason.REPLACED
-    return run.reason not in {*USER_DECISIONS, Reason.DEPENDENCY_FAILED, Reason.NODE_LEFT}
+    return run.reason not in {
+        *USER_DECISIONS,
+        Reason.DEPENDENCY_FAILED,
+        Reason.NODE_LEFT,
+        Reason.NOTHING_TO_DO,
+    }
 
 
 def alerts_once(gates: Gates, reason: str | None) -> bool:
@@ -168,7 +173,7 @@ def _judge_success(
         trouble_due={scope: it for scope, it in watch.trouble_due.items() if scope not in ended},
         skipping=tuple(scope for scope in watch.skipping if scope not in ended),
     )
-    if is_current:
+    if is_current and run.did_work:
         was_alerted |= watch.is_late and "late" in wanted
         since = watch.since
         if job.spec.expect_within_seconds is not None:
@@ -179,7 +184,10 @@ def _judge_success(
     is_open |= watch.is_late and "late" in wanted
     is_recovery = was_alerted and not is_open and "recovery" in wanted
     kind: JobKind = "recovery" if is_recovery else "success"
-    return AlertDecision((kind,) if kind in wanted else (), watch, leaves_alert_open=is_open)
+    kinds: tuple[JobKind, ...] = (kind,) if kind in wanted else ()
+    if run.reason is Reason.WARNING and "warning" in wanted:
+        kinds = (*kinds, "warning") if was_alerted else ("warning",)  # a warning closes no incident
+    return AlertDecision(kinds, watch, leaves_alert_open=is_open)
 
 
 def _resolves(run: Run, due: datetime | None, at: datetime, *, is_current: bool) -> bool:

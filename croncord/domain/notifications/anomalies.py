@@ -49,7 +49,7 @@ def alike(rows: Iterable[Run], run: Run) -> list[Run]:
     return [
         row
         for row in rows
-        if row.state is RunState.SUCCEEDED
+        if row.did_work
         and row.trigger is not Trigger.BACKFILL
         and (row.target, row.environment) == (run.target, run.environment)
         and row.id != run.id
@@ -66,7 +66,7 @@ def find(run: Run, rows: Sequence[Run], now: datetime) -> Finding | None:
     if took.is_far_above(seconds) and seconds - took.high > SECONDS:
         so_far = "ran for over" if run.is_open else "took"  # still shown after the run has ended
         return Finding("longer", f"{so_far} {_span(seconds)}; {_took(took)}")
-    if run.state is not RunState.SUCCEEDED:
+    if not run.did_work:
         return None
     if took.is_far_below(seconds) and took.low >= SECONDS:
         return Finding("shorter", f"took {_span(seconds)}; {_took(took)}")

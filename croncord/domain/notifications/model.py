@@ -23,7 +23,7 @@ ChannelName = Annotated[str, msgspec.Meta(min_length=1, max_length=64, pattern=C
 MailAddress = Annotated[str, msgspec.Meta(max_length=254, pattern=ADDRESS_PATTERN)]
 _Moment = Annotated[datetime, msgspec.Meta(tz=True)]
 
-JobKind = Literal["failure", "recovery", "missed", "lost", "late", "too_long", "success"]
+JobKind = Literal["failure", "recovery", "missed", "lost", "late", "too_long", "success", "warning"]
 Kind = Literal[
     "failure",
     "recovery",
@@ -33,6 +33,7 @@ Kind = Literal[
     "too_long",
     "unusual",
     "success",
+    "warning",
     "approval",
     "no_quorum",
     "quorum",
@@ -45,7 +46,7 @@ Kind = Literal[
 ]
 DEFAULT_KINDS: tuple[JobKind, ...] = ("failure", "recovery", "missed", "lost", "late", "too_long")
 """The job events that send notifications by default."""
-JOB_KINDS: tuple[JobKind, ...] = (*DEFAULT_KINDS, "success")
+JOB_KINDS: tuple[JobKind, ...] = (*DEFAULT_KINDS, "warning", "success")
 CHANNEL_SEAL = "channel:"
 """Prefix of the name under which a channel's credentials are encrypted."""
 CALENDAR_SEAL = "calendar:"
@@ -76,7 +77,9 @@ class _Value(
     """Like `Value`, which cannot be imported because its module imports this one."""
 
 
-Kinds = Annotated[tuple[JobKind, ...], msgspec.Meta(max_length=12), since(2, "success")]
+Kinds = Annotated[
+    tuple[JobKind, ...], msgspec.Meta(max_length=12), since(2, "success"), since(4, "warning")
+]
 CHANNELS_LISTED_MAX = 20
 Channels = Annotated[tuple[ChannelName, ...], msgspec.Meta(max_length=CHANNELS_LISTED_MAX)]
 
@@ -218,7 +221,7 @@ class Notice(_Value, frozen=True, kw_only=True):
     kind: Annotated[
         Kind,
         feature_level.since(2, "unusual", "success", "approval", "clock", "calendar", "report"),
-        feature_level.since(4, "delayed", "on_time"),
+        feature_level.since(4, "delayed", "on_time", "warning"),
     ]
     at: _Moment
     job_id: str = ""

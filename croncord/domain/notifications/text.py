@@ -8,6 +8,7 @@ from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.notifications.alert_rules import alerts_once
 from croncord.domain.notifications.model import Notice
 from croncord.domain.runs.gates import GATES, Source
+from croncord.domain.runs.outcome import state_words
 from croncord.text.ansi import readable
 
 _HOW = {"failed": "failed", "timed_out": "timed out"}
@@ -46,7 +47,8 @@ def headline(notice: Notice) -> str:
     sentences = {
         "failure": f"{job} {_HOW.get(notice.state, 'failed')}{_ending(notice)}{_streak(notice)}",
         "recovery": f"{job} recovered{_still(notice)}",
-        "success": f"{job} succeeded{_still(notice)}",
+        "success": f"{job} {state_words('succeeded', notice.reason)}{_still(notice)}",
+        "warning": f"{job} succeeded with a warning{_ending(notice) if notice.exit_code else ''}",
         "missed": _missed(job, notice) + (f", and {notice.more} more" if notice.more else ""),
         "lost": f"{job} lost a run: its result is unknown{_because(notice)}",
         "late": f"{job} is late: no successful run{_since(notice)}",
@@ -102,8 +104,8 @@ def circumstances(notice: Notice) -> list[str]:
 
 
 def output(notice: Notice) -> str:
-    """Return the log excerpt of a failed or lost run, without terminal control sequences."""
-    if notice.kind not in ("failure", "lost"):
+    """Return the log excerpt of a failure, lost run or warning, without control sequences."""
+    if notice.kind not in ("failure", "lost", "warning"):
         return ""
     return readable(notice.excerpt.rstrip())
 
@@ -208,6 +210,8 @@ def _is_repeating_skip(notice: Notice) -> bool:
 
 
 def _still(notice: Notice) -> str:
+    if notice.leaves_alert_open and notice.reason == "nothing_to_do":
+        return ", and still has an open alert"
     if notice.leaves_alert_open:
         return " for an earlier due time, but still has an open alert"
     if not notice.still:

@@ -3,6 +3,7 @@
 - `::progress 40`: a number from 0 to 100; the last value wins
 - `::metric rows=1200`: a named number; the last value of each name wins
 - `::notice text`: an annotation for the run's page
+- `::warning text`: an annotation that makes a success a warning
 - `::output key=value`: a value for downstream runs, see `croncord.protocol.script_outputs`
 
 An invalid output is recorded as rejected. Other lines that are invalid or exceed a limit are
@@ -64,10 +65,14 @@ def with_line(messages: Messages, line: str) -> Messages | None:
     if word == "metric":
         return _with_metric(messages, rest)
     if word == "notice" and rest:
-        notice = _CONTROL.sub(" ", rest)[:NOTICE_CHARACTERS_MAX]
-        kept = (*messages.notices, notice)[-NOTICES_MAX:]
-        return msgspec.structs.replace(messages, notices=kept)
+        return msgspec.structs.replace(messages, notices=_with_text(messages.notices, rest))
+    if word == "warning" and rest:
+        return msgspec.structs.replace(messages, warnings=_with_text(messages.warnings, rest))
     return None
+
+
+def _with_text(texts: tuple[str, ...], text: str) -> tuple[str, ...]:
+    return (*texts, _CONTROL.sub(" ", text)[:NOTICE_CHARACTERS_MAX])[-NOTICES_MAX:]
 
 
 def _with_progress(messages: Messages, text: str) -> Messages | None:

@@ -10,6 +10,7 @@ from types import MappingProxyType
 import msgspec
 
 from croncord.domain.model import JobSpec
+from croncord.domain.runs.exit_codes import forbids_retry
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Attempt, Run
 from croncord.schedule import zone_info
@@ -204,6 +205,15 @@ def _now_or_end(run: Run, spec: JobSpec | None) -> Step:
         )
         return Step(at=None, text=f"The run is queued{until}{detail}.", rule=_rule(run.reason))
     ended = _ending(run.state, run.exit_code, run.signal)
+    rule = _rule(run.reason)
+    if run.reason is Reason.WARNING and run.messages.warnings:
+        reason, rule = f': the script printed the warning "{run.messages.warnings[-1]}"', None
+    elif run.reason is Reason.NOTHING_TO_DO and run.state is RunState.SKIPPED:
+        reason, rule = ": an upstream job had nothing to do", "after"
+    elif run.reason is Reason.NOTHING_TO_DO and run.exit_code is None:
+        rule = "for_each"
+    elif spec is not None and forbids_retry(spec.exit_codes, run):
+        reason, rule = ", which is never retried", "exit_codes.no_retry"
     by_itself = run.claimed_at or run.trigger is Trigger.ELSEWHERE or not run.ended_by
     by = "" if by_itself or run.state is RunState.FAILED else f" by {actor(run.ended_by)}"
     return Step(
@@ -211,15 +221,15 @@ def _now_or_end(run: Run, spec: JobSpec | None) -> Step:
         text=f"The run {ended}{by}{reason}{detail}.",
         node=_node(run.ended_by) or run.node,
         term=run.ended_term or None,
-        rule=_rule(run.reason),
+        rule=rule,
     )
 
 
 def _ending(state: RunState, exit_code: int | None, signal: int | None) -> str:
     if signal is not None and state is RunState.FAILED:
         return f"was terminated by signal {signal}"
-    if state is RunState.FAILED and exit_code is not None:
-        return f"failed with exit code {exit_code}"
+    if state in (RunState.FAILED, RunState.SUCCEEDED) and exit_code is not None:
+        return f"{state} with exit code {exit_code}"
     return _ENDINGS[state]
 
 
@@ -227,7 +237,7 @@ _ENDINGS = MappingProxyType(
     {
         RunState.PENDING: "is queued",
         RunState.RUNNING: "is running",
-        RunState.SUCCEEDED: "succeeded with exit code 0",
+        RunState.SUCCEEDED: "succeeded",
         RunState.FAILED: "failed",
         RunState.TIMED_OUT: "timed out",
         RunState.KILLED: "was killed",
@@ -315,6 +325,10 @@ REASONS: MappingProxyType[Reason, Sentence] = MappingProxyType(
         Reason.NODE_RESTARTED: _plain("its node restarted and could not determine the result"),
         Reason.START_FAILED: _plain("the script could not be started"),
         Reason.DEPENDENCY_FAILED: _plain("an upstream job did not succeed"),
+        Reason.WARNING: _plain("the job counts this exit code as a warning"),
+        Reason.NOTHING_TO_DO: _plain(
+            "there was nothing to do, so jobs that depend on its success do not start"
+        ),
         Reason.LIMIT_MEMORY: _plain("it exceeded its memory limit"),
         Reason.LIMIT_PROCESSES: _plain("it exceeded its process limit"),
         Reason.RUNNER_KILLED: _plain("the process that supervised the script was killed"),
@@ -362,6 +376,8 @@ RULES: MappingProxyType[Reason, str] = MappingProxyType(
         Reason.NODE_LEFT: "ephemeral worker",
         Reason.NODE_RESTARTED: "delivery",
         Reason.DEPENDENCY_FAILED: "after",
+        Reason.WARNING: "exit_codes.warning",
+        Reason.NOTHING_TO_DO: "exit_codes.nothing",
         Reason.LIMIT_MEMORY: "limits.memory_bytes",
         Reason.LIMIT_PROCESSES: "limits.processes",
         Reason.LIMIT_LOG: "limits.log_bytes",

@@ -20,7 +20,7 @@ class RunState(StrEnum):
     RUNNING = "running"
     """A node has durably claimed it, and has started or is about to start the process."""
     SUCCEEDED = "succeeded"
-    """The process exited with status 0."""
+    """The process exited with status 0, or with one that the job's `exit_codes` accepts."""
     FAILED = "failed"
     """The process ended with another status, or could not be started."""
     TIMED_OUT = "timed_out"
@@ -169,6 +169,13 @@ class Reason(StrEnum):
     """`wait_until` passed before the job's `wait_for` conditions were met. Since level 4."""
     ROLLOUT_STOPPED = "rollout_stopped"
     """Too many other runs of its group failed. Since level 4."""
+
+
+def shown_state(state: str, reason: str | None) -> str:
+    """Return the state to show: `warning` and `nothing_to_do` differ from a plain success."""
+    if state == RunState.SKIPPED and reason == Reason.NOTHING_TO_DO:
+        return "not_needed"
+    return str(reason if reason and state == RunState.SUCCEEDED else state)
 
 
 _SINCE_2 = since(2, "clock_set_back", "refused")

@@ -13,13 +13,14 @@ from itertools import accumulate
 from typing import Final, Literal, NamedTuple, Protocol, TypeVar
 
 from croncord.domain.model import Job, join_names
-from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.lifecycle import Reason, RunState, shown_state
 from croncord.domain.runs.record import Run
 from croncord.text.format import plural
 
-Result = Literal["success", "failure", "skipped"]
+Result = Literal["success", "failure", "skipped", "nothing", "not_needed"]
+"""`nothing`: it ran and had nothing to do. `not_needed`: it did not run, because of such a run."""
 WorkflowState = Literal["running", "succeeded", "failed", "incomplete"]
-StepResult = Literal["open", "success", "failure", "skipped", "not_needed", "not_run"]
+StepResult = Literal["open", "success", "failure", "skipped", "nothing", "not_needed", "not_run"]
 """`not_needed`: its condition was not met. `not_run`: it had to run and has no run."""
 
 FAILED_STATES: Final = (
@@ -37,6 +38,11 @@ _WORST_FIRST: Final = (
     RunState.SUCCEEDED,
 )
 _RANK: Final = {state: rank for rank, state in enumerate(_WORST_FIRST)}
+_SUCCESS_RANK: Final = {"warning": -1, "nothing_to_do": 1}
+_SUCCESS_WORDS: Final = {
+    "warning": "succeeded with a warning",
+    "nothing_to_do": "had nothing to do",
+}
 
 T = TypeVar("T")
 
@@ -45,7 +51,19 @@ def result_of(run: Run) -> Result:
     """Return how a finished run counts for the jobs that depend on it."""
     if run.state in FAILED_STATES or run.reason is Reason.DEPENDENCY_FAILED:
         return "failure"
+    if run.reason is Reason.NOTHING_TO_DO:
+        return "nothing" if run.state is RunState.SUCCEEDED else "not_needed"
     return "success" if run.state is RunState.SUCCEEDED else "skipped"
+
+
+def success_rank(state: str, reason: str | None) -> int:
+    """Order runs of one state: a warning comes before a success, and that before nothing to do."""
+    return _SUCCESS_RANK.get(shown_state(state, reason), 0)
+
+
+def state_words(state: str, reason: str | None) -> str:
+    """Return, for example, "timed out" or "had nothing to do"."""
+    return _SUCCESS_WORDS.get(shown_state(state, reason), state.replace("_", " "))
 
 
 def event_order(run: Run) -> tuple[datetime, bool, bool, int]:
@@ -133,6 +151,10 @@ class NodeRun(Protocol):
         """See `Run`."""
 
     @property
+    def reason(self) -> Reason | None:
+        """See `Run`."""
+
+    @property
     def target(self) -> str:
         """See `Run`."""
 
@@ -149,8 +171,14 @@ R = TypeVar("R", bound=NodeRun)
 
 
 def counted_runs(runs: Collection[R]) -> list[R]:
-    """Return the runs without those whose ephemeral worker left, unless there are no others."""
-    return [run for run in runs if not run.node_left] or [*runs]
+    """Return the runs without the exempt ones, unless there are no others."""
+    counted = [run for run in runs if not is_exempt(run)]
+    return counted or [run for run in runs if not run.node_left] or [*runs]
+
+
+def is_exempt(run: NodeRun) -> bool:
+    """Whether its ephemeral worker left, or an upstream job had nothing to do."""
+    return run.node_left or (run.state is RunState.SKIPPED and run.reason is Reason.NOTHING_TO_DO)
 
 
 def worst_state(states: Iterable[RunState]) -> RunState:
@@ -173,6 +201,13 @@ def describe_runs(runs: Collection[NodeRun]) -> str:
     """Describe one or more runs of a job by the worst of them."""
     counted = counted_runs(runs)
     states = [run.state for run in counted]
+    worst = min(counted, key=lambda run: (_RANK[run.state], success_rank(run.state, run.reason)))
+    if success_rank(worst.state, worst.reason):
+        words, count = (
+            state_words(worst.state, worst.reason),
+            sum(run.reason is worst.reason for run in counted),
+        )
+        return words if len(counted) == 1 else f"{words} in {count} of {len(counted)} runs"
     if len({run.target for run in counted}) == len(states):
         left = len(runs) - len(counted)
         return describe_states(states, max(run.shard_count for run in runs) - left)
@@ -225,8 +260,8 @@ def _group(current: Sequence[Run]) -> GroupOutcome:
     return GroupOutcome(min(reversed(counted_runs(current)), key=_severity), tuple(current))
 
 
-def _severity(run: Run) -> tuple[int, bool]:
-    return _RANK[run.state], result_of(run) != "failure"
+def _severity(run: Run) -> tuple[int, bool, int]:
+    return _RANK[run.state], result_of(run) != "failure", success_rank(run.state, run.reason)
 
 
 class StepOutcome(NamedTuple):
@@ -261,8 +296,11 @@ class WorkflowOutcome(NamedTuple):
     def text(self) -> str:
         """For example "2 of 5 steps succeeded". Names no job."""
         needed = [step for step in self.steps if step.result != "not_needed"]
-        done = sum(step.result == "success" for step in needed)
+        done = sum(step.result in ("success", "nothing") for step in needed)
         text = f"{done} of {plural(len(needed), 'step')} succeeded"
+        reasons = [step.group.run.reason for step in needed if step.group]
+        for reason, words in (Reason.WARNING, "a warning"), (Reason.NOTHING_TO_DO, "nothing to do"):
+            text += f", {reasons.count(reason)} with {words}" if reason in reasons else ""
         spare = len(self.steps) - len(needed)
         return f"{text}, {spare} not needed" if spare else text
 
@@ -302,12 +340,19 @@ def _step_with_runs(
 ) -> StepOutcome:
     run = group.run
     result: StepResult = "open" if group.is_open else result_of(run)
-    if result == "success" and not group.succeeded:
+    if result in ("success", "nothing") and not group.succeeded:
         return StepOutcome(run.job_id, run.job, "not_run", group, "some nodes have no run record")
     text = ""
     if job is not None and run.reason is Reason.DEPENDENCY_FAILED:
         text = _unmet(job, earlier)
+        upstream = {earlier[name].result for name in conditions(job) if name in earlier}
+        if upstream & _IDLE and upstream <= {"success", *_IDLE} and _has_idle_step(earlier):
+            result = "not_needed"  # it was skipped for a lost run that had nothing to do
     return StepOutcome(run.job_id, job.name if job else run.job, result, group, text)
+
+
+def _has_idle_step(steps: Mapping[str, StepOutcome]) -> bool:
+    return any(step.result == "nothing" for step in steps.values())
 
 
 def _step_without_run(job: Job, earlier: Mapping[str, StepOutcome]) -> StepOutcome:
@@ -319,7 +364,10 @@ def _step_without_run(job: Job, earlier: Mapping[str, StepOutcome]) -> StepOutco
     active = [name for name, result in results.items() if result == "open"]
     unmet = _unmet(job, earlier)
     if job.spec.after_mode == "all":
-        if unmet or "not_needed" in results.values():
+        unneeded = [name for name, result in results.items() if result == "not_needed"]
+        if active and _has_idle_step(earlier):
+            unneeded = [name for name in unneeded if "always" not in wanted[name]]
+        if unmet or unneeded:
             has_failed = "failure" in results.values()
             text = unmet or _did_not_run(results, "not_needed")
             return step("not_run" if has_failed else "not_needed", text)
@@ -337,11 +385,13 @@ def _step_without_run(job: Job, earlier: Mapping[str, StepOutcome]) -> StepOutco
 
 
 _ABSENT: Final = ("skipped", "not_run")
+_RAN: Final = ("success", "failure", "nothing")
+_IDLE: Final = frozenset({"nothing", "not_needed"})
 
 
 def meets_condition(wanted: Collection[str], result: StepResult) -> bool:
     """Return whether an upstream job's result starts a job; see `conditions`."""
-    return result in ("success", "failure") and ("always" in wanted or result in wanted)
+    return result in _RAN and ("always" in wanted or result in wanted)
 
 
 def conditions(job: Job) -> dict[str, set[str]]:
@@ -358,11 +408,13 @@ def _unmet(job: Job, earlier: Mapping[str, StepOutcome]) -> str:
         name: earlier[name].result
         for name, on in conditions(job).items()
         if name in earlier
-        and earlier[name].result in ("success", "failure")
+        and earlier[name].result in _RAN
         and not meets_condition(on, earlier[name].result)
     }
     if failed := [name for name, result in ended.items() if result == "failure"]:
         return f"cannot start: {join_names(failed)} did not succeed"
+    if idle := [name for name, result in ended.items() if result == "nothing"]:
+        return f"{join_names(idle)} had nothing to do"
     return f"runs only if {join_names(ended)} fails" if ended else ""
 
 

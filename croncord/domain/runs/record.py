@@ -74,6 +74,8 @@ class Messages(Value, frozen=True, kw_only=True):
     metrics: dict[str, float] = msgspec.field(default_factory=dict)
     notices: tuple[str, ...] = ()
     """Only the most recent ones."""
+    warnings: Annotated[tuple[str, ...], since(4)] = ()
+    """The most recent `::warning` lines."""
     outputs: dict[str, str] = msgspec.field(default_factory=dict)
     """Passed to the runs of downstream jobs."""
     sealed_outputs: Annotated[dict[str, bytes], since(4)] = msgspec.field(default_factory=dict)
@@ -296,6 +298,11 @@ class Run(Value, frozen=True, kw_only=True):
         return self.reason is Reason.NODE_LEFT
 
     @property
+    def did_work(self) -> bool:
+        """Whether it succeeded, and not merely because it had nothing to do."""
+        return self.state is RunState.SUCCEEDED and self.reason is not Reason.NOTHING_TO_DO
+
+    @property
     def never_started(self) -> bool:
         """Whether it was skipped or missed."""
         return self.state in (RunState.SKIPPED, RunState.MISSED)
@@ -337,7 +344,8 @@ class StepEnd(Value, frozen=True, kw_only=True):
 
     run: str
     slot: str = ""
-    result: Literal["success", "failure", "skipped", "node_left"]
+    result: Literal["success", "failure", "skipped", "nothing", "not_needed", "node_left"]
+    """With `not_needed`, the step may have no run; `run` is then one further upstream."""
     generation: int = 0
     decided_at: datetime | None = None
 

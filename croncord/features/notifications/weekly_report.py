@@ -15,7 +15,6 @@ from croncord.clock import Clock
 from croncord.domain.jobs.result import FAILURE_STATES
 from croncord.domain.notifications.model import WEEKDAYS, ReportPlan
 from croncord.domain.runs.explanation import span
-from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.errors import CronCordError
 from croncord.protocol.ports import RunFilter, RunHistory
@@ -59,7 +58,7 @@ class Tally(msgspec.Struct):
         if row.state in FAILURE_STATES:
             self.failed += 1
             self.last_failure = self.last_failure or row
-        elif row.state is RunState.SUCCEEDED and row.started_at and row.finished_at:
+        elif row.did_work and row.started_at and row.finished_at:
             self.succeeded += 1
             self.seconds += max(0.0, (row.finished_at - row.started_at).total_seconds())
 

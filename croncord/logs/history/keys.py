@@ -37,6 +37,7 @@ SKIPPING: Final = (
     Reason.DEPENDENCY_FAILED,
     Reason.LOCK_HELD,
     Reason.NODE_LEFT,
+    Reason.NOTHING_TO_DO,
     Reason.OUTSIDE_DATES,
     Reason.OVERLAP,
     Reason.QUEUE_FULL,

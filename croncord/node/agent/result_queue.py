@@ -9,6 +9,7 @@ from typing import Final
 import msgspec
 
 from croncord.clock import Clock
+from croncord.domain.feature_level import needed_level
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.errors import CronCordError
 from croncord.node.agent.encrypted_outputs import sealed_messages
@@ -160,13 +161,13 @@ class ResultQueue:
 
 
 def _needs_level_4(result: RunResult) -> bool:
-    return bool(result.messages.sealed_outputs or result.messages.rejected_outputs)
+    return needed_level(result.messages) >= 4
 
 
 def _below_level_4(result: RunResult) -> RunResult:
     if not _needs_level_4(result):
         return result
     messages = msgspec.structs.replace(
-        result.messages, sealed_outputs={}, sealed_for=None, rejected_outputs={}
+        result.messages, sealed_outputs={}, sealed_for=None, rejected_outputs={}, warnings=()
     )
     return msgspec.structs.replace(result, messages=messages)

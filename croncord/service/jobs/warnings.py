@@ -13,7 +13,6 @@ from croncord.domain.jobs.scheduled_times import pace, ticks_after
 from croncord.domain.jobs.unsafe_variables import accepts_code
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.explanation import span
-from croncord.domain.runs.lifecycle import RunState
 from croncord.protocol.vitals import NodeReport
 from croncord.scheduler.admission import Admission, check_availability, check_limits
 from croncord.service.auth.rbac import Caller
@@ -98,7 +97,7 @@ class JobWarnings:
         took = [
             (run.finished_at - run.started_at).total_seconds()
             for run in self._state.recent.get(old.id, ())
-            if run.state is RunState.SUCCEEDED and run.started_at and run.finished_at
+            if run.did_work and run.started_at and run.finished_at
         ]
         between = pace(spec.schedule, spec.timezone) if took else None
         if between is not None and median(took) > between:

@@ -3,6 +3,7 @@
 import secrets
 from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager
+from itertools import chain
 from typing import Any, NamedTuple
 
 import msgspec
@@ -35,7 +36,7 @@ from croncord.service.state_client import StateClient
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.state import ClusterState
 from croncord.state.workflows.inheritance import private_names
-from croncord.state.workflows.joins import joins_after, with_end
+from croncord.state.workflows.joins import joins_after, unneeded_ends, with_end
 from croncord.state.workflows.reruns import ContinueFlow
 
 
@@ -280,5 +281,7 @@ def _ends(state: ClusterState, rows: Iterable[Run]) -> WorkflowState | None:
         if joins_after(state, state.jobs[job_id])
         and (finished := [run for run in runs if not run.is_open])
     }
+    for run in chain.from_iterable(by_job.values()):
+        ends |= unneeded_ends(state, ends, run)
     decided = tuple(job_id for job_id, runs in by_job.items() if runs[0].joined)
     return WorkflowState(ends=ends, decided=decided) if ends else None

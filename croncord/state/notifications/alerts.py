@@ -65,6 +65,9 @@ def notify_run_finished(state: ClusterState, row: Run, at: datetime) -> None:
             notice = msgspec.structs.replace(
                 notice, still=still, leaves_alert_open=judged.leaves_alert_open
             )
+        if kind == "warning" and row.messages.warnings:
+            detail = "; ".join(row.messages.warnings)[:_DETAIL_CHARACTERS]
+            notice = msgspec.structs.replace(notice, detail=detail)
         if kind == "missed" and state.level >= 4:
             # The upstream job may belong to a team that this job's channels are not for.
             detail = "" if notice.detail.startswith(f"run {row.upstream} of ") else notice.detail

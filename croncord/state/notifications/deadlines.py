@@ -21,7 +21,9 @@ from croncord.state.state import ClusterState
 UNMET_MAX: Final = 20
 """Entries per job. Beyond it, the oldest ones and the newest one are kept."""
 _EXEMPT_REASONS: Final = (
-    CONFIGURED_STOPS | USER_DECISIONS | {Reason.CLOCK_SET_BACK, Reason.NODE_LEFT}
+    CONFIGURED_STOPS
+    | USER_DECISIONS
+    | {Reason.CLOCK_SET_BACK, Reason.NODE_LEFT, Reason.NOTHING_TO_DO}
 )
 _EMPTY_WATCH: Final = Watch()
 
@@ -30,6 +32,10 @@ def unmet_after(state: ClusterState, job: Job, run: Run) -> Iterator[tuple[str, 
     """Yield the ID and the new entries of each job whose entries a finished run may change."""
     scope, due = overlap_scope(job.spec.target, run.target), run.nominal_time
     watch = state.watches.get(job.id, _EMPTY_WATCH)
+    if run.reason is Reason.NOTHING_TO_DO and run.fire_dependents and run.shard_count == 1:
+        for each in required_after(state, job, _is_paused):
+            unmet = state.watches.get(each.id, _EMPTY_WATCH).unmet
+            yield each.id, tuple(it for it in unmet if (it.job_id, it.due) != (job.id, due))
     if run.state is RunState.SUCCEEDED:
         yield job.id, tuple(it for it in watch.unmet if it.due > due or it.scope not in ("", scope))
         return

@@ -8,7 +8,8 @@ from typing import Annotated
 import msgspec
 
 from croncord.domain.feature_level import since
-from croncord.domain.model import Instant
+from croncord.domain.model import ExitCodes, Instant
+from croncord.domain.runs.exit_codes import with_meaning
 from croncord.domain.runs.lifecycle import (
     KnownReason,
     MaybeReason,
@@ -95,6 +96,7 @@ class FinishRuns(Command, frozen=True, kw_only=True, tag="FinishRuns"):
             if run.state is RunState.LOST and state.level >= 2 and by.startswith("node:"):
                 run = as_reconnected(state, run, self.at)
             ended = _with_result(run, result, state_after, by)
+            ended = with_meaning(ended, _exit_codes(state, run))
             rows += skip_overlapped(state, ended, self)
             clock_is_sane = abs(result.finished_at - self.at) < _DAY
             rows += _end(state, ended, result.finished_at if clock_is_sane else self.at, self)
@@ -112,6 +114,12 @@ class FinishRuns(Command, frozen=True, kw_only=True, tag="FinishRuns"):
 
     def affected_run_ids(self) -> Iterable[str]:
         return (result.run_id for result in self.results)
+
+
+def _exit_codes(state: ClusterState, run: Run) -> ExitCodes:
+    """Return those of the run's version, or the current ones if a lost run has outlived it."""
+    job = state.job_version(run.job_id, run.job_version) or state.jobs.get(run.job_id)
+    return job.spec.exit_codes if job else ExitCodes()
 
 
 def _is_late_result(run: Run, result: RunResult) -> bool:

@@ -6,6 +6,7 @@ from datetime import datetime, timedelta
 import msgspec
 
 from croncord.domain.model import Job
+from croncord.domain.runs.exit_codes import forbids_retry
 from croncord.domain.runs.gates import gates_of, stopping_pause
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import NO_FILES, Attempt, LogInfo, Messages, Run
@@ -75,7 +76,7 @@ def _next_attempt_in(state: ClusterState, run: Run) -> float | None:
     now = state.jobs.get(run.job_id)
     if job is None or now is None or run.kill is not None or run.id not in state.open_runs:
         return None
-    if not _may_try_again(state, now, run):
+    if not _may_try_again(state, now, run) or forbids_retry(job.spec.exit_codes, run):
         return None
     if run.state in RETRIED_STATES:
         return retry_delay_seconds(job.spec.retries, run.attempt)

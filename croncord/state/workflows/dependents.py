@@ -26,7 +26,8 @@ def rows_after(state: ClusterState, ended: Run, command: Command) -> Iterator[Ru
 
     A run that a rule skipped starts nothing, unless it was skipped because its own upstream job
     failed. If its ephemeral worker left, the steps that would have continued on that worker are
-    skipped for the same reason.
+    skipped for the same reason. After a run with nothing to do, too, only such per-node steps get a
+    skipped record, without which their other nodes would look incomplete.
     """
     upstream = state.jobs.get(ended.job_id)
     result = "success" if ended.node_left else downstream_result(ended)
@@ -35,7 +36,8 @@ def rows_after(state: ClusterState, ended: Run, command: Command) -> Iterator[Ru
     for job in state.jobs_after(upstream.name):
         wanted = conditions(job)[upstream.name]
         starts = meets_condition(wanted, result)
-        if job.spec.after_mode == "all" or (not starts and "success" not in wanted):
+        is_unneeded = _is_unneeded(wanted, result)
+        if job.spec.after_mode == "all" or not (starts or is_unneeded or "success" in wanted):
             continue
         inherited = msgspec.structs.replace(
             passed_on(ended.inherited, upstream, job), lane=lane_after(ended.job_id, ended.slot)
@@ -53,10 +55,34 @@ def rows_after(state: ClusterState, ended: Run, command: Command) -> Iterator[Ru
                 shard_index=ended.shard_index,
                 shard_count=ended.shard_count,
             )
-        if not ended.node_left:
+        if not (ended.node_left or is_unneeded):
             yield from decide_step(state, job, row, starts=starts)
         elif row.target:
-            yield skipped(row, Reason.NODE_LEFT)
+            yield skipped(row, Reason.NOTHING_TO_DO if is_unneeded else Reason.NODE_LEFT)
+
+
+def _is_unneeded(wanted: set[str], result: Result) -> bool:
+    """Whether a step that a success would start does not start, because there was nothing to do."""
+    is_idle = result in ("nothing", "not_needed")
+    return is_idle and wanted != {"failure"} and not meets_condition(wanted, result)
+
+
+def unneeded_after(state: ClusterState, ended: Run) -> Iterator[tuple[Job, str]]:
+    """Yield the steps up to the next joins that a run with nothing to do omits, with their lanes."""
+    first = state.jobs.get(ended.job_id)
+    if first is None or not ended.fire_dependents or ended.reason is not Reason.NOTHING_TO_DO:
+        return
+    seen: set[str] = set()
+    todo = [(first, ended.slot, result_of(ended))]
+    while todo:
+        upstream, slot, result = todo.pop()
+        lane = lane_after(upstream.id, slot)
+        for job in state.jobs_after(upstream.name):
+            is_new = job.id not in seen and job.spec.after_mode != "all"
+            if is_new and _is_unneeded(conditions(job)[upstream.name], result):
+                seen.add(job.id)
+                todo.append((job, lane, "not_needed"))
+                yield job, lane
 
 
 def downstream_result(ended: Run) -> Result:

@@ -4,13 +4,14 @@
 The table `flows` remembers the results that a join waits for.
 """
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Final
 
 import msgspec
 
 from croncord.domain.model import Job
+from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.outcome import (
     Result,
     conditions,
@@ -19,16 +20,23 @@ from croncord.domain.runs.outcome import (
     result_of,
     slots_overlap,
 )
-from croncord.domain.runs.record import Run, StepEnd, UpstreamResult, WorkflowState
+from croncord.domain.runs.record import Inherited, Run, StepEnd, UpstreamResult, WorkflowState
 from croncord.state.command import Command
+from croncord.state.runs.starting import skipped
 from croncord.state.state import ClusterState
-from croncord.state.workflows.dependents import decide_step, downstream_result, new_step
+from croncord.state.workflows.dependents import (
+    decide_step,
+    downstream_result,
+    new_step,
+    unneeded_after,
+)
 from croncord.state.workflows.inheritance import lane_after, merged, passed_on
 
 FLOWS_KEPT = 10_000
 """Beyond this, the oldest inactive workflow run is evicted. A resume restores it."""
 _LANES_MAX: Final = 100
 """Paths can multiply with each step. Results in further lanes stay until newer ones replace them."""
+_WORST_FIRST: Final[tuple[Result, ...]] = ("failure", "skipped", "success", "nothing", "not_needed")
 _EARLIEST: Final = datetime.min.replace(tzinfo=UTC)
 
 
@@ -46,26 +54,53 @@ def note_end(state: ClusterState, ended: Run) -> list[str]:
         end = with_end(before, [ended]) if state.level >= 4 else _old_end(before, ended)
         ends = {**flow.ends, ended.job_id: end}
         remember(state, ended.flow_id, msgspec.structs.replace(flow, ends=ends))
+    if omitted := unneeded_ends(state, flow.ends, ended):
+        flow = state.flows.get(ended.flow_id, flow)
+        remember(state, ended.flow_id, msgspec.structs.replace(flow, ends=flow.ends | omitted))
+        joins += [join for job_id in omitted for join in joins_after(state, state.jobs[job_id])]
     return [*flow.waiting, *(job.id for job in joins)]
+
+
+def unneeded_ends(
+    state: ClusterState, ends: Mapping[str, UpstreamResult], ended: Run
+) -> dict[str, UpstreamResult]:
+    """Return the results for joins of the steps that get no run because this one had nothing to do."""
+    found = {}
+    for job, lane in unneeded_after(state, ended):
+        if joins_after(state, job):
+            step = msgspec.structs.replace(_step_end(ended), slot=lane, result="not_needed")
+            found[job.id] = _with_steps(
+                ends.get(job.id), [step], [Inherited(generation=step.generation)]
+            )
+    return found
 
 
 def with_end(before: UpstreamResult | None, runs: Sequence[Run]) -> UpstreamResult:
     """Return the results of a job after one or more of its runs have ended."""
+    return _with_steps(before, [*map(_step_end, runs)], [run.inherited for run in runs])
+
+
+def _step_end(run: Run) -> StepEnd:
+    return StepEnd(
+        run=run.id,
+        slot=run.slot,
+        result="node_left" if run.node_left else downstream_result(run),
+        generation=run.inherited.generation,
+        decided_at=run.decided_at,
+    )
+
+
+def _with_steps(
+    before: UpstreamResult | None, ended: Sequence[StepEnd], inherited: Sequence[Inherited]
+) -> UpstreamResult:
     steps = {step.run: step for step in before.steps or _steps(before)} if before else {}
-    for run in runs:
-        steps[run.id] = StepEnd(
-            run=run.id,
-            slot=run.slot,
-            result="node_left" if run.node_left else downstream_result(run),
-            generation=run.inherited.generation,
-            decided_at=run.decided_at,
-        )
+    steps |= {step.run: step for step in ended}
     ordered = sorted(steps.values(), key=lambda it: (it.generation, it.decided_at or _EARLIEST))
     earlier = [before.inherited] if before else []
     return UpstreamResult(
-        run=runs[-1].id,
+        run=ended[-1].run,
         steps=tuple(newest_in_slots(ordered, lambda step: step.slot)),
-        inherited=merged([*earlier, *(run.inherited for run in runs)]),
+        inherited=merged([*earlier, *inherited]),
     )
 
 
@@ -81,7 +116,8 @@ def _old_end(before: UpstreamResult | None, ended: Run) -> UpstreamResult:
 def _steps(end: UpstreamResult) -> Sequence[StepEnd]:
     """Return the results that count, in either stored form."""
     if end.steps:
-        return [step for step in end.steps if step.result != "node_left"] or end.steps
+        present = [step for step in end.steps if step.result != "node_left"]
+        return [step for step in present if step.result != "not_needed"] or present or end.steps
     failed = [
         StepEnd(run=run, slot=f"/{target}" if target else "", result="failure")
         for target, run in end.failed.items()
@@ -106,8 +142,7 @@ def rows_of_join(state: ClusterState, job_id: str, ended: Run, command: Command)
     job, flow = state.jobs.get(job_id), state.flows.get(ended.flow_id)
     if job is None or job.spec.after_mode != "all" or flow is None or job.id in flow.decided:
         return []
-    wanted = conditions(job)
-    upstream = [each for name in wanted if (each := state.job_named(name)) is not None]
+    upstream = [each for name in conditions(job) if (each := state.job_named(name)) is not None]
     if not upstream or job.rights.suspended or any(each.id not in flow.ends for each in upstream):
         return []
     others = tuple(it for it in flow.waiting if it != job.id)
@@ -123,24 +158,38 @@ def rows_of_join(state: ClusterState, job_id: str, ended: Run, command: Command)
     state.flows[ended.flow_id] = msgspec.structs.replace(flow, decided=decided, waiting=others)
     inherited = merged(passed_on(flow.ends[each.id].inherited, each, job) for each in upstream)
     row = new_step(state, job, ended, command, inherited)
-    row = _with_joined(state, row, [flow.ends[each.id] for each in upstream])
-    starts = True
+    needed = [each for each in upstream if results[each.name] != "not_needed"]
+    row = _with_joined(state, row, [flow.ends[each.id] for each in needed or upstream])
+    return _decide(state, job, row, steps)
+
+
+def _decide(
+    state: ClusterState, job: Job, row: Run, steps: Mapping[str, Sequence[StepEnd]]
+) -> list[Run]:
+    """Start or skip a join. An unneeded step meets `always`, provided that another step ran."""
+    wanted, results = conditions(job), {name: _worst(found) for name, found in steps.items()}
+    starts, is_needed = True, set(results.values()) != {"not_needed"}
     for name, result in results.items():
-        if meets_condition(wanted[name], result):
+        if "always" in wanted[name] or meets_condition(wanted[name], result):
             continue
         if "success" not in wanted[name]:
             return []
+        if result != "failure":
+            is_needed = False
+            continue
         starts = False
         failed = next(step.run for step in steps[name] if step.result == "failure")
         row = msgspec.structs.replace(
             row, upstream=failed, detail=f"run {failed} of {name} did not succeed"
         )
+    if starts and not is_needed:
+        return [skipped(row, Reason.NOTHING_TO_DO)]
     return decide_step(state, job, row, starts=starts)
 
 
 def _worst(steps: Iterable[StepEnd]) -> Result:
     results = {step.result for step in steps}
-    return "failure" if "failure" in results else "success" if results == {"success"} else "skipped"
+    return next((result for result in _WORST_FIRST if result in results), "skipped")
 
 
 def _is_active(state: ClusterState, upstream: Collection[Job], flow_id: str) -> bool:

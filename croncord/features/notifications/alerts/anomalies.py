@@ -88,7 +88,7 @@ class UnusualRuns(LeaderTask):
 
     def _on_applied(self, _index: int, command: Command, outcome: Outcome) -> None:
         if not isinstance(command, RaiseAlarms):
-            self._ended += [row for row in outcome.rows if row.state is RunState.SUCCEEDED]
+            self._ended += [row for row in outcome.rows if row.did_work]
 
     def _long_runs(self, now: datetime) -> list[Run]:
         """Return the active runs whose elapsed time has grown enough to check them again."""

@@ -17,7 +17,7 @@ from croncord.features.notifications.channels.webhook import Answer, Receipt, po
 
 _ENDS: Final = frozenset({"recovery", "success", "quorum", "on_time", "test"})
 _URGENT: Final = frozenset({"failure", "lost", "no_quorum"})
-_NOT_SENT: Final = "not sent: notifications about unusual runs do not open incidents"
+_NOT_SENT: Final = "not sent: warnings and notifications about unusual runs do not open incidents"
 
 
 async def pagerduty(to: Address, outbound: OutboundNotification) -> Receipt:
@@ -100,10 +100,10 @@ def _steps(
 ) -> list[dict[str, Any]]:
     """Return the request bodies to send. A test opens an incident and then closes it.
 
-    An unusual run opens no incident, because nothing would close it.
+    A warning or an unusual run opens no incident, because nothing would close it.
     """
     notice = outbound.notice
-    if notice.kind == "unusual":
+    if notice.kind in ("unusual", "warning"):
         return []
     if notice.kind == "test":
         return [opened, closed]
