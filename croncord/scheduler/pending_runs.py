@@ -5,6 +5,7 @@ from datetime import datetime, timedelta
 from croncord.domain.model import Job
 from croncord.domain.runs import start_window
 from croncord.domain.runs.gates import gates_of, queues
+from croncord.domain.runs.group_verdict import NODE_UNAVAILABLE
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.outcome import event_order
 from croncord.domain.runs.placement import overlap_scope
@@ -86,8 +87,9 @@ class PendingRuns:
         self._unreachable = unreachable
         self._lateness = Lateness(now=facts.now, after=timedelta(seconds=limits.late_after_seconds))
         self._started: set[str] = set()
-        self._dequeued: dict[tuple[str, str], list[Run]] = {}
-        """The queued runs that this plan assigns, by job id and target; all under the empty target."""
+        self._dequeued: dict[tuple[str, str, bool], list[Run]] = {}
+        """The queued runs that this plan assigns, by job id, target (empty for all) and whether
+        they are in a group."""
         self._newest: dict[tuple[str, int, str], str] = {}
         """The run that replaces the other queued ones, by job id, version and scope."""
         self._concluded: set[str] = set()
@@ -259,11 +261,11 @@ class PendingRuns:
         """
         overlap = gates_of(run).overlap
         if overlap == "own_limit":
-            return self._backfills.has_turn(run)
+            return bool(run.group) or self._backfills.has_turn(run)
         if job.spec.overlap == "allow":
             return True
         active = self._overlapping_active(run, job)
-        if job.spec.overlap == "replace" and overlap != "always_queue":
+        if job.spec.overlap == "replace" and overlap != "always_queue" and not run.group:
             self._replace(run, job, active)
         elif active and self._is_skipped(run, job):
             detail = f"run {active[0].id} was still active"
@@ -274,7 +276,10 @@ class PendingRuns:
         """Return the runs that a queued run has to wait for, with those that this plan starts."""
         scope = overlap_scope(job.spec.target, run.target)
         started = (
-            it for it in self._dequeued.get((job.id, scope), ()) if is_in_scope(it, job, scope)
+            it
+            for is_member in ((False,) if run.group else (False, True))
+            for it in self._dequeued.get((job.id, scope, is_member), ())
+            if is_in_scope(it, job, scope)
         )
         return [*overlapping_active_runs(self._state, job, run.id, run.target), *started]
 
@@ -318,7 +323,7 @@ class PendingRuns:
         if isinstance(placed, Placed):
             self._started.add(run.id)
             for target in {"", run.target} if run.node is None else ():
-                self._dequeued.setdefault((run.job_id, target), []).append(run)
+                self._dequeued.setdefault((run.job_id, target, bool(run.group)), []).append(run)
             self._scan.started(run)
             self._locks.grant(run.id, run.locks)
             self._backfills.start(run)
@@ -330,6 +335,9 @@ class PendingRuns:
                     replicas=placed.replicas,
                 )
             )
+            return
+        if placed in NODE_UNAVAILABLE and run.is_node_of_group and not run.attempts:
+            self._miss(run, job, placed)  # the rollout continues with the next node
             return
         self._scan.found_no_node(run)
         if run.trigger is not Trigger.BACKFILL:

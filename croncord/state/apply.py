@@ -1,8 +1,11 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Applies a command, after the checks that hold for all commands."""
 
+from msgspec.structs import replace
+
 from croncord.domain.feature_level import reworded
 from croncord.state.command import Command, LeaderCommand
+from croncord.state.groups.turns import advance_groups
 from croncord.state.state import ClusterState, Outcome, refuse
 
 _FIRST_YEAR, _END_YEAR = 1970, 2200
@@ -18,6 +21,8 @@ def apply(state: ClusterState, command: Command) -> Outcome:
     if not _FIRST_YEAR <= command.at.year < _END_YEAR:
         return refuse("malformed", f"the year of the command's time is {command.at.year}")
     outcome = _refuse_stale_term(state, command) or command.apply(state)
+    if rows := advance_groups(state, command):
+        outcome = replace(outcome, rows=(*outcome.rows, *rows))
     if outcome.refusal is None or not outcome.old_message:
         return outcome
     message = reworded(state.level, outcome.refusal.message, before=outcome.old_message)

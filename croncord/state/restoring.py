@@ -20,6 +20,7 @@ from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import FILES_FROM, Run
 from croncord.state.cluster.workers import removal_record
 from croncord.state.command import Command
+from croncord.state.groups.group import GROUPS
 from croncord.state.notifications.alerts import reset_alerts_after_restore
 from croncord.state.runs.endings import not_launched
 from croncord.state.state import ClusterState
@@ -119,6 +120,7 @@ class Restoring:
             yield [row]
         # Their real results were lost with the old cluster's disks.
         state.lost.clear()
+        GROUPS.of(state).clear()
         state.unclosed.clear()
         state.external_runs.clear()  # their results may have gone to the old cluster
 

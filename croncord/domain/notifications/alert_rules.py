@@ -43,11 +43,7 @@ def judge_run(
     `others` are the job's active and recent runs. They are read only if the decision needs them.
     """
     scope = overlap_scope(job.spec.target, run.target)
-    watch = msgspec.structs.replace(
-        watch,
-        long_runs=tuple(run_id for run_id in watch.long_runs if run_id != run.id),
-        deadlines={run_id: it for run_id, it in watch.deadlines.items() if run_id != run.id},
-    )
+    watch = without_run(watch, run.id)
     if run.state is RunState.SUCCEEDED:
         return _judge_success(run, watch, job, wanted=wanted, others=others, at=at)
     kind = KIND_OF.get(run.state)
@@ -61,6 +57,14 @@ def judge_run(
         return AlertDecision((), watch)
     watch = with_alert(watch, scope, kind, due=min(run.nominal_time, at), wanted=wanted)
     return AlertDecision((kind,) if kind in wanted else (), watch)
+
+
+def without_run(watch: Watch, run_id: str) -> Watch:
+    return msgspec.structs.replace(
+        watch,
+        long_runs=tuple(it for it in watch.long_runs if it != run_id),
+        deadlines={key: it for key, it in watch.deadlines.items() if key != run_id},
+    )
 
 
 def with_alert(

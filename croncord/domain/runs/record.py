@@ -190,6 +190,13 @@ def backfill_key(job_id: str, backfill_id: str) -> str:
 NOTHING_INHERITED: Final = Inherited()
 
 
+class Turn(Value, frozen=True, kw_only=True):
+    """A group member's permission to start, and the rules under which its failure counts."""
+
+    is_canary: bool = False
+    max_failures: int | None = None
+
+
 class Run(Value, frozen=True, kw_only=True):
     """A run record."""
 
@@ -244,6 +251,7 @@ class Run(Value, frozen=True, kw_only=True):
     """Held from the assignment to the end."""
     group: Annotated[str, since(4)] = ""
     """ID of its run group, if the job has `for_each` or `rollout`."""
+    turn: Annotated[Turn | None, since(4)] = None
     shard_index: int = 0
     shard_count: int = 1
     node: str | None = None
@@ -281,6 +289,11 @@ class Run(Value, frozen=True, kw_only=True):
     """A sentence about the outcome, for instance why the script could not be started."""
     unusual: Annotated[str, since(2)] = ""
     """Description of how it deviates from the job's recent runs; see `Finding`."""
+
+    def unassigned(self) -> "Run":
+        return msgspec.structs.replace(
+            self, node=None, replicas=(), assigned_at=None, assigned_by="", assigned_term=0
+        )
 
     @property
     def flow_id(self) -> str:
@@ -324,7 +337,25 @@ class Run(Value, frozen=True, kw_only=True):
 
     @property
     def is_queued(self) -> bool:
-        """Whether it waits for its turn or for a node."""
+        """Whether it waits for other runs of its job, for locks or for a node."""
+        return not self.lacks_turn and self._is_ready
+
+    @property
+    def is_node_of_group(self) -> bool:
+        """Whether it is one node's run in a rollout of an every-node job."""
+        return bool(self.group and self.target) and not self.item
+
+    @property
+    def lacks_turn(self) -> bool:
+        return bool(self.group) and self.turn is None
+
+    @property
+    def awaits_turn(self) -> bool:
+        """Whether it is a group member that waits for nothing but its turn."""
+        return self.lacks_turn and self._is_ready
+
+    @property
+    def _is_ready(self) -> bool:
         is_free = self.state is RunState.PENDING and self.node is None
         return is_free and not self.awaits_approval
 

@@ -60,7 +60,12 @@ def _stranded(
 
 def _is_late(run: Run, since: datetime) -> bool:
     """Whether a run has waited for a node, or for its node to start it, from before `since`."""
-    if run.state is not RunState.PENDING or run.awaits_approval or run.due_at >= since:
+    if (
+        run.state is not RunState.PENDING
+        or run.lacks_turn
+        or run.awaits_approval
+        or run.due_at >= since
+    ):
         return False
     return run.node is None or (run.assigned_at or run.decided_at) < since
 

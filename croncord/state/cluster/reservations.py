@@ -3,8 +3,6 @@
 
 from collections.abc import Iterable
 
-import msgspec
-
 from croncord.domain.jobs.eligibility import accepts
 from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import RunState
@@ -30,7 +28,4 @@ def unassign_refused(state: ClusterState, runs: Iterable[Run]) -> None:
         if run.state is not RunState.PENDING or run.node is None:
             continue
         if not is_accepted(state, run.node, state.job_version(run.job_id, run.job_version)):
-            queued = msgspec.structs.replace(
-                run, node=None, replicas=(), assigned_at=None, assigned_by="", assigned_term=0
-            )
-            state.put_run(queued)
+            state.put_run(run.unassigned())

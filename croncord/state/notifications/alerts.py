@@ -13,7 +13,12 @@ import msgspec
 
 from croncord.domain.feature_level import reworded
 from croncord.domain.model import Instant, Job
-from croncord.domain.notifications.alert_rules import judge_run, with_alert, without_removed_nodes
+from croncord.domain.notifications.alert_rules import (
+    judge_run,
+    with_alert,
+    without_removed_nodes,
+    without_run,
+)
 from croncord.domain.notifications.model import Delivery, Kind, Notice, Watch
 from croncord.domain.notifications.routing import (
     channels_of,
@@ -53,7 +58,8 @@ def notify_run_finished(state: ClusterState, row: Run, at: datetime) -> None:
             store_watch(state, job_id, watch, msgspec.structs.replace(watch, unmet=unmet))
         before = state.watches.get(job.id, _EMPTY_WATCH)
         others = chain(state.recent.get(job.id, ()), _blocking_runs(state, job, row))
-        current = without_removed_nodes(before, state.nodes, wanted)
+        # A group's result covers all of its nodes.
+        current = without_removed_nodes(before, () if row.group else state.nodes, wanted)
         judged = judge_run(row, current, job, wanted=wanted, others=others, at=at)
     else:
         judged = judge(row, before, job, state.notify_rule)
@@ -75,6 +81,12 @@ def notify_run_finished(state: ClusterState, row: Run, at: datetime) -> None:
             _notify_dropped(state, job, notice, at, may_merge=bool(before.trouble))
         else:
             notify_job(state, job, notice, at)
+
+
+def end_run_alerts(state: ClusterState, row: Run) -> None:
+    """End the alerts about the duration of a finished group member."""
+    if watch := state.watches.get(row.job_id):
+        store_watch(state, row.job_id, watch, without_run(watch, row.id))
 
 
 def _blocking_runs(state: ClusterState, job: Job, row: Run) -> list[Run]:

@@ -20,8 +20,13 @@ def overlapping_runs(state: ClusterState, job: Job, run_id: str, target: str) ->
 
 
 def overlapping_active_runs(state: ClusterState, job: Job, run_id: str, target: str) -> list[Run]:
-    """Return those of `overlapping_runs` that have a node, without reading the queued ones."""
-    return _others_in_scope(state.active_runs, job, run_id, target)
+    """Return those of `overlapping_runs` that have a node, without reading the queued ones.
+
+    Group members do not block each other here; see `croncord.state.groups.overlap`.
+    """
+    run = state.open_runs.get(run_id)
+    active = state.ungrouped_runs if run and run.group else state.active_runs
+    return _others_in_scope(active, job, run_id, target)
 
 
 def _others_in_scope(
@@ -32,8 +37,8 @@ def _others_in_scope(
 
 
 def active_in_backfill(state: ClusterState, run: Run) -> list[Run]:
-    """Return the other runs of a run's backfill that have a node."""
-    active = state.active_runs(run.job_id)
+    """Return the other runs of a run's backfill that have a node and are not in a group."""
+    active = state.ungrouped_runs(run.job_id)
     return [other for other in active if other.backfill == run.backfill and other.id != run.id]
 
 
@@ -59,4 +64,6 @@ def running_beside(state: ClusterState, run: Run) -> str:
     if "allow" in {job.spec.overlap, state.jobs.get(run.job_id, job).spec.overlap}:
         return ""
     others = overlapping_active_runs(state, job, run.id, run.target)
+    twins = (it for it in state.reconnected_members(job.id) if it.id != run.id)
+    others += (it for it in twins if (it.target, it.item) == (run.target, run.item))
     return next((other.id for other in others if other.state is RunState.RUNNING), "")

@@ -14,7 +14,8 @@ from croncord.domain.runs.gates import gates_of
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
 from croncord.state.command import Command
-from croncord.state.notifications.alerts import notify_run_finished
+from croncord.state.groups.results import Ending, close_member
+from croncord.state.notifications.alerts import end_run_alerts, notify_run_finished
 from croncord.state.notifications.delay_alert import record_delay
 from croncord.state.runs.retries import as_last_attempt
 from croncord.state.state import ClusterState
@@ -22,7 +23,8 @@ from croncord.state.workflows.dependents import rows_after
 from croncord.state.workflows.joins import note_end, rows_of_join
 
 CASCADE_MAX = 1000
-"""Limits the runs that one result finalizes, in case dependencies multiply them."""
+"""Limits the runs that one result finalizes, in case dependencies multiply them. A run group
+counts once."""
 CLUSTER = "cluster"
 """The actor recorded when a job is paused after too many failures."""
 _FAILURES = frozenset({RunState.FAILED, RunState.TIMED_OUT, RunState.LOST})
@@ -31,6 +33,7 @@ _FAILURES = frozenset({RunState.FAILED, RunState.TIMED_OUT, RunState.LOST})
 def end_run(state: ClusterState, row: Run, command: Command) -> list[Run]:
     """Store a final run record. Return it and the records that it finalized in turn."""
     rows: list[Run] = []
+    results = 0
     todo = deque([row])
     waiting: dict[tuple[str, str], Run] = {}
     """Joins to evaluate, by workflow run and job ID, each with the latest upstream run to
@@ -39,14 +42,17 @@ def end_run(state: ClusterState, row: Run, command: Command) -> list[Run]:
     while todo or waiting:
         if todo:
             row = todo.popleft()
-            # A late result for a lost run only corrects its record. Its consequences already
-            # happened.
-            had_ended = row.reconnected is not None and row.reconnected.had_ended
-            is_correction = had_ended or row.id in state.lost
-            state.close_run(row)
+            result, notified, is_correction = _close(state, row, command)
             rows.append(row)
+            if result is None:
+                if notified is not None:
+                    notify_run_finished(state, notified, command.at)
+                continue
+            row = result  # from here on, one record stands for a whole run group
+            results += 1
             todo += _count_failures(state, row, command, is_correction=is_correction)
-            notify_run_finished(state, row, command.at)
+            if notified is not None:
+                notify_run_finished(state, notified, command.at)
             record_delay(state, row, command.at)
             for job_id in note_end(state, row):
                 waiting[row.flow_id, job_id] = row
@@ -54,13 +60,24 @@ def end_run(state: ClusterState, row: Run, command: Command) -> list[Run]:
         else:  # all direct downstream runs exist now, so joins see which are still active
             (_, job_id), ended = waiting.popitem()
             following = rows_of_join(state, job_id, ended, command)
-        if len(rows) < CASCADE_MAX:
+        if results < CASCADE_MAX:
             for next_row in following:
                 if next_row.is_open:
                     state.put_run(next_row)
                 else:
                     todo.append(next_row)
     return rows
+
+
+def _close(state: ClusterState, row: Run, command: Command) -> Ending:
+    # A late result for a lost run only corrects its record. Its consequences already happened.
+    had_ended = row.reconnected is not None and row.reconnected.had_ended
+    is_correction = had_ended or row.id in state.lost
+    if row.group:
+        end_run_alerts(state, row)
+        return close_member(state, row, command.at, is_correction=is_correction)
+    state.close_run(row)
+    return Ending(row, row, is_correction)
 
 
 def store_runs(state: ClusterState, runs: Iterable[Run], command: Command) -> list[Run]:
@@ -78,19 +95,19 @@ def store_runs(state: ClusterState, runs: Iterable[Run], command: Command) -> li
 
 
 def skip_pending(
-    state: ClusterState, runs: Iterable[Run], reason: Reason, command: Command
+    state: ClusterState, runs: Iterable[Run], reason: Reason, command: Command, detail: str = ""
 ) -> list[Run]:
     """Skip those of the runs that no node has claimed."""
     rows: list[Run] = []
-    for row in _skipped(state.in_order(runs), reason, command):
+    for row in _skipped(state.in_order(runs), reason, command, detail):
         if row.id in state.open_runs:  # an earlier skip may have ended it
             rows += end_run(state, row, command)
     return rows
 
 
-def _skipped(runs: Iterable[Run], reason: Reason, command: Command) -> list[Run]:
+def _skipped(runs: Iterable[Run], reason: Reason, command: Command, detail: str = "") -> list[Run]:
     return [
-        not_launched(run, RunState.SKIPPED, reason, command)
+        not_launched(run, RunState.SKIPPED, reason, command, detail)
         for run in runs
         if run.state is RunState.PENDING
     ]

@@ -14,6 +14,7 @@ import msgspec
 from croncord.domain.runs.lifecycle import Reason, RunEvent, RunState, move
 from croncord.domain.runs.record import LogInfo, Reconnected, Run
 from croncord.state.command import Command
+from croncord.state.groups.group import retract_loss
 from croncord.state.runs.claims import Claim
 from croncord.state.runs.retries import as_last_attempt
 from croncord.state.state import ClusterState, Outcome, refuse
@@ -55,6 +56,7 @@ class ReconnectRuns(Command, frozen=True, kw_only=True, tag="ReconnectRuns"):
             state_after = None if run is None else move(run.state, RunEvent.RECONNECT)
             if run is None or state_after is None:
                 continue
+            retract_loss(state, run.id)
             state.reopen_run(
                 msgspec.structs.replace(
                     as_reconnected(state, run, self.at),

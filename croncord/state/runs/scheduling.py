@@ -194,7 +194,7 @@ class AssignRuns(LeaderCommand, frozen=True, kw_only=True, tag="AssignRuns"):
                 or run.state is not RunState.PENDING
             ):
                 continue
-            if run.awaits_approval:
+            if run.lacks_turn or run.awaits_approval:
                 continue
             if not is_accepted(
                 state, assignment.node, state.job_version(run.job_id, run.job_version)

@@ -15,6 +15,7 @@ from sortedcontainers import SortedList
 from croncord.domain.jobs.locks import has_room, parse_lock
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import Run
+from croncord.state.tables.group_index import GroupIndex
 from croncord.state.tables.recent_runs import RecentRuns
 from croncord.state.tables.run_queues import RunQueues, queue_order
 from croncord.state.tables.table import Table
@@ -34,6 +35,9 @@ class _Indexes:
         self.by_job: _Groups[tuple[str, str]] = _Groups()
         """By job id and target; the empty target has all runs of the job."""
         self.active: _Groups[tuple[str, str]] = _Groups()
+        self.ungrouped: _Groups[tuple[str, str]] = _Groups()
+        self.reconnected: _Groups[str] = _Groups()
+        self.groups = GroupIndex()
         self.by_node: _Groups[str] = _Groups()
         self.unclaimed: _Groups[str] = _Groups()
         self.queued_for: _Groups[str] = _Groups()
@@ -50,6 +54,8 @@ class _Indexes:
 
     def add(self, run: Run) -> None:
         self.versions.setdefault(run.job_id, _Groups())
+        if run.group:
+            self.groups.add(run)
         for index, key in self._places(run):
             index.setdefault(key, {})[run.id] = run
         for name, places in map(parse_lock, run.locks) if run.node is not None else ():
@@ -58,6 +64,8 @@ class _Indexes:
             self.approvals.add((run.approval.until, run.id))
 
     def remove(self, run: Run) -> None:
+        if run.group:
+            self.groups.remove(run)
         for index, key in self._places(run):
             _drop(index, key, run.id)
         if not self.versions[run.job_id]:
@@ -74,6 +82,8 @@ class _Indexes:
             yield self.by_job, (run.job_id, target)
             if run.node is not None:
                 yield self.active, (run.job_id, target)
+                if not run.group:
+                    yield self.ungrouped, (run.job_id, target)
         if run.node is not None:
             yield self.by_node, run.node
             if run.state is RunState.PENDING:
@@ -87,6 +97,8 @@ class _Indexes:
             yield self.later, run.job_id
         if run.trigger is Trigger.CATCH_UP and run.state is RunState.PENDING:
             yield self.catching_up, run.job_id
+        if run.group and run.reconnected is not None:
+            yield self.reconnected, run.job_id
         if run.waits_deferred:
             yield self.deferred, run.job_id
         if run.attempts and any(attempt.lacks_log for attempt in run.attempts):
@@ -119,6 +131,10 @@ class OpenRuns(RecentRuns):
         """The queued runs that are deferred, by job id and their own."""
         return self._open.deferred
 
+    @property
+    def group_index(self) -> GroupIndex:
+        return self._open.groups
+
     def in_order(self, runs: Iterable[Run]) -> list[Run]:
         """Return runs in an order that is the same on all nodes.
 
@@ -137,6 +153,14 @@ class OpenRuns(RecentRuns):
     def active_runs(self, job_id: str, target: str = "") -> Collection[Run]:
         """Return those of `runs_of_job` that have a node."""
         return self._open.active.runs((job_id, target))
+
+    def ungrouped_runs(self, job_id: str, target: str = "") -> Collection[Run]:
+        """Return those of `active_runs` that are not members of a run group."""
+        return self._open.ungrouped.runs((job_id, target))
+
+    def reconnected_members(self, job_id: str) -> Collection[Run]:
+        """Return the job's active group members that had been lost."""
+        return self._open.reconnected.runs(job_id)
 
     def later_runs(self, job_id: str) -> Collection[Run]:
         """Return the job's delayed runs whose time has not come."""
@@ -212,6 +236,7 @@ class OpenRuns(RecentRuns):
         self._open, self.queues = _Indexes(), RunQueues()
         for run in self.open_runs.values():
             self._index(run)
+        self.group_index.changed.clear()
 
     def _check_open_runs(self) -> None:
         fresh = _Indexes()

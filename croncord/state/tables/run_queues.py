@@ -42,6 +42,9 @@ class Tables(Protocol):
     def active_runs(self, job_id: str, target: str = "") -> Collection[Run]:
         """See `ClusterState`."""
 
+    def ungrouped_runs(self, job_id: str, target: str = "") -> Collection[Run]:
+        """See `ClusterState`."""
+
 
 class Grouping(NamedTuple):
     """What the grouping depends on besides runs and jobs. A change regroups all runs."""
@@ -61,6 +64,7 @@ class LineKey(NamedTuple):
     max_parallel: int
     locks: tuple[str, ...]
     last_node: str
+    is_member: bool
     is_retry: bool
     is_later: bool
     is_caught_up: bool
@@ -83,6 +87,8 @@ class Needs(NamedTuple):
     reserved_tags: frozenset[str]
     limits_cpu: bool
     target: str
+    is_member: bool
+    """A group member does not wait for a target node that is down."""
     avoided_node: str
     start_rules: tuple[object, ...]
     """The job's pause, calendars and dates, if they apply when the run starts."""
@@ -263,6 +269,7 @@ def _line_key(run: Run, late_after: timedelta) -> LineKey:
         max_parallel=run.max_parallel,
         locks=run.locks,
         last_node=run.attempts[-1].node if run.attempts else "",
+        is_member=bool(run.group),
         is_retry=run.attempt > 1,
         is_later=run.is_later,
         is_caught_up=is_late or run.trigger is Trigger.CATCH_UP,
@@ -279,7 +286,7 @@ def _age(run: Run, key: LineKey) -> tuple[datetime, Position]:
 def _has_turn(state: Tables, job: Job, line: Line) -> bool:
     """Whether the concurrency policy, or the limit of their backfill, lets one of the runs start."""
     key = line.key
-    active = state.active_runs(key.job_id, line.scope)
+    active = (state.ungrouped_runs if key.is_member else state.active_runs)(key.job_id, line.scope)
     if key.source is Source.BACKFILL:
         return sum(run.backfill == key.backfill for run in active) < key.max_parallel
     return job.spec.overlap == "allow" or not any(
@@ -294,7 +301,7 @@ def is_in_scope(run: Run, job: Job, scope: str) -> bool:
 
 
 def _replaces(job: Job, key: LineKey) -> bool:
-    is_exempt = GATES[key.source].overlap in ("always_queue", "own_limit")
+    is_exempt = key.is_member or GATES[key.source].overlap in ("always_queue", "own_limit")
     return job.spec.overlap == "replace" and not is_exempt
 
 
@@ -320,6 +327,7 @@ def _needs(job: Job, current: Job | None, key: LineKey, reserved_tags: frozenset
         reserved_tags=reserved_tags.intersection(job.trusted_tags, (current or job).trusted_tags),
         limits_cpu=spec.limits.cpu_percent is not None,
         target=key.target,
+        is_member=key.is_member and bool(key.target) and not key.is_retry,
         avoided_node=key.last_node if spec.retries.other_node else "",
         start_rules=start_rules,
         window=timedelta(seconds=spec.misfire.window_seconds) if has_limit else None,

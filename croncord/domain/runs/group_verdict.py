@@ -1,0 +1,105 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""The verdict of a run group, from its finished members. Pure.
+
+The state machine adds one member at a time. Views use `tally_of` with the run history.
+"""
+
+from collections.abc import Iterable
+from functools import reduce
+from typing import Final, Literal, Self
+
+from msgspec.structs import replace
+
+from croncord.domain.model import Value
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.record import Run
+
+Verdict = Literal["success", "tolerated", "nothing", "failure", "skipped"]
+"""`tolerated`: dependent jobs start as after a success, although members failed or nodes were down."""
+MemberResult = Literal[
+    "succeeded", "nothing", "failed", "killed", "missed", "absent", "left", "stopped", "skipped"
+]
+_TEXTS: Final[dict[MemberResult, str]] = {
+    "succeeded": "succeeded",
+    "nothing": "had nothing to do",
+    "failed": "failed",
+    "killed": "killed",
+    "missed": "missed",
+    "absent": "missed because the node was unavailable",
+    "left": "skipped because the worker left",
+    "stopped": "skipped because the rollout stopped",
+    "skipped": "skipped",
+}
+_SKIPS: Final[dict[Reason | None, MemberResult]] = {
+    Reason.NODE_LEFT: "left",
+    Reason.ROLLOUT_STOPPED: "stopped",
+}
+NODE_UNAVAILABLE: Final = (Reason.NODE_DOWN, Reason.NO_TARGET)
+
+
+def share_of(limit: int | str | None, size: int) -> int | None:
+    """Resolve a number or a percentage of the whole group, which rounds down."""
+    return size * int(limit.partition("%")[0]) // 100 if isinstance(limit, str) else limit
+
+
+def member_result(run: Run) -> MemberResult:
+    if run.reason is Reason.NOTHING_TO_DO:
+        return "nothing"
+    if run.state is RunState.SUCCEEDED:
+        return "succeeded"
+    if run.state is RunState.SKIPPED:
+        return _SKIPS.get(run.reason, "skipped")
+    if run.state is RunState.MISSED:
+        return "absent" if run.is_node_of_group and run.reason in NODE_UNAVAILABLE else "missed"
+    return "killed" if run.state is RunState.KILLED else "failed"
+
+
+class Tally(Value, frozen=True, kw_only=True):
+    """The results of a group's finished members."""
+
+    counts: dict[MemberResult, int] = {}  # noqa: RUF012  # a struct: each gets a copy
+    failed_canaries: int = 0
+    max_failures: int | None = None
+
+    def count(self, *results: MemberResult) -> int:
+        return sum(self.counts.get(result, 0) for result in results)
+
+    def with_run(self, run: Run, times: int = 1) -> Self:
+        """Count a finished member, or take it back with `times=-1`."""
+        result = member_result(run)
+        tally = replace(self, counts=self.counts | {result: self.count(result) + times})
+        if run.turn is None or result not in ("failed", "killed"):
+            return tally
+        return replace(
+            tally,
+            failed_canaries=self.failed_canaries + times * run.turn.is_canary,
+            max_failures=run.turn.max_failures,
+        )
+
+    @property
+    def total(self) -> int:
+        return sum(self.counts.values())
+
+    @property
+    def verdict(self) -> Verdict:
+        """The result for dependent jobs, once all members have finished."""
+        has_too_many = self.count("failed") > (self.max_failures or 0)
+        if has_too_many or self.failed_canaries or self.count("killed", "missed", "stopped"):
+            return "failure"
+        if self.count("skipped"):
+            return "skipped"
+        if not self.count("succeeded", "nothing"):
+            return "failure"
+        if self.count("failed", "absent"):
+            return "tolerated"
+        return "success" if self.count("succeeded") else "nothing"
+
+    @property
+    def text(self) -> str:
+        """For example "27 succeeded, 3 failed"."""
+        return ", ".join(f"{n} {text}" for it, text in _TEXTS.items() if (n := self.count(it)))
+
+
+def tally_of(finished: Iterable[Run]) -> Tally:
+    """Count a group's finished members that no rerun has superseded, oldest first."""
+    return reduce(Tally.with_run, finished, Tally())

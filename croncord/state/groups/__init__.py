@@ -1,0 +1,1 @@
+"""Run groups: fan-out and rolling runs."""

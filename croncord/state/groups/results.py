@@ -1,0 +1,141 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Turns the results of a group's members into one result.
+
+That result is a copy of one member's record with the group's verdict. It is not stored. Dependent
+jobs, alerts and the failure count get it in place of the members, so they need no rules for groups.
+"""
+
+from datetime import datetime, timedelta
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from croncord.domain.runs.group_verdict import member_result
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.record import Run
+from croncord.state.groups.group import GROUPS, Group, group_of, retract_loss
+from croncord.state.state import ClusterState
+from croncord.text.format import plural
+
+_WORST_FIRST: Final = ("failed", "killed", "missed", "stopped", "skipped", "absent", "left")
+
+
+class Ending(NamedTuple):
+    """The consequences of a finished run."""
+
+    result: Run | None = None
+    """None for a member, until its group ends."""
+    notified: Run | None = None
+    """The result for alerts. A group has it early if its rollout stops."""
+    is_correction: bool = False
+
+
+def close_member(state: ClusterState, run: Run, at: datetime, *, is_correction: bool) -> Ending:
+    """Store the final record of a member, and count it."""
+    groups = GROUPS.of(state)
+    retract_loss(state, run.id)
+    before, had_place = group_of(state, run), run.id in state.open_runs and run.turn is not None
+    state.close_run(run)
+    if is_correction and (run.group not in groups or before.generation != run.inherited.generation):
+        return Ending()
+    state.group_index.mark(run)  # a late result can stop the rollout too
+    group = _with_result(before, run)
+    if had_place and group.pause_seconds:
+        group = _with_pause(group, run, at)
+    if group.tally.total < group.size:
+        cause = "" if group.stop_cause or group.has_ended else _stop_cause(group, run)
+        groups[run.group] = replace(group, stop_cause=cause) if cause else group
+        return Ending(notified=_stop_notice(group, run, cause) if cause else None)
+    groups.pop(run.group, None)
+    if group.lost:
+        _forget_settled(state)
+        groups[run.group] = replace(group, has_ended=True)
+    result = _result(group, run)
+    was_notified = (group.stop_cause or group.has_ended) and group.tally.verdict == "failure"
+    return Ending(result, None if was_notified else result, group.has_ended)
+
+
+def _with_result(group: Group, run: Run) -> Group:
+    group = replace(
+        group, tally=group.tally.with_run(run), lost=group.lost + (run.state is RunState.LOST)
+    )
+    if member_result(run) in _WORST_FIRST:
+        known = group.problem if group.problem and group.problem.id != run.id else run
+        return replace(group, problem=min(known, run, key=_problem_order))
+    return replace(
+        group,
+        success=min(run, group.success or run, key=_success_order),
+        passed_canaries=group.passed_canaries + bool(run.turn and run.turn.is_canary),
+    )
+
+
+def _problem_order(run: Run) -> tuple[int, bool]:
+    return _WORST_FIRST.index(member_result(run)), run.state is RunState.LOST
+
+
+def _success_order(run: Run) -> tuple[bool, bool]:
+    return run.reason is not Reason.WARNING, run.reason is Reason.NOTHING_TO_DO
+
+
+def _with_pause(group: Group, run: Run, at: datetime) -> Group:
+    """Start the pause of a member's place. One that never started passes on the rest of its own."""
+    has_run = run.claimed_at is not None
+    free_at = at + timedelta(seconds=group.pause_seconds) if has_run else run.due_at
+    if has_run and run.turn and run.turn.is_canary and not group.canaries_left:
+        return replace(group, not_before=free_at, free_at=())
+    if group.batch >= group.size:
+        return group
+    return replace(group, free_at=tuple(sorted(it for it in (*group.free_at, free_at) if it > at)))
+
+
+def _stop_cause(group: Group, run: Run) -> str:
+    result = member_result(run)
+    if run.turn and run.turn.is_canary and result in ("failed", "killed"):
+        return f"canary run {run.id} {'failed' if result == 'failed' else 'was killed'}"
+    failed, limit = group.tally.count("failed"), group.max_failures
+    if result == "failed" and limit is not None and failed > limit:
+        return f"{plural(failed, 'run')} failed, and rollout.max_failures is {limit}"
+    return ""
+
+
+def _stop_notice(group: Group, run: Run, cause: str) -> Run:
+    text = f"the rollout stopped after {group.tally.total} of {group.size} runs: {cause}"
+    return _for_group(run, text)
+
+
+def _result(group: Group, last: Run) -> Run | None:
+    """Return None if only members from before a rerun decide it: their consequences have happened."""
+    verdict = group.tally.verdict
+    run = group.problem if verdict in ("failure", "skipped") else group.success or group.problem
+    if run is None:
+        return None
+    if verdict == "tolerated":
+        run = replace(run, state=RunState.SUCCEEDED, reason=Reason.WARNING)
+    elif verdict == "success" and run.reason is Reason.NOTHING_TO_DO:
+        run = replace(run, state=RunState.SUCCEEDED, reason=None)
+    elif verdict == "failure" and run.state is RunState.SKIPPED:
+        run = replace(run, state=RunState.MISSED, reason=Reason.ROLLOUT_STOPPED)
+    elif verdict == "skipped" and run.state is not RunState.SKIPPED:
+        run = replace(run, state=RunState.SKIPPED, reason=Reason.ROLLOUT_STOPPED)
+    request = last.inherited.request or run.inherited.request  # a kill adds one
+    run = replace(
+        run,
+        finished_at=last.finished_at,
+        fire_dependents=last.fire_dependents,
+        inherited=replace(run.inherited, request=request),
+    )
+    return _for_group(run, f"group of {plural(group.size, 'run')}: {group.tally.text}")
+
+
+def _for_group(run: Run, summary: str) -> Run:
+    own = "" if run.detail.startswith(f"run {run.upstream} of ") else run.detail
+    detail = "; ".join(filter(None, (summary, own)))
+    return replace(run, target="", item="", shard_index=0, shard_count=1, detail=detail)
+
+
+def _forget_settled(state: ClusterState) -> None:
+    """Remove the ended groups whose lost members the state no longer retains."""
+    groups = GROUPS.of(state)
+    needed = {run.group for run in state.lost.values()} | state.group_index.members.keys()
+    for group_id in [key for key, it in groups.items() if it.has_ended and key not in needed]:
+        del groups[group_id]
