@@ -30,6 +30,7 @@ _STATE_COLOURS = {
     "down": "red",
     "rejected": "red",
     "killed": "yellow",
+    "warning": "yellow",
     "skipped": "yellow",
     "draining": "yellow",
     "paused": "yellow",

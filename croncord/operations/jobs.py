@@ -123,6 +123,7 @@ class LastRun(View, frozen=True, kw_only=True):
 
     id: str
     state: str
+    reason: str | None
     summary: str
     nominal_time: Time
     finished_at: Time | None

@@ -146,6 +146,7 @@ class Messages(View, frozen=True, kw_only=True):
     progress: float | None
     metrics: dict[str, float]
     notices: list[str]
+    warnings: list[str]
     outputs: dict[str, str]
     rejected_outputs: dict[str, str]
 

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 from markupsafe import Markup
 
+from croncord.domain.runs.lifecycle import shown_state
 from croncord.web.format import count, look
 
 Row = Mapping[str, Any]
@@ -40,6 +41,14 @@ def _bar(x: int) -> str:
     return f"M{x} 8h5v12h-5z"
 
 
+def _pointed(x: int) -> str:
+    return f"M{x} 8l2.5-5 2.5 5v12h-5z"
+
+
+def _low(x: int) -> str:
+    return f"M{x} 15h5v5h-5z"
+
+
 def _hollow(x: int) -> str:
     """Draw a low outline, for a run that was skipped on purpose."""
     return f"M{x + 0.5} 14.5h4v5h-4z"
@@ -64,6 +73,9 @@ def _frame(x: int) -> str:
 
 _SHAPES: Mapping[str, Callable[[int], str]] = {
     "succeeded": _bar,
+    "warning": _pointed,
+    "nothing_to_do": _low,
+    "not_needed": _hollow,
     "failed": _full_notched,
     "timed_out": _full_split,
     "killed": _square,
@@ -73,12 +85,16 @@ _SHAPES: Mapping[str, Callable[[int], str]] = {
     "pending": _line,
     "running": _frame,
 }
-_OUTLINED = frozenset({"missed", "skipped", "running"})
+_OUTLINED = frozenset({"missed", "skipped", "not_needed", "running"})
+
+
+def state_of(row: Row) -> str:
+    return shown_state(row["state"], row.get("reason"))
 
 
 def tally(rows: Sequence[Row]) -> str:
     """Summarize run states, most frequent first: `28 succeeded, 2 failed`."""
-    return _counted([str(row["state"]) for row in rows])
+    return _counted([state_of(row) for row in rows])
 
 
 def _counted(states: Sequence[str]) -> str:
@@ -88,7 +104,7 @@ def _counted(states: Sequence[str]) -> str:
 
 def strip(rows: Sequence[Row], *, cells: int = 30) -> Markup:
     """Draw the last runs of a job, oldest left; `rows` come newest first."""
-    return _draw_strip(tuple(str(row["state"]) for row in reversed(rows[:cells])), cells)
+    return _draw_strip(tuple(state_of(row) for row in reversed(rows[:cells])), cells)
 
 
 @lru_cache(maxsize=4096)
@@ -183,7 +199,7 @@ class Cell(NamedTuple):
 
 def cell(row: Row, title: str, place: int = 0) -> Cell:
     """Return a run's cell at that position in the strip. `title` is its formatted time."""
-    state = row["state"]
+    state = state_of(row)
     return Cell(
         x=place * STEP,
         shape=_SHAPES.get(state, _line)(place * STEP),

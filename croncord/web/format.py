@@ -11,7 +11,10 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from croncord.domain.jobs.schedule_preview import iso_utc
-from croncord.operations.jobs import JobAnswer
+from croncord.domain.runs.lifecycle import shown_state
+from croncord.domain.runs.outcome import state_words
+from croncord.operations.jobs import JobAnswer, LastRun
+from croncord.operations.runs import RunView
 from croncord.schedule import zone_info
 from croncord.text.format import count as count  # noqa: PLC0414 - templates use `fmt.count`
 
@@ -143,8 +146,14 @@ def look(state: str) -> StateStyle:
     return LOOKS.get(state) or StateStyle(state.replace("_", " ").capitalize(), "info", "mute")
 
 
+def run_state(run: RunView | LastRun) -> str:
+    return shown_state(run.state, run.reason)
+
+
 def job_state(job: JobAnswer) -> str:
     """Return the state to show for a job. The API's `waiting` means queued or never run."""
+    if job.last_run and job.state == job.last_run.state:
+        return run_state(job.last_run)
     if job.state != "waiting":
         return job.state
     return "pending" if job.running else "not_run"
@@ -152,7 +161,9 @@ def job_state(job: JobAnswer) -> str:
 
 def extent(state: str, summary: str) -> str:
     """Return what a summary adds to the state's badge, such as "on 1 of 4 nodes"."""
-    return summary.removeprefix(state.replace("_", " ")).strip()
+    for reason in ("warning", "nothing_to_do", None):
+        summary = summary.removeprefix(state_words(state, reason))
+    return summary.strip()
 
 
 def reason_words(reason: str | None) -> str:
@@ -297,6 +308,12 @@ def byte_size(count: float | None) -> str:
         if count < 1000 or unit == "TB":
             return f"{count:.1f} {unit}" if count < 10 else f"{count:.0f} {unit}"
     raise AssertionError(count)
+
+
+def exit_meaning(run: RunView) -> str:
+    """Return `exit_words`, unless the job's `exit_codes` gave the code another meaning."""
+    is_mapped = (run.state, bool(run.exit_code)) in {("succeeded", True), ("failed", False)}
+    return "" if is_mapped else exit_words(run.exit_code, run.signal)
 
 
 def exit_words(exit_code: int | None, signal_number: int | None = None) -> str:

@@ -74,5 +74,7 @@ async def _wait(client: Client, items: Sequence[Item], workflows: set[str]) -> N
             else:
                 outcome = (await wait_for_all_nodes(client, run)).value.outcome
                 item.result, item.run = outcome.state, outcome.run
-                item.detail = outcome.summary if len(outcome.runs) > 1 else ""
+                item.detail = (
+                    outcome.summary if outcome.summary != outcome.state.replace("_", " ") else ""
+                )
             item.exit_code = int(item.result != "succeeded")

@@ -35,7 +35,7 @@ from croncord.cli.runs.wait import wait_until_ended
 from croncord.cli.since_until import add_since_and_until, since_and_until
 from croncord.client.http import Client
 from croncord.client.typed import Reply
-from croncord.domain.runs.lifecycle import OPEN_STATES, Reason, RunState, Trigger
+from croncord.domain.runs.lifecycle import OPEN_STATES, Reason, RunState, Trigger, shown_state
 from croncord.errors import Conflict
 from croncord.operations import Json
 from croncord.operations.runs import (
@@ -248,14 +248,16 @@ def _print_run(run: RunWithOutcome) -> None:
 def summary(run: RunView) -> str:
     """Summarize a run in one sentence."""
     state = run.state
-    sentence = f"{fmt.cell(run.job)} {paint(state.replace('_', ' '), state_colour(state))}"
+    sentence = f"{fmt.cell(run.job)} {paint(state.replace('_', ' '), state_colour(shown_state(state, run.reason)))}"
     if run.reason:
         sentence += f" ({run.reason.replace('_', ' ')})"
     if run.node:
         sentence += f" on {fmt.cell(run.node)}"
     if run.duration_ms is not None:
         sentence += f" after {fmt.took(run.duration_ms)}"
-    if state == RunState.FAILED and format_exit(run) != "-":
+    if (state == RunState.FAILED and format_exit(run) != "-") or (
+        state == RunState.SUCCEEDED and run.exit_code
+    ):
         ended = format_exit(run)
         sentence += f", {ended}" if ended.startswith("signal") else f", exit code {ended}"
     return sentence + "."
@@ -296,6 +298,7 @@ def _facts(run: RunView, now: datetime) -> list[tuple[str, str]]:
         ("artifacts", _describe_artifacts(run.files)),
         ("progress", fmt.cell(messages.progress)),
         ("metrics", fmt.cell(messages.metrics)),
+        ("warnings", fmt.cell(messages.warnings)),
         ("annotations", fmt.cell(messages.notices)),
         ("outputs", fmt.cell(messages.outputs)),
         ("rejected outputs", fmt.cell(messages.rejected_outputs)),

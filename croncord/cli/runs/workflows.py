@@ -108,7 +108,7 @@ def _lines(part: FlowPart) -> list[RunView | None]:
 def _step_details(part: FlowPart, run: RunView | None) -> str:
     if part.text and run is _lines(part)[0]:
         return part.text
-    if run is None or run.state == "succeeded":
+    if run is None or (run.state == "succeeded" and not run.reason):
         return ""
     signal, code = run.signal, run.exit_code
     reason = (run.reason or "").replace("_", " ")

@@ -1,7 +1,8 @@
 """The summary of a run that a job's history strip needs."""
 
+from collections.abc import Iterable, Mapping
 from datetime import datetime
-from typing import TypedDict
+from typing import Any, TypedDict
 
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.runs.outcome import event_order
@@ -13,6 +14,7 @@ class RunSummary(TypedDict):
 
     id: str
     state: str
+    reason: str | None
     nominal_time: str
     duration_ms: int | None
     shard_count: int
@@ -25,6 +27,7 @@ def summary_of(run: Run) -> RunSummary:
     return {
         "id": run.id,
         "state": str(run.state),
+        "reason": run.reason,
         "nominal_time": iso_utc(run.nominal_time),
         "duration_ms": ms_between(run.started_at, run.finished_at),
         "shard_count": run.shard_count,
@@ -32,6 +35,14 @@ def summary_of(run: Run) -> RunSummary:
         "slot": run.slot,
         "order": event_order(run),
     }
+
+
+def work_durations_ms(rows: Iterable[Mapping[str, Any]]) -> list[int]:
+    """Return the durations from which a typical one is computed: of successes that had work."""
+    worked = (
+        it for it in rows if it["state"] == "succeeded" and it.get("reason") != "nothing_to_do"
+    )
+    return [row["duration_ms"] for row in worked if row["duration_ms"] is not None]
 
 
 def ms_between(earlier: datetime | None, later: datetime | None) -> int | None:

@@ -6,6 +6,7 @@ from typing import Final
 
 from croncord.clock.pacing import paced
 from croncord.domain.model import Job
+from croncord.domain.runs.summary import work_durations_ms
 from croncord.features.timeline import operations as ops
 from croncord.features.timeline.order import join_cursor, page_of, split_cursor
 from croncord.features.timeline.plan import Plan
@@ -54,12 +55,8 @@ class JobTimelineService:
         )
 
     async def _row(self, job: Job, plan: Plan, results: Results) -> ops.TimelineRow:
-        durations = [
-            run["duration_ms"] / 1000
-            for run in self._history.newest(job.id, _RECENT_RUNS)
-            if run["state"] == "succeeded" and run["duration_ms"] is not None
-        ]
-        usual = median(durations) if durations else None
+        durations = work_durations_ms(self._history.newest(job.id, _RECENT_RUNS))
+        usual = median(durations) / 1000 if durations else None
         runs, is_condensed = await results.runs(job.id)
         return ops.TimelineRow(
             id=job.id,

@@ -8,7 +8,7 @@ from croncord.clock.pacing import paced
 from croncord.domain.jobs.result import worst_entry
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Job
-from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.lifecycle import RunState, shown_state
 from croncord.domain.runs.outcome import StepOutcome, event_order
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.summary import ms_between
@@ -121,7 +121,9 @@ def _status(step: StepOutcome) -> StepStatus:
     durations = (ms_between(run.started_at, run.finished_at) for run in group.runs)
     longest = max((it for it in durations if it is not None), default=None)
     return StepStatus(
-        state=str(group.status),
+        state="not_needed"
+        if step.result == "not_needed"
+        else shown_state(group.status, group.run.reason),
         run=group.run.id,
         summary=group.text if len(group.runs) > 1 else "",
         duration_ms=None if group.is_open else longest,

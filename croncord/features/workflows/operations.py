@@ -51,8 +51,8 @@ class StepStatus(View, frozen=True, kw_only=True):
     """The status of a step in one workflow run, on all of its nodes."""
 
     state: str
-    """A run state, or `incomplete` if a node has no run record. Without a run: `waiting`,
-    `not_started` or `not_needed`."""
+    """A run state, `warning`, `nothing_to_do`, or `incomplete` if a node has no run record.
+    Without a run: `waiting`, `not_started` or `not_needed`."""
     run: str | None
     """The ID of the run that determines the state."""
     summary: str

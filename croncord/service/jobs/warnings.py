@@ -12,7 +12,9 @@ from croncord.domain.jobs.input_fields import misplaced_field_warnings
 from croncord.domain.jobs.scheduled_times import pace, ticks_after
 from croncord.domain.jobs.unsafe_variables import accepts_code
 from croncord.domain.model import Job, JobSpec
+from croncord.domain.runs.exit_codes import meaning_of
 from croncord.domain.runs.explanation import span
+from croncord.domain.runs.lifecycle import RunState
 from croncord.protocol.vitals import NodeReport
 from croncord.scheduler.admission import Admission, check_availability, check_limits
 from croncord.service.auth.rbac import Caller
@@ -63,6 +65,8 @@ class JobWarnings:
             found += self._nodes(spec, old)
         found += misplaced_field_warnings(spec)
         found += _code_parameters(spec)
+        if meaning_of(spec.exit_codes, 0)[0] is RunState.FAILED:
+            found.append("Exit code 0 counts as a failure, because exit_codes.success lacks it.")
         found += self._dependencies(spec, old)
         if old is not None:
             found += self._suspended(spec, old)

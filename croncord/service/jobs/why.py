@@ -12,6 +12,7 @@ from croncord.domain.jobs.scheduled_times import first_tick, job_schedule
 from croncord.domain.model import Job
 from croncord.domain.runs.explanation import RULES, Step, explain_run, when
 from croncord.domain.runs.lifecycle import Reason
+from croncord.domain.runs.outcome import state_words
 from croncord.domain.runs.record import Run
 from croncord.errors import FieldError, Invalid
 from croncord.operations.jobs import EXPLAIN_JOB, Sentence, WhyAnswer, WhyQuery
@@ -266,8 +267,9 @@ def _summary(explanation: list[Step], runs: Sequence[Run]) -> str:
     if len(runs) > 1:
         states: dict[str, int] = {}
         for run in runs:
-            states[run.state] = states.get(run.state, 0) + 1
-        counted = ", ".join(f"{count} {state.replace('_', ' ')}" for state, count in states.items())
+            words = state_words(run.state, run.reason)
+            states[words] = states.get(words, 0) + 1
+        counted = ", ".join(f"{count} {words}" for words, count in states.items())
         return f"{len(runs)} runs: {counted}."
     return explanation[-1].text
 

@@ -11,7 +11,7 @@ import msgspec
 from croncord.domain.jobs.validation import environment_errors
 from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import RunState
-from croncord.domain.runs.outcome import current_runs, outdated_runs
+from croncord.domain.runs.outcome import current_runs, outdated_runs, result_of
 from croncord.domain.runs.record import (
     NOTHING_INHERITED,
     Inherited,
@@ -149,6 +149,11 @@ class RerunService:
         job = state.jobs.get(run.job_id)
         if job is None:
             raise NotFound(f"job {run.job!r} was deleted", hint="Recreate the job first.")
+        if result_of(run) == "not_needed":  # its upstream steps left it no inputs
+            raise Conflict(
+                "cannot repeat this step: it was skipped because an upstream job had nothing to do",
+                hint="Rerun the upstream job, or start this job with `croncord job run`.",
+            )
         return run, job
 
     @asynccontextmanager

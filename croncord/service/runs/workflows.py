@@ -20,7 +20,7 @@ from croncord.domain.runs.outcome import (
     workflow_outcome,
 )
 from croncord.domain.runs.record import Run
-from croncord.domain.runs.summary import RunSummary, summary_of
+from croncord.domain.runs.summary import RunSummary, summary_of, work_durations_ms
 from croncord.errors import NotFound
 from croncord.operations.runs import FlowPart, FlowView, RunView
 from croncord.protocol.ports import RunFilter, RunHistory
@@ -86,7 +86,7 @@ class WorkflowService:
             )
         usual = await self._usual(caller, jobs)
         names = {step.job for step in shown.steps}
-        succeeded = {run.id for run in rows if run.state is RunState.SUCCEEDED}
+        succeeded = {run.id for run in rows if run.did_work}
         parts = []
         async for step in paced(shown.steps):
             runs = by_job.get(step.job_id, [])
@@ -249,7 +249,7 @@ def _part(
 def _has_stopped(run: Run) -> bool:
     """Whether the workflow stopped at this run rather than at an upstream run."""
     is_good = run.is_open or run.state is RunState.SUCCEEDED
-    return not is_good and run.reason is not Reason.DEPENDENCY_FAILED
+    return not is_good and run.reason not in (Reason.DEPENDENCY_FAILED, Reason.NOTHING_TO_DO)
 
 
 def _is_unblocked(step: StepOutcome, succeeded: set[str]) -> bool:
@@ -262,6 +262,5 @@ def _is_unblocked(step: StepOutcome, succeeded: set[str]) -> bool:
 
 def _usual_ms(rows: Iterable[RunSummary]) -> int | None:
     """Return the median duration of the successful runs."""
-    took = [row["duration_ms"] for row in rows if row["state"] == "succeeded"]
-    known = [each for each in took if each is not None]
+    known = work_durations_ms(rows)
     return round(median(known)) if len(known) >= _DURATION_SAMPLES_MIN else None

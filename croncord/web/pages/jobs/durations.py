@@ -4,7 +4,8 @@ from collections.abc import Callable, Sequence
 from statistics import median, quantiles
 from typing import NamedTuple
 
-from croncord.web.charts import CELL, STEP, Row
+from croncord.domain.runs.summary import work_durations_ms
+from croncord.web.charts import CELL, STEP, Row, state_of
 from croncord.web.format import duration, look
 
 _RUNS_MIN = 3
@@ -27,11 +28,7 @@ def usual(rows: Sequence[Row]) -> TypicalDuration | None:
 
     Lost runs that were resolved manually have no duration and are ignored.
     """
-    good = [
-        row["duration_ms"] / 1000
-        for row in rows
-        if row["state"] == "succeeded" and row["duration_ms"] is not None
-    ]
+    good = [taken / 1000 for taken in work_durations_ms(rows)]
     return _usual(good) if len(good) >= _RUNS_MIN else None
 
 
@@ -75,7 +72,7 @@ def durations(
     timed = [
         (places - 1 - index, row, row["duration_ms"] / 1000)
         for index, row in enumerate(rows[:places])
-        if row.get("duration_ms") is not None
+        if row.get("duration_ms") is not None and state_of(row) != "nothing_to_do"
     ]
     if len(timed) < _RUNS_MIN:
         return None
@@ -87,8 +84,8 @@ def durations(
             x=place * STEP,
             height=round(max(2.0, min(taken / top, 1.0) * 100), 2),
             clipped=taken > top,
-            state=row["state"],
-            label=f"{title(row)}: {duration(taken)}, {look(row['state']).word.lower()}",
+            state=state_of(row),
+            label=f"{title(row)}: {duration(taken)}, {look(state_of(row)).word.lower()}",
             href=f"/runs/{row['id']}",
         )
         for place, row, taken in reversed(timed)

@@ -5,10 +5,11 @@ from itertools import groupby
 
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.runs.lifecycle import OPEN_STATES, RunState
-from croncord.domain.runs.outcome import newest_in_slots, worst_state
+from croncord.domain.runs.outcome import newest_in_slots, success_rank, worst_state
 from croncord.domain.runs.summary import RunSummary
 from croncord.service.auth.rbac import Caller
 from croncord.service.services import Services
+from croncord.web.charts import state_of
 
 _RUNS_MAX = 600
 """Limit for the runs read for one strip. A job on many nodes gets a shorter strip."""
@@ -31,7 +32,7 @@ async def history(
         # There may be more nodes than were read.
         worst = services.replica.state.result_of(job_id).worst
         if worst is not None and rows[0]["nominal_time"] == iso_utc(worst.nominal_time):
-            rows[0] = {**rows[0], "id": worst.id, "state": str(worst.state)}
+            rows[0] = {**rows[0], "id": worst.id, "state": str(worst.state), "reason": worst.reason}
     return rows
 
 
@@ -40,5 +41,7 @@ def _deciding_run(runs: Sequence[RunSummary]) -> RunSummary:
     ordered = sorted(runs, key=lambda run: run["order"])
     current = newest_in_slots(ordered, lambda run: run["slot"])
     current = [run for run in current if not run["node_left"]] or current
+    current = [run for run in current if state_of(run) != "not_needed"] or current
     state = worst_state(RunState(run["state"]) for run in current)
-    return next(run for run in current if run["state"] == state)
+    worst = (run for run in current if run["state"] == state)
+    return min(worst, key=lambda run: success_rank(state, run["reason"]))

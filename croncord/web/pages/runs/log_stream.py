@@ -8,6 +8,7 @@ from typing import Final
 import msgspec
 from aiohttp import web
 
+from croncord.domain.runs.lifecycle import shown_state
 from croncord.protocol.ports import LogChunk
 from croncord.web import auth
 from croncord.web.format import look
@@ -81,7 +82,9 @@ def _ended(output: Output) -> str:
     if output.is_open or run.attempt != output.key.attempt:
         return "Finished"
     exit_code = run.exit_code
-    return look(run.state).word + (f", exit {exit_code}" if exit_code else "")
+    return look(shown_state(run.state, run.reason)).word + (
+        f", exit {exit_code}" if exit_code else ""
+    )
 
 
 def _lines(reader: OutputLines, lines: list[Line]) -> Event:
