@@ -203,7 +203,9 @@ class Cluster:
             state=state,
             started_at=run.due_at,
             finished_at=self.now,
-            exit_code={RunState.SUCCEEDED: 0, RunState.FAILED: 1}.get(state),
+            exit_code=fields.pop(
+                "exit_code", {RunState.SUCCEEDED: 0, RunState.FAILED: 1}.get(state)
+            ),
             **fields,
         )
         assert run.node is not None
