@@ -21,9 +21,11 @@ class KillBody(Value, frozen=True, kw_only=True):
     """Options for killing a run.
 
     `grace_seconds` is the time between SIGTERM and SIGKILL, and defaults to the job's setting.
+    `group` kills all runs of the run's group; the run itself may have finished.
     """
 
     grace_seconds: Annotated[int, msgspec.Meta(ge=0, le=3600)] | None = None
+    group: bool = False
 
 
 class ResolveBody(Value, frozen=True, kw_only=True):

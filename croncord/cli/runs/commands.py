@@ -30,8 +30,13 @@ from croncord.cli.parser import (
 from croncord.cli.runs.approval import add_verbs_approval, print_inputs
 from croncord.cli.runs.job_filter import add_job_and_tag, require_known_job
 from croncord.cli.runs.logs import add_verb_log
-from croncord.cli.runs.reference import add_run_argument, find_active_runs, with_run
-from croncord.cli.runs.wait import wait_until_ended
+from croncord.cli.runs.reference import (
+    add_run_argument,
+    find_active_group,
+    find_active_runs,
+    with_run,
+)
+from croncord.cli.runs.wait import wait_for_all_nodes, wait_until_ended
 from croncord.cli.since_until import add_since_and_until, since_and_until
 from croncord.client.http import Client
 from croncord.client.typed import Reply
@@ -100,7 +105,11 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
         example="croncord run kill 06kh1v7qbs8n2g5m9k3d0r4c --grace 30 --wait\ncroncord run kill backup --all",
     )
     add_run_argument(kill, "active")
-    kill.add_argument(
+    scope = kill.add_mutually_exclusive_group()
+    scope.add_argument(
+        "--group", action="store_true", help="kill all runs of this run's fan-out or rollout"
+    )
+    scope.add_argument(
         "--all",
         action="store_true",
         help="kill all active runs of the job; --json then prints a list",
@@ -335,6 +344,8 @@ def _describe_kill(kill: KillView | None, now: datetime) -> str:
 
 async def kill_run(client: Client, args: argparse.Namespace) -> int:
     """Request a kill and, with `--wait`, wait for it. Return 1 if processes survived."""
+    if args.group:
+        return await _kill_group(client, args)
     replies = []
     for run_id in await find_active_runs(client, args.run, several=args.all):
         if reply := await _request_kill(client, args, run_id):
@@ -353,6 +364,18 @@ async def kill_run(client: Client, args: argparse.Namespace) -> int:
             note(f"Still running: process {fmt.cell(run.kill.survivors)}.")
             status = 1
     return status
+
+
+async def _kill_group(client: Client, args: argparse.Namespace) -> int:
+    run_id = await find_active_group(client, args.run)
+    body = KillBody(grace_seconds=args.grace, group=True)
+    reply = await client.call(KILL_RUN, RunKill(run=run_id, body=body))
+    if not args.wait:
+        print_reply(args, reply, lambda _: echo(f"Killing the group of run {run_id}."))
+        return 0
+    ended = await wait_for_all_nodes(client, run_id)
+    print_reply(args, ended, lambda run: echo(f"The group has ended: {run.outcome.summary}."))
+    return 0
 
 
 async def _request_kill(

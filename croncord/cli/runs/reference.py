@@ -81,6 +81,22 @@ async def find_active_runs(client: Client, ref: str, *, several: bool) -> list[s
     return [run.id for run in sorted(runs, key=lambda run: run.state != RunState.PENDING)]
 
 
+async def find_active_group(client: Client, ref: str) -> str:
+    """Return a run ID, or a run of the job's only active group."""
+    if _RUN_ID.fullmatch(ref):
+        return ref
+    job = await _job(client, ref)
+    groups = {(it.nominal_time, it.decided_at): it for it in await _runs(client, job, OPEN_STATES)}
+    if not groups:
+        raise _no_run(job, "active group")
+    if len(groups) > 1:
+        raise Conflict(
+            f"job {job.name!r} has {len(groups)} active groups",
+            hint="Pass the ID of a run in the group, or use --all instead of --group.",
+        )
+    return groups.popitem()[1].id
+
+
 async def _choose(client: Client, job: JobAnswer, which: Which) -> str | None:
     """Prefer a running run, then a queued one, then the worst node of the last result."""
     last = job.last_run

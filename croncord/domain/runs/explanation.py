@@ -198,6 +198,8 @@ def _now_or_end(run: Run, spec: JobSpec | None) -> Step:
     if run.awaits_approval:
         text = f"The run is waiting for {approver(run)} to approve it."
         return Step(at=None, text=text, rule="approver")
+    if run.awaits_turn:
+        return Step(at=None, text="The run is waiting for its turn in its group.", rule="rollout")
     if run.state is RunState.PENDING:
         until = (
             reason
@@ -292,6 +294,7 @@ REASONS: MappingProxyType[Reason, Sentence] = MappingProxyType(
         Reason.OVERLAP: _plain(
             "the previous run was still active, and the concurrency policy is skip"
         ),
+        Reason.ROLLOUT_STOPPED: _plain("the rollout stopped; `croncord run continue` resumes it"),
         Reason.CLUSTER_DELAY: _plain(
             "the cluster was late with the previous run, and this one could not wait any longer"
         ),
@@ -358,6 +361,7 @@ REASONS: MappingProxyType[Reason, Sentence] = MappingProxyType(
 RULES: MappingProxyType[Reason, str] = MappingProxyType(
     {
         Reason.OVERLAP: "overlap",
+        Reason.ROLLOUT_STOPPED: "rollout",
         Reason.CLUSTER_DELAY: "cluster delay",
         Reason.PAUSED: "paused",
         Reason.CLUSTER_PAUSED: "cluster pause",

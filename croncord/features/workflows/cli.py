@@ -40,7 +40,8 @@ def add_verbs(verbs: Verbs[Any]) -> None:
         verbs,
         "continue",
         with_run(continue_flow, "newest finished"),
-        "retry a workflow from a step that did not succeed; the downstream steps run afterward",
+        "retry a workflow from a step that did not succeed; the downstream steps run afterward. "
+        "For a fan-out or rollout, repeat all runs of the group that did not succeed",
         example="croncord run continue 06kh1v7qbs8n2g5m9k3d0r4c --env DAY=2026-11-24",
     )
     add_run_argument(continue_parser, "newest finished")

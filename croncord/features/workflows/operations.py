@@ -130,7 +130,8 @@ CONTINUE_WORKFLOW = Operation(
     RunRef,
     RunView,
     "Retry a workflow from a step that did not succeed. The step runs again, "
-    "followed by its downstream steps. Input files are reused. To replace them, upload "
+    "followed by its downstream steps. For a member of a run group, all members that did not "
+    "succeed run again. Input files are reused. To replace them, upload "
     "new files in the same way as with `POST /api/v1/jobs/{job}/run`",
     role="operator",
     status=202,

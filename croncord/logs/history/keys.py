@@ -43,6 +43,7 @@ SKIPPING: Final = (
     Reason.QUEUE_FULL,
     Reason.REPLACED,
     Reason.RESTORED,
+    Reason.ROLLOUT_STOPPED,
 )
 """Reasons for skipping a run of a job that is not paused."""
 

@@ -57,7 +57,7 @@ def explain_job_status(
         else [_plain("The cluster has no leader or has lost quorum, so no runs can start.")]
     )
     steps += _rules(state, job)
-    runs = sorted(open_runs, key=lambda run: run.id)
+    runs = sorted(open_runs, key=lambda run: (run.lacks_turn, run.group or run.id, run.shard_index))
     steps += [_run(state, run, now, leader, node_reports) for run in runs[:_RUNS_SHOWN]]
     if len(runs) > _RUNS_SHOWN:
         steps.append(_plain(f"Showing {_RUNS_SHOWN} of {len(runs)} active runs."))

@@ -12,11 +12,14 @@ from croncord.domain.runs.outcome import event_order
 from croncord.domain.runs.record import Run
 from croncord.protocol.vitals import NodeReport
 from croncord.scheduler.admission import Admission, Blocked, Requirements
+from croncord.state.groups.group import group_of
+from croncord.state.groups.overlap import groups_ahead
 from croncord.state.runs.concurrency import active_in_backfill, overlapping_active_runs
 from croncord.state.state import ClusterState
+from croncord.text.format import plural
 
 
-def waits_for(
+def waits_for(  # noqa: PLR0911 - one for each gate
     state: ClusterState,
     run: Run,
     now: datetime,
@@ -31,6 +34,8 @@ def waits_for(
         return _step(run, "is waiting because the cluster has no leader or has lost quorum")
     if run.awaits_approval:
         return _step(run, f"is waiting for {approver(run)} to approve it", rule="approver")
+    if step := _in_group(state, run, now):
+        return step
     if run.node is not None:
         text = f"is waiting for {run.node} to start it at {when(run.due_at)}"
         return held_up(state, run) or _step(run, text, node=run.node)
@@ -42,6 +47,29 @@ def waits_for(
         return _step(run, f"is queued until {when(run.due_at)}", rule=rule)
     found = held_up(state, run) or _node(state, run, leader, node_reports)
     return found or _step(run, "is waiting for the leader to assign it to a node")
+
+
+def _in_group(state: ClusterState, run: Run, now: datetime) -> Step | None:
+    members = state.group_index.members.get(run.group)
+    if members is None:
+        return None
+    group = group_of(state, run)
+    if not run.awaits_turn:
+        is_paused = run.is_queued and run.due_at > now and not run.attempts and group.tally.total
+        text = f"is waiting for the rollout's pause to end at {when(run.due_at)}"
+        return _step(run, text, rule="rollout.pause_seconds") if is_paused else None
+    if not members.with_turn and (ahead := groups_ahead(state, run)):
+        text = f"is waiting for the group of run {ahead[0]} to finish"
+        return _step(run, text, rule="max_parallel" if run.backfill else "overlap")
+    if group.canaries_left:
+        text = f"is waiting for {plural(group.canaries_left, 'canary run')} to succeed"
+        return _step(run, text, rule="rollout.first")
+    place = members.ready.bisect_left((run.shard_index, run.id)) + 1
+    text = (
+        f"is waiting for its turn as number {place} in line: the rollout allows "
+        f"{plural(group.batch, 'run')} at a time, and {group.tally.total} of {group.size} have finished"
+    )
+    return _step(run, text, rule="rollout.batch")
 
 
 def _then(state: ClusterState, run: Run) -> str:

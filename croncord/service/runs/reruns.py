@@ -28,11 +28,14 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_run
 from croncord.service.auth.variable_permissions import require_variables
 from croncord.service.patterns import PatternChecker
+from croncord.service.runs.group_history import GroupHistory
 from croncord.service.runs.input_files import Files, InputFileService
 from croncord.service.runs.parameters import RunValues, run_values
 from croncord.service.runs.service import RunService
 from croncord.service.runs.workflows import run_record, workflow_runs
 from croncord.service.state_client import StateClient
+from croncord.state.groups.repeating import GroupRepetition
+from croncord.state.groups.results import with_group_results
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.state import ClusterState
 from croncord.state.workflows.inheritance import private_names
@@ -75,7 +78,12 @@ class RerunService:
         environment; `parameters` overrides individual values.
         """
         run, job = await self._repeatable(caller, run_id)
-        if run.is_open or run.state is RunState.SUCCEEDED:
+        group = known = None
+        if run.group:
+            history = self._history(run)
+            if (known := history.repetition()) is None:
+                run, group = history.to_resume()
+        elif run.is_open or run.state is RunState.SUCCEEDED:
             hint = (
                 "Wait for the run to finish, or kill it."
                 if run.is_open
@@ -85,7 +93,7 @@ class RerunService:
                 f"cannot retry the workflow from this run because its state is {run.state}",
                 hint=hint,
             )
-        if run.target and run.target not in self._state_client.state.nodes:
+        elif run.target and run.target not in self._state_client.state.nodes:
             raise _node_is_gone(run)
         environment = run.environment if environment is None else environment
         require_variables(self._state_client.state, caller, job, environment, parameters, files)
@@ -94,7 +102,12 @@ class RerunService:
         new_id = id_of_run(run.job_id, run.nominal_time, f"continue:{run.id}")
         inputs = self._inputs(caller, job, run, new_id, _Changes(environment, parameters, files))
         async with inputs as (values, given):
-            started = await self._repeat(caller, run, values, given, has_uploads=bool(files))
+            if known is not None:
+                started = await self._runs.get(caller, known.id)
+            else:
+                started = await self._repeat(
+                    caller, run, values, given, has_uploads=bool(files), group=group
+                )
         if not values.environment.items() <= started.environment.items():
             raise Conflict(
                 f"this run was already retried with other values, as run {started.id}",
@@ -126,8 +139,9 @@ class RerunService:
         inputs = self._inputs(caller, job, run, new_id, _Changes(run.environment))
         async with inputs as (values, given):
             if supersedes:
+                run, group = self._history(run).to_rerun() if run.group else (run, None)
                 run = msgspec.structs.replace(run, target=target)
-                return await self._repeat(caller, run, values, given, rerun_id=new_id)
+                return await self._repeat(caller, run, values, given, rerun_id=new_id, group=group)
             value = await self._state_client.propose(
                 lambda at: TriggerRun(
                     at=at,
@@ -141,6 +155,18 @@ class RerunService:
                 )
             )
             return self._runs.started(caller, value)
+
+    def group_action(self, run_id: str) -> str:
+        """Return "kill", "continue" or nothing for the run's group. Checks no permission."""
+        state = self._state_client.state
+        run = run_record(state, self._ledger, run_id)
+        if run.group in state.group_index.members:
+            return "kill"
+        return "continue" if run.group and self._history(run).can_resume() else ""
+
+    def _history(self, run: Run) -> GroupHistory:
+        state = self._state_client.state
+        return GroupHistory(run, workflow_runs(state, self._ledger, run.flow_id, run.job_id))
 
     async def _repeatable(self, caller: Caller, run_id: str) -> tuple[Run, Job]:
         """Return a run that the caller may repeat, with its hidden upstream runs, and its job."""
@@ -184,6 +210,7 @@ class RerunService:
         *,
         rerun_id: str = "",
         has_uploads: bool = False,
+        group: GroupRepetition | None = None,
     ) -> RunView:
         state = self._state_client.state
         inherited, ends = NOTHING_INHERITED, None
@@ -220,6 +247,7 @@ class RerunService:
                 rerun_id=rerun_id,
                 inherited=inherited,
                 ends=ends,
+                group=group,
             )
         )
         started = (
@@ -277,7 +305,7 @@ def _with_files(inherited: Inherited, given: InputFiles | None, *, has_uploads: 
 def _ends(state: ClusterState, rows: Iterable[Run]) -> WorkflowState | None:
     """Return what the state would remember of these runs for joins; None if there is no join."""
     by_job: dict[str, list[Run]] = {}
-    for run in current_runs(rows):
+    for run in with_group_results(current_runs(rows)):
         if run.job_id in state.jobs:
             by_job.setdefault(run.job_id, []).append(run)
     ends = {

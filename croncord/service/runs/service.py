@@ -57,6 +57,7 @@ from croncord.service.runs.skipped_series import Series, Which, series_view, sho
 from croncord.service.runs.views import run_view
 from croncord.service.state_client import StateClient
 from croncord.state.cluster.worker_orders import members_of
+from croncord.state.groups.kills import KillGroup
 from croncord.state.runs.kills import RequestKill
 from croncord.state.runs.results import FinishRuns, RunResult
 from croncord.state.state import ClusterState
@@ -308,12 +309,31 @@ class RunService:
             message = f"must be an integer from 0 to {KILL_GRACE_SECONDS_MAX}"
             raise Invalid([FieldError("grace_seconds", message)])
         run = self._find(await self._state_client.read(), caller, request.run, "run")
+        if request.body.group:
+            await self._kill_group(caller, run, grace_seconds)
+            return run_view(self._find(self._state_client.state, caller, run.id))
         changed: Run = await self._state_client.propose(
             lambda at: RequestKill(
                 at=at, by=caller.name, run_id=run.id, grace_seconds=grace_seconds
             )
         )
         return run_view(changed)
+
+    async def _kill_group(self, caller: Caller, run: Run, grace_seconds: int | None) -> None:
+        if not run.group:
+            raise Conflict(
+                "the run is not in a group: only jobs with for_each or rollout have groups",
+                hint="Kill the run by itself, or use `croncord run kill JOB --all`.",
+            )
+        await self._state_client.propose(
+            lambda at: KillGroup(
+                at=at,
+                by=caller.name,
+                job_id=run.job_id,
+                group=run.group,
+                grace_seconds=grace_seconds,
+            )
+        )
 
     @implements(RESOLVE_RUN)
     async def resolve(self, caller: Caller, request: RunResolution) -> RunView:

@@ -5,7 +5,9 @@ That result is a copy of one member's record with the group's verdict. It is not
 jobs, alerts and the failure count get it in place of the members, so they need no rules for groups.
 """
 
+from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
+from functools import reduce
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -28,6 +30,7 @@ class Ending(NamedTuple):
     notified: Run | None = None
     """The result for alerts. A group has it early if its rollout stops."""
     is_correction: bool = False
+    is_tolerated: bool = False
 
 
 def close_member(state: ClusterState, run: Run, at: datetime, *, is_correction: bool) -> Ending:
@@ -52,7 +55,28 @@ def close_member(state: ClusterState, run: Run, at: datetime, *, is_correction: 
         groups[run.group] = replace(group, has_ended=True)
     result = _result(group, run)
     was_notified = (group.stop_cause or group.has_ended) and group.tally.verdict == "failure"
-    return Ending(result, None if was_notified else result, group.has_ended)
+    return Ending(
+        result,
+        None if was_notified else result,
+        group.has_ended,
+        group.tally.verdict == "tolerated",
+    )
+
+
+def with_group_results(runs: Iterable[Run]) -> Iterator[Run]:
+    """Replace the members of each group in a run history by its result, or by an active member."""
+    groups: dict[str, list[Run]] = {}
+    for run in runs:
+        if run.group:
+            groups.setdefault(run.group, []).append(run)
+        else:
+            yield run
+    for members in groups.values():
+        active, empty = (it for it in members if it.is_open), Group(size=len(members), batch=1)
+        if found := next(active, None) or _result(
+            reduce(_with_result, members, empty), members[-1]
+        ):
+            yield found
 
 
 def _with_result(group: Group, run: Run) -> Group:

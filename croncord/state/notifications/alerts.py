@@ -45,13 +45,17 @@ _INPUTS_MAX = 40
 _EMPTY_WATCH = Watch()
 
 
-def notify_run_finished(state: ClusterState, row: Run, at: datetime) -> None:
+def notify_run_finished(
+    state: ClusterState, row: Run, at: datetime, *, is_tolerated: bool = False
+) -> None:
     """Update the job's alert state and queue the notifications for a finished run."""
     job = state.jobs.get(row.job_id)
     if job is None:
         return
     before = state.watches.get(job.id, _EMPTY_WATCH)
     wanted = kinds_of(job, state.notify_rule)
+    if is_tolerated and "failure" in wanted:  # the group's failed members sent nothing
+        wanted = (*wanted, "warning")
     if state.level >= 4:
         for job_id, unmet in unmet_after(state, job, row):
             watch = state.watches.get(job_id, _EMPTY_WATCH)
@@ -71,7 +75,7 @@ def notify_run_finished(state: ClusterState, row: Run, at: datetime) -> None:
             notice = msgspec.structs.replace(
                 notice, still=still, leaves_alert_open=judged.leaves_alert_open
             )
-        if kind == "warning" and row.messages.warnings:
+        if kind == "warning" and row.messages.warnings and not is_tolerated:
             detail = "; ".join(row.messages.warnings)[:_DETAIL_CHARACTERS]
             notice = msgspec.structs.replace(notice, detail=detail)
         if kind == "missed" and state.level >= 4:

@@ -67,9 +67,16 @@ def has_deadline(state: ClusterState, run: Run) -> bool:
 
 
 def has_success(state: ClusterState, job: Job, due: datetime, scope: str = "") -> bool:
-    """Whether one of the job's recent runs succeeded for that due time or a later one."""
+    """Whether one of the job's recent runs succeeded for that due time or a later one.
+
+    One member's success says nothing about its group.
+    """
+    is_group_done = state.last_state(job.id) == RunState.SUCCEEDED
     return any(
-        run.state is RunState.SUCCEEDED and run.nominal_time >= due and scope in ("", run.target)
+        (is_group_done or not run.group)
+        and run.state is RunState.SUCCEEDED
+        and run.nominal_time >= due
+        and scope in ("", run.target)
         for run in state.recent.get(job.id, ())
     )
 

@@ -42,7 +42,7 @@ def end_run(state: ClusterState, row: Run, command: Command) -> list[Run]:
     while todo or waiting:
         if todo:
             row = todo.popleft()
-            result, notified, is_correction = _close(state, row, command)
+            result, notified, is_correction, is_tolerated = _close(state, row, command)
             rows.append(row)
             if result is None:
                 if notified is not None:
@@ -52,7 +52,7 @@ def end_run(state: ClusterState, row: Run, command: Command) -> list[Run]:
             results += 1
             todo += _count_failures(state, row, command, is_correction=is_correction)
             if notified is not None:
-                notify_run_finished(state, notified, command.at)
+                notify_run_finished(state, notified, command.at, is_tolerated=is_tolerated)
             record_delay(state, row, command.at)
             for job_id in note_end(state, row):
                 waiting[row.flow_id, job_id] = row

@@ -20,6 +20,7 @@ from croncord.domain.runs.record import (
 )
 from croncord.state.audit import job_audit
 from croncord.state.command import AuditText, Command
+from croncord.state.groups.repeating import STILL_ACTIVE, GroupRepetition, reopen_group
 from croncord.state.runs.approval_rules import as_requested
 from croncord.state.runs.endings import store_runs
 from croncord.state.runs.kills import RequestKill
@@ -56,6 +57,7 @@ class ContinueFlow(Command, frozen=True, kw_only=True, tag="ContinueFlow"):
     inherited: Annotated[Inherited, since(4)] = NOTHING_INHERITED
     ends: Annotated[WorkflowState | None, since(4)] = None
     """The results that joins wait for, from the run history, in case the state has forgotten them."""
+    group: Annotated[GroupRepetition | None, since(4)] = None
 
     def apply(self, state: ClusterState) -> Outcome:
         """Queue a run in the same workflow run.
@@ -77,18 +79,29 @@ class ContinueFlow(Command, frozen=True, kw_only=True, tag="ContinueFlow"):
         run = as_requested(state, _repetition(state, job, self, new_id), self.by)
         if refusal := refuse_request(state, job, run):
             return refusal
+        if run.group in state.group_index.members:
+            return refuse("conflict", f"{STILL_ACTIVE}; wait for it, or kill it")
+        return self._repeat(state, job, run, key)
+
+    def _repeat(self, state: ClusterState, job: Job, run: Run, key: str) -> Outcome:
         rows: list[Run] = []
+        # Downstream steps follow a whole group, and stay valid if it does not start them again.
+        step = msgspec.structs.replace(run, target="", item="") if run.group else run
+        supersedes = run.fire_dependents or not run.group
         if state.level >= 4 and (run.upstream or state.jobs_after(job.name)):
-            if is_being_repeated(state, run):
+            if is_being_repeated(state, step):
                 return refuse(
                     "conflict",
                     "this step or an earlier one is already being repeated; wait for it, or kill it",
                 )
-            rows += _supersede(state, job, run, self)
+            rows += _supersede(state, job, step, self) if supersedes else []
         if self.ends is not None and self.flow not in state.flows:
             remember(state, self.flow, self.ends)
-        reopen(state, job, run)
+        if supersedes:
+            reopen(state, job, step)
         runs = admit(state, job, run, self.by)
+        if self.group is not None:
+            runs = reopen_group(state, runs[0], self.group)
         rows += store_runs(state, runs, self)
         state.remember_key(key, run.id)
         return Outcome(runs[0], rows=tuple(rows))
@@ -130,6 +143,8 @@ def _repetition(state: ClusterState, job: Job, command: ContinueFlow, new_id: st
         secrets=command.secrets,
         given=command.given,
         target=command.target,
+        group=command.group.id if command.group else "",
+        item=command.group.item if command.group else "",
         shard_index=command.shard_index,
         shard_count=command.shard_count,
         upstream=command.upstream,

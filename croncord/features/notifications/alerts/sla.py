@@ -209,7 +209,11 @@ def _of_runs(
 ) -> Iterator[Deadline]:
     watch = state.watches.get(job.id, _NOTHING)
     usual = _usual_seconds(state, job)
-    for run in runs:
+    warned_groups = {run.group for run in runs if run.id in watch.deadlines}
+    for run in sorted(runs, key=lambda run: run.shard_index if run.group else 0, reverse=True):
+        if run.group and run.group in warned_groups:
+            continue
+        warned_groups.add(run.group)  # its last member stands for it
         at = deadline_of(run.nominal_time)
         if not needs_deadline_alert(run.id, at, watch, now):
             continue

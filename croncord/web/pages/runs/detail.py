@@ -12,6 +12,7 @@ from croncord.operations.jobs import JobAnswer
 from croncord.operations.runs import (
     AttemptView,
     FilesView,
+    KillBody,
     RefuseBody,
     ResolveBody,
     RunKill,
@@ -97,6 +98,7 @@ class RunPage:
             ),
             "may_resolve": services.runs.may_resolve(caller, run.id),
             "group": services.flows.group(run.id),
+            "group_action": services.reruns.group_action(run.id),
             "has_flow": services.flows.is_in_workflow(caller, run.id),
             "usual": usual(recent.get(run.job_id, [])),
             "progress": None if progress is None else round(progress),
@@ -119,8 +121,9 @@ class RunPage:
 
     async def kill(self, request: web.Request) -> web.Response:
         """Request a kill. Repeating the request is harmless."""
+        body = KillBody(group=(await form_of(request)).get("group") == "true")
         run = await self._frame.services.runs.kill(
-            auth.caller(request), RunKill(run=request.match_info["run"])
+            auth.caller(request), RunKill(run=request.match_info["run"], body=body)
         )
         return see_other(f"/runs/{run.id}")
 

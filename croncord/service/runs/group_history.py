@@ -1,0 +1,79 @@
+"""Selects the members of a run group that a resume or a rerun repeats."""
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from croncord.domain.runs.group_verdict import member_result, tally_of
+from croncord.domain.runs.record import Run
+from croncord.errors import Conflict
+from croncord.state.groups.repeating import STILL_ACTIVE, GroupRepetition, RepeatedMember
+
+
+class GroupHistory:
+    """The records of the group that `run` belongs to."""
+
+    def __init__(self, run: Run, rows: Iterable[Run]) -> None:
+        self._run = run
+        members = (it for it in rows if it.group == run.group)
+        self._rows = sorted(members, key=lambda it: (it.inherited.generation, it.shard_index))
+        self._newest = {it.shard_index: it for it in self._rows}
+
+    def can_resume(self) -> bool:
+        return self.repetition() is None and any(map(_is_undone, self._newest.values()))
+
+    def repetition(self) -> Run | None:
+        """Return the run that has already repeated this one."""
+        return next((it for it in self._rows if it.rerun_of == self._run.id), None)
+
+    def to_resume(self) -> tuple[Run, GroupRepetition]:
+        """Select all members whose work is not done. Raises Conflict."""
+        current = self._current()
+        undone = [it for it in current if _is_undone(it)]
+        if not undone:
+            raise Conflict(
+                "there is nothing to continue: all runs of the group succeeded",
+                hint="Run the job again instead.",
+            )
+        first = next((it for it in undone if it.id == self._run.id), undone[0])
+        if tally_of(current).verdict == "tolerated":  # the dependent jobs have started already
+            first = replace(first, fire_dependents=False)
+        return first, _repetition(current, first, undone)
+
+    def to_rerun(self) -> tuple[Run, GroupRepetition]:
+        """Select only this member. Raises Conflict."""
+        current = self._current()
+        run = replace(self._run, fire_dependents=self._rows[0].fire_dependents)
+        return run, _repetition(current, run, [run])
+
+    def _current(self) -> list[Run]:
+        if any(it.is_open for it in self._rows):
+            raise Conflict(
+                STILL_ACTIVE,
+                hint=f"Wait for it to finish, or end it with `croncord run kill {self._run.id} --group`.",
+            )
+        newest = self._newest
+        if len(newest) < self._run.shard_count:
+            raise Conflict(
+                f"the run history has only {len(newest)} of the group's {self._run.shard_count} runs",
+                hint="If retention has deleted the others, run the job again instead.",
+            )
+        return [it for it in self._rows if newest[it.shard_index] is it]
+
+
+def _is_undone(run: Run) -> bool:
+    return member_result(run) not in ("succeeded", "nothing", "left")
+
+
+def _repetition(current: list[Run], first: Run, repeated: list[Run]) -> GroupRepetition:
+    positions = {it.shard_index for it in repeated}
+    return GroupRepetition(
+        id=first.group,
+        item=first.item,
+        others=tuple(
+            RepeatedMember(run_id=it.id, shard_index=it.shard_index, target=it.target, item=it.item)
+            for it in repeated
+            if it.id != first.id
+        ),
+        kept=tally_of(it for it in current if it.shard_index not in positions),
+    )

@@ -1,0 +1,49 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Repeats members of a finished run group, under the current version of its job."""
+
+from msgspec.structs import replace
+
+from croncord.domain.runs.group_verdict import Tally
+from croncord.domain.runs.record import Run, run_id
+from croncord.state.command import Part
+from croncord.state.groups.group import GROUPS, new_group
+from croncord.state.state import ClusterState
+
+STILL_ACTIVE = "the run's group is still active"
+
+
+class RepeatedMember(Part, frozen=True, kw_only=True):
+    run_id: str
+    shard_index: int
+    target: str = ""
+    item: str = ""
+
+
+class GroupRepetition(Part, frozen=True, kw_only=True):
+    """The part of a `ContinueFlow` that comes from the group's run history."""
+
+    id: str
+    item: str = ""
+    others: tuple[RepeatedMember, ...] = ()
+    """The members to repeat besides the one that the command names."""
+    kept: Tally = Tally()
+    """The results of the members that are not repeated."""
+
+
+def reopen_group(state: ClusterState, first: Run, repetition: GroupRepetition) -> list[Run]:
+    """Return the new members, given the admitted first one. The canary applies again."""
+    kept, others = repetition.kept, repetition.others
+    size = kept.total + 1 + len(others)
+    GROUPS.of(state)[first.group] = replace(new_group(state, first), size=size, tally=kept)
+    return [first, *(_like(first, member) for member in others)]
+
+
+def _like(first: Run, member: RepeatedMember) -> Run:
+    return replace(
+        first,
+        id=run_id(first.job_id, first.nominal_time, f"continue:{member.run_id}"),
+        rerun_of=member.run_id,
+        shard_index=member.shard_index,
+        target=member.target,
+        item=member.item,
+    )
