@@ -1,17 +1,20 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Schedule compiler for cron expressions, aliases, @every, @at and @manual."""
+"""Schedule compiler for all kinds of expression."""
 
 import contextlib
 import difflib
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
 from functools import lru_cache
 from types import MappingProxyType
 
 from croncord.errors import ScheduleError
+from croncord.schedule.business import MONDAY_TO_FRIDAY, BusinessCalendar
 from croncord.schedule.cron import cron_table
-from croncord.schedule.dialect import canonical_cron
+from croncord.schedule.day_table import Origin
+from croncord.schedule.dialect import ALIASES, canonical_cron
+from croncord.schedule.extended import compile_extended, parse_extended
 from croncord.schedule.instants import wall_second
 from croncord.schedule.kinds import (
     AtSchedule,
@@ -29,18 +32,7 @@ from croncord.text.parsing import normalize_duration, normalize_pasted_text
 MAX_LENGTH = 256
 MAX_PERIOD_SECONDS = 40 * 365 * 86400
 
-ALIASES = MappingProxyType(
-    {
-        "@hourly": "0 * * * *",
-        "@daily": "0 0 * * *",
-        "@midnight": "0 0 * * *",
-        "@weekly": "0 0 * * 0",
-        "@monthly": "0 0 1 * *",
-        "@yearly": "0 0 1 1 *",
-        "@annually": "0 0 1 1 *",
-    }
-)
-_WORDS = (*ALIASES, "@every", "@at", "@manual")
+_WORDS = (*ALIASES, "@every", "@at", "@manual", "@after-end", "@oncalendar", "@rrule")
 _UNITS = MappingProxyType({"w": 604800, "d": 86400, "h": 3600, "m": 60, "s": 1})
 _DURATION = re.compile(r"(?:(\d+)w)?(?:(\d+)d)?(?:(\d+)h)?(?:(\d+)m)?(?:(\d+)s)?")
 _STRIP_CHARACTERS = " \t\r\n`'\"\u2018\u2019\u201c\u201d\u201e"
@@ -56,6 +48,27 @@ def is_spread(expr: str) -> bool:
     return _SPREAD.search(expr) is not None
 
 
+@lru_cache(maxsize=65536)
+def is_extended(expr: str) -> bool:
+    """Whether `expr` uses `B`, `every`, `roll`, `shift`, `@oncalendar` or `@rrule`."""
+    pattern = r"^\s*@(?:oncalendar|rrule)\b|\s(?:every|roll|shift)\b|^[^@]*(?<![a-z])b\b"
+    return re.search(pattern, expr.lower()) is not None
+
+
+def needs_level_4(expr: str) -> bool:
+    """Whether only nodes of feature level 4 can parse `expr`. Pure, and never raises."""
+    return is_extended(expr) or _is_after_end(expr)
+
+
+def after_end_seconds(exprs: Iterable[str]) -> int | None:
+    """Return the delay of the `@after-end` among valid expressions. Reads no time zone data."""
+    return next((int(normalise(it).split()[1][:-1]) for it in exprs if _is_after_end(it)), None)
+
+
+def _is_after_end(expr: str) -> bool:
+    return expr.lstrip().lower().startswith("@after-end")
+
+
 def as_typed(expr: str) -> str:
     """Convert a pasted expression to its plain typed form.
 
@@ -66,9 +79,11 @@ def as_typed(expr: str) -> str:
         return expr
     text = normalize_pasted_text(expr).strip(_STRIP_CHARACTERS)
     word, _, rest = text.partition(" ")
-    if word.lower() == "@every" and not _DURATION.fullmatch(rest.lower().replace(" ", "")):
+    if word.lower() in {"@every", "@after-end"} and not _DURATION.fullmatch(
+        rest.lower().replace(" ", "")
+    ):
         with contextlib.suppress(ValueError):
-            return f"@every {normalize_duration(rest)}"
+            return f"{word.lower()} {normalize_duration(rest)}"
     return text
 
 
@@ -84,12 +99,14 @@ def normalise(expr: str, hash_key: str = "") -> str:
 
 @lru_cache(maxsize=65536)
 def _normalise(text: str, hash_key: str) -> str:
+    if is_extended(text):
+        return parse_extended(text, hash_key).text
     if not text.startswith("@"):
         return canonical_cron(text, hash_key)
     word, _, rest = text.partition(" ")
     word, rest = word.lower(), rest.strip()
-    if word == "@every":
-        return f"@every {_period(rest)}s"
+    if word in {"@every", "@after-end"}:
+        return f"{word} {_period(word, rest)}s"
     if word == "@at":
         return f"@at {_instant_text(rest)}"
     if rest or word not in _WORDS:
@@ -117,6 +134,11 @@ def _unknown_word(word: str, rest: str) -> ScheduleError:
             "@reboot is not supported as a schedule; set target.on_boot (--on-boot) instead",
             hint="Use `@manual` with `target.on_boot` (`--on-boot`).",
         )
+    if word == "@after":
+        return ScheduleError(
+            "@after is not a schedule; write `@after-end 10m` to run 10 minutes after the previous "
+            "run ends. For Dkron's @after, which runs once, use @at"
+        )
     if word in _WORDS:
         return ScheduleError(f"{word} takes no argument; remove {rest!r}")
     close = difflib.get_close_matches(word[:32], _WORDS, n=1)
@@ -124,17 +146,17 @@ def _unknown_word(word: str, rest: str) -> ScheduleError:
     return ScheduleError(f"{word!r} is not a known schedule; {known}")
 
 
-def _period(text: str) -> int:
+def _period(word: str, text: str) -> int:
     m = _DURATION.fullmatch(text.lower().replace(" ", ""))
     if not m or not any(m.groups()):
         raise ScheduleError(
-            f"@every: {text!r} is not a duration; write whole numbers with w, d, h, m, s "
+            f"{word}: {text!r} is not a duration; write whole numbers with w, d, h, m, s "
             "in that order, as in 90s, 1h30m or 2d"
         )
     counts = (int(n or 0) for n in m.groups())
     seconds = sum(n * unit for n, unit in zip(counts, _UNITS.values(), strict=True))
     if not 1 <= seconds <= MAX_PERIOD_SECONDS:
-        raise ScheduleError("@every: the time between runs must be from 1s to 40 years")
+        raise ScheduleError(f"{word}: the time between runs must be from 1s to 40 years")
     return seconds
 
 
@@ -157,26 +179,39 @@ def _instant_text(text: str) -> str:
 
 
 def compile_schedule(
-    expr: str, tz: str, dst: str = "cron", *, anchor: datetime, hash_key: str = ""
+    expr: str,
+    tz: str,
+    dst: str = "cron",
+    *,
+    anchor: datetime,
+    hash_key: str = "",
+    business: BusinessCalendar = MONDAY_TO_FRIDAY,
+    processed: frozenset[Origin] = frozenset(),
 ) -> Schedule:
     """Compile `expr` for time zone `tz` and DST policy `dst`. Raises ScheduleError.
 
     `anchor` is the start of `@every` (the job's creation time or start_at, rounded down to the
     second); other kinds ignore it. `hash_key` seeds `H` and must never change for a job, so pass
     the job ID. Use `check_schedule` to check that the schedule ever fires.
+
+    `business` defines the business days, and `processed` is a result of `processed_origins`.
+    `@after-end` has no times of its own.
     """
     text = normalise(expr, hash_key)
     if text.startswith("@every"):
         zone(tz)
         clock_rule(dst, wildcard=False)
         return EverySchedule(int(text[7:-1]), to_seconds(anchor))
-    return _compile(text, tz, dst)
+    return _compile(text, tz, dst) or compile_extended(text, tz, dst, business, processed)
 
 
 @lru_cache(maxsize=65536)
-def _compile(text: str, tz: str, dst: str) -> Schedule:
+def _compile(text: str, tz: str, dst: str) -> Schedule | None:
+    """Return None for an extended expression, whose cache key includes the business days."""
+    if is_extended(text):
+        return None
     place = zone(tz)
-    if text == "@manual":
+    if text == "@manual" or _is_after_end(text):
         clock_rule(dst, wildcard=False)
         return ManualSchedule()
     if text.startswith("@at"):
@@ -198,25 +233,40 @@ def compile_all(
     *,
     anchor: datetime,
     hash_key: str = "",
+    business: BusinessCalendar = MONDAY_TO_FRIDAY,
+    processed: frozenset[Origin] = frozenset(),
 ) -> Schedule:
     """Compile the union of several expressions, with one run per instant.
 
     An empty list gives a manual schedule. See `compile_schedule` for arguments and errors.
     """
-    members = {compile_schedule(e, tz, dst, anchor=anchor, hash_key=hash_key) for e in exprs}
+    members = {
+        compile_schedule(
+            e, tz, dst, anchor=anchor, hash_key=hash_key, business=business, processed=processed
+        )
+        for e in exprs
+    }
     firing = frozenset(m for m in members if m.fires_by_itself)
     if not firing:
         return compile_schedule("@manual", tz, dst, anchor=anchor)
     return UnionSchedule(firing) if len(firing) > 1 else next(iter(firing))
 
 
-def next_times(expr: str, tz: str, after: datetime, n: int, dst: str = "cron") -> list[datetime]:
+def next_times(
+    expr: str,
+    tz: str,
+    after: datetime,
+    n: int,
+    dst: str = "cron",
+    *,
+    business: BusinessCalendar = MONDAY_TO_FRIDAY,
+) -> list[datetime]:
     """Return the first `n` scheduled times strictly after `after`, as aware UTC datetimes.
 
     Returns fewer if the schedule ends. `@every` counts from `after`, and `H` uses an empty key.
     Raises ScheduleError for an invalid expression, time zone or policy, or a naive `after`.
     """
-    schedule = compile_schedule(expr, tz, dst, anchor=after)
+    schedule = compile_schedule(expr, tz, dst, anchor=after, business=business)
     found: list[datetime] = []
     for at in schedule.iterate(after):
         if len(found) >= n:

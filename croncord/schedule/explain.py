@@ -7,12 +7,15 @@ are joined by "and also" or "only if".
 """
 
 from collections.abc import Iterable, Sequence
-from datetime import datetime
+from datetime import date, datetime
 from itertools import pairwise
 
-from croncord.schedule import normalise
+from croncord.schedule.compile import is_extended, normalise
 from croncord.schedule.cron import CronTable, DayRule, cron_table
+from croncord.schedule.day_table import EACH_BUSINESS_DAY, Base
 from croncord.schedule.dialect import MONTH_NAMES, WEEKDAY_NAMES
+from croncord.schedule.extended import Extended, cron_part, parse_extended
+from croncord.text.format import plural
 
 _LISTED = 5
 """Longer, evenly spaced lists are shortened to their first two items and the last."""
@@ -25,7 +28,11 @@ def explain(expr: str, hash_key: str = "") -> str:
     `hash_key` resolves `H` as in `compile_schedule`. Raises ScheduleError for an invalid `expr`.
     """
     text = normalise(expr, hash_key)
+    if is_extended(text):
+        return _extended(parse_extended(text))
     word, _, rest = text.partition(" ")
+    if word == "@after-end":
+        return f"{' '.join(_duration(int(rest[:-1])))} after the previous scheduled run ends"
     if word == "@every":
         return f"{every(int(rest[:-1]))}, counted from when the schedule was set"
     if word == "@at":
@@ -49,20 +56,82 @@ def explain_all(schedule: Iterable[str], hash_key: str = "", *, on_boot: bool = 
 
 def every(seconds: int) -> str:
     """Format an interval: 5400 is "Every 1 hour 30 minutes", 60 is "Every minute"."""
+    words = _duration(seconds)
+    return f"Every {words[0].removeprefix('1 ') if len(words) == 1 else ' '.join(words)}"
+
+
+def _duration(seconds: int) -> list[str]:
     words = []
     for unit, size in (("day", 86400), ("hour", 3600), ("minute", 60), ("second", 1)):
         count, seconds = divmod(seconds, size)
         if count:
             words.append(f"{count} {unit}{'s' if count > 1 else ''}")
-    return f"Every {words[0].removeprefix('1 ') if len(words) == 1 else ' '.join(words)}"
+    return words
+
+
+def _extended(parsed: Extended) -> str:
+    text = _base(parsed.base)
+    if parsed.every:
+        periods, unit, start = parsed.every
+        text = text.removesuffix(" every day") if unit == "day" else text
+        text += f", {_every_nth(periods, unit)} from {_date(start)}"
+    if parsed.roll:
+        direction, _, in_month = parsed.roll.partition("-")
+        text += f", moved to the {direction} business day if it is not one"
+        if in_month:
+            other = "previous" if direction == "next" else "next"
+            text += f" (or the {other}, to stay in the month)"
+    if parsed.shift:
+        days = plural(abs(parsed.shift), "business day")
+        text += f", shifted {days} {'later' if parsed.shift > 0 else 'earlier'}"
+    return text
+
+
+def _base(base: Base) -> str:
+    table = cron_table(cron_part(base))
+    if not base.numbers:
+        return _cron(table)
+    months = _month_names([m for m in range(1, 13) if table.rule.months >> m & 1])
+    if base.numbers == EACH_BUSINESS_DAY:
+        days = "on business days" + (f" in {months}" if months else "")
+    else:
+        days = f"on the {_positions(base.numbers)} business day of {months or 'the month'}"
+    if table.rule.weekdays_restricted:
+        days += f", but only if it is {_single(table.rule)}"
+    return _times_on(table, days)
+
+
+def _every_nth(count: int, unit: str) -> str:
+    return f"every {unit if count == 1 else plural(count, unit)}"
+
+
+def _date(day: date) -> str:
+    return f"{day.day} {day:%b %Y}"
+
+
+def _month_names(months: Sequence[int]) -> str:
+    """List the months; empty for all or none."""
+    return "" if len(months) == 12 else _spans(months, MONTH_NAMES, 1)
+
+
+def _positions(numbers: Iterable[int]) -> str:
+    """List positions, of which the negative ones count from the end: "5th and 2nd-last"."""
+    ordered = sorted(numbers, key=lambda n: (n < 0, n))
+    words = [
+        _ordinal(n) if n > 0 else f"{_ordinal(-n)}-last" if n < -1 else "last" for n in ordered
+    ]
+    return _listed(words, ordered)
 
 
 def _cron(table: CronTable) -> str:
+    return _times_on(table, _days(table.rule))
+
+
+def _times_on(table: CronTable, days: str) -> str:
     minutes = [m for m in range(1440) if table.minutes >> m & 1]
     hours = sorted({m // 60 for m in minutes})
     of_hour = sorted({m % 60 for m in minutes})
     when, each_day = _time(table.seconds, of_hour, hours)
-    days = _days(table.rule)
     if not days:
         return f"{when} every day" if each_day else when
     return f"{when} {days}"
@@ -106,8 +175,8 @@ def _within_hours(second: int, minutes: Sequence[int], hours: Sequence[int]) -> 
     if _is_consecutive(minutes) and len(hours) == 1:
         span = f"{hours[0]:02}:{minutes[0]:02} to {hours[0]:02}:{minutes[-1]:02}"
         return f"Every minute from {span}" + _tail(second)
-    plural = "s" if len(hours) > 1 else ""
-    of_hours = f" in the hour{plural} {_listed([f'{h:02}' for h in hours], hours)}"
+    ending = "s" if len(hours) > 1 else ""
+    of_hours = f" in the hour{ending} {_listed([f'{h:02}' for h in hours], hours)}"
     if every:
         return every + of_hours + _tail(second)
     if _is_consecutive(minutes):
@@ -228,7 +297,7 @@ def _spans(values: Sequence[int], names: Sequence[str], first: int) -> str:
 
 
 def _ordinal(day: int) -> str:
-    ending = "th" if 10 < day < 14 else {1: "st", 2: "nd", 3: "rd"}.get(day % 10, "th")
+    ending = "th" if 10 < day % 100 < 14 else {1: "st", 2: "nd", 3: "rd"}.get(day % 10, "th")
     return f"{day}{ending}"
 
 

@@ -1,10 +1,10 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Schedule classes, each of which maps an instant to the next scheduled time.
 
-- CronSchedule: five or six fields, or an alias such as @daily
+- CronSchedule: cron, an alias such as @daily, @oncalendar or @rrule
 - EverySchedule: @every 90s, anchor + k * period in elapsed time, unaffected by DST
 - AtSchedule: @at 2027-01-01T00:00:00Z, one instant
-- ManualSchedule: @manual, never due
+- ManualSchedule: @manual and @after-end, which have no times of their own
 - UnionSchedule: several schedules, one run per instant
 
 Arguments are aware datetimes. Results are whole seconds in UTC, from 1970 to the end of 2199.
@@ -16,8 +16,8 @@ from datetime import UTC, datetime, timedelta
 from typing import ClassVar
 
 from croncord.errors import ScheduleError
-from croncord.schedule.cron import END_YEAR, CronTable
-from croncord.schedule.rules import ClockRule, next_instant
+from croncord.schedule.cron import END_YEAR
+from croncord.schedule.rules import ClockRule, WallTimes, next_instant
 from croncord.schedule.zones import Zone
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -96,12 +96,12 @@ class Schedule:
 
 
 class CronSchedule(Schedule):
-    """A cron expression in a time zone, with a DST rule."""
+    """Wall times in a time zone, with a DST rule."""
 
     __slots__ = ("rule", "table", "zone")
 
     def __init__(
-        self, key: tuple[object, ...], table: CronTable, zone: Zone, rule: ClockRule
+        self, key: tuple[object, ...], table: WallTimes, zone: Zone, rule: ClockRule
     ) -> None:
         super().__init__(key)
         self.table = table

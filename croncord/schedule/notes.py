@@ -6,10 +6,12 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta
 from types import MappingProxyType
 
+from croncord.schedule.business import MONDAY_TO_FRIDAY, BusinessCalendar
 from croncord.schedule.changes import clock_changes
-from croncord.schedule.compile import compile_schedule, is_spread, normalise
+from croncord.schedule.compile import compile_schedule, is_extended, is_spread, normalise
 from croncord.schedule.cron import LONGEST, CronTable, DayRule, cron_table
 from croncord.schedule.dialect import DAY, FIELDS, HOUR, MINUTE, MONTH, SECOND, WEEKDAY, Field, top
+from croncord.schedule.extended import cron_part, parse_extended
 
 _RAPID_SECONDS = 10
 _EACH_IS_KEPT = "each run is recorded and its logs are stored"
@@ -38,12 +40,13 @@ def clock_change_notes(
     until_days: int = 400,
     *,
     hash_key: str = "",
+    business: BusinessCalendar = MONDAY_TO_FRIDAY,
 ) -> list[str]:
     """Describe how each clock change within `until_days` after `after` affects the runs.
 
     Empty if none affects the schedule. Raises ScheduleError as `compile_schedule` does.
     """
-    schedule = compile_schedule(expr, tz, dst, anchor=after, hash_key=hash_key)
+    schedule = compile_schedule(expr, tz, dst, anchor=after, hash_key=hash_key, business=business)
     changes = clock_changes(schedule, after, after + timedelta(days=until_days))
     return [change.sentence() for change in changes]
 
@@ -54,6 +57,8 @@ def reading_notes(expr: str, hash_key: str = "") -> list[str]:
     Without a job's `hash_key`, the note for `H` says that the times are only an example.
     """
     text = normalise(expr, hash_key)
+    if is_extended(text):
+        text = cron_part(parse_extended(text).base)
     if text.startswith("@"):
         rapid = text.startswith("@every") and int(text[7:-1]) < _RAPID_SECONDS
         return [f"Runs every {text[7:-1]} seconds; {_EACH_IS_KEPT}."] if rapid else []

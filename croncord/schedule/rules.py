@@ -20,14 +20,24 @@ do not affect `@every` or `@at`.
 """
 
 from types import MappingProxyType
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from croncord.errors import ScheduleError
-from croncord.schedule.cron import CronTable
 from croncord.schedule.zones import Zone
 
 _NEVER, _ALWAYS = 0, 1 << 40
 _CLOCK_SET = 3 * 3600
+
+
+class WallTimes(Protocol):
+    """The local times that an expression matches."""
+
+    @property
+    def minutes(self) -> int:
+        """Minutes of the day that match, as 1,440 bits."""
+
+    def next_wall(self, wall: int) -> int | None:
+        """Return the first matching wall second > `wall`, or None within the horizon."""
 
 
 class ClockRule(NamedTuple):
@@ -62,7 +72,7 @@ def clock_rule(policy: str, *, wildcard: bool) -> ClockRule:
         ) from None
 
 
-def next_instant(table: CronTable, zone: Zone, rule: ClockRule, after: int) -> int | None:
+def next_instant(table: WallTimes, zone: Zone, rule: ClockRule, after: int) -> int | None:
     """Return the first run > `after` in Unix seconds, or None within the horizon.
 
     Iterates over the zone's intervals of constant offset; the rule applies only at their

@@ -138,7 +138,7 @@ def test_an_alias_and_its_fields_are_the_same_schedule(alias):
             "@xyz",
             (
                 "'@xyz' is not a known schedule; use one of @hourly, @daily, @midnight, @weekly, @monthly, "
-                "@yearly, @annually, @every, @at, @manual"
+                "@yearly, @annually, @every, @at, @manual, @after-end, @oncalendar, @rrule"
             ),
         ),
         ("@daily 5", "@daily takes no argument; remove '5'"),
