@@ -19,6 +19,7 @@ from croncord.domain.runs.lifecycle import (
     Reason,
     RunState,
 )
+from croncord.domain.runs.wait import Wait
 
 FILES_FROM: Final = 0x8000
 """Attempt numbers from here on are storage keys for artifacts; the first is for input files."""
@@ -226,6 +227,7 @@ class Run(Value, frozen=True, kw_only=True):
     """Its secret parameters."""
     given: Annotated[InputFiles | None, since(2)] = None
     approval: Annotated[Approval | None, since(2)] = None
+    wait: Annotated[Wait | None, since(4)] = None
     target: str = ""
     """The node that it must run on; empty for any matching node."""
     item: Annotated[str, since(4)] = ""
@@ -357,7 +359,14 @@ class Run(Value, frozen=True, kw_only=True):
     @property
     def _is_ready(self) -> bool:
         is_free = self.state is RunState.PENDING and self.node is None
-        return is_free and not self.awaits_approval
+        return is_free and not self.awaits_approval and not self.is_waiting
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether it waits for `wait_for` conditions, which come after a delay and an approval."""
+        if self.wait is None or self.wait.end is not None:
+            return False
+        return self.state is RunState.PENDING and not self.is_later and not self.awaits_approval
 
     @property
     def waits_deferred(self) -> bool:

@@ -6,7 +6,7 @@ narrower indexes, so that its cost does not depend on them.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from datetime import datetime
+from datetime import date, datetime
 from types import MappingProxyType
 from typing import Any, Generic, TypeVar
 
@@ -19,6 +19,7 @@ from croncord.state.tables.group_index import GroupIndex
 from croncord.state.tables.recent_runs import RecentRuns
 from croncord.state.tables.run_queues import RunQueues, queue_order
 from croncord.state.tables.table import Table
+from croncord.state.tables.wait_index import WaitIndex
 
 K = TypeVar("K")
 
@@ -38,6 +39,8 @@ class _Indexes:
         self.ungrouped: _Groups[tuple[str, str]] = _Groups()
         self.reconnected: _Groups[str] = _Groups()
         self.groups = GroupIndex()
+        self.waits = WaitIndex()
+        self.by_date: _Groups[tuple[str, date | None]] = _Groups()
         self.by_node: _Groups[str] = _Groups()
         self.unclaimed: _Groups[str] = _Groups()
         self.queued_for: _Groups[str] = _Groups()
@@ -56,6 +59,7 @@ class _Indexes:
         self.versions.setdefault(run.job_id, _Groups())
         if run.group:
             self.groups.add(run)
+        self.waits.add(run)
         for index, key in self._places(run):
             index.setdefault(key, {})[run.id] = run
         for name, places in map(parse_lock, run.locks) if run.node is not None else ():
@@ -66,6 +70,7 @@ class _Indexes:
     def remove(self, run: Run) -> None:
         if run.group:
             self.groups.remove(run)
+        self.waits.remove(run)
         for index, key in self._places(run):
             _drop(index, key, run.id)
         if not self.versions[run.job_id]:
@@ -95,6 +100,8 @@ class _Indexes:
     def _places_by_kind(self, run: Run) -> Iterator[tuple[_Groups[Any], object]]:
         if run.is_later:
             yield self.later, run.job_id
+        else:
+            yield self.by_date, (run.job_id, run.business_date)
         if run.trigger is Trigger.CATCH_UP and run.state is RunState.PENDING:
             yield self.catching_up, run.job_id
         if run.group and run.reconnected is not None:
@@ -134,6 +141,14 @@ class OpenRuns(RecentRuns):
     @property
     def group_index(self) -> GroupIndex:
         return self._open.groups
+
+    @property
+    def waits(self) -> WaitIndex:
+        return self._open.waits
+
+    def runs_of_date(self, job_id: str, day: date | None) -> Collection[Run]:
+        """Return the job's active runs with that business date, except `later_runs`."""
+        return self._open.by_date.runs((job_id, day))
 
     def in_order(self, runs: Iterable[Run]) -> list[Run]:
         """Return runs in an order that is the same on all nodes.
@@ -237,6 +252,7 @@ class OpenRuns(RecentRuns):
         for run in self.open_runs.values():
             self._index(run)
         self.group_index.changed.clear()
+        self.waits.changed.clear()
 
     def _check_open_runs(self) -> None:
         fresh = _Indexes()

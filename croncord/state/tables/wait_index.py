@@ -1,0 +1,89 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Index of the runs with `wait_for`, so that a command reads only those that it affects."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from datetime import date, datetime
+from typing import Any
+
+from sortedcontainers import SortedList
+
+from croncord.domain.runs.record import Run
+from croncord.domain.runs.wait import AwaitedDay, Wait
+
+Runs = dict[str, Run]
+DATE_SHIFT_DAYS = 2
+"""The largest difference between the UTC date of an instant and its business date."""
+
+
+@dataclass(slots=True)
+class WaitIndex:
+    new: Runs = field(default_factory=dict)
+    """The waiting runs without `Wait.since`."""
+    for_files: Runs = field(default_factory=dict)
+    """The other waiting runs that lack a file."""
+    for_jobs: dict[str, dict[date, dict[tuple[AwaitedDay, str], Runs]]] = field(
+        default_factory=dict
+    )
+    """By upstream job ID and date, then by the condition's `day` and `met_by`."""
+    unstarted: dict[str, dict[str, Runs]] = field(default_factory=dict)
+    """By job ID and workflow run ID, the runs that count toward `WAITING_MAX`."""
+    deadlines: SortedList[tuple[datetime, str]] = field(default_factory=SortedList)
+    changed: set[tuple[str, date]] = field(default_factory=set, compare=False)
+    """The keys of `for_jobs` that the current command may have affected."""
+
+    def add(self, run: Run) -> None:
+        self.mark(run.job_id, run.business_date)
+        if run.wait is None:
+            return
+        for index, keys in self._places(run, run.wait):
+            runs = index
+            for key in keys:
+                runs = runs.setdefault(key, {})
+            runs[run.id] = run
+        if run.is_waiting and run.wait.until is not None:
+            self.deadlines.add((run.wait.until, run.id))
+
+    def remove(self, run: Run) -> None:
+        self.mark(run.job_id, run.business_date)
+        if run.wait is None:
+            return
+        for index, keys in self._places(run, run.wait):
+            _drop(index, *keys, run.id)
+        if run.wait.until is not None:
+            self.deadlines.discard((run.wait.until, run.id))
+
+    def mark(self, job_id: str, day: date | None = None) -> None:
+        """Have the conditions on a job checked again, for one date or for all."""
+        days = self.for_jobs.get(job_id, ())
+        if day in days and day is not None:
+            self.changed.add((job_id, day))
+        elif days and day is None:
+            self.changed.update((job_id, it) for it in days)
+
+    def mark_from(self, job_id: str, instant: datetime) -> None:
+        """Mark the dates that may not have ended at that time."""
+        first = instant.toordinal() - DATE_SHIFT_DAYS
+        days = self.for_jobs.get(job_id, ())
+        self.changed.update((job_id, it) for it in days if it.toordinal() >= first)
+
+    def _places(self, run: Run, wait: Wait) -> Iterator[tuple[dict[Any, Any], tuple[object, ...]]]:
+        if run.node is None and not run.inherited.is_backfill and not run.backfill:
+            yield self.unstarted, (run.job_id, run.flow_id)
+        if not run.is_waiting:
+            return
+        if wait.since is None:
+            yield self.new, ()
+        elif any(it.file and it.met_at is None for it in wait.conditions):
+            yield self.for_files, ()
+        for it in wait.conditions:
+            if it.day is not None:
+                yield self.for_jobs, (it.job_id, it.day.date, (it.day, it.met_by))
+
+
+def _drop(index: dict[Any, Any], key: object, *rest: object) -> None:
+    """Remove an entry from nested dictionaries, and those that become empty."""
+    if rest and key in index:
+        _drop(index[key], *rest)
+    if not rest or not index.get(key):
+        index.pop(key, None)

@@ -1,0 +1,1 @@
+"""Runs that wait for other jobs or for files: `wait_for`."""
