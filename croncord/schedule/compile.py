@@ -78,6 +78,10 @@ def as_typed(expr: str) -> str:
     if len(expr) > MAX_LENGTH:
         return expr
     text = normalize_pasted_text(expr).strip(_STRIP_CHARACTERS)
+    if re.match(r"(?i)(?:@rrule|dtstart|rrule|freq)\b", text):
+        text = " ".join(text.replace("\\n", " ").split())
+        return text if text.startswith("@") else f"@rrule {text}"
+    text = re.sub(r"(?i)^oncalendar ?= ?", "@oncalendar ", text)
     word, _, rest = text.partition(" ")
     if word.lower() in {"@every", "@after-end"} and not _DURATION.fullmatch(
         rest.lower().replace(" ", "")
@@ -85,6 +89,23 @@ def as_typed(expr: str) -> str:
         with contextlib.suppress(ValueError):
             return f"{word.lower()} {normalize_duration(rest)}"
     return text
+
+
+def expression_lines(text: str) -> list[str]:
+    """Split text with one expression per line. The lines of a pasted recurrence rule stay together."""
+    lines: list[str] = []
+    for line in filter(None, map(str.strip, text.splitlines())):
+        part = re.match(r"DTSTART|RRULE:|EXDATE|EXRULE|RDATE", line.upper())
+        previous = lines[-1].upper() if lines else ""
+        if (
+            part
+            and previous.startswith(("@RRULE", "DTSTART", "RRULE:"))
+            and part[0] not in previous
+        ):
+            lines[-1] += f" {line}"
+        else:
+            lines.append(line)
+    return lines
 
 
 def normalise(expr: str, hash_key: str = "") -> str:

@@ -20,7 +20,8 @@ _WEEKDAYS: Final = {"tues": 2, "weds": 3, "thur": 4, "thurs": 4} | {
     for spelling in (name, name[:3], f"{name}s")
 }
 _DAY_GROUPS: Final = {"weekday": range(1, 6), "weekend": (0, 6)}
-_ORDINALS: Final = {"first": 1, "second": 2, "third": 3, "fourth": 4}
+_ORDINALS: Final = {"first": 1, "second": 2, "third": 3, "fourth": 4, "fifth": 5}
+_BUSINESS_DAY: Final = "business day"
 _EVERY_DAY: Final = "* * *"
 
 _TIME: Final = r"(?:\d\d?(?::\d\d)? ?[ap]m|\d\d?:\d\d|noon|midnight)"
@@ -90,6 +91,7 @@ def _simplify(text: str) -> str:
     words = re.sub(r"([ap])\.m\.?", r"\1m", text.lower()).removesuffix(".").split()
     plain = " ".join(synonyms.get(it, it) for it in words if it not in {"on", "the"})
     plain = re.sub(r",? (?:and|&) | ?, ?", ",", plain)
+    plain = re.sub(r"\b(?:business |working |work ?)days?\b", _BUSINESS_DAY, plain)
     return re.sub(r" (?:to|through) | ?[-\u2013] ?", "-", plain)
 
 
@@ -136,6 +138,8 @@ def _days(text: str) -> str:
     """Return the fields for the day of the month, the month and the weekday."""
     if text in {"daily", "every day"}:
         return _EVERY_DAY
+    if text.removeprefix("every ") == _BUSINESS_DAY:
+        return "B * *"
     if monthly := _MONTHLY.fullmatch(text):
         if text.startswith("every ") and not text.startswith(
             ("every month", "every last", "every first", "every 1st")
@@ -147,11 +151,23 @@ def _days(text: str) -> str:
 
 
 def _days_of_month(text: str) -> str:
+    if text.endswith(" business"):
+        days = ",".join(map(_business_day, text.removesuffix(" business").split(",")))
+        return f"{days} * *"
     which, _, name = text.partition(" ")
     if name not in _WEEKDAYS:
         days = "L" if text == "last" else _field({_ordinal(it, 31) for it in text.split(",")})
         return f"{days} * *"
     return f"* * {_WEEKDAYS[name]}" + ("L" if which == "last" else f"#{_ordinal(which, 5)}")
+
+
+def _business_day(text: str) -> str:
+    if text == "last":
+        return "-1B"
+    which = text.removesuffix(" last")
+    if text.endswith("-last"):
+        raise _refusal(f"{text!r} can mean one day or a range; for one day, write as in “2nd last”")
+    return f"{'' if which == text else '-'}{_ordinal(which, 31)}B"
 
 
 def _ordinal(text: str, most: int) -> int:

@@ -12,9 +12,12 @@ from itertools import pairwise
 
 from croncord.schedule.compile import is_extended, normalise
 from croncord.schedule.cron import CronTable, DayRule, cron_table
+from croncord.schedule.day_sets import YEARS
 from croncord.schedule.day_table import EACH_BUSINESS_DAY, Base
 from croncord.schedule.dialect import MONTH_NAMES, WEEKDAY_NAMES
 from croncord.schedule.extended import Extended, cron_part, parse_extended
+from croncord.schedule.on_calendar import calendar_fields
+from croncord.schedule.rrule_syntax import DayParts, parse_rrule
 from croncord.text.format import plural
 
 _LISTED = 5
@@ -84,10 +87,15 @@ def _extended(parsed: Extended) -> str:
     if parsed.shift:
         days = plural(abs(parsed.shift), "business day")
         text += f", shifted {days} {'later' if parsed.shift > 0 else 'earlier'}"
-    return text
+    return f"{text} ({parsed.base.zone} time)" if parsed.base.zone else text
 
 
 def _base(base: Base) -> str:
+    word, _, rest = base.text.partition(" ")
+    if word == "@oncalendar":
+        return _times_on(base.times, _calendar_days(rest))
+    if word == "@rrule":
+        return _times_on(base.times, _rrule_days(rest))
     table = cron_table(cron_part(base))
     if not base.numbers:
         return _cron(table)
@@ -99,6 +107,59 @@ def _base(base: Base) -> str:
     if table.rule.weekdays_restricted:
         days += f", but only if it is {_single(table.rule)}"
     return _times_on(table, days)
+
+
+def _calendar_days(text: str) -> str:
+    fields = calendar_fields(text)
+    rule = DayRule(
+        days=sum(1 << day for day in fields.days if day > 0),
+        last_day=False,
+        nearest=0,
+        months=sum(1 << month for month in fields.months),
+        weekdays=sum(1 << (day + 1) % 7 for day in fields.weekdays),
+        nth=frozenset(),
+        both=True,
+    )
+    if min(fields.days) > 0:
+        days = _days(rule)
+    else:
+        months = _month_names(sorted(fields.months)) or "the month"
+        days = f"on the {_positions(day for day in fields.days if day)} day of {months}"
+        days += f", but only if it is {_single(rule)}" if rule.weekdays_restricted else ""
+    years = sorted(fields.years)
+    if len(years) == len(YEARS):
+        return days
+    return f"{days or 'every day'} in {_listed([str(year) for year in years], years)}"
+
+
+def _rrule_days(text: str) -> str:
+    rule = parse_rrule(text)
+    days = _day_parts(rule.days)
+    words = f"{days}, " if days else ""
+    if rule.interval > 1 or not days:
+        words += f"{_every_nth(rule.interval, rule.days.unit)} "
+    words += f"from {_date(rule.start)}"
+    if rule.until:
+        words += f" until {_date(rule.until)}"
+    return f"{words}, {plural(rule.limit, 'time')} in total" if rule.limit else words
+
+
+def _day_parts(parts: DayParts) -> str:
+    period = "year" if parts.unit == "year" and not parts.months else "month"
+    names = [(WEEKDAY_NAMES[(day + 1) % 7], n) for day, n in parts.weekdays]
+    weekdays = [f"the {_positions([n])} {it} of the {period}" if n else f"{it}s" for it, n in names]
+    if parts.weekdays == tuple((day, 0) for day in range(5)):
+        weekdays = ["weekdays"]
+    months = _month_names(parts.months)
+    conditions = [
+        parts.month_days and f"on the {_positions(parts.month_days)} day of the month",
+        parts.year_days and f"on the {_positions(parts.year_days)} day of the year",
+        weekdays and f"on {_joined(weekdays)}",
+        parts.weeks and f"in the {_positions(parts.weeks)} week of the year",
+        months and f"in {months}",
+        parts.positions and f"the {_positions(parts.positions)} of these days in each {parts.unit}",
+    ]
+    return ", only ".join(str(it) for it in conditions if it)
 
 
 def _every_nth(count: int, unit: str) -> str:

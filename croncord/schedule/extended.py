@@ -13,6 +13,8 @@ from croncord.schedule.day_sets import YEARS, Unit, day_number, every_nth, from_
 from croncord.schedule.day_table import EACH_BUSINESS_DAY, Base, DayTable, Origin
 from croncord.schedule.dialect import ALIASES, canonical_cron
 from croncord.schedule.kinds import CronSchedule
+from croncord.schedule.on_calendar import calendar_base
+from croncord.schedule.rrule_days import rrule_base
 from croncord.schedule.rules import clock_rule
 from croncord.schedule.zones import DAY, zone
 
@@ -100,8 +102,10 @@ def _base(text: str, hash_key: str) -> Base:
     text = ALIASES.get(text.lower(), text)
     if not text.startswith("@"):
         return _cron_base(text, hash_key)
+    if found := re.fullmatch(r"(?i)@(oncalendar|rrule)\b[ =:]*(.*)", text):
+        return rrule_base(found[2]) if found[1].lower() == "rrule" else calendar_base(found[2])
     raise ScheduleError(
-        f"{text!r} cannot be combined with business days, `every`, `roll` or `shift`; "
+        f"{text!r} cannot be combined with `every`, `roll` or `shift`; "
         "use a cron expression, @oncalendar or @rrule"
     )
 

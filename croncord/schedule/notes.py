@@ -10,10 +10,14 @@ from croncord.schedule.business import MONDAY_TO_FRIDAY, BusinessCalendar
 from croncord.schedule.changes import clock_changes
 from croncord.schedule.compile import compile_schedule, is_extended, is_spread, normalise
 from croncord.schedule.cron import LONGEST, CronTable, DayRule, cron_table
+from croncord.schedule.day_table import Base
 from croncord.schedule.dialect import DAY, FIELDS, HOUR, MINUTE, MONTH, SECOND, WEEKDAY, Field, top
-from croncord.schedule.extended import cron_part, parse_extended
+from croncord.schedule.extended import Extended, cron_part, parse_extended
+from croncord.schedule.on_calendar import calendar_fields
+from croncord.schedule.rrule_syntax import parse_rrule
 
 _RAPID_SECONDS = 10
+_FEW_BUSINESS_DAYS = 18
 _EACH_IS_KEPT = "each run is recorded and its logs are stored"
 _SPREAD = "H stands for a fixed number that is different for each job, so other jobs with this schedule run at different times."
 _APPROXIMATE = (
@@ -57,8 +61,13 @@ def reading_notes(expr: str, hash_key: str = "") -> list[str]:
     Without a job's `hash_key`, the note for `H` says that the times are only an example.
     """
     text = normalise(expr, hash_key)
-    if is_extended(text):
-        text = cron_part(parse_extended(text).base)
+    if not is_extended(text):
+        return _plain_notes(expr, text, hash_key)
+    parsed = parse_extended(text)
+    return [*_plain_notes(expr, cron_part(parsed.base), hash_key), *_extended_notes(parsed)]
+
+
+def _plain_notes(expr: str, text: str, hash_key: str) -> list[str]:
     if text.startswith("@"):
         rapid = text.startswith("@every") and int(text[7:-1]) < _RAPID_SECONDS
         return [f"Runs every {text[7:-1]} seconds; {_EACH_IS_KEPT}."] if rapid else []
@@ -69,7 +78,56 @@ def reading_notes(expr: str, hash_key: str = "") -> list[str]:
     notes += _day_notes(table.rule, by_field)
     notes += [note for field, column in by_field.items() for note in _step_notes(field, column)]
     notes += _frequency_notes(table, by_field)
+    weekday = "".join(expr.split()[len(columns) - 1 : len(columns)])
+    if stepped := re.fullmatch(r"(?i)([a-z]{3}|\d)/([2-9])", weekday):
+        notes.append(
+            f"{weekday} steps through the days of one week, so the job runs every week. To skip "
+            f"weeks, write `{stepped[1]} every {stepped[2]} weeks from YYYY-MM-DD`."
+        )
     return notes
+
+
+def _extended_notes(parsed: Extended) -> Iterator[str]:
+    base = parsed.base
+    word, _, rest = base.text.partition(" ")
+    if word == "@oncalendar":
+        yield from _calendar_notes(rest)
+    if word == "@rrule":
+        yield from _rrule_notes(rest, base)
+    if base.zone:
+        yield f"Times are in {base.zone}, as the expression specifies, whatever the job's time zone."
+    if base.numbers and (fewest := min(map(abs, base.numbers))) > _FEW_BUSINESS_DAYS:
+        yield f"Months with fewer than {fewest} business days are skipped; -1B is the last business day of every month."
+
+
+def _calendar_notes(text: str) -> Iterator[str]:
+    if found := re.search(r"(?:^| )(\d+):(\d+),(\d+):(\d+)(?: |$)", text):
+        hour, minute, other, second = found.groups()
+        yield (
+            f"{found[0].strip()} means minutes {minute} and {other} of hour {hour}. To run at "
+            f"{hour}:{minute} and {other}:{second}, write two schedules."
+        )
+    fields = calendar_fields(text)
+    if len(fields.weekdays) < 7 and len(fields.days) < 31:
+        yield "Runs on days that match both the date and the weekday."
+    if any(LONGEST[month - 1] < min(fields.days) for month in fields.months):
+        yield f"Months without day {min(fields.days)} are skipped; *-*~1 is the last day of every month."
+    yield from _rapid_notes(len(fields.seconds))
+
+
+def _rrule_notes(text: str, base: Base) -> Iterator[str]:
+    rule = parse_rrule(text)
+    day = min(rule.days.month_days, default=0)
+    if day > 28 and not rule.days.months:
+        yield f"Months without day {day} are skipped; BYMONTHDAY=-1 is the last day of every month."
+    if base.first >= 0 and not base.days >> base.first // 86400 & 1:
+        yield "The date of DTSTART does not match the rule, so the job does not run on it."
+    yield from _rapid_notes(len(rule.seconds))
+
+
+def _rapid_notes(a_minute: int) -> Iterator[str]:
+    if a_minute > 60 // _RAPID_SECONDS:
+        yield f"Runs {a_minute} times per minute; {_EACH_IS_KEPT}."
 
 
 def _day_notes(rule: DayRule, columns: dict[Field, str]) -> Iterator[str]:
@@ -114,7 +172,6 @@ def _step_notes(field: Field, column: str) -> Iterator[str]:
 
 def _frequency_notes(table: CronTable, columns: dict[Field, str]) -> Iterator[str]:
     a_minute = len(table.seconds)
-    if a_minute > 60 // _RAPID_SECONDS:
-        yield f"Runs {a_minute} times per minute; {_EACH_IS_KEPT}."
+    yield from _rapid_notes(a_minute)
     if columns[MINUTE] == "*" and a_minute == 1 and not columns[HOUR].startswith("*"):
         yield "Runs every minute during the specified hours; to run once an hour, write 0 in the minute field."

@@ -49,6 +49,14 @@ def zone_info(name: str) -> ZoneInfo:
     return _load(name)
 
 
+def zone_in_expression(kind: str, name: str) -> str:
+    """Return the zone that an expression names in any case. Raises ScheduleError on `schedule`."""
+    found = next((it for it in zone_names() if it.lower() == name.lower()), None)
+    if found is None:
+        raise ScheduleError(f"{kind}: {_unknown(name).errors[0].message}", hint=_HINT)
+    return found
+
+
 @lru_cache(maxsize=1024)
 def _load(name: str) -> ZoneInfo:
     with (resources.files("tzdata") / "zoneinfo").joinpath(*name.split("/")).open("rb") as data:

@@ -18,7 +18,7 @@ from croncord.domain.jobs.validation import READ_ONLY, SCHEDULES_MAX, tidy_scrip
 from croncord.domain.model import JobSpec
 from croncord.errors import FieldError, Invalid, ScheduleError
 from croncord.operations.jobs import JobAnswer
-from croncord.schedule import as_typed
+from croncord.schedule import as_typed, expression_lines
 from croncord.schedule.english import to_cron
 from croncord.service.jobs.views import spec_json
 from croncord.text.files import decode_text
@@ -180,7 +180,7 @@ def fields_from(typed: Typed) -> dict[str, Any]:
 
 def schedules(typed: Typed) -> Iterator[tuple[str, str]]:
     """Yield each line of the schedule with its expression. Unclear English is added to the problems."""
-    for number, line in enumerate(filter(None, map(str.strip, typed.get("schedule").splitlines()))):
+    for number, line in enumerate(expression_lines(typed.get("schedule"))):
         try:
             # Validation rejects a longer list by its length.
             expr = to_cron(as_typed(line)) if number < SCHEDULES_MAX else line
