@@ -419,6 +419,8 @@ class Job(Value, frozen=True, kw_only=True):
     set_back: Annotated[SetBack | None, since(2)] = None
     """The last clock change to before its processed scheduled times."""
     rights: Annotated[JobRights, since(4)] = JobRights()
+    last_ended_at: Annotated[datetime | None, since(4)] = None
+    """For `@after-end`: the end of its last scheduled run; None to run without the delay."""
 
     @property
     def trusted_tags(self) -> tuple[str, ...]:

@@ -12,6 +12,7 @@ from itertools import chain, islice, takewhile
 import msgspec
 
 from croncord.domain.calendars import closed_by
+from croncord.domain.jobs.after_end import after_end_delay, first_allowed
 from croncord.domain.jobs.scheduled_times import (
     due_at,
     scheduled_values,
@@ -178,6 +179,9 @@ class _JobTicks:
             note = f"runs missed between {due:%Y-%m-%d %H:%M:%S} UTC and this run were not recorded"
             detail = "; ".join(filter(None, (decisions[0].detail, note)))
             decisions[0] = msgspec.structs.replace(decisions[0], detail=detail)
+        if after_end_delay(job.spec) and not opened:
+            blocked_at = max(due, self._lateness.now)
+            next_due = first_allowed(job.spec, self._calendars, blocked_at)
         return JobDecisions(
             job_id=job.id,
             job_version=job.version,

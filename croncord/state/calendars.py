@@ -20,6 +20,7 @@ from croncord.domain.model import (
 from croncord.domain.notifications.model import Notice
 from croncord.state.command import AuditText, Command, Event, LeaderCommand
 from croncord.state.notifications.alerts import notify_cluster
+from croncord.state.runs.after_end import update_all_next_due
 from croncord.state.state import ClusterState, Outcome, refuse
 
 CALENDARS_MAX = 1000
@@ -50,6 +51,7 @@ class PutCalendar(Command, frozen=True, kw_only=True, tag="PutCalendar"):
             source=self.source,
         )
         state.calendars[name] = calendar
+        update_all_next_due(state, self.at, name)
         return Outcome(calendar)
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
@@ -118,6 +120,8 @@ class RecordCalendar(LeaderCommand, frozen=True, kw_only=True, tag="RecordCalend
         if self.periods is not None:
             spec = msgspec.structs.replace(spec, periods=self.periods)
         state.calendars[self.name] = msgspec.structs.replace(calendar, spec=spec, source=tried)
+        if spec != calendar.spec:
+            update_all_next_due(state, self.at, self.name)
         if failures == ALERT_AFTER_FAILURES or (
             not failures and source.failures >= ALERT_AFTER_FAILURES
         ):

@@ -7,6 +7,7 @@ from typing import Annotated
 import msgspec
 
 from croncord.domain.feature_level import reworded, since
+from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.model import Instant, Job, JobRights, JobSpec, join_names
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Kill
@@ -14,6 +15,7 @@ from croncord.state.audit import job_audit, script_digest, shorten
 from croncord.state.cluster.reservations import unassign_refused
 from croncord.state.command import AuditText, Command, Event
 from croncord.state.notifications.alerts import reset_alerts, unknown_channel
+from croncord.state.runs.after_end import update_next_due
 from croncord.state.runs.endings import set_paused, skip_pending, skip_when_paused
 from croncord.state.runs.reconnecting import may_still_run
 from croncord.state.state import ClusterState, Outcome, refuse
@@ -92,11 +94,13 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
             paused_by=old.paused_by if old else "",
             set_back=old.set_back if old else None,
             rights=_rights(old, self),
+            last_ended_at=old.last_ended_at if old and after_end_delay(self.spec) else None,
         )
         if job.spec.paused != (old is not None and old.spec.paused):
             job = set_paused(job, self, paused=job.spec.paused, by=self.by)
         state.put_job(job)
         state.put_version(job)
+        job = update_next_due(state, job, self.at)
         reset_alerts(state, job, old, self.at)
         if old is not None and old.trusted_tags != job.trusted_tags:
             unassign_refused(state, state.runs_of_job(job.id))
@@ -258,6 +262,7 @@ class PauseJob(Command, frozen=True, kw_only=True, tag="PauseJob"):
         if job.spec.paused != self.paused:
             was, job = job, set_paused(job, self, paused=self.paused, by=self.by)
             state.put_job(job)
+            job = update_next_due(state, job, self.at)
             reset_alerts(state, job, was, self.at)
         return Outcome(job, rows=tuple(skip_when_paused(state, job, self)))
 

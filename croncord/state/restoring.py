@@ -22,6 +22,7 @@ from croncord.state.cluster.workers import removal_record
 from croncord.state.command import Command
 from croncord.state.groups.group import GROUPS
 from croncord.state.notifications.alerts import reset_alerts_after_restore
+from croncord.state.runs.after_end import restart_after_restore
 from croncord.state.runs.endings import not_launched
 from croncord.state.state import ClusterState
 from croncord.state.tables.recent_runs import RECENT_KEPT
@@ -88,6 +89,7 @@ class Restoring:
                 _with_local_replicas(row, beginning, history) for row in rows
             )
         _take_over(state, beginning)
+        restart_after_restore(state, beginning.at)
         state.rebuild_indexes()
 
     def _close_open_runs(self) -> Iterator[list[Run]]:

@@ -8,7 +8,7 @@ from croncord.clock.pacing import paced
 from croncord.domain.jobs.result import worst_entry
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Job
-from croncord.domain.runs.lifecycle import RunState, shown_state
+from croncord.domain.runs.lifecycle import Reason, RunState, shown_state
 from croncord.domain.runs.outcome import StepOutcome, event_order
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.summary import ms_between
@@ -71,15 +71,22 @@ class WorkflowHistory:
 
         The newest one alone could hide a failure: it may cover only one step, or one of two first
         steps. So each job's last run counts until a job upstream of it starts the workflow again.
+        A start with nothing to do does not hide the failures of the steps that it omits.
         """
         current: list[Run] = []
         restarted: dict[str, tuple[datetime, datetime]] = {}
+        idle: set[str] = set()
         async for job in paced(jobs):
+            if not idle.isdisjoint(upstream_names(job)):
+                idle.add(job.name)
+                current += self._failure(job)
             starts = [restarted[name] for name in upstream_names(job) if name in restarted]
             for run in await self._last_runs(job):
                 at = (run.nominal_time, run.decided_at)
                 if at >= max(starts, default=at):
-                    current += [run, *self._node_failure(job)]
+                    current += [run, *(self._failure(job) if job.spec.target.every_node else ())]
+                if run.reason is Reason.NOTHING_TO_DO:
+                    idle.add(job.name)
                 if run.fire_dependents:
                     starts.append(at)
             if starts:
@@ -103,10 +110,10 @@ class WorkflowHistory:
             return [runs[0], *(run for run in runs if run.fire_dependents)][:2]
         return runs[:1]
 
-    def _node_failure(self, job: Job) -> list[Run]:
-        """Return an every-node job's worst failure that no success on the same node has followed."""
+    def _failure(self, job: Job) -> list[Run]:
+        """Return a job's worst failure that no success on the same node has followed."""
         state = self._services.replica.state
-        if not job.spec.target.every_node or job.id not in state.jobs:
+        if job.id not in state.jobs:
             return []
         worst = worst_entry(state.result_of(job.id).failures(job, state.nodes))
         run = (self._services.ledger.get(worst.id) or state.run(worst.id)) if worst else None

@@ -6,6 +6,7 @@ from datetime import datetime
 from typing import Final, NamedTuple
 
 from croncord.clock.pacing import paced
+from croncord.domain.runs.lifecycle import shown_state
 from croncord.operations.runs import AttemptView, FlowPart, RunView
 from croncord.service.runs.workflows import NOT_STARTED, WAITING
 
@@ -136,7 +137,7 @@ def _spans(run: RunView, since: float, now: float) -> Iterator[Span]:
         start = min(_seconds(began), end) if began else end
         if since < start:
             yield Span(since, start, "waiting")
-        yield Span(start, end, attempt.state)
+        yield Span(start, end, shown_state(attempt.state, attempt.reason))
         since = end
 
 

@@ -3,16 +3,19 @@
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 
+from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.schedule_preview import iso_or_none
 from croncord.domain.model import Job
 from croncord.domain.runs.explanation import Step, actor, span, when
-from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.outcome import conditions
 from croncord.domain.runs.record import Run
 from croncord.operations.jobs import NextView
 from croncord.protocol.vitals import NodeReport
 from croncord.service.jobs.matching_nodes import placement
 from croncord.service.jobs.next_allowed_time import OpenTicks, next_manual_run
 from croncord.service.runs.pending_reason import waits_for
+from croncord.state.runs.after_end import has_scheduled_run
 from croncord.state.state import ClusterState
 
 _RUNS_SHOWN = 20
@@ -24,6 +27,8 @@ def next_view(state: ClusterState, job: Job) -> NextView:
     due, manual_at = OpenTicks().next(state, job), next_manual_run(state, job)
     if manual_at is not None and (due is None or manual_at <= due):
         due, text = manual_at, f"A manual run is scheduled for {when(manual_at)}."
+    elif due is None and (awaited := next_run_awaits(state, job)):
+        text = f"The next run is due {awaited}."
     elif due is None:
         text = "No run is scheduled."
         if job.next_due is not None and not job.spec.paused:
@@ -39,6 +44,17 @@ def next_view(state: ClusterState, job: Job) -> NextView:
             on = f"on one of {names} (selected by the {target.strategy} strategy)"
         text = f"The next run is scheduled for {when(due)}, {on}; {where.text}."
     return NextView(at=iso_or_none(due), placement=where, text=text)
+
+
+def next_run_awaits(state: ClusterState, job: Job) -> str:
+    """Describe the next run of an `@after-end` job while its time is unknown; else empty."""
+    delay = after_end_delay(job.spec)
+    if delay is None or job.spec.paused:
+        return ""
+    if state.paused:
+        return "after the cluster is resumed"
+    is_active = has_scheduled_run(state, job)
+    return f"{span(delay.total_seconds())} after the active run ends" if is_active else ""
 
 
 def explain_job_status(
@@ -63,6 +79,7 @@ def explain_job_status(
         steps.append(_plain(f"Showing {_RUNS_SHOWN} of {len(runs)} active runs."))
     if not steps:
         steps.append(_idle(job, now))
+        steps += _idle_upstream(state, job)
     return steps
 
 
@@ -115,6 +132,15 @@ def _idle(job: Job, now: datetime) -> Step:
             "schedule",
         )
     return _plain("The schedule has no future run times.", "schedule")
+
+
+def _idle_upstream(state: ClusterState, job: Job) -> Iterator[Step]:
+    for name, wanted in conditions(job).items():
+        upstream = None if name in job.rights.suspended else state.job_named(name)
+        last = state.result_of(upstream.id).worst if upstream else None
+        if last and last.reason is Reason.NOTHING_TO_DO and "always" not in wanted:
+            text = f"The last run of {name} had nothing to do, so it did not start this job."
+            yield Step(at=last.finished_at, text=text, rule="after")
 
 
 def _dependency_text(job: Job) -> str:

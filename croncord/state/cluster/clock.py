@@ -27,7 +27,10 @@ TICKS: Final = frozenset({Trigger.SCHEDULE, Trigger.CATCH_UP, Trigger.EVERY_NODE
 
 def is_ahead(job: Job, at: datetime) -> bool:
     """Check whether a job's next scheduled time was computed before the clock was set back."""
-    return max(job.anchor, job.decided_until or job.anchor) > at + AHEAD
+    return (
+        max(job.anchor, job.decided_until or job.anchor, job.last_ended_at or job.anchor)
+        > at + AHEAD
+    )
 
 
 def has_future_timers(state: ClusterState, at: datetime) -> bool:
@@ -107,6 +110,7 @@ def _reschedule(
         anchor=min(job.anchor, at),
         next_due=tick.next_due,
         decided_until=at,
+        last_ended_at=job.last_ended_at and min(job.last_ended_at, at),
         set_back=SetBack(at=at, until=until, done=tick.done),
     )
     state.put_job(job)

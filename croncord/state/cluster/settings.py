@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from croncord.domain.runs.gates import gates_of
 from croncord.domain.runs.lifecycle import Reason
 from croncord.state.command import AuditText, Command, Event
+from croncord.state.runs.after_end import update_all_next_due
 from croncord.state.runs.endings import skip_pending
 from croncord.state.state import ClusterState, Outcome, refuse
 
@@ -37,6 +38,7 @@ class PauseCluster(Command, frozen=True, kw_only=True, tag="PauseCluster"):
     def apply(self, state: ClusterState) -> Outcome:
         """Pause or resume the cluster. Pausing skips runs that are scheduled but not yet claimed."""
         state.paused = self.paused
+        update_all_next_due(state, self.at)
         if not self.paused:
             return Outcome(False)
         waiting = [

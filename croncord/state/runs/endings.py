@@ -17,6 +17,7 @@ from croncord.state.command import Command
 from croncord.state.groups.results import Ending, close_member
 from croncord.state.notifications.alerts import end_run_alerts, notify_run_finished
 from croncord.state.notifications.delay_alert import record_delay
+from croncord.state.runs.after_end import update_next_due
 from croncord.state.runs.retries import as_last_attempt
 from croncord.state.state import ClusterState
 from croncord.state.workflows.dependents import rows_after
@@ -161,6 +162,7 @@ def set_paused(job: Job, command: Command, *, paused: bool, by: str) -> Job:
         paused_at=command.at if paused else None,
         paused_by=by if paused else "",
         failures=job.failures if paused else 0,
+        last_ended_at=None,
     )
 
 
@@ -185,4 +187,5 @@ def _count_failures(
         return []
     job = set_paused(job, command, paused=True, by=CLUSTER)
     state.put_job(job)
+    update_next_due(state, job, command.at)
     return _skipped(state.in_order(_waiting(state, job)), Reason.PAUSED, command)

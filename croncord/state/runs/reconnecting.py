@@ -15,6 +15,7 @@ from croncord.domain.runs.lifecycle import Reason, RunEvent, RunState, move
 from croncord.domain.runs.record import LogInfo, Reconnected, Run
 from croncord.state.command import Command
 from croncord.state.groups.group import retract_loss
+from croncord.state.runs.after_end import update_next_due
 from croncord.state.runs.claims import Claim
 from croncord.state.runs.retries import as_last_attempt
 from croncord.state.state import ClusterState, Outcome, refuse
@@ -69,6 +70,7 @@ class ReconnectRuns(Command, frozen=True, kw_only=True, tag="ReconnectRuns"):
                     detail="",
                 )
             )
+            update_next_due(state, state.jobs[run.job_id], self.at)
             accepted.append(run.id)
         return Outcome(tuple(accepted))
 

@@ -5,7 +5,7 @@ A job can have thousands of queued runs. Code that runs for each command or plan
 narrower indexes, so that its cost does not depend on them.
 """
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import date, datetime
 from types import MappingProxyType
 from typing import Any, Generic, TypeVar
@@ -160,6 +160,10 @@ class OpenRuns(RecentRuns):
     def runs_of_job(self, job_id: str, target: str = "") -> list[Run]:
         """Return a copy of the job's active runs, optionally only those for one target node."""
         return list(self._open.by_job.runs((job_id, target)))
+
+    def has_run(self, job_id: str, matches: Callable[[Run], bool]) -> bool:
+        """Whether one of `runs_of_job` matches, without copying them."""
+        return any(map(matches, self._open.by_job.runs((job_id, ""))))
 
     def count_runs(self, job_id: str, target: str = "") -> int:
         """Return the length of `runs_of_job`."""

@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 
 from croncord.domain.calendars import closed_by
+from croncord.domain.jobs.after_end import after_end_delay, first_allowed
 from croncord.domain.jobs.scheduled_times import first_tick, pace, ticks_after
 from croncord.domain.model import Calendar, Job
 from croncord.state.state import ClusterState
@@ -56,6 +57,11 @@ def _find_expected(
     limit = timedelta(seconds=job.spec.expect_within_seconds or 0)
     if job.spec.schedule == ("@manual",):
         return _Expected(since + limit)
+    if delay := after_end_delay(job.spec):
+        due = first_allowed(job.spec, calendars, max(since + delay, after))
+        if due is None or closed_by(calendars, due):
+            return _Expected(due or _NEVER, is_found=False)
+        return _Expected(due + (limit - delay if limit > delay else limit))
     for count, tick in enumerate(ticks_after(job.spec, job.id, job.anchor, after)):
         if not closed_by(calendars, tick):
             in_time = tick <= since + limit
