@@ -11,17 +11,20 @@ from croncord.errors import ConfigError
 from croncord.jobfiles.yaml_reader import parse_yaml
 from croncord.text.parsing import exact_number
 
-TextKind = Literal["crontab", "system-crontab", "cronicle", "dkron", "toml", "json"]
+TextKind = Literal["crontab", "system-crontab", "cronicle", "dkron", "systemd", "toml", "json"]
 
 _YAML: Final = re.compile(r"(?:---[^\S\n]*+\n)?\s*+(?:#.*+\n\s*+)*+(?:jobs:\s*\n|-?\s*+name:\s)")
 _TOML: Final = re.compile(r"^[^\S\n]*+(?:\[\[jobs\]\]|script(?:_file)?\s*=\s*['\"])", re.MULTILINE)
 _CRONICLE: Final = re.compile(r"^global/schedule", re.MULTILINE)
+_SYSTEMD: Final = re.compile(r"^[^\S\n]*+\[(?:Timer|Service)\][^\S\n]*+$", re.MULTILINE)
 _TIMES: Final = r"(?:@[a-z]+|(?:[\d*][^\s=]*[ \t]+){3}[\w*][^\s=]*[ \t]+[\w*][^\s=]*)"
 _AS_ROOT: Final = re.compile(rf"^[ \t]*{_TIMES}[ \t]+root[ \t]+\S", re.MULTILINE)
 
 
 def kind_of(text: str) -> TextKind:
     """Detect the format of `text`. Raises ConfigError for YAML, which nodes do not parse."""
+    if _SYSTEMD.search(text) and not _TOML.search(text) and not _YAML.match(text):
+        return "systemd"
     if text.lstrip()[:1] in {"{", "["} and not _TOML.search(text):
         return _kind_of_json(text)
     if _CRONICLE.search(text):

@@ -1,38 +1,31 @@
-"""`croncord import`: import jobs from Cronicle and Dkron."""
+"""`croncord import`: import jobs from systemd, Cronicle and Dkron."""
 
 import argparse
 import os
 from collections.abc import Callable, Sequence
 from copy import copy
-from datetime import datetime
-from functools import partial
 from typing import Any, Final
 
 from msgspec.structs import replace
 
-from croncord.cli import format as fmt
 from croncord.cli.calling import connected
-from croncord.cli.jobs.batch_save import CHANGED, Step, save_each
-from croncord.cli.output import echo, note, paint, print_json
-from croncord.cli.parser import Nouns, Verbs, add_noun, add_verb, at_least_one
+from croncord.cli.output import echo, note, print_json
+from croncord.cli.parser import Nouns, Verbs, add_noun, add_verb
 from croncord.client.http import Client
 from croncord.clock import SystemClock
-from croncord.domain.fields import write_compatible
-from croncord.domain.model import JobSpec, Origin
+from croncord.domain.model import Origin
 from croncord.errors import CronCordError
+from croncord.features.imports import cli_steps as steps
 from croncord.features.imports.cli_checks import (
     current_jobs,
     feature_level,
     print_without_node,
     record_rejections,
-    without_node,
 )
-from croncord.features.imports.imported_jobs import ImportedJob, compare, in_order, read_found
+from croncord.features.imports.imported_jobs import ImportedJob, compare, read_found
 from croncord.features.imports.sources import Found, read_cronicle, read_dkron
-from croncord.features.imports.unmatched_targets import unmatched_warning
-from croncord.operations import jobs as job_ops
+from croncord.features.imports.systemd.cli import add_systemd
 from croncord.schedule import zone_info
-from croncord.schedule.explain import explain
 from croncord.text.files import name_of, read_bytes
 
 _LEVEL_OF_ORIGINS: Final = 2
@@ -41,7 +34,8 @@ Reader = Callable[..., list[Found]]
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
-    verbs = add_noun(nouns, "import", "migrate jobs from Cronicle or Dkron")
+    verbs = add_noun(nouns, "import", "migrate jobs from systemd, Cronicle or Dkron")
+    add_systemd(verbs)
     _add(
         verbs,
         "cronicle",
@@ -81,24 +75,7 @@ def _add(
         metavar="ZONE",
         help="time zone of the old scheduler's servers, used for jobs that do not specify a time zone; default: UTC",
     )
-    verb.add_argument("--prefix", default="", metavar="TEXT", help="prefix for the job names")
-    verb.add_argument(
-        "--paused",
-        action="store_true",
-        help="import the jobs paused; after you stop the old scheduler, import again without this option",
-    )
-    verb.add_argument(
-        "--count",
-        type=at_least_one,
-        default=3,
-        metavar="N",
-        help="number of upcoming runs to show; default: 3",
-    )
-    verb.add_argument(
-        "--dry-run",
-        action="store_true",
-        help="preview the jobs and their run times without importing them",
-    )
+    steps.add_options(verb)
 
 
 def _import(args: argparse.Namespace, reader: Reader, differs: str) -> int:
@@ -112,11 +89,11 @@ def _import(args: argparse.Namespace, reader: Reader, differs: str) -> int:
         else:
             note("note: to also check the jobs against a cluster, pass --url or set CRONCORD_URL")
         if args.json:
-            print_json([_json(item) for item in items])
+            print_json([steps.as_json(item) for item in items])
         else:
-            _print_parsed_jobs(items, differs)
-            _print_outcome([item for item in items if item.spec])
-            echo(_count(items))
+            steps.print_parsed_jobs(items, differs)
+            steps.print_outcome([item for item in items if item.spec])
+            echo(steps.summary(items))
         return 1 if any(item.refusal for item in items) else 0
     return connected(lambda client, _: _create(client, items, differs, as_json=args.json))(args)
 
@@ -124,15 +101,15 @@ def _import(args: argparse.Namespace, reader: Reader, differs: str) -> int:
 async def _create(client: Client, items: list[ImportedJob], differs: str, *, as_json: bool) -> int:
     waits = any(item.waits for item in items)
     await _compare(client, items)
-    unmatched = await _note_unmatched(client, items)
+    unmatched = await steps.note_unmatched(client, items)
     if not as_json:
-        _print_parsed_jobs(items, differs)
-    await _save(client, items)
+        steps.print_parsed_jobs(items, differs)
+    await steps.save(client, items)
     if as_json:
-        print_json([_json(item) for item in items])
+        print_json([steps.as_json(item) for item in items])
     else:
-        _print_outcome(items)
-        echo(_count(items))
+        steps.print_outcome(items)
+        echo(steps.summary(items))
         print_without_node(unmatched)
         if waits:
             echo(
@@ -156,138 +133,9 @@ async def _check(client: Client, items: Sequence[ImportedJob]) -> None:
     drafts = [copy(item) for item in items]
     try:
         await _compare(client, drafts)
-        await _note_unmatched(client, drafts)
+        await steps.note_unmatched(client, drafts)
         await record_rejections(client, [item for item in drafts if item.change != "unchanged"])
     except CronCordError as error:
         note(f"note: the jobs were not checked against the cluster: {error.message}")
     for item, draft in zip(items, drafts, strict=True):
         item.refusal, item.remarks = draft.refusal, draft.remarks
-
-
-async def _save(client: Client, items: Sequence[ImportedJob]) -> None:
-    """Save the changed jobs and record rejections in the items."""
-    by_name = {item.spec.name: item for item in in_order(items) if item.spec is not None}
-    steps: list[Step] = [
-        (name, partial(_put, client, item))
-        for name, item in by_name.items()
-        if item.change != "unchanged"
-    ]
-    for name, error in (await save_each("importing", steps)).items():
-        by_name[name].refusal = error.message
-
-
-async def _put(client: Client, item: ImportedJob) -> None:
-    assert item.spec is not None
-    update = job_ops.JobUpdate(job=item.spec.name, body=write_compatible(item.spec))
-    await client.call(job_ops.PUT_JOB, update, if_match=item.version)
-
-
-async def _note_unmatched(client: Client, items: Sequence[ImportedJob]) -> list[str]:
-    """Add a warning to each job that no node can run, and return their names."""
-    names = await without_node(client, (item.spec for item in items if item.spec))
-    for item in items:
-        if item.spec and item.spec.name in names:
-            item.remarks = [*item.remarks, unmatched_warning(item.spec.target)]
-    return names
-
-
-def _print_parsed_jobs(items: Sequence[ImportedJob], differs: str) -> None:
-    shared = _shared_remarks(items)
-    for item in items:
-        echo(paint(fmt.printable(item.label), "bold"))
-        if item.spec is None:
-            echo(paint(f"  not imported: {fmt.printable(item.refusal)}", "red"))
-            continue
-        for expression in item.spec.schedule:
-            when = explain(expression)
-            zone = f", {item.spec.timezone}" if expression[0] != "@" else ""
-            echo(f"  job {item.spec.name}: {expression}{zone} ({when})")
-        after = ", ".join(f"{entry.job} ({entry.on})" for entry in item.spec.after)
-        if after:
-            echo(f"  depends on {fmt.printable(after)}")
-        if context := _describe_context(item.spec):
-            echo(f"  {fmt.printable(context)}")
-        _print_times(item)
-        for remark in item.remarks:
-            if remark not in shared:
-                echo(paint(f"  note: {fmt.printable(remark)}", "yellow"))
-    for remark in shared:
-        echo(paint(f"note for all jobs: {fmt.printable(remark)}", "yellow"))
-    echo(paint(f"note: {differs}", "yellow"))
-    echo()
-
-
-def _shared_remarks(items: Sequence[ImportedJob]) -> list[str]:
-    """Return the notes that apply to every job."""
-    first, *others = [item.remarks for item in items if item.spec] or [[]]
-    return [remark for remark in first if others and all(remark in each for each in others)]
-
-
-def _describe_context(spec: JobSpec) -> str:
-    parts = {
-        "user": spec.user,
-        "working directory": spec.working_directory,
-        "variables": ", ".join(spec.environment),
-        "nodes": ", ".join(spec.target.nodes),
-    }
-    return "; ".join(f"{word}: {value}" for word, value in parts.items() if value)
-
-
-def _print_times(item: ImportedJob) -> None:
-    new = _format_times(item.new)
-    when = "paused; after resuming: " if item.spec and item.spec.paused else ""
-    if item.old is None:
-        echo(f"  new runs  {when}{new or 'none scheduled'}")
-    elif item.old == item.new:
-        echo(f"  runs      {when}{new or 'none scheduled'} (same as in the old scheduler)")
-    else:
-        echo(paint(f"  old runs  {_format_times(item.old) or 'none scheduled'}", "yellow"))
-        echo(paint(f"  new runs  {when}{new or 'none scheduled'}", "yellow"))
-
-
-def _format_times(times: Sequence[datetime]) -> str:
-    return ", ".join(f"{moment:%Y-%m-%d %H:%M:%S}Z" for moment in times)
-
-
-def _print_outcome(items: Sequence[ImportedJob]) -> None:
-    for item in items:
-        if item.refusal:
-            label = fmt.printable(item.label)
-            echo(f"{paint('rejected     ', 'red')} {label}: {fmt.printable(item.refusal)}")
-        elif item.spec and item.change:
-            echo(f"{paint(f'{CHANGED[item.change]:<13}', 'green')} {item.spec.name}")
-
-
-def _count(items: Sequence[ImportedJob]) -> str:
-    kept = [item for item in items if item.spec and not item.refusal]
-    parts = [fmt.plural(len(kept), "job")]
-    changes = [item.change for item in kept if item.change]
-    parts += [f"{changes.count(kind)} {CHANGED[kind]}" for kind in CHANGED if kind in changes]
-    differing = sum(item.old is not None and item.old != item.new for item in kept)
-    if differing:
-        parts.append(f"{differing} with different run times")
-    noted = sum(bool(item.remarks) for item in kept)
-    if noted:
-        parts.append(f"{noted} with notes")
-    refused = sum(bool(item.refusal) for item in items)
-    return f"{', '.join(parts)}; {refused} rejected."
-
-
-def _json(item: ImportedJob) -> dict[str, Any]:
-    return {
-        "old": item.label,
-        "job": item.spec.name if item.spec else None,
-        "schedule": list(item.spec.schedule) if item.spec else [],
-        "timezone": item.spec.timezone if item.spec else None,
-        "paused": item.spec.paused if item.spec else None,
-        "old_runs": None if item.old is None else [_iso(moment) for moment in item.old],
-        "new_runs": [_iso(moment) for moment in item.new],
-        "same_runs": None if item.old is None else item.old == item.new,
-        "remarks": list(item.remarks),
-        "change": item.change,
-        "refused": item.refusal or None,
-    }
-
-
-def _iso(moment: datetime) -> str:
-    return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")

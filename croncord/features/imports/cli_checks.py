@@ -1,5 +1,6 @@
 """Checks of imported jobs against the cluster: rejected jobs, and targets that match no node."""
 
+import socket
 from collections.abc import Iterable, Sequence
 
 import msgspec
@@ -10,12 +11,13 @@ from croncord.cli.output import echo, note, paint
 from croncord.client.http import Client
 from croncord.domain.fields import write_fields
 from croncord.domain.model import JobSpec
-from croncord.errors import CronCordError
+from croncord.errors import ConfigError, CronCordError
 from croncord.features.imports.crontab.conversion import ImportedLine
 from croncord.features.imports.imported_jobs import ImportedJob, in_order
 from croncord.operations import Json, ReadInput
 from croncord.operations import jobs as job_ops
 from croncord.operations.cluster import GET_CLUSTER
+from croncord.operations.nodes import LIST_NODES, NodesQuery
 
 
 async def feature_level(client: Client) -> int:
@@ -27,6 +29,20 @@ async def current_jobs(client: Client) -> dict[str, Json]:
     """Return the jobs by name, as the node sent them, to compare them with definitions."""
     reply = await client.call_all(job_ops.LIST_JOBS, job_ops.JobsQuery())
     return {job["name"]: job for job in reply.json}
+
+
+async def source_node(client: Client, named: str) -> str:
+    """Return an import's source node: the named node or this host; empty if not a node."""
+    answering = (await client.call(GET_CLUSTER, ReadInput())).value.node
+    if not named and client.is_local_node:
+        return answering
+    nodes = [node.name for node in (await client.call(LIST_NODES, NodesQuery())).value.items]
+    if named and named not in nodes:
+        raise ConfigError(
+            f"node {named} not found",
+            hint=f"Available nodes: {', '.join(nodes)}. Use --any-node to let the jobs run on any node.",
+        )
+    return named or next((name for name in nodes if name == socket.gethostname()), "")
 
 
 async def without_node(client: Client, specs: Iterable[JobSpec]) -> list[str]:

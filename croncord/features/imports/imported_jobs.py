@@ -13,9 +13,9 @@ from croncord.domain.model import JobSpec
 from croncord.errors import Invalid
 from croncord.features.imports.crontab.origin import digest_of, is_imported
 from croncord.features.imports.source_job import Found
-from croncord.jobfiles.plan import ChangeKind, merged
+from croncord.jobfiles.plan import ChangeKind, Difference, merged
 
-_PAUSED_BY_IMPORT: Final = {"paused": digest_of(True)}
+PAUSED_BY_IMPORT: Final = {"paused": digest_of(True)}
 """Marker in the origin of a job that was imported with --paused."""
 
 
@@ -39,11 +39,16 @@ class ImportedJob:
     """Next run times in the source scheduler; None if they cannot be predicted."""
     new: list[datetime] = field(default_factory=list)
     """Next run times in CronCord."""
+    differences: Sequence[Difference] = ()
+    kept: Sequence[str] = ()
+    """Fields that were edited in the cluster and are preserved."""
+    stop_command: str = ""
+    """See `Found`."""
 
     @property
     def waits(self) -> bool:
         """Whether the job is paused by --paused, not by the source scheduler."""
-        return self.spec is not None and self.spec.origin.imported == _PAUSED_BY_IMPORT
+        return self.spec is not None and "paused" in self.spec.origin.imported
 
     def fields_to_update(self, job: Mapping[str, Any]) -> Sequence[str]:
         """Return the fields to overwrite in an existing job.
@@ -53,7 +58,7 @@ class ImportedJob:
         """
         assert self.spec is not None
         names = [name for name in self.said if name not in {"paused", "origin"}]
-        waited = job["paused"] and (job.get("origin") or {}).get("imported") == _PAUSED_BY_IMPORT
+        waited = job["paused"] and (job.get("origin") or {}).get("imported") == PAUSED_BY_IMPORT
         return [*names, "paused", "origin"] if waited and not self.spec.paused else names
 
 
@@ -65,24 +70,30 @@ def read_found(
 
 
 def _read(each: Found, prefix: str, paused: bool, now: datetime, count: int) -> ImportedJob:  # noqa: FBT001 - a field of the job
-    item = ImportedJob(each.label, each.remarks, refusal=each.refusal)
+    item = ImportedJob(
+        each.label, each.remarks, refusal=each.refusal, stop_command=each.stop_command
+    )
     if each.refusal:
         return item
     fields = {**each.fields, "name": prefix + each.fields["name"], "origin": {"line": each.label}}
     if "after" in fields:
         fields["after"] = [{**entry, "job": prefix + entry["job"]} for entry in fields["after"]]
     if paused and not fields["paused"]:
-        fields |= {"paused": True, "origin": {**fields["origin"], "imported": _PAUSED_BY_IMPORT}}
+        fields |= {"paused": True, "origin": {**fields["origin"], "imported": PAUSED_BY_IMPORT}}
     try:
         item.spec = read_job_without_patterns(fields)
     except Invalid as error:
         item.refusal = error.message
         return item
     item.said = tuple(fields)
-    item.new = list(islice(ticks_after(item.spec, item.spec.name, now, now), count))
+    item.new = next_runs(item.spec, now, count)
     if each.times is not None:
         item.old = list(islice(each.times.after(now), count))
     return item
+
+
+def next_runs(spec: JobSpec, now: datetime, count: int) -> list[datetime]:
+    return list(islice(ticks_after(spec, spec.name, now, now), count))
 
 
 def compare(items: Iterable[ImportedJob], current: Mapping[str, dict[str, Any]]) -> None:

@@ -12,8 +12,9 @@ from croncord.operations import Input, Operation, Time, View
 class ImportWish(Value, frozen=True, kw_only=True):
     """Request to import jobs.
 
-    `text` is a crontab, a Cronicle or Dkron export, or a job file in TOML or JSON. Set `dry_run` to
-    preview the import without changing any jobs.
+    `text` is a crontab, the output of `systemctl cat` for timers and their services, a Cronicle or
+    Dkron export, or a job file in TOML or JSON. Set `dry_run` to preview the import without
+    changing any jobs.
     """
 
     text: str
@@ -22,9 +23,9 @@ class ImportWish(Value, frozen=True, kw_only=True):
     file: Annotated[str, msgspec.Meta(max_length=255)] = ""
     """The source file name. A later import of a crontab with the same name updates its jobs."""
     user: str = ""
-    """The owner of the crontab."""
+    """The owner of the crontab or of systemd user units."""
     node: str = ""
-    """The node that a crontab comes from, to which its jobs are pinned; empty for any node."""
+    """The node that a crontab or timer comes from, to which its jobs are pinned; empty for any."""
     cron: Literal["", "debian", "cronie", "busybox", "bsd"] = ""
     """The cron implementation that a crontab was written for; detected automatically if empty."""
     timezone: str = "UTC"
@@ -35,6 +36,8 @@ class ImportWish(Value, frozen=True, kw_only=True):
     """Added to each new job."""
     labels: dict[Label, Label] = msgspec.field(default_factory=dict)
     """New jobs run on nodes that have all of these labels."""
+    without: Annotated[tuple[Label, ...], msgspec.Meta(max_length=200)] = ()
+    """The systemd directives to leave out; `sandboxing` and `conditions` name all of that kind."""
     paused: bool = False
     jobs: tuple[str, ...] | None = None
     """The jobs to save or delete; null for all new and changed jobs."""
@@ -102,7 +105,7 @@ IMPORT_JOBS = Operation(
     "POST /api/v1/jobs:import",
     JobImport,
     ImportAnswer,
-    "Import jobs from a crontab, a Cronicle or Dkron export, or a job file. Set `dry_run` to "
-    "preview the import",
+    "Import jobs from a crontab, systemd timers, a Cronicle or Dkron export, or a job file. Set "
+    "`dry_run` to preview the import",
     role="operator",
 )

@@ -11,6 +11,7 @@ from croncord.errors import CronCordError, FieldError, Invalid
 from croncord.features.imports.crontab import CRONS
 from croncord.features.imports.operations import ImportAnswer, ImportWish, JobImport
 from croncord.features.imports.service import JOBS_MAX, ImportService
+from croncord.features.imports.systemd.listing import is_unit_name, join_files
 from croncord.schedule import zone_names
 from croncord.text.files import decode_text
 from croncord.text.parsing import parse_list, parse_pairs
@@ -22,6 +23,7 @@ KINDS: Final = (
     ("", "Detect automatically"),
     ("crontab", "User crontab"),
     ("system-crontab", "System crontab (with a user column)"),
+    ("systemd", "systemd timers"),
     ("cronicle", "Cronicle export"),
     ("dkron", "Dkron jobs"),
     ("toml", "Job file (TOML)"),
@@ -29,7 +31,7 @@ KINDS: Final = (
 )
 _TEXTS: Final = (
     *("text", "file", "kind", "user", "node", "cron", "timezone", "prefix"),
-    *("tags", "labels"),
+    *("tags", "labels", "without"),
 )
 _LONGEST: Final = 500
 _TO_DO: Final = {"create": "new", "update": "will be updated", "unchanged": "unchanged"}
@@ -59,7 +61,7 @@ class ImportPage:
         typed["paused"] = bool(post.get("paused"))
         then = post.get("then")
         try:
-            _take_upload(typed, post.get("upload"))
+            _take_uploads(typed, [it for it in post.getall("upload", []) if isinstance(it, Upload)])
             if then == "back":
                 return await self._form(request, typed)
             import_request = _import_request(
@@ -123,7 +125,8 @@ def _import_request(typed: Mapping[str, Any], chosen: Sequence[object] | None) -
         labels = parse_pairs(typed["labels"])
     except ValueError as error:
         raise Invalid([FieldError("labels", str(error))]) from None
-    fields = {**typed, "tags": parse_list(typed["tags"]), "labels": labels}
+    lists = {name: parse_list(typed[name]) for name in ("tags", "without")}
+    fields = {**typed, **lists, "labels": labels}
     return read_fields(ImportWish, {**fields, "jobs": chosen, "dry_run": chosen is None})
 
 
@@ -137,17 +140,23 @@ def _shown(value: object) -> str:
     return text[:_LONGEST] or "none"
 
 
-def _take_upload(typed: dict[str, Any], upload: object) -> None:
-    """Replace the text with the uploaded file. Raises Invalid if it is too large or not text."""
-    if not isinstance(upload, Upload):
+def _take_uploads(typed: dict[str, Any], uploads: Sequence[Upload]) -> None:
+    """Replace the text with one file or several systemd units. Raises Invalid."""
+    if not uploads:
         return
-    if upload.size > FILES_BYTES_MAX:
+    if sum(it.size for it in uploads) > FILES_BYTES_MAX:
+        name = uploads[0].filename if len(uploads) == 1 else "the upload"
         raise Invalid(
-            [FieldError("text", f"{upload.filename} is larger than 2 MiB")],
+            [FieldError("text", f"{name} is larger than 2 MiB")],
             hint="To import a larger file, use `croncord import`.",
         )
-    typed["text"], typed["file"] = decode_text(upload.data, "text"), upload.filename[:255]
+    files = [(it.filename[:255], decode_text(it.data, "text")) for it in uploads]
+    name, text = files[0]
+    typed["text"] = join_files(files) if len(files) > 1 or is_unit_name(name) else text
+    typed["file"] = name
 
 
 PAGES = (ImportPage,)
-LINKS = (("Import jobs", "/jobs/import", "operator", "crontab cronicle dkron migrate"),)
+LINKS = (
+    ("Import jobs", "/jobs/import", "operator", "crontab systemd timer cronicle dkron migrate"),
+)

@@ -1,4 +1,4 @@
-"""Preview and import of jobs from crontab, Cronicle, Dkron and job files.
+"""Preview and import of jobs from crontab, systemd, Cronicle, Dkron and job files.
 
 Parsing and comparison are in `croncord.features.imports.sources`, which the CLI also uses.
 """
@@ -40,6 +40,9 @@ from croncord.features.imports.operations import (
     JobImport,
 )
 from croncord.features.imports.sources import read_cronicle, read_dkron
+from croncord.features.imports.systemd import sync as timer_sync
+from croncord.features.imports.systemd.conversion import Options, Timer, convert
+from croncord.features.imports.systemd.listing import Listing
 from croncord.features.imports.unmatched_targets import unmatched_warning
 from croncord.jobfiles.formats import TextKind, jobs_in, kind_of, parse
 from croncord.jobfiles.plan import Difference, plan
@@ -63,6 +66,11 @@ JOBS_MAX: Final = 500
 """Maximum jobs or crontab lines per import. A typical host has a few dozen."""
 _TIMES: Final = 3
 _LEVEL_OF_ORIGINS: Final = 2
+_NOTES: Final[Mapping[TextKind, str]] = {
+    "crontab": NOT_CONSIDERED,
+    "system-crontab": NOT_CONSIDERED,
+    "systemd": "unit files do not show whether a timer is enabled, so all count as enabled",
+}
 _READ_AS: Final[Mapping[TextKind, str]] = {
     "cronicle": "Cronicle events",
     "dkron": "Dkron jobs",
@@ -183,7 +191,7 @@ class ImportService:
             with handling_repetition():  # a repeated import finds its jobs unchanged
                 await self._apply(caller, items, request.jobs)
         shown = [self._view(item) async for item in paced(items)]
-        notes = [NOT_CONSIDERED] if kind in {"crontab", "system-crontab"} else []
+        notes = [_NOTES[kind]] if kind in _NOTES else []
         return ImportAnswer(kind=kind, read_as=read_as, notes=notes, items=shown)
 
     def _note_unmatched(self, item: _Item) -> None:
@@ -279,6 +287,8 @@ def read_text(request: ImportWish, context: ImportContext) -> tuple[TextKind, st
         kind = request.kind or kind_of(text)
         if kind in {"crontab", "system-crontab"}:
             read_as, items = _crontab(request, text, context, system=kind == "system-crontab")
+        elif kind == "systemd":
+            read_as, items = "Timer units of systemd", list(_timers(request, text, context))
         else:
             read_as = _READ_AS[kind]
             reader = _files if kind in {"toml", "json"} else _others
@@ -342,6 +352,27 @@ def _line(line: ImportedLine) -> _Item:
         item.change, item.version = line.change.kind, line.change.version
         item.differences = line.change.differences
     return item
+
+
+def _timers(request: ImportWish, text: str, context: ImportContext) -> Iterator[_Item]:
+    listing = Listing(text)
+    _bounded(len(listing.timers), "timers")
+    options = Options(
+        timezone=request.timezone, node=request.node, user=request.user, without=request.without
+    )
+    found = (convert(Timer(name, listing), options) for name in listing.timers)
+    jobs = read_found(found, prefix=request.prefix, paused=request.paused, now=context.now, count=0)
+    source = timer_sync.source_of(ImportOrigin(request.node, request.prefix), request.user)
+    known = timer_sync.by_timer(context.jobs.of_crontab(source), source)
+    suffix = request.user or request.node
+    timer_sync.compare(
+        jobs, context.jobs, known, source=source, suffix=suffix, paused=request.paused
+    )
+    for job in jobs:
+        stop = [f"to avoid duplicate runs, run `{it}`" for it in timer_sync.stop_commands([job])]
+        item = _Item(job.label, "", job.spec, job.refusal, [*job.remarks, *stop], job.kept)
+        item.change, item.version, item.differences = job.change, job.version, job.differences
+        yield item
 
 
 def _others(

@@ -35,6 +35,8 @@ class Found:
     """Why the job cannot be imported."""
     times: SourceTimes | None = None
     """None if the job has no schedule or its run times cannot be predicted."""
+    stop_command: str = ""
+    """A command that stops the job in the source scheduler, given its label as an argument."""
 
 
 class Refused(Exception):

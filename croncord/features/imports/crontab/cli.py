@@ -15,15 +15,16 @@ from croncord.cli.output import ask, can_ask, echo, note, print_json
 from croncord.cli.parser import Nouns, add_noun, add_verb
 from croncord.client.http import Client
 from croncord.clock import SystemClock
-from croncord.domain.fields import write_compatible
 from croncord.errors import ConfigError, CronCordError
 from croncord.features.imports.cli_checks import (
     current_jobs,
     feature_level,
     print_without_node,
     record_rejections,
+    source_node,
     without_node,
 )
+from croncord.features.imports.cli_steps import add_host_options, put_job
 from croncord.features.imports.crontab import CRONS, Entry, report
 from croncord.features.imports.crontab.conversion import ImportedLine, read_lines
 from croncord.features.imports.crontab.host_files import (
@@ -38,10 +39,7 @@ from croncord.features.imports.crontab.origin import Crontab, ImportOrigin, as_0
 from croncord.features.imports.crontab.pam.host import HostPam
 from croncord.features.imports.crontab.sync import Stale, compare
 from croncord.features.imports.unmatched_targets import unmatched_warning
-from croncord.operations import ReadInput
 from croncord.operations import jobs as job_ops
-from croncord.operations.cluster import GET_CLUSTER
-from croncord.operations.nodes import LIST_NODES, NodesQuery
 from croncord.schedule import zone_info
 from croncord.text.files import STANDARD_INPUT
 
@@ -82,21 +80,11 @@ def add_parser(nouns: Nouns[Any]) -> None:
         metavar="NAME",
         help="user who owns the crontab; its jobs run as this user",
     )
-    where = verb.add_mutually_exclusive_group()
-    where.add_argument(
-        "--node",
-        default="",
-        metavar="NAME",
-        help="node that the crontabs come from; the imported jobs run on this node; default: this host",
-    )
-    where.add_argument("--any-node", action="store_true", help="let the jobs run on any node")
+    add_host_options(verb, "crontabs")
     verb.add_argument(
         "--cron",
         choices=CRONS,
         help="cron implementation that the crontabs were written for; default: auto-detect",
-    )
-    verb.add_argument(
-        "--tz", metavar="ZONE", help="time zone of the schedules; default: this host's time zone"
     )
     verb.add_argument(
         "--prefix", default="", metavar="TEXT", help="prefix for the names of new jobs"
@@ -142,7 +130,7 @@ async def _sync(client: Client, found: Found, zone: str, args: argparse.Namespac
     stale: list[Stale] = []
     unmatched: list[str] = []
     try:
-        here = await _node_of(client, args.node)
+        here = await source_node(client, args.node)
         where = (
             f"run on {here}"
             if here
@@ -177,20 +165,6 @@ async def _sync(client: Client, found: Found, zone: str, args: argparse.Namespac
     if not args.json:
         print_without_node(unmatched)
     return 1 if any(item.refusal for item in items) else 0
-
-
-async def _node_of(client: Client, named: str) -> str:
-    """Return the crontabs' source node: the named node or this host; empty if not a node."""
-    answering = (await client.call(GET_CLUSTER, ReadInput())).value.node
-    if not named and client.is_local_node:
-        return answering
-    nodes = [node.name for node in (await client.call(LIST_NODES, NodesQuery())).value.items]
-    if named and named not in nodes:
-        raise ConfigError(
-            f"node {named} not found",
-            hint=f"Available nodes: {', '.join(nodes)}. Use --any-node to let the jobs run on any node.",
-        )
-    return named or next((name for name in nodes if name == socket.gethostname()), "")
 
 
 async def _compare(
@@ -233,12 +207,7 @@ async def _put(client: Client, item: ImportedLine) -> None:
     spec, change = item.spec, item.change
     assert spec is not None
     assert change is not None
-    fields = write_compatible(spec)
-    if "script" in item.kept:
-        current = await client.call(job_ops.GET_JOB, job_ops.JobQuery(job=spec.name))
-        fields["script"] = current.value.script
-    update = job_ops.JobUpdate(job=spec.name, body=fields)
-    await client.call(job_ops.PUT_JOB, update, if_match=change.version)
+    await put_job(client, spec, change.version, item.kept)
 
 
 async def _delete(client: Client, job: Stale) -> None:

@@ -103,7 +103,7 @@ class ExistingJob:
 def origin_of(spec: JobSpec, source: str, line: Line) -> Origin:
     """Return the origin record for a job imported from the crontab `source`."""
     text = "" if not isinstance(line, Entry) else line.text.strip()[:_LINE_MAX]
-    return Origin(crontab=source, line=text, imported=_digests(_listed(spec)))
+    return Origin(crontab=source, line=text, imported=field_digests(spec, _IMPORTED_FIELDS))
 
 
 def as_0_1(spec: JobSpec, path: str, line: Entry) -> JobSpec:
@@ -112,8 +112,9 @@ def as_0_1(spec: JobSpec, path: str, line: Entry) -> JobSpec:
     return replace(spec, description=from_crontab, origin=Origin())
 
 
-def _digests(spec: JobSpec) -> dict[str, str]:
-    return {name: digest_of(getattr(spec, name)) for name in _IMPORTED_FIELDS}
+def field_digests(spec: JobSpec, fields: Iterable[str]) -> dict[str, str]:
+    listed = _listed(spec)
+    return {name: digest_of(getattr(listed, name)) for name in fields}
 
 
 def digest_of(value: object) -> str:
@@ -225,13 +226,15 @@ def pairs(
         lines, known = left, [job for job in known if job.name not in matched]
 
 
-def updated(wanted: JobSpec, now: JobSpec) -> tuple[JobSpec, list[str]]:
-    """Return the job updated from its crontab, and the edited fields that were preserved.
+def updated(
+    wanted: JobSpec, now: JobSpec, fields: Sequence[str] = _IMPORTED_FIELDS
+) -> tuple[JobSpec, list[str]]:
+    """Return the job updated from its source, and the edited fields that were preserved.
 
     If the script is preserved, the result holds its digest instead of its text.
     """
-    changed = _edited_fields(now, wanted, now.origin.imported)
-    taken = {name: getattr(wanted, name) for name in _IMPORTED_FIELDS if name not in changed}
+    changed = _edited_fields(now, wanted, fields)
+    taken = {name: getattr(wanted, name) for name in fields if name not in changed}
     listed = _listed(wanted)
     kept = [name for name in changed if getattr(now, name) != getattr(listed, name)]
     if "script" in changed and "script" not in kept:
@@ -239,12 +242,10 @@ def updated(wanted: JobSpec, now: JobSpec) -> tuple[JobSpec, list[str]]:
     return replace(now, **taken, origin=wanted.origin), kept
 
 
-def _edited_fields(now: JobSpec, wanted: JobSpec, imported: Mapping[str, str] | None) -> list[str]:
-    if imported:
-        digests = _digests(now)
-        return [
-            name for name in _IMPORTED_FIELDS if imported.get(name, digests[name]) != digests[name]
-        ]
+def _edited_fields(now: JobSpec, wanted: JobSpec, fields: Sequence[str]) -> list[str]:
+    if imported := now.origin.imported:
+        digests = {name: digest_of(getattr(now, name)) for name in fields}
+        return [name for name in fields if imported.get(name, digests[name]) != digests[name]]
     changed = [name for name in _IMPORTED_FIELDS if getattr(now, name) != getattr(_AS_0_1, name)]
     from_crontab = {
         name for name in ("working_directory", "jitter_seconds") if getattr(wanted, name)

@@ -6,11 +6,10 @@ from typing import Any
 from croncord.cli import format as fmt
 from croncord.cli.jobs.batch_save import CHANGED
 from croncord.cli.output import echo, paint
+from croncord.features.imports.cli_steps import TO_DO
 from croncord.features.imports.crontab.conversion import ImportedLine
 from croncord.features.imports.crontab.origin import Crontab
 from croncord.features.imports.crontab.sync import Stale
-
-_TO_DO = {"create": "to create", "update": "to update", "unchanged": "unchanged"}
 
 
 def print_parsed_lines(items: Sequence[ImportedLine], where: str) -> None:
@@ -95,7 +94,7 @@ def summary(items: Sequence[ImportedLine], *, done: bool) -> str:
     changes = [item.change.kind for item in imported if item.change]
     details = []
     if changes:
-        kinds = CHANGED if done else _TO_DO
+        kinds = CHANGED if done else TO_DO
         details.append(", ".join(f"{changes.count(k)} {kinds[k]}" for k in kinds if k in changes))
     if remarks := sum(bool(item.remarks) for item in imported):
         details.append(f"{remarks} with notes")

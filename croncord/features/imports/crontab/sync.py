@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from croncord.domain.model import JobSpec
 from croncord.features.imports.crontab import Assignment, Entry
 from croncord.features.imports.crontab.conversion import ImportedLine
 from croncord.features.imports.crontab.origin import (
@@ -19,7 +20,7 @@ from croncord.features.imports.crontab.origin import (
     updated,
 )
 from croncord.features.imports.crontab.pam.settings import adds_only_records, with_limits, with_pam
-from croncord.jobfiles.plan import plan
+from croncord.jobfiles.plan import JobChange, plan
 
 _ALL_GONE: Final = (
     "the crontab that the job was imported from is empty or missing, as is usual after a migration; "
@@ -89,9 +90,14 @@ def _update(item: ImportedLine, known: ExistingJob) -> None:
     item.spec = replace(spec, origin=now.origin) if adds_only_records(spec, now) else spec
     item.kept = [*kept, *kept_limits]
     item.pam = item.pam.after_edits(spec)
-    [change] = plan([item.spec], {known.name: dict(known.job)}, prune=False)
-    changed = [d for d in change.differences if d.field != "script" or "script" not in item.kept]
-    item.change = dataclasses.replace(
+    item.change = planned_update(item.spec, known.job, item.kept)
+
+
+def planned_update(spec: JobSpec, job: Mapping[str, Any], kept: Collection[str]) -> JobChange:
+    """Return the change of `job`, without listing differences in its origin or a kept script."""
+    [change] = plan([spec], {job["name"]: dict(job)}, prune=False)
+    changed = [d for d in change.differences if d.field != "script" or "script" not in kept]
+    return dataclasses.replace(
         change,
         kind="update" if changed else "unchanged",
         differences=tuple(d for d in changed if not d.field.startswith("origin.")),

@@ -1,0 +1,206 @@
+"""Shared steps of the import commands: options, saving and output."""
+
+import argparse
+from collections.abc import Sequence
+from datetime import datetime
+from functools import partial
+from typing import Any, Final
+
+from croncord.cli import format as fmt
+from croncord.cli.jobs.batch_save import CHANGED, Step, save_each
+from croncord.cli.output import echo, paint
+from croncord.cli.parser import at_least_one
+from croncord.client.http import Client
+from croncord.domain.fields import write_compatible
+from croncord.domain.model import JobSpec
+from croncord.features.imports.cli_checks import (
+    without_node,
+)
+from croncord.features.imports.imported_jobs import ImportedJob, in_order
+from croncord.features.imports.unmatched_targets import unmatched_warning
+from croncord.operations import jobs as job_ops
+from croncord.schedule.explain import explain
+
+TO_DO: Final = {"create": "to create", "update": "to update", "unchanged": "unchanged"}
+
+
+def add_options(verb: argparse.ArgumentParser) -> None:
+    verb.add_argument("--prefix", default="", metavar="TEXT", help="prefix for the job names")
+    verb.add_argument(
+        "--paused",
+        action="store_true",
+        help="import the jobs paused; after you stop the old scheduler, import again without this option",
+    )
+    verb.add_argument(
+        "--count",
+        type=at_least_one,
+        default=3,
+        metavar="N",
+        help="number of upcoming runs to show; default: 3",
+    )
+    verb.add_argument(
+        "--dry-run",
+        action="store_true",
+        help="preview the jobs and their run times without importing them",
+    )
+
+
+def add_host_options(verb: argparse.ArgumentParser, sources: str) -> None:
+    """Add the options for the host that the crontabs or timers come from."""
+    where = verb.add_mutually_exclusive_group()
+    where.add_argument(
+        "--node",
+        default="",
+        metavar="NAME",
+        help=f"node that the {sources} come from; the imported jobs run on this node; default: this host",
+    )
+    where.add_argument("--any-node", action="store_true", help="let the jobs run on any node")
+    verb.add_argument(
+        "--tz", metavar="ZONE", help="time zone of the schedules; default: this host's time zone"
+    )
+
+
+async def save(client: Client, items: Sequence[ImportedJob]) -> None:
+    """Save the changed jobs and record rejections in the items."""
+    by_name = {item.spec.name: item for item in in_order(items) if item.spec is not None}
+    steps: list[Step] = [
+        (name, partial(put_job, client, item.spec, item.version, item.kept))
+        for name, item in by_name.items()
+        if item.spec and item.change != "unchanged"
+    ]
+    for name, error in (await save_each("importing", steps)).items():
+        by_name[name].refusal = error.message
+
+
+async def put_job(client: Client, spec: JobSpec, version: int | None, kept: Sequence[str]) -> None:
+    """Save a job. A `kept` script is fetched first, because `spec` has only its digest."""
+    fields = write_compatible(spec)
+    if "script" in kept:
+        current = await client.call(job_ops.GET_JOB, job_ops.JobQuery(job=spec.name))
+        fields["script"] = current.value.script
+    update = job_ops.JobUpdate(job=spec.name, body=fields)
+    await client.call(job_ops.PUT_JOB, update, if_match=version)
+
+
+async def note_unmatched(client: Client, items: Sequence[ImportedJob]) -> list[str]:
+    """Add a warning to each job that no node can run, and return their names."""
+    names = await without_node(client, (item.spec for item in items if item.spec))
+    for item in items:
+        if item.spec and item.spec.name in names:
+            item.remarks = [*item.remarks, unmatched_warning(item.spec.target)]
+    return names
+
+
+def print_parsed_jobs(items: Sequence[ImportedJob], differs: str) -> None:
+    shared = _shared_remarks(items)
+    for item in items:
+        echo(paint(fmt.printable(item.label), "bold"))
+        if item.spec is None:
+            echo(paint(f"  not imported: {fmt.printable(item.refusal)}", "red"))
+            continue
+        for expression in item.spec.schedule:
+            when = explain(expression)
+            has_zone = expression[0] != "@" or expression.startswith("@oncalendar")
+            zone = f", {item.spec.timezone}" if has_zone else ""
+            echo(f"  job {item.spec.name}: {expression}{zone} ({when})")
+        after = ", ".join(f"{entry.job} ({entry.on})" for entry in item.spec.after)
+        if after:
+            echo(f"  depends on {fmt.printable(after)}")
+        if context := _describe_context(item.spec):
+            echo(f"  {fmt.printable(context)}")
+        _print_times(item)
+        _print_changes(item)
+        for remark in item.remarks:
+            if remark not in shared:
+                echo(paint(f"  note: {fmt.printable(remark)}", "yellow"))
+    for remark in shared:
+        echo(paint(f"note for all jobs: {fmt.printable(remark)}", "yellow"))
+    echo(paint(f"note: {differs}", "yellow"))
+    echo()
+
+
+def _print_changes(item: ImportedJob) -> None:
+    if item.differences:
+        echo(f"  changes: {', '.join(it.field for it in item.differences)}")
+    if item.kept:
+        echo(f"  edited in CronCord, not overwritten: {', '.join(item.kept)}")
+
+
+def _shared_remarks(items: Sequence[ImportedJob]) -> list[str]:
+    """Return the notes that apply to every job."""
+    first, *others = [item.remarks for item in items if item.spec] or [[]]
+    return [remark for remark in first if others and all(remark in each for each in others)]
+
+
+def _describe_context(spec: JobSpec) -> str:
+    parts = {
+        "user": spec.user,
+        "working directory": spec.working_directory,
+        "variables": ", ".join(spec.environment),
+        "nodes": ", ".join(spec.target.nodes),
+        "runs at boot": "yes" if spec.target.on_boot else "",
+        "random delay": f"up to {fmt.span(spec.jitter_seconds)}" if spec.jitter_seconds else "",
+    }
+    return "; ".join(f"{word}: {value}" for word, value in parts.items() if value)
+
+
+def _print_times(item: ImportedJob) -> None:
+    new = _format_times(item.new)
+    when = "paused; after resuming: " if item.spec and item.spec.paused else ""
+    if item.old is None:
+        echo(f"  new runs  {when}{new or 'none scheduled'}")
+    elif item.old == item.new:
+        echo(f"  runs      {when}{new or 'none scheduled'} (same as in the old scheduler)")
+    else:
+        echo(paint(f"  old runs  {_format_times(item.old) or 'none scheduled'}", "yellow"))
+        echo(paint(f"  new runs  {when}{new or 'none scheduled'}", "yellow"))
+
+
+def _format_times(times: Sequence[datetime]) -> str:
+    return ", ".join(f"{moment:%Y-%m-%d %H:%M:%S}Z" for moment in times)
+
+
+def print_outcome(items: Sequence[ImportedJob], *, done: bool = True) -> None:
+    words = CHANGED if done else TO_DO
+    for item in items:
+        if item.refusal:
+            label = fmt.printable(item.label)
+            echo(f"{paint('rejected     ', 'red')} {label}: {fmt.printable(item.refusal)}")
+        elif item.spec and item.change:
+            echo(f"{paint(f'{words[item.change]:<13}', 'green')} {item.spec.name}")
+
+
+def summary(items: Sequence[ImportedJob], *, done: bool = True) -> str:
+    words = CHANGED if done else TO_DO
+    kept = [item for item in items if item.spec and not item.refusal]
+    parts = [fmt.plural(len(kept), "job")]
+    changes = [item.change for item in kept if item.change]
+    parts += [f"{changes.count(kind)} {words[kind]}" for kind in words if kind in changes]
+    differing = sum(item.old is not None and item.old != item.new for item in kept)
+    if differing:
+        parts.append(f"{differing} with different run times")
+    noted = sum(bool(item.remarks) for item in kept)
+    if noted:
+        parts.append(f"{noted} with notes")
+    refused = sum(bool(item.refusal) for item in items)
+    return f"{', '.join(parts)}; {refused} rejected."
+
+
+def as_json(item: ImportedJob) -> dict[str, Any]:
+    return {
+        "old": item.label,
+        "job": item.spec.name if item.spec else None,
+        "schedule": list(item.spec.schedule) if item.spec else [],
+        "timezone": item.spec.timezone if item.spec else None,
+        "paused": item.spec.paused if item.spec else None,
+        "old_runs": None if item.old is None else [_iso(moment) for moment in item.old],
+        "new_runs": [_iso(moment) for moment in item.new],
+        "same_runs": None if item.old is None else item.old == item.new,
+        "remarks": list(item.remarks),
+        "change": item.change,
+        "refused": item.refusal or None,
+    }
+
+
+def _iso(moment: datetime) -> str:
+    return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")

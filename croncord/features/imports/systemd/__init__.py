@@ -1,0 +1,1 @@
+"""Import of systemd timers and their services."""

@@ -1,0 +1,162 @@
+"""`croncord import systemd`: import timers as jobs."""
+
+import argparse
+import socket
+from collections.abc import Sequence
+from typing import Any, Final
+
+from croncord.cli import format as fmt
+from croncord.cli.calling import connected
+from croncord.cli.output import echo, note, print_json
+from croncord.cli.parser import Verbs, add_verb
+from croncord.client.http import Client
+from croncord.clock import SystemClock
+from croncord.domain.fields import write_fields
+from croncord.errors import ConfigError, CronCordError
+from croncord.features.imports import cli_steps as steps
+from croncord.features.imports.cli_checks import (
+    current_jobs,
+    print_without_node,
+    record_rejections,
+    source_node,
+)
+from croncord.features.imports.crontab.host_files import machine_zone
+from croncord.features.imports.crontab.origin import ImportOrigin
+from croncord.features.imports.crontab.sync import Jobs
+from croncord.features.imports.imported_jobs import ImportedJob, next_runs, read_found
+from croncord.features.imports.source_job import Found
+from croncord.features.imports.systemd.conversion import Options, convert
+from croncord.features.imports.systemd.host import Host, host_specifiers
+from croncord.features.imports.systemd.sync import by_timer, compare, source_of, stop_commands
+from croncord.schedule import zone_info
+from croncord.text.parsing import parse_list
+
+_DIFFERS: Final = (
+    "Output goes to the run's logs, not to the journal. The times above exclude random delays."
+)
+
+
+def add_systemd(verbs: Verbs[Any]) -> None:
+    verb = add_verb(
+        verbs,
+        "systemd",
+        _import,
+        "create a job for each systemd timer; import again later to apply changes to the units",
+        example="croncord import systemd --all --dry-run\n"
+        "croncord import systemd logrotate.timer --without sandboxing,conditions --paused\n"
+        "ssh web2 systemctl cat backup.timer backup.service | croncord import systemd - --node web2",
+    )
+    verb.add_argument(
+        "units",
+        nargs="*",
+        metavar="UNIT",
+        help="name of a timer, path of a timer file or a directory, or a file with the output of "
+        "`systemctl cat` (- for standard input)",
+    )
+    verb.add_argument("--all", action="store_true", help="import all system timers on this host")
+    verb.add_argument(
+        "--without",
+        action="append",
+        default=[],
+        metavar="DIRECTIVE,…",
+        help="import the units without these directives; `sandboxing` and `conditions` name all "
+        "of that kind; repeatable",
+    )
+    verb.add_argument(
+        "--user", default="", metavar="NAME", help="read the files as user units of this user"
+    )
+    steps.add_host_options(verb, "timers")
+    steps.add_options(verb)
+
+
+def _import(args: argparse.Namespace) -> int:
+    if bool(args.units) == args.all:
+        raise ConfigError(
+            "specify either timers or --all", hint="`systemctl list-timers --all` lists the timers."
+        )
+    if args.all and args.user:
+        raise ConfigError(
+            "--all imports only system timers",
+            hint=f"Specify the directory of the user units: ~{args.user}/.config/systemd/user",
+        )
+    zone = args.tz or machine_zone()
+    zone_info(zone)
+    if not args.tz:
+        note(f"note: schedules use {zone}, the time zone of this host")
+    return connected(lambda client, _: _sync(client, zone, args))(args)
+
+
+async def _sync(client: Client, zone: str, args: argparse.Namespace) -> int:
+    unmatched: list[str] = []
+    try:
+        current = await current_jobs(client)
+    except CronCordError as error:
+        if not args.dry_run:
+            raise
+        note(f"note: could not compare with the existing jobs: {error.message}")
+        items = _plan(args, zone, args.node or socket.gethostname(), {})
+    else:
+        node = await source_node(client, args.node)
+        if not node and not args.any_node:
+            note("note: the jobs run on any node, because this host is not a node (see --node)")
+        items = _plan(args, zone, node, current)
+        unmatched = await steps.note_unmatched(client, items)
+        if args.dry_run:
+            await record_rejections(client, [it for it in items if it.change != "unchanged"])
+        else:
+            await steps.save(client, items)
+    if args.json:
+        print_json([_json(item) for item in items])
+    else:
+        steps.print_parsed_jobs(items, _DIFFERS)
+        steps.print_outcome(items, done=not args.dry_run)
+        echo(steps.summary(items, done=not args.dry_run))
+        print_without_node(unmatched)
+        if not args.dry_run:
+            _print_next_steps(items)
+    return 1 if any(item.refusal for item in items) else 0
+
+
+def _plan(args: argparse.Namespace, zone: str, node: str, current: Jobs) -> list[ImportedJob]:
+    machine = node or socket.gethostname()
+    source = source_of(ImportOrigin(machine, args.prefix), args.user)
+    known = by_timer(current.values(), source)
+    timers = Host().all_timers(known) if args.all else Host().timers(args.units)
+    options = Options(
+        timezone=zone,
+        node="" if args.any_node else node,
+        user=args.user,
+        without=parse_list(",".join(args.without)),
+        specifiers=host_specifiers(args.user) if args.node in {"", socket.gethostname()} else {},
+    )
+    found: dict[str, Found] = {}
+    for each in (convert(timer, options) for timer in timers):
+        if found.setdefault(each.label, each) != each:
+            message = f"two different timers are named {each.label}"
+            raise ConfigError(message, hint="Import them separately, one of them with --prefix.")
+    now = SystemClock().now()
+    items = read_found(found.values(), prefix=args.prefix, paused=args.paused, now=now, count=0)
+    compare(items, current, known, source=source, suffix=args.user or machine, paused=args.paused)
+    for item in items:
+        item.new = next_runs(item.spec, now, args.count) if item.spec else []
+    return items
+
+
+def _json(item: ImportedJob) -> dict[str, Any]:
+    definition = write_fields(item.spec) if item.spec else None
+    if definition and "script" in item.kept:
+        del definition["script"]
+    return steps.as_json(item) | {
+        "definition": definition,
+        "kept": list(item.kept),
+        "stop_command": next(iter(stop_commands([item])), None),
+    }
+
+
+def _print_next_steps(items: Sequence[ImportedJob]) -> None:
+    if commands := stop_commands(items):
+        echo("\nTo avoid duplicate runs, stop the timers on their host:")
+        for command in commands:
+            echo(f"  {fmt.printable(command)}")
+    if any(item.waits and not item.refusal for item in items):
+        echo("The jobs are paused. Once the timers are stopped, import again without --paused.")

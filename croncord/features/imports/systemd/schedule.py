@@ -1,0 +1,61 @@
+"""Conversion of a timer unit to the scheduling fields of a job; see systemd.timer(5)."""
+
+from typing import Any
+
+from croncord.domain.model import SECONDS_MAX
+from croncord.features.imports.crontab.jobs import MISSED_AFTER_SECONDS
+from croncord.features.imports.source_job import Refused
+from croncord.features.imports.systemd.units import BOOT_TRIGGERS, Unit
+from croncord.features.imports.systemd.values import boolean, seconds
+
+
+def schedule_fields(timer: Unit, node: str, notes: list[str]) -> dict[str, Any]:
+    """Return the fields for a job on `node`, and add differences to `notes`. Raises Refused."""
+    calendars = [f"@oncalendar {it}" for it in timer.take_all("OnCalendar", timer.expand)]
+    schedule = list(dict.fromkeys(calendars))
+    if intervals := timer.take_all("OnUnitActiveSec", seconds):
+        schedule.append(f"@every {_duration(min(intervals))}")
+        notes.append("OnUnitActiveSec counts from the import, not from the service's last start")
+    if pauses := timer.take_all("OnUnitInactiveSec", seconds):
+        if schedule:
+            raise Refused(
+                "OnUnitInactiveSec cannot be combined with OnCalendar or OnUnitActiveSec; "
+                "leave one out, for example with --without OnUnitInactiveSec"
+            )
+        schedule = [f"@after-end {_duration(min(pauses))}"]
+    on_boot = _runs_on_boot(timer, node, notes)
+    if not schedule and not on_boot:
+        raise Refused(f"{timer.name} has no trigger such as OnCalendar in its [Timer] section")
+    misfire = {"policy": "skip", "window_seconds": MISSED_AFTER_SECONDS}
+    if timer.take("Persistent", boolean):
+        misfire = {"policy": "run_once", "window_seconds": SECONDS_MAX}
+    return {
+        "schedule": schedule or ["@manual"],
+        "dst": "skip",
+        "jitter_seconds": timer.take("RandomizedDelaySec", seconds) or 0,
+        "misfire": misfire,
+        # A timer that elapses while its service runs starts the service again when it ends.
+        "overlap": "skip" if timer.take("DeferReactivation", boolean) or pauses else "queue_one",
+        "target": {"nodes": [node] if node else [], "on_boot": on_boot},
+    }
+
+
+def _runs_on_boot(timer: Unit, node: str, notes: list[str]) -> bool:
+    delays = {name: delay for name in BOOT_TRIGGERS for delay in timer.take_all(name, seconds)}
+    for name, delay in delays.items():
+        if not node:
+            raise Refused(
+                f"{name} needs the node whose boot starts the job; "
+                f"specify the node, or import it with --without {name}"
+            )
+        if delay:
+            notes.append(
+                f"the job runs when its node starts after a boot, without the {_duration(delay)} "
+                f"delay of {name}"
+            )
+    return bool(delays)
+
+
+def _duration(total: int) -> str:
+    parts = {"h": total // 3600, "m": total // 60 % 60, "s": total % 60}
+    return "".join(f"{number}{unit}" for unit, number in parts.items() if number) or "1s"

@@ -1,0 +1,105 @@
+"""Comparison of timers with the jobs imported from them, to plan a first or repeated import.
+
+As for crontabs, a job records its host, its timer and a digest of each imported field. Timers of the
+same name on two hosts are therefore two jobs, and renames and edits in the cluster are preserved.
+"""
+
+import shlex
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from croncord.domain.model import JobSpec, Origin
+from croncord.features.imports.crontab.origin import (
+    ExistingJob,
+    ImportOrigin,
+    field_digests,
+    free_name,
+    updated,
+)
+from croncord.features.imports.crontab.sync import Jobs, planned_update
+from croncord.features.imports.imported_jobs import PAUSED_BY_IMPORT, ImportedJob
+
+_STOPPED: Final = (
+    "the timer is disabled, masked or stopped, so the job is paused until you resume it"
+)
+
+
+def source_of(home: ImportOrigin, user: str) -> str:
+    """Return the name under which jobs record the timers of a host as their origin."""
+    return (f"systemd timers of {user}" if user else "systemd timers") + home.ending
+
+
+def by_timer(jobs: Iterable[Mapping[str, Any]], source: str) -> Jobs:
+    """Return the jobs that were imported from a host, by the name of their timer."""
+    return {
+        job["origin"]["line"]: job
+        for job in jobs
+        if (job.get("origin") or {}).get("crontab") == source
+    }
+
+
+def compare(
+    items: Iterable[ImportedJob],
+    current: Jobs,
+    known: Jobs,
+    *,
+    source: str,
+    suffix: str,
+    paused: bool,
+) -> None:
+    """Record the planned change in each item.
+
+    `known` is the result of `by_timer`. A name that another imported job has gets `suffix`.
+    """
+    taken = set(current)
+    for item in items:
+        if item.spec is None:
+            continue
+        fields = [name for name in item.said if name not in {"name", "paused", "origin"}]
+        digests = field_digests(item.spec, fields) | item.spec.origin.imported
+        origin = Origin(crontab=source, line=item.label, imported=digests)
+        wanted = replace(item.spec, origin=origin)
+        if item.label in known:
+            _update(item, wanted, fields, known[item.label], paused=paused)
+        elif name := free_name(wanted.name, suffix or "systemd", current, taken):
+            taken.add(name)
+            item.spec, item.change = replace(wanted, name=name), "create"
+        else:
+            item.spec = None
+            item.refusal = (
+                f"a job named {wanted.name} already exists and was not created by an import; "
+                "rename it or use a prefix"
+            )
+        if item.spec and item.spec.paused and not item.waits and not item.stop_command:
+            item.remarks = [*item.remarks, _STOPPED]
+
+
+def _update(
+    item: ImportedJob,
+    wanted: JobSpec,
+    fields: Sequence[str],
+    job: Mapping[str, Any],
+    *,
+    paused: bool,
+) -> None:
+    """Update a job. Only a pause that --paused caused is lifted, whatever the timer's state."""
+    now = ExistingJob(job, None).definition()
+    spec, item.kept = updated(wanted, now, fields)
+    waited = now.paused and "paused" in now.origin.imported
+    digests = field_digests(wanted, fields) | (PAUSED_BY_IMPORT if waited and paused else {})
+    item.spec = replace(
+        spec, paused=paused if waited else now.paused, origin=replace(spec.origin, imported=digests)
+    )
+    change = planned_update(item.spec, job, item.kept)
+    item.change, item.version, item.differences = change.kind, change.version, change.differences
+
+
+def stop_commands(items: Iterable[ImportedJob]) -> list[str]:
+    """Return the commands that stop the timers of the imported jobs."""
+    timers: dict[str, list[str]] = {}
+    for item in items:
+        if item.stop_command and not item.refusal:
+            timers.setdefault(item.stop_command, []).append(item.label)
+    return [f"{command} {shlex.join(names)}" for command, names in timers.items()]

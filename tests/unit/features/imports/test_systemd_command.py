@@ -1,0 +1,124 @@
+"""Import of systemd timers with the CLI, the API and the import page."""
+
+import json
+
+import pytest
+from aiohttp import FormData
+from page_visitor import check_html
+from sample_services import ADMIN
+
+from croncord.features.imports.operations import ImportWish, JobImport
+from croncord.features.imports.systemd import host
+
+TIMER = "[Timer]\nOnCalendar=*-01-01 02:30\n[Install]\nWantedBy=timers.target\n"
+SERVICE = "[Service]\nType=oneshot\nExecStart=/opt/backup %i\nNice=5\n"
+LISTING = f"""$ systemctl cat backup.timer backup.service
+# /lib/systemd/system/backup.timer
+# /etc/systemd/system/old-name.timer
+{TIMER}
+# /lib/systemd/system/backup.service
+{SERVICE}
+# /etc/systemd/system/backup.service.d/override.conf
+[Service]
+Nice=7
+"""
+
+
+@pytest.fixture
+def root(tmp_path, monkeypatch):
+    """A host on which backup.timer and dump@main.timer are enabled, and idle.timer is not."""
+    monkeypatch.setattr(host, "SEARCH_PATH", (tmp_path / "etc", tmp_path / "lib"))
+    monkeypatch.setattr(host, "BOOTED_MARKER", tmp_path / "absent")
+    (tmp_path / "etc/timers.target.wants").mkdir(parents=True)
+    (tmp_path / "lib").mkdir()
+    for name in ("backup", "dump@", "idle"):
+        (tmp_path / f"lib/{name}.timer").write_text(TIMER)
+        (tmp_path / f"lib/{name}.service").write_text(SERVICE)
+    (tmp_path / "etc/alias.timer").symlink_to("../lib/backup.timer")
+    (tmp_path / "etc/timers.target.wants/backup.timer").symlink_to("../../lib/backup.timer")
+    (tmp_path / "etc/timers.target.wants/dump@main.timer").symlink_to("../../lib/dump@.timer")
+    return tmp_path
+
+
+@pytest.fixture
+def run(croncord, root):
+    return lambda *more: croncord("import", "systemd", "--node", "n1", "--tz", "Asia/Tokyo", *more)
+
+
+def paused(node):
+    return {job.name: job.spec.paused for job in node.state.jobs.values()}
+
+
+def test_dry_run_shows_next_times_and_changes_nothing(run, node):
+    status, out, _ = run("backup", "missing.timer", "--dry-run")
+    assert status == 1
+    assert out.count("-12-31 17:30:00Z") == 3
+    assert "missing.timer was not found" in out
+    assert "1 job, 1 to create; 1 rejected." in out
+    assert paused(node) == {}
+
+
+def test_switch_over_resumes_only_jobs_whose_timers_were_active(run, node, root):
+    assert "systemctl disable --now backup.timer dump@main.timer\n" in run("--all", "--paused")[1]
+    (root / "etc/backup.timer").symlink_to("/dev/null")
+    (root / "etc/timers.target.wants/dump@main.timer").unlink()
+    assert "3 unchanged" in run("--all", "--paused")[1]
+    assert all(paused(node).values())
+    assert "systemctl" not in run("--all")[1]
+    assert "3 unchanged" in run("--all")[1]
+    assert paused(node) == {"backup": False, "dump@main": False, "idle": True}
+    assert node.job("dump@main").script == "#!/bin/bash\nexec /opt/backup main\n"
+
+
+def test_repeated_import_applies_unit_changes_and_keeps_edits(run, croncord, node, root):
+    run("backup")
+    (root / "script").write_text("edited")
+    edit = ("--name", "nightly", "--timeout", "1h", "--script", str(root / "script"))
+    assert croncord("job", "edit", "backup", *edit)[0] == 0
+    (root / "etc/backup.service").write_text("[Service]\nExecStart=/opt/new\nUser=ada")
+    [item] = json.loads(run("backup", "--json")[1])
+    assert (item["change"], item["kept"]) == ("update", ["script", "timeout_seconds"])
+    job = node.job("nightly")
+    assert (job.nice, job.user, job.timeout_seconds, job.script) == (0, "ada", 3600, "edited")
+
+
+def test_masked_service_is_rejected(run, root):
+    (root / "etc/backup.service").symlink_to("/dev/null")
+    assert "backup.service is masked" in run("backup")[1]
+
+
+def test_user_units_never_become_jobs_of_root(run, node, root):
+    folder = root / "systemd/user"
+    folder.mkdir(parents=True)
+    (folder / "mail.timer").write_text(TIMER)
+    (folder / "mail.service").write_text(SERVICE)
+    assert "specify its owner" in run(str(folder))[1]
+    out = run(*map(str, folder.iterdir()), "--user", "ada")[1]
+    assert "systemctl --user disable --now mail.timer" in out
+    assert (node.job("mail").user, node.job("mail").working_directory) == ("ada", "")
+
+
+async def test_same_timer_of_another_host_is_another_job(office):
+    changes = []
+    for node in ("", "n1", "n1"):
+        request = JobImport(body=ImportWish(text=LISTING, node=node))
+        [item] = (await office.imports.import_jobs(ADMIN, request)).items
+        changes.append((item.job, item.change))
+    assert changes == [("backup", "create"), ("backup-n1", "create"), ("backup-n1", "unchanged")]
+    assert office.replica.state.job_named("backup").spec.nice == 7
+
+
+async def test_page_imports_uploaded_units_without_the_named_directives(visitor):
+    async def upload(**fields):
+        form = FormData({"csrf_token": visitor.csrf, "timezone": "UTC", **fields})
+        form.add_field("upload", TIMER.encode("utf-16"), filename="backup.timer")
+        form.add_field("upload", f"{SERVICE}PrivateTmp=1".encode(), filename="backup.service")
+        page = await (await visitor.client.post("/jobs/import", data=form)).text()
+        check_html(page)
+        return page
+
+    await visitor.sign_in("admin")
+    assert "cannot keep PrivateTmp" in await upload()
+    page = await upload(without="sandboxing", then="make", job="backup")
+    assert "1 job was imported" in page
+    assert "systemctl disable --now backup.timer" in page
