@@ -28,6 +28,8 @@ class RunBody(Value, frozen=True, kw_only=True):
     fire_dependents: bool = True
     at: Annotated[str, msgspec.Meta(max_length=64)] = ""
     """For example `2027-01-31T22:00`."""
+    business_date: Annotated[str, msgspec.Meta(max_length=64)] = ""
+    """The date to process, such as `2027-01-31`. Default: that of the start time."""
 
 
 class JobChanges(Value, frozen=True, kw_only=True):

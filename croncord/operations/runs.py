@@ -211,6 +211,8 @@ class RunView(View, frozen=True, kw_only=True):
     job_version: int
     script_sha256: str
     nominal_time: Time
+    business_date: str | None
+    """The date that the run processes, such as `2027-01-31`."""
     due_at: Time
     trigger: str
     state: str

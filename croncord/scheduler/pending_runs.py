@@ -4,6 +4,7 @@ from datetime import datetime, timedelta
 
 from croncord.domain.model import Job
 from croncord.domain.runs import start_window
+from croncord.domain.runs.business_date import date_for_command
 from croncord.domain.runs.gates import gates_of, queues
 from croncord.domain.runs.group_verdict import NODE_UNAVAILABLE
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
@@ -333,6 +334,9 @@ class PendingRuns:
                     attempt=run.attempt,
                     node=placed.node,
                     replicas=placed.replicas,
+                    business_date=None
+                    if run.business_date
+                    else date_for_command(self._state.level, job.spec, run.nominal_time),
                 )
             )
             return

@@ -20,6 +20,7 @@ from croncord.domain.jobs.scheduled_times import (
     undecided_ticks,
 )
 from croncord.domain.model import Job, Node
+from croncord.domain.runs.business_date import date_for_command
 from croncord.domain.runs.deferral import Skip, is_scheduled
 from croncord.domain.runs.gates import GATES, Gates, Source, gates_of, outside_dates, stopping_pause
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
@@ -368,6 +369,7 @@ class _JobTicks:
         return Decision(
             run_id=tick_run_id(self._job, tick, target),
             nominal_time=tick,
+            business_date=date_for_command(self._state.level, self._job.spec, tick),
             due_at=starts_at,
             trigger=trigger,
             state=RunState.PENDING,
@@ -395,6 +397,7 @@ class _JobTicks:
         return Decision(
             run_id=tick_run_id(self._job, tick, target),
             nominal_time=tick,
+            business_date=date_for_command(self._state.level, self._job.spec, tick),
             due_at=due_at(self._job, tick),
             trigger=trigger,
             state=state,

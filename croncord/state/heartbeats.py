@@ -5,7 +5,7 @@ Below feature level 4, a ping is a `ReportRun`.
 """
 
 from collections.abc import Mapping
-from datetime import datetime
+from datetime import date, datetime
 from typing import Final, Literal, NamedTuple
 
 import msgspec
@@ -70,6 +70,7 @@ class RecordPing(Command, frozen=True, kw_only=True, tag="RecordPing"):
     """Digest of the ID that the client gave the run."""
     text: str = ""
     """The end of the request body."""
+    business_date: date | None = None
 
     def apply(self, state: ClusterState) -> Outcome:
         """Record a ping. The value is the run record, if the ping ended a run."""
@@ -161,7 +162,7 @@ class _Tracker:
         same = self._runs.active_run(ping.rid)
         if ping.rid and same is not None and ping.at - same.started_at < REPEAT_WINDOW:
             return
-        run = self._new(ping.rid, ping.at)
+        run = self._new(ping, ping.at)
         run = replace(run, messages=_with_message(run.messages, ping.text))
         self._runs = replace(self._runs, active=(*self._runs.active, run))
         if len(self._runs.active) > RUNS_MAX:
@@ -186,10 +187,11 @@ class _Tracker:
         if run := self._runs.active_run(ping.rid):
             row = self._record(run, result)
         elif before is not None and before.state is RunState.TIMED_OUT:
-            run = self._new(ping.rid, ping.at)
+            run = self._new(ping, ping.at)
             row = replace(
                 self._record(run, result),
                 started_at=min(before.started_at or ping.at, ping.at),
+                business_date=before.business_date,
                 detail="this result was reported after the run had timed out",
                 fire_dependents=result is RunState.SUCCEEDED,  # the timeout ran the handlers
             )
@@ -199,7 +201,7 @@ class _Tracker:
             # The ping URL's `begun_at` is the only record of a start reported below feature level
             # 4.
             begun_at = None if ping.rid or self._runs.active else self._address.begun_at
-            run = self._new(ping.rid, min(begun_at or ping.at, ping.at))
+            run = self._new(ping, min(begun_at or ping.at, ping.at))
             row = replace(self._record(run, result), started_at=begun_at and run.started_at)
         excerpt = _excerpt(run.messages + ping.text)
         row = replace(row, reason=reason, exit_code=ping.exit_code, excerpt=excerpt)
@@ -222,10 +224,14 @@ class _Tracker:
             elif run is not before:
                 self._update(run)
 
-    def _new(self, rid: str, at: datetime) -> ActiveRun:
+    def _new(self, ping: RecordPing, at: datetime) -> ActiveRun:
         key = f"elsewhere:{self._address.id}:{self._runs.count}"
         run = ActiveRun(
-            id=run_id(self._job.id, at, key), rid=rid, started_at=at, messages=self._runs.messages
+            id=run_id(self._job.id, at, key),
+            rid=ping.rid,
+            started_at=at,
+            business_date=ping.business_date,
+            messages=self._runs.messages,
         )
         self._runs = replace(self._runs, count=self._runs.count + 1, messages="")
         return run
@@ -245,6 +251,7 @@ class _Tracker:
             state=state,
             by=f"address:{self._address.name}",
             locks=(),
+            business_date=run.business_date,
             due_at=started_at,
             started_at=started_at,
             finished_at=command.at,
@@ -269,7 +276,13 @@ class _Tracker:
         at = self._command.at
         ended = (
             *(it for it in self._runs.ended if it.rid != run.rid),
-            EndedRun(rid=run.rid, state=row.state, started_at=row.started_at, ended_at=at),
+            EndedRun(
+                business_date=row.business_date,
+                rid=run.rid,
+                state=row.state,
+                started_at=row.started_at,
+                ended_at=at,
+            ),
         )
         awaited = [it for it in ended if it.state is RunState.TIMED_OUT or _is_recent(it, at)]
         active = tuple(it for it in self._runs.active if it.id != run.id)

@@ -132,6 +132,11 @@ def add_verb_run(verbs: Verbs[Any]) -> None:
         help="start the run at this time, in the job's time zone unless it has an offset",
     )
     run.add_argument(
+        "--business-date",
+        metavar="DATE",
+        help="date that the run processes, such as 2027-01-31; default: that of its start time",
+    )
+    run.add_argument(
         "--idempotency-key",
         metavar="KEY",
         help="make the command safe to repeat: the same key and options return the first run; "
@@ -269,6 +274,8 @@ def _run_request(args: argparse.Namespace) -> Json:
         body["node"] = args.node
     if args.at:
         body["at"] = args.at
+    if args.business_date:
+        body["business_date"] = args.business_date
     if args.no_dependents:
         body["fire_dependents"] = False
     return body

@@ -293,6 +293,7 @@ def _facts(run: RunView, now: datetime) -> list[tuple[str, str]]:
         ("anomaly", fmt.cell(run.unusual)),
         ("waiting for", fmt.cell(run.waits_for)),
         ("scheduled", fmt.absolute(run.nominal_time, now)),
+        ("business date", fmt.cell(run.business_date)),
         ("trigger", fmt.cell(run.trigger)),
         ("requested by", fmt.cell(run.by)),
         ("approved by", fmt.cell(run.approval and run.approval.by)),

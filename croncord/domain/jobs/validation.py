@@ -24,6 +24,7 @@ from croncord.domain.jobs.parameters import (
 )
 from croncord.domain.model import SCRIPT_BYTES_MAX, JobSpec
 from croncord.domain.notifications.sla_deadline import deadline
+from croncord.domain.runs.business_date import day_start_errors
 from croncord.domain.runs.exit_codes import exit_code_errors
 from croncord.errors import FieldError, Invalid, ScheduleError
 from croncord.schedule import check_schedule
@@ -323,4 +324,5 @@ _CHECKS = {
     "working_directory": _directory_errors,
     "user": _user_errors,
     "must_end_by": _deadline_errors,
+    "day_starts_at": day_start_errors,
 }

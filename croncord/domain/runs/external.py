@@ -4,7 +4,7 @@
 An external run gets its run record only when it ends, because no node runs it.
 """
 
-from datetime import datetime, timedelta
+from datetime import date, datetime, timedelta
 from typing import Final
 
 from croncord.domain.model import Instant, JobSpec, Value
@@ -27,6 +27,7 @@ class ActiveRun(Value, frozen=True, kw_only=True):
     rid: str = ""
     """Digest of the ID that the client gave the run; empty if it gave none."""
     started_at: Instant
+    business_date: date | None = None
     messages: str = ""
     """The bodies of its `start` and `log` pings."""
     alerted_too_long: bool = False
@@ -49,6 +50,7 @@ class EndedRun(Value, frozen=True, kw_only=True):
     rid: str = ""
     state: RunState
     started_at: Instant | None = None
+    business_date: date | None = None
     ended_at: Instant
 
 

@@ -10,6 +10,7 @@ from croncord.domain.jobs.eligibility import is_leaving, may_run
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.scheduled_times import scheduled_values, ticks_after
 from croncord.domain.model import Job
+from croncord.domain.runs.business_date import date_for_command
 from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import FieldError, Invalid, NotFound
 from croncord.features.backfills import operations as ops
@@ -52,6 +53,7 @@ class BackfillService:
         since, until = utc_milliseconds(since), utc_milliseconds(until)
         found = self._times(job, since, until, max_parallel)
         values = tuple(scheduled_values(job, tick) for tick in found)
+        dates = [date_for_command(self._state_client.state.level, job.spec, it) for it in found]
         token = secrets.token_hex(8)
         if idempotency_key:
             request = [since, until, max_parallel, fire_dependents]
@@ -65,6 +67,7 @@ class BackfillService:
                     backfill_id=token,
                     ticks=found,
                     environments=values if any(values) else (),
+                    business_dates=tuple(filter(None, dates)),
                     max_parallel=max_parallel,
                     fire_dependents=fire_dependents,
                 )

@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from croncord.domain.auth.credentials import JobAddress
+from croncord.domain.runs.business_date import date_for_command
 from croncord.domain.runs.external import MESSAGE_CHARACTERS_MAX
 from croncord.domain.runs.log_replicas import choose_replicas
 from croncord.domain.runs.record import Run
@@ -75,8 +76,10 @@ class PingService:
         caller = self._webhooks.caller_of(job_id, address, remote)
         data, dropped_bytes = await read_body()
         data = data.replace(key.encode(), b"***")  # `set -x` prints the ping URL
+        state, now = self._state_client.state, self._state_client.now()
+        job = state.jobs.get(job_id)
         ping = RecordPing(
-            at=self._state_client.now(),
+            at=now,
             by=caller.name,
             job_id=job_id,
             address_id=address.id,
@@ -84,6 +87,7 @@ class PingService:
             exit_code=exit_code,
             rid=rid and sha256(rid)[:_RID_DIGEST_CHARACTERS],
             text=data.decode(errors="replace")[-MESSAGE_CHARACTERS_MAX:],
+            business_date=date_for_command(state.level, job.spec, now) if job else None,
         )
         runs = self._state_client.state.external_runs.get(address.id)
         messages = runs.messages_of(ping.rid).encode() if runs else b""

@@ -13,6 +13,7 @@ from typing import Final, TypeVar
 
 from croncord.clock import Clock
 from croncord.domain.model import Job, JobSpec
+from croncord.domain.runs.business_date import date_of_run
 from croncord.domain.runs.record import PARAMETER_SEAL, Run
 from croncord.errors import CronCordError, NotFound, StoreError
 from croncord.node.agent.parameter_check import ParameterCheck, needs_check
@@ -211,6 +212,7 @@ def attempt_environment(run: Run, job: Job, node: str, inputs: Inputs) -> dict[s
         "CRONCORD_JOB_ID": run.job_id,
         "CRONCORD_RUN_ID": run.id,
         "CRONCORD_NOMINAL_TIME": nominal_time.isoformat(timespec="milliseconds") + "Z",
+        "CRONCORD_BUSINESS_DATE": str(date_of_run(run, job.spec) or ""),
         "CRONCORD_ATTEMPT": str(run.attempt),
         "CRONCORD_TRIGGER": run.trigger.value,
         "CRONCORD_NODE": node,

@@ -19,6 +19,7 @@ from croncord.domain.jobs.input_fields import expand_short_forms
 from croncord.domain.jobs.schedule_preview import Preview, iso_utc, preview
 from croncord.domain.jobs.validation import READ_ONLY, decode_script, environment_errors
 from croncord.domain.model import Calendar, Job, JobSpec, Node
+from croncord.domain.runs.business_date import date_for_command, read_business_date
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import GivenSecret, run_id
 from croncord.errors import Conflict, FieldError, Invalid, NotFound, VersionChanged
@@ -351,6 +352,7 @@ class JobService:
         fire_dependents: bool = True,
         address_id: str = "",
         at: str = "",
+        business_date: str = "",
     ) -> RunView:
         """Start a manual run, now or `at` a later time, and return it.
 
@@ -363,7 +365,14 @@ class JobService:
         """
         state = await self._state_client.read(for_change=True)
         job = find_job(state, caller, ref, "run")
-        request = RunRequest(environment or {}, parameters or {}, node, at, fire_dependents)
+        request = RunRequest(
+            environment or {},
+            parameters or {},
+            node,
+            at,
+            fire_dependents,
+            business_date=business_date,
+        )
         if idempotency_key and f"{job.id}/{idempotency_key}" in state.keys:
             return await self._repeats.first_run(caller, job, idempotency_key, request, files or {})
         require_variables(state, caller, job, environment or {}, parameters, files)
@@ -378,6 +387,7 @@ class JobService:
             errors.append(FieldError("idempotency_key", "must be at most 128 printable characters"))
         if errors:
             raise Invalid(errors)
+        day = read_business_date(business_date) if business_date else None
         run_at = self._later(at, job) if at else None
         if run_at is not None:
             self._check_token_age(caller, run_at)
@@ -411,6 +421,7 @@ class JobService:
                         job_id=job.id,
                         run_id=new_id if given else run_id(job.id, run_at or at, key, node),
                         run_at=run_at,
+                        business_date=day or date_for_command(state.level, job.spec, run_at or at),
                         environment=values.environment,
                         secrets=values.secrets,
                         given=given,

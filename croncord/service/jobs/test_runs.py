@@ -6,6 +6,7 @@ from typing import Final
 import msgspec
 
 from croncord.domain.model import MEGABYTE, JobSpec
+from croncord.domain.runs.business_date import date_for_command
 from croncord.domain.runs.lifecycle import Trigger
 from croncord.domain.runs.record import run_id
 from croncord.errors import Conflict
@@ -74,6 +75,7 @@ class JobTestService:
                 run_id=run_id(job_id, at, "trial"),
                 spec=_within_limits(spec),
                 rights=rights,
+                business_date=date_for_command(self._state_client.state.level, spec, at),
             )
         )
         return self._runs.started(caller, value)

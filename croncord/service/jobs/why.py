@@ -25,7 +25,7 @@ from croncord.service.auth.redaction import redact_job, redact_run, redact_text
 from croncord.service.implements import implements
 from croncord.service.jobs.next_run import explain_job_status, next_view
 from croncord.service.lookup import find_job
-from croncord.service.runs.views import run_view
+from croncord.service.runs.views import run_view, with_business_date
 from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
 
@@ -152,7 +152,7 @@ class WhyService:
             reason=next((str(reason) for reason in reasons if reason), None),
             summary=_summary(explanation.steps, explanation.runs),
             sentences=[Sentence.of(step) for step in explanation.steps],
-            runs=[run_view(run) for run in explanation.runs],
+            runs=[run_view(with_business_date(state, run)) for run in explanation.runs],
             now=[Sentence.of(step) for step in visible_steps],
             next=next_view(state, job),
         )

@@ -27,6 +27,7 @@ class RunRequest(NamedTuple):
     node: str
     at: str
     fire_dependents: bool
+    business_date: str = ""
 
     @property
     def values(self) -> dict[str, Any]:
@@ -35,7 +36,9 @@ class RunRequest(NamedTuple):
 
     def digests(self, vault: Vault | None, key: str, files: Mapping[str, str]) -> list[str]:
         """Return the request's keyed digests, the current one first. `files` are checksums."""
-        content = canonical([key, self.values, files, self.node, self.at, self.fire_dependents])
+        content = canonical(
+            [key, self.values, files, self.node, self.at, self.fire_dependents, self.business_date]
+        )
         return [digest[:16].hex() for digest in vault.digests(content)] if vault else []
 
     def could_have_started(self, run: Run, spec: JobSpec, vault: Vault | None) -> bool:
@@ -44,6 +47,8 @@ class RunRequest(NamedTuple):
         `spec` is the definition that the run was created with, or the nearest one that is retained.
         """
         if self.fire_dependents != run.fire_dependents:
+            return False
+        if self.business_date and self.business_date != str(run.business_date):
             return False
         if self.node != run.target and (self.node or not spec.target.every_node):
             return False

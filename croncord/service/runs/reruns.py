@@ -32,6 +32,7 @@ from croncord.service.runs.group_history import GroupHistory
 from croncord.service.runs.input_files import Files, InputFileService
 from croncord.service.runs.parameters import RunValues, run_values
 from croncord.service.runs.service import RunService
+from croncord.service.runs.views import with_business_date
 from croncord.service.runs.workflows import run_record, workflow_runs
 from croncord.service.state_client import StateClient
 from croncord.state.groups.repeating import GroupRepetition
@@ -152,6 +153,7 @@ class RerunService:
                     secrets=values.secrets,
                     given=given,
                     node=target,
+                    business_date=run.business_date,
                 )
             )
             return self._runs.started(caller, value)
@@ -180,7 +182,7 @@ class RerunService:
                 "cannot repeat this step: it was skipped because an upstream job had nothing to do",
                 hint="Rerun the upstream job, or start this job with `croncord job run`.",
             )
-        return run, job
+        return with_business_date(state, run) if state.level >= 4 else run, job
 
     @asynccontextmanager
     async def _inputs(
@@ -235,6 +237,7 @@ class RerunService:
                 failed_run=run.id,
                 flow=run.flow_id,
                 nominal_time=run.nominal_time,
+                business_date=run.business_date,
                 environment=values.environment,
                 secrets=values.secrets,
                 given=given,

@@ -54,7 +54,7 @@ from croncord.service.runs.input_files import stored_files
 from croncord.service.runs.job_selection import select_jobs
 from croncord.service.runs.pending_reason import waits_for
 from croncord.service.runs.skipped_series import Series, Which, series_view, shorten
-from croncord.service.runs.views import run_view
+from croncord.service.runs.views import run_view, with_business_date
 from croncord.service.state_client import StateClient
 from croncord.state.cluster.worker_orders import members_of
 from croncord.state.groups.kills import KillGroup
@@ -144,7 +144,10 @@ class RunService:
         shown.sort(key=list_order, reverse=True)
         reported = self._progress()
         return RunPage(
-            items=[run_view(_with_progress(run, reported)) async for run in paced(shown)],
+            items=[
+                run_view(with_business_date(cluster_state, _with_progress(run, reported)))
+                async for run in paced(shown)
+            ],
             next_cursor=next_cursor,
             skipped=[series_view(each) for each in series],
         )
@@ -176,7 +179,7 @@ class RunService:
         ]
         durable = [status.durable_bytes for status in held.values()]
         safe = confirmed(durable, len(run.replicas)) if run.replicas else 0
-        reported = _with_progress(run, self._progress())
+        reported = with_business_date(state, _with_progress(run, self._progress()))
         return run_view(
             reported,
             copies=whole,
@@ -295,7 +298,7 @@ class RunService:
     def started(self, caller: Caller, value: Run | str) -> RunView:
         """Return the run from a TriggerRun result: a run record, or the ID of an older run."""
         if isinstance(value, Run):
-            return run_view(value)
+            return run_view(with_business_date(self._state_client.state, value))
         return run_view(self._find(self._state_client.state, caller, value))
 
     # Changing

@@ -3,7 +3,10 @@
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType
 
+import msgspec
+
 from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.runs.business_date import date_of_run
 from croncord.domain.runs.outcome import GroupOutcome
 from croncord.domain.runs.record import LogInfo, Run
 from croncord.domain.runs.summary import ms_between
@@ -19,6 +22,15 @@ from croncord.operations.runs import (
     RunView,
     RunWithOutcome,
 )
+from croncord.state.state import ClusterState
+
+
+def with_business_date(state: ClusterState, run: Run) -> Run:
+    """Return the run with a business date, if its record has none and its job still exists."""
+    if run.business_date is not None:
+        return run
+    job = state.job_version(run.job_id, run.job_version) or state.jobs.get(run.job_id)
+    return msgspec.structs.replace(run, business_date=date_of_run(run, job.spec)) if job else run
 
 
 def run_view(
@@ -59,6 +71,7 @@ def run_view(
         ],
         lost_at=iso_utc(run.reconnected.lost_at) if run.reconnected else None,
         reconnected_at=iso_utc(run.reconnected.at) if run.reconnected else None,
+        business_date=run.business_date.isoformat() if run.business_date else None,
         flow=run.flow_id,
         is_later=run.is_later and run.is_open,
         lateness_ms=ms_between(run.due_at, run.started_at),

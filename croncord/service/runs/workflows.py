@@ -30,7 +30,7 @@ from croncord.service.auth.redaction import redact_job, redact_run, redact_text
 from croncord.service.auth.visibility import sees_all, sees_job_id, visible_job_ids
 from croncord.service.runs.pending_reason import waits_for
 from croncord.service.runs.service import RunService
-from croncord.service.runs.views import run_view
+from croncord.service.runs.views import run_view, with_business_date
 from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
 
@@ -90,7 +90,7 @@ class WorkflowService:
         parts = []
         async for step in paced(shown.steps):
             runs = by_job.get(step.job_id, [])
-            shown_runs = [run_view(run) async for run in paced(runs)]
+            shown_runs = [run_view(with_business_date(state, run)) async for run in paced(runs)]
             part = _part(step, jobs.get(step.job_id), shown_runs, names, usual.get(step.job_id))
             if waiting := next((run for run in runs if run.state is RunState.PENDING), None):
                 text = self._waits(self._state_client.state, caller, waiting)

@@ -2,6 +2,7 @@
 """Backfills, which run past scheduled times a few at a time."""
 
 from collections.abc import Iterable
+from datetime import date
 from typing import Annotated
 
 import msgspec
@@ -33,6 +34,7 @@ class Backfill(Command, frozen=True, kw_only=True, tag="Backfill"):
     ticks: tuple[Instant, ...]
     environments: Annotated[tuple[dict[str, str], ...], since(2)] = ()
     """For each scheduled time, the parameter values that its schedule sets."""
+    business_dates: Annotated[tuple[date, ...], since(4)] = ()
     max_parallel: int = 1
     fire_dependents: bool = False
 
@@ -59,6 +61,7 @@ class Backfill(Command, frozen=True, kw_only=True, tag="Backfill"):
                 before=f"a job may have {TICKS_MAX} runs of backfills that wait or run",
             )
         given = dict(zip(self.ticks, self.environments, strict=False))
+        dates = dict(zip(self.ticks, self.business_dates, strict=False))
         rows: list[Run] = []
         made = 0
         for tick in ticks:
@@ -72,6 +75,7 @@ class Backfill(Command, frozen=True, kw_only=True, tag="Backfill"):
                 ),
                 by=self.by,
                 backfill=self.backfill_id,
+                business_date=dates.get(tick),
                 max_parallel=self.max_parallel,
                 fire_dependents=self.fire_dependents,
             )

@@ -3,6 +3,7 @@
 
 import json
 from collections.abc import Iterable
+from datetime import date
 from typing import Annotated, Final
 
 import msgspec
@@ -51,6 +52,7 @@ class TriggerRun(Command, frozen=True, kw_only=True, tag="TriggerRun"):
     given: Annotated[InputFiles | None, since(2)] = None
     request_digest: Annotated[str, since(4)] = ""
     """Identifies the request: a known idempotency key with another digest is refused."""
+    business_date: Annotated[date | None, since(4)] = None
 
     def apply(self, state: ClusterState) -> Outcome:
         """Queue a run for the scheduler to place, or one per node for an every-node job.
@@ -78,6 +80,7 @@ class TriggerRun(Command, frozen=True, kw_only=True, tag="TriggerRun"):
             secrets=self.secrets,
             given=self.given,
             target=self.node,
+            business_date=self.business_date,
             fire_dependents=self.fire_dependents,
             respects_pauses=webhook is not None and webhook.respect_pauses,
         )
@@ -97,6 +100,8 @@ class TriggerRun(Command, frozen=True, kw_only=True, tag="TriggerRun"):
         names = ", ".join(sorted(given))
         parts = [f"run {self.run_id}", f"on {self.node}" if self.node else ""]
         parts.append(f"at {iso_utc(self.run_at)}" if self.run_at else "")
+        if self.business_date not in (None, (self.run_at or self.at).date()):
+            parts.append(f"for {self.business_date}")
         inputs = describe_inputs(state, self.job_id, self.environment, self.secrets, self.given)
         parts.append(reworded(state.level, inputs, before=f"with {names}" if names else ""))
         return job_audit(state, self.job_id, "job.run", "; ".join(filter(None, parts)))

@@ -2,7 +2,7 @@
 """The leader's scheduling decisions and its assignments of runs to nodes."""
 
 from collections.abc import Iterable
-from datetime import datetime
+from datetime import date, datetime
 from typing import Annotated
 
 import msgspec
@@ -44,6 +44,7 @@ class Decision(Part, frozen=True, kw_only=True):
     """Parameter values set by the schedule that triggered the run."""
     is_deferred: Annotated[bool, since(4)] = False
     """Queued behind an active run instead of skipped; see `croncord.domain.runs.deferral`."""
+    business_date: Annotated[date | None, since(4)] = None
 
 
 class JobDecisions(Part, frozen=True, kw_only=True):
@@ -143,6 +144,7 @@ def _decided_row(state: ClusterState, job: Job, decision: Decision, command: Dec
         job_version=job.version,
         script_sha256=script_sha256(job.spec.script),
         nominal_time=decision.nominal_time,
+        business_date=decision.business_date,
         due_at=decision.due_at,
         trigger=decision.trigger,
         state=decision.state,
@@ -176,6 +178,8 @@ class Assignment(Part, frozen=True, kw_only=True):
     attempt: int
     node: str
     replicas: tuple[str, ...] = ()
+    business_date: Annotated[date | None, since(4)] = None
+    """For a run that was created without one, such as by a node that joins or boots."""
 
 
 class AssignRuns(LeaderCommand, frozen=True, kw_only=True, tag="AssignRuns"):
@@ -210,6 +214,7 @@ class AssignRuns(LeaderCommand, frozen=True, kw_only=True, tag="AssignRuns"):
                     run,
                     node=assignment.node,
                     replicas=assignment.replicas,
+                    business_date=run.business_date or assignment.business_date,
                     assigned_at=self.at,
                     assigned_by=self.by,
                     assigned_term=self.term,

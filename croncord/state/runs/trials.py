@@ -1,6 +1,7 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Test runs, which run an unsaved job definition once."""
 
+from datetime import date
 from typing import Annotated, ClassVar
 
 import msgspec
@@ -24,6 +25,7 @@ class TryJob(Command, frozen=True, kw_only=True, tag="TryJob"):
     run_id: str
     spec: JobSpec
     rights: Annotated[JobRights, since(4)] = JobRights()
+    business_date: Annotated[date | None, since(4)] = None
 
     def apply(self, state: ClusterState) -> Outcome:
         job_id = self.job_id
@@ -43,7 +45,9 @@ class TryJob(Command, frozen=True, kw_only=True, tag="TryJob"):
             rights=self.rights,
         )
         run = new_run(job, self, run_id=self.run_id, nominal_time=self.at, trigger=Trigger.TRIAL)
-        run = msgspec.structs.replace(run, by=self.by, fire_dependents=False)
+        run = msgspec.structs.replace(
+            run, by=self.by, fire_dependents=False, business_date=self.business_date
+        )
         state.put_run(run)
         state.put_version(job)
         return Outcome(run)

@@ -119,6 +119,7 @@ def new_step(
         ),
         decided_by="",
         upstream=ended.id,
+        business_date=ended.business_date,
         flow=ended.flow_id if state.level >= 2 else "",
     )
     return with_inheritance(job, row, inherited) if state.level >= 4 else row

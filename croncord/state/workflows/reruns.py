@@ -2,6 +2,7 @@
 """Repeats a step in its workflow run: a resume or a rerun."""
 
 from collections.abc import Iterable
+from datetime import date
 from typing import Annotated, ClassVar
 
 import msgspec
@@ -42,6 +43,7 @@ class ContinueFlow(Command, frozen=True, kw_only=True, tag="ContinueFlow"):
     failed_run: str
     flow: str
     nominal_time: Instant
+    business_date: Annotated[date | None, since(4)] = None
     environment: dict[str, str] = {}  # noqa: RUF012  # a struct: each gets a copy
     secrets: tuple[GivenSecret, ...] = ()
     given: InputFiles | None = None
@@ -143,6 +145,7 @@ def _repetition(state: ClusterState, job: Job, command: ContinueFlow, new_id: st
         secrets=command.secrets,
         given=command.given,
         target=command.target,
+        business_date=command.business_date,
         group=command.group.id if command.group else "",
         item=command.group.item if command.group else "",
         shard_index=command.shard_index,

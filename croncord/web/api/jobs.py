@@ -105,6 +105,7 @@ async def run(call: Call[ops.JobStart]) -> web.Response:
         idempotency_key=key,
         fire_dependents=wanted.fire_dependents,
         at=wanted.at,
+        business_date=wanted.business_date,
     )
     headers = {"Location": f"/api/v1/runs/{started.id}"}
     if call.input.wait:

@@ -24,7 +24,7 @@ from croncord.web.query import job_path
 _VARIABLE: Final = "environment."
 _PARAMETER: Final = "parameters."
 _LOCAL_TIME: Final = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d)?")
-_OPTIONS: Final = frozenset({"run", "continue", "node", "at"})
+_OPTIONS: Final = frozenset({"run", "continue", "node", "at", "business_date"})
 """Query parameters of the form itself."""
 _NOT_IN_LINKS: Final = frozenset({"secret", "file"})
 _SHOWN_MAX: Final = 20
@@ -48,10 +48,12 @@ class StartFormPage:
         job = await self._frame.services.jobs.get(caller, request.match_info["job"])
         caller.require_job("run", job.tags)
         given, part = dict(query), query.get("continue", "")
-        no_dependents = False
+        no_dependents, day = False, ""
         if earlier := part or query.get("run", ""):
             run = await self._frame.services.runs.get(caller, earlier)
             given, no_dependents = run.environment | given, not run.fire_dependents
+            if self._frame.services.replica.state.level >= 4:
+                day = run.business_date or ""
         values = {name: given.get(name, value) for name, value in job.environment.items()}
         parameter_values = {it.name: given.get(it.name, it.default) for it in job.parameters}
         errors = [
@@ -68,6 +70,7 @@ class StartFormPage:
             parameter_values=parameter_values,
             node=query.get("node", ""),
             when=query.get("at", ""),
+            day=query.get("business_date", day),
             part=part,
             like=query.get("run", ""),
             no_dependents=no_dependents,
@@ -81,7 +84,7 @@ class StartFormPage:
         values = _given(post, _VARIABLE)
         typed = _given(post, _PARAMETER) | _given(post, SECRET)
         node, part = str(post.get("node", "")), str(post.get("continue", ""))
-        when = str(post.get("at", ""))
+        when, day = str(post.get("at", "")), str(post.get("business_date", ""))
         like, files = str(post.get("run", "")), files_of(post, _PARAMETER)
         no_dependents = bool(post.get("no_dependents"))
         job = await jobs.get(caller, ref)
@@ -105,6 +108,7 @@ class StartFormPage:
                 like=like,
                 node=node,
                 at=when,
+                business_date=day,
                 fire_dependents=not no_dependents,
             )
         except Invalid as error:
@@ -115,6 +119,7 @@ class StartFormPage:
                 parameter_values=parameter_values,
                 node=node,
                 when=when,
+                day=day,
                 part=part,
                 like=like,
                 no_dependents=no_dependents,
@@ -152,6 +157,7 @@ class StartFormPage:
         parameter_values: Mapping[str, str],
         node: str,
         when: str,
+        day: str,
         part: str,
         like: str,
         no_dependents: bool,
@@ -184,6 +190,8 @@ class StartFormPage:
             "values": values,
             "node": node,
             "when": when,
+            "day": day,
+            "is_date": not day or _is_local_time(f"{day}T00:00"),
             "part": part,
             "like": like,
             "no_dependents": no_dependents,

@@ -242,6 +242,7 @@ async def test_a_script_finds_its_run_in_its_environment(world):
         "CRONCORD_JOB_ID": "j",
         "CRONCORD_RUN_ID": "r9",
         "CRONCORD_NOMINAL_TIME": "2026-03-01T12:00:00.000Z",
+        "CRONCORD_BUSINESS_DATE": "2026-03-01",
         "CRONCORD_ATTEMPT": "1",
         "CRONCORD_TRIGGER": "manual",
         "CRONCORD_NODE": "n1",
