@@ -8,7 +8,7 @@ from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import Nouns, add_noun, add_verb, at_least_one, moment
 from croncord.clock import SystemClock
 from croncord.domain.jobs.schedule_preview import Preview, preview
-from croncord.schedule import POLICIES, instant_in
+from croncord.schedule import POLICIES, after_end_seconds, instant_in
 from croncord.schedule.english import reject_english
 
 _MOST = 1000
@@ -79,7 +79,10 @@ def _print_preview(answer: Preview, expr: str, tz: str) -> None:
         Column("offset", lambda row: row["offset"]),
         Column("UTC", lambda row: row["utc"]),
     ]
-    print_table(columns, _rows(answer), "This schedule has no upcoming run times.")
+    empty = "This schedule has no upcoming run times."
+    if after_end_seconds([expr]):
+        empty = "The first run starts when you save or resume the job."
+    print_table(columns, _rows(answer), empty)
     for line in answer["notes"]:
         echo(f"note: {line}")
 

@@ -12,6 +12,7 @@ from typing import Protocol
 
 import msgspec
 
+from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.eligibility import is_leaving, may_run
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.scheduled_times import due_at, tick_run_id, undecided_ticks
@@ -80,7 +81,9 @@ class Restoring:
         state, beginning, history = self._state, self._beginning, self._history
         yield from self._close_open_runs()
         for job in sorted(state.jobs.values(), key=lambda job: job.id):
-            if beginning.catch_up:
+            if after_end_delay(job.spec):
+                _drop_past_time(state, job, beginning, history)
+            elif beginning.catch_up:
                 _pass_over_known(state, job, history)
             else:
                 yield self._skip_gap(job)
@@ -202,6 +205,18 @@ def _pass_over_known(state: ClusterState, job: Job, history: History) -> None:
             state.put_job(msgspec.structs.replace(job, next_due=tick))
             return
     state.put_job(msgspec.structs.replace(job, next_due=None))
+
+
+def _drop_past_time(
+    state: ClusterState, job: Job, beginning: RestoreParameters, history: History
+) -> None:
+    """Drop the time of an `@after-end` job if it has passed and is not to be caught up."""
+    due = job.next_due
+    if due is None or due > beginning.at:
+        return
+    has_run = any(history.row(tick_run_id(job, due, it)) for it in _targets(state, job))
+    if has_run or not beginning.catch_up:
+        state.put_job(msgspec.structs.replace(job, next_due=None))
 
 
 def _take_over(state: ClusterState, beginning: RestoreParameters) -> None:

@@ -6,6 +6,7 @@ from datetime import datetime, timedelta
 from itertools import islice, takewhile
 
 from croncord.domain.fields import utc_milliseconds
+from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.eligibility import is_leaving, may_run
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.scheduled_times import scheduled_values, ticks_after
@@ -136,6 +137,9 @@ class BackfillService:
             errors.append(FieldError("max_parallel", message))
         if errors:
             raise Invalid(errors)
+        if after_end_delay(job.spec):
+            message = "an @after-end job has no fixed times to backfill; start each run manually"
+            raise Invalid([FieldError("schedule", message)])
         before = since - timedelta(milliseconds=1)
         ticks = takewhile(
             lambda tick: tick < until, ticks_after(job.spec, job.id, job.anchor, before)

@@ -10,6 +10,7 @@ import msgspec
 
 from croncord.clock.pacing import checkpoint
 from croncord.domain.calendars import DAYS_AHEAD, closed_by, closed_until
+from croncord.domain.jobs.after_end import after_end_delay, first_allowed
 from croncord.domain.jobs.scheduled_times import undecided_ticks
 from croncord.domain.model import Calendar, Job
 from croncord.state.state import ClusterState
@@ -69,6 +70,9 @@ class OpenTicks:
         self, job: Job, calendars: list[Calendar], known: _Stretch, far: datetime
     ) -> _Stretch:
         end = known.end
+        if after_end_delay(job.spec) and end < far:
+            end = first_allowed(job.spec, calendars, end) or _NEVER
+            return known._replace(end=end, is_open=end < far and not closed_by(calendars, end))
         for _ in range(LOOKED_AT):
             if end >= far:
                 break

@@ -7,6 +7,7 @@ from typing import Final
 
 from croncord.clock.pacing import checkpoint, paced
 from croncord.domain.calendars import closed_by
+from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.scheduled_times import ticks_after
 from croncord.domain.model import Job
@@ -71,6 +72,8 @@ class PlannedRuns:
 
     async def _ticks_of(self, job: Job) -> tuple[datetime, ...] | None:
         """Return the job's scheduled times, or None if there are too many."""
+        if after_end_delay(job.spec):  # not cached, because every run changes it
+            return tuple(ticks_between(job, self.hour, self.hour + timedelta(hours=AHEAD_HOURS)))
         key = schedule_key(job)
         if key not in self._ticks:
             end = self.hour + timedelta(hours=AHEAD_HOURS)
@@ -82,6 +85,8 @@ class PlannedRuns:
 
 def ticks_between(job: Job, start: datetime, end: datetime) -> Iterator[datetime]:
     """Iterate over the job's scheduled times from `start` to `end` (exclusive)."""
+    if after_end_delay(job.spec):  # only its next time is known
+        return iter([job.next_due] if job.next_due and start <= job.next_due < end else [])
     ticks = ticks_after(job.spec, job.id, job.anchor, start - timedelta(milliseconds=1))
     return takewhile(lambda tick: tick < end, ticks)
 
@@ -92,6 +97,8 @@ def schedule_key(job: Job) -> Hashable:
     text = " ".join(spec.schedule)
     own = job.id if is_spread(text) else ""
     anchor = job.anchor if "@every" in text.lower() else None
+    if after_end_delay(spec):
+        return (job.next_due,)
     return spec.schedule, spec.timezone, spec.dst, spec.start_at, spec.end_at, own, anchor
 
 

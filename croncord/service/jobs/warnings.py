@@ -1,12 +1,15 @@
 """Warnings about a job definition that is valid but will probably not do what its author expects."""
 
 from collections.abc import Collection, Iterator, Sequence
-from datetime import datetime
+from datetime import datetime, timedelta
 from itertools import islice
 from statistics import median
 
+from msgspec.structs import replace
+
 from croncord.clock.pacing import paced
 from croncord.domain.calendars import closed_by
+from croncord.domain.jobs.after_end import after_end_delay, due_after_end, first_allowed
 from croncord.domain.jobs.dependency_order import upstream_first
 from croncord.domain.jobs.input_fields import misplaced_field_warnings
 from croncord.domain.jobs.scheduled_times import pace, ticks_after
@@ -22,6 +25,7 @@ from croncord.service.auth.visibility import sees
 from croncord.service.jobs.matching_nodes import eligible_nodes, requirements
 from croncord.service.lookup import may_use_secret
 from croncord.state.jobs import TIMING_FIELDS, timing
+from croncord.state.runs.after_end import has_scheduled_run
 from croncord.state.state import ClusterState
 
 _TICKS_SCANNED_MAX = 10_000
@@ -77,6 +81,10 @@ class JobWarnings:
     async def allowed_times(self, spec: JobSpec, old: Job | None, count: int) -> list[datetime]:
         """Return the first scheduled times that the job's calendars allow."""
         calendars = [it for name in spec.calendars if (it := self._state.calendars.get(name))]
+        if delay := after_end_delay(spec):
+            due = self._due_after_end(spec, old, delay)
+            due = due and first_allowed(spec, calendars, due)
+            return [due] if due and not closed_by(calendars, due) else []
         times = []
         async for tick in paced(islice(self._ticks(spec, old), _TICKS_SCANNED_MAX)):
             if not closed_by(calendars, tick):
@@ -91,11 +99,20 @@ class JobWarnings:
         return ticks_after(spec, old.id if old is not None else "", anchor, self._now)
 
     async def _schedule(self, spec: JobSpec, old: Job | None) -> list[str]:
+        if after_end_delay(spec):
+            old = None  # an active run hides its next time
         if await self.allowed_times(spec, old, 1):
             return []
         if next(self._ticks(spec, old), None):
             return ["The job's calendars block all of its upcoming scheduled runs."]
         return ["The schedule has no future run times."]
+
+    def _due_after_end(self, spec: JobSpec, old: Job | None, delay: timedelta) -> datetime | None:
+        if old is None or old.spec.paused:
+            return self._now
+        if has_scheduled_run(self._state, old):
+            return None
+        return due_after_end(replace(old, spec=spec), delay, self._now)
 
     def _too_slow(self, spec: JobSpec, old: Job) -> Iterator[str]:
         took = [

@@ -7,6 +7,7 @@ from typing import NamedTuple
 import msgspec
 
 from croncord.clock import to_milliseconds
+from croncord.domain.jobs.after_end import after_end_delay, is_from_schedule
 from croncord.domain.jobs.schedule_preview import iso_or_none, iso_utc
 from croncord.domain.jobs.scheduled_times import first_tick, job_schedule
 from croncord.domain.model import Job
@@ -57,10 +58,18 @@ def nearest(state: ClusterState, ledger: RunHistory, job: Job, at: datetime) -> 
         chosen = {run.id: run for run in ledger.page(where, limit=_ROWS_MAX)}
         chosen |= {run.id: run for run in rows.values() if run.nominal_time == found}
     then = definition_at(state, job, at)
+    if after_end_delay(then.spec):
+        due = job.next_due
+        later = (
+            it.nominal_time for it in rows.values() if it.nominal_time > at and is_from_schedule(it)
+        )
+        before, after = (due, None) if due and due <= at else (None, min(later, default=due))
+    else:
+        before, after = _last_tick(then, at), first_tick(then.spec, then.id, then.anchor, at)
     return Nearest(
         rows=tuple(sorted(chosen.values(), key=lambda run: (run.target, run.id))),
-        before=_last_tick(then, at),
-        after=first_tick(then.spec, then.id, then.anchor, at),
+        before=before,
+        after=after,
     )
 
 

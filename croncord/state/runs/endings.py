@@ -17,7 +17,7 @@ from croncord.state.command import Command
 from croncord.state.groups.results import Ending, close_member
 from croncord.state.notifications.alerts import end_run_alerts, notify_run_finished
 from croncord.state.notifications.delay_alert import record_delay
-from croncord.state.runs.after_end import update_next_due
+from croncord.state.runs.after_end import start_delay, update_next_due
 from croncord.state.runs.retries import as_last_attempt
 from croncord.state.state import ClusterState
 from croncord.state.workflows.dependents import rows_after
@@ -73,12 +73,17 @@ def end_run(state: ClusterState, row: Run, command: Command) -> list[Run]:
 def _close(state: ClusterState, row: Run, command: Command) -> Ending:
     # A late result for a lost run only corrects its record. Its consequences already happened.
     had_ended = row.reconnected is not None and row.reconnected.had_ended
-    is_correction = had_ended or row.id in state.lost
+    was_lost = row.id in state.lost
+    is_correction = had_ended or was_lost
     if row.group:
         end_run_alerts(state, row)
-        return close_member(state, row, command.at, is_correction=is_correction)
-    state.close_run(row)
-    return Ending(row, row, is_correction)
+        ending = close_member(state, row, command.at, is_correction=is_correction)
+    else:
+        state.close_run(row)
+        ending = Ending(row, row, is_correction)
+    if not was_lost:
+        start_delay(state, row, command.at)
+    return ending
 
 
 def store_runs(state: ClusterState, runs: Iterable[Run], command: Command) -> list[Run]:

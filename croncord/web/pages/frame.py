@@ -27,7 +27,7 @@ from croncord.domain.runs.approval_text import quoted
 from croncord.errors import ScheduleError, Unauthenticated
 from croncord.operations.jobs import JobAnswer
 from croncord.operations.timeline import NextJob
-from croncord.schedule import zone_info
+from croncord.schedule import after_end_seconds, zone_info
 from croncord.schedule.explain import every, explain_all
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
@@ -121,6 +121,7 @@ def setup_templates(app: web.Application, feature_folders: Iterable[Path]) -> No
         "notice_kind": format.notice_kind,
         "schedule_words": schedule_words,
         "every": every,
+        "after_end_seconds": after_end_seconds,
         "below": below,
         "cached": cache,
     }

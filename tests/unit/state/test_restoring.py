@@ -173,3 +173,17 @@ def test_output_is_said_to_be_on_the_new_node_or_nowhere(held, replicas):
     history = Disk(outputs=[(run.id, 1)] if held else [])
     state, _, _ = restored(cluster, minutes=1, history=history)
     assert state.recent[job.id][0].replicas == replicas
+
+
+@pytest.mark.parametrize(
+    ("is_running", "catch_up", "due"),
+    [(True, False, 359), (True, True, 359), (False, False, 359), (False, True, 60)],
+)
+def test_after_end_job_continues_after_a_restore(is_running, catch_up, due):
+    cluster = Cluster("n1")
+    job = cluster.add_job(schedule="@after-end 1m")
+    cluster.decide()
+    (run,) = cluster.claim_all()
+    if not is_running:
+        cluster.finish(run)
+    assert restored(cluster, catch_up=catch_up)[0].jobs[job.id].next_due == at(due)

@@ -12,6 +12,7 @@ from croncord.operations.jobs import JobAnswer, JobQuery, JobRef
 from croncord.operations.runs import RunsQuery, RunView
 from croncord.service import Caller
 from croncord.service.alert_routing import recipients
+from croncord.service.jobs.next_run import next_run_awaits
 from croncord.service.lookup import find_job
 from croncord.service.runs.views import run_view
 from croncord.web import auth, charts, format  # noqa: A004  # the module's name says it best
@@ -86,6 +87,7 @@ class JobPage:
             "links": await self._frame.slot(request, JOB_LINKS, job),
             "definition": msgspec.to_builtins(job),
             "job_zone": zone,
+            "next_run_awaits": next_run_awaits(state, find_job(state, caller, job.id)),
             "rows": rows,
             "cells": [
                 _cell(row, title(row), places - 1 - index, page) for index, row in enumerate(rows)

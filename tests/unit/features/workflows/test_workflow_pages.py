@@ -317,3 +317,16 @@ async def test_a_step_skipped_for_a_lost_run_needs_attention_after_that_run_succ
     await drain(office)
     assert await failing() == []
     assert (await workflow(office)).status.summary == "3 of 3 steps succeeded"
+
+
+async def test_start_with_nothing_to_do_does_not_hide_a_failed_step(office):
+    await add(office, "start", exit_codes={"nothing": [1]})
+    await add(office, "load", "start")
+    await add(office, "join", "load", after_mode="all")
+    await execute(office, "start", failing="start")
+    steps = [*(await workflow(office)).status.steps.values()]
+    assert [it.state for it in steps] == ["nothing_to_do", "not_needed", "not_needed"]
+    for step in ("load", "join"):
+        await execute(office, "start", failing=step)
+        await execute(office, "start", failing="start")
+        assert (await workflow(office)).status.outcome == "failed"

@@ -457,3 +457,10 @@ async def test_missing_inputs_do_not_reveal_a_job_that_the_caller_cannot_access(
     detail = redact_run(site.replica.state, {}, caller, run).detail
     assert "payroll" in run.detail
     assert detail.startswith("inputs from an upstream run are missing")
+
+
+@pytest.mark.parametrize(("level", "warnings"), [(3, ()), (4, ("low disk",))])
+async def test_warning_lines_count_from_feature_level_4(site, warnings):
+    await site.job("a", "echo ::warning low disk >&2")
+    run = await site.run("a")
+    assert (run.messages.warnings, run.reason) == (warnings, "warning" if warnings else None)
