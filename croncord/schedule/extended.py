@@ -16,7 +16,7 @@ from croncord.schedule.kinds import CronSchedule
 from croncord.schedule.on_calendar import calendar_base
 from croncord.schedule.rrule_days import rrule_base
 from croncord.schedule.rules import clock_rule
-from croncord.schedule.zones import DAY, zone
+from croncord.schedule.zones import DAY, zone, zone_near
 
 _CLAUSES = ("every", "roll", "shift")
 _ROLLS = ("next", "previous", "next-in-month", "previous-in-month")
@@ -79,7 +79,7 @@ def compile_extended(
     if every:
         days &= every_nth(every.periods, every.unit, day_number(every.start))
     if base.last_is_utc:
-        here = place.stretch(last)
+        here = zone_near(place, last).stretch(last)
         # In a repeated hour, the first occurrence of each of its times has passed.
         last = max(last + here.offset, here.start + here.before - 1)
     if days >> (end := max(last // DAY + 1, 0)):
@@ -112,20 +112,19 @@ def _base(text: str, hash_key: str) -> Base:
 
 def _cron_base(text: str, hash_key: str) -> Base:
     columns = text.split()
+    marked = [it for it in columns if re.search(r"(?i)(?:^|[\d,-])b(?:$|[,/-])", it)]
     numbers: tuple[int, ...] = ()
-    marked = [n for n, it in enumerate(columns) if re.search(r"(?i)(?:^|[\d,-])b(?:$|[,/-])", it)]
-    if marked and len(columns) in {5, 6} and marked == [len(columns) - 3]:
-        numbers = _business_numbers(columns[-3].upper())
-    written = [columns[n].lower() for n in marked]
-    plain = ("*" if n in marked else it for n, it in enumerate(columns))
-    columns = canonical_cron(" ".join(plain), hash_key).split()
-    if marked and not numbers:
-        raise ScheduleError(
-            "B (business day) is allowed only in the day of month field, as in `0 9 7B * *`"
-        )
+    if marked and len(columns) in {5, 6}:
+        if marked != [columns[-3]]:
+            raise ScheduleError(
+                "B (business day) is allowed only in the day of month field, as in `0 9 7B * *`"
+            )
+        numbers = _business_numbers(marked[0].upper())
+        columns[-3] = "*"
+    columns = canonical_cron(" ".join(columns), hash_key).split()
     days = _cron_days(cron_table(" ".join(columns)).rule)
     if numbers:
-        columns[-3] = written[0]
+        columns[-3] = marked[0].lower()
     return Base(" ".join(columns), cron_table(f"{' '.join(columns[:-3])} * * *"), days, numbers)
 
 

@@ -86,7 +86,7 @@ def _period_starts(parts: DayParts) -> Iterable[int]:
 
 
 def _days_of_year(parts: DayParts, year: int) -> int:
-    from dateutil import rrule  # noqa: PLC0415  # start-up time
+    from dateutil import rrule  # type: ignore[import-untyped]  # noqa: PLC0415  # start-up time
 
     start = date(year, 1, 1)
     plain = [rrule.weekday(day) for day, n in parts.weekdays if not n]

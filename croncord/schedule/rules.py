@@ -23,10 +23,11 @@ from types import MappingProxyType
 from typing import NamedTuple, Protocol
 
 from croncord.errors import ScheduleError
-from croncord.schedule.zones import Zone
+from croncord.schedule.zones import DAY, Zone, zone_near
 
 _NEVER, _ALWAYS = 0, 1 << 40
 _CLOCK_SET = 3 * 3600
+_DISTANT = 9 * 365 * DAY
 
 
 class WallTimes(Protocol):
@@ -90,6 +91,8 @@ def next_instant(table: WallTimes, zone: Zone, rule: ClockRule, after: int) -> i
     while found is not None:
         if found - here.offset < here.end:
             return found - here.offset
+        if found - here.end > _DISTANT and here.end - after > 2 * DAY:
+            return next_instant(table, zone_near(zone, found), rule, found - 2 * DAY)
         there = zone.stretch(here.end)
         change = there.offset - here.offset
         opens = here.end + there.offset

@@ -224,6 +224,16 @@ def _zone(name: str) -> Zone:
     return Zone(_load(name))
 
 
+def zone_near(place: Zone, instant: int) -> Zone:
+    """Return `place` with a separate table for a distant time, to skip the years in between."""
+    return _distant_zone(place.info.key, instant // _REACH)
+
+
+@lru_cache(maxsize=1024)
+def _distant_zone(name: str, _period: int) -> Zone:
+    return Zone(_load(name))
+
+
 def zone(name: str) -> Zone:
     """Return the shared `Zone` for `name`. Raises ScheduleError as `zone_info` does."""
     zone_info(name)
