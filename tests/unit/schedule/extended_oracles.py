@@ -248,7 +248,17 @@ def random_event(random):
 
     if random.random() < 0.05:
         return random.choice(
-            ["minutely", "hourly", "Daily", "weekly", "monthly", "quarterly", "semi-annually", "yearly", "@1900000000"]
+            [
+                "minutely",
+                "hourly",
+                "Daily",
+                "weekly",
+                "monthly",
+                "quarterly",
+                "semi-annually",
+                "yearly",
+                "@1900000000",
+            ]
         )
     a, b = (NAMES[n] for n in sorted(random.choices(range(7), k=2)))
     year = random.choice(["", "*-", f"{field(2026, 2032, 0)}-", f"{field(26, 32, 0)}-"])
@@ -288,6 +298,14 @@ def systemd_times(event, tz, after):
     return [datetime.fromisoformat(f"{it}Z") for it in times]
 
 
+def differ_only_in_repeated_times(actual, expected, zone):
+    end = min(actual[-1], expected[-1])
+    local = [at.astimezone(zone) for at in {*actual} ^ {*expected} if at <= end]
+    return {at.replace(fold=0).utcoffset() > at.replace(fold=1).utcoffset() for at in local} == {
+        True
+    }
+
+
 def against_systemd(random, count):
     for _ in range(count):
         marked, (tz, after) = random_event(random), zone_and_start(random)
@@ -303,6 +321,8 @@ def against_systemd(random, count):
             verdict = SAME if actual else "both without times"
         elif after.astimezone(zone).fold and expected == next_times(expr, tz, after, 5, "every"):
             verdict = "systemd runs in a repeated hour if asked within it"
+        elif "~" in event and differ_only_in_repeated_times(actual, expected, zone):
+            verdict = "with ~, systemd misses the first occurrence of a repeated hour"
         elif actual == systemd_times(re.sub("[<>]", "", marked), tz, after):
             verdict = "systemd loses a time after a step without an end"
         else:
