@@ -292,6 +292,15 @@ def without_run(result: JobResult, run_id: str) -> JobResult:
     )
 
 
+def without_nodes(result: JobResult, until: datetime) -> JobResult:
+    """Return the result without the entries for single nodes, from before the job had `rollout`."""
+    conclusive, dropped = (
+        {scope: it for scope, it in entries.items() if not scope or it.nominal_time > until}
+        for entries in (result.conclusive, result.dropped)
+    )
+    return msgspec.structs.replace(result, conclusive=conclusive, dropped=dropped)
+
+
 def _without(entries: Mapping[str, RunEntry], run_id: str) -> dict[str, RunEntry]:
     return {key: it for key, it in entries.items() if it.id != run_id}
 

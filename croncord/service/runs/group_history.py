@@ -18,18 +18,22 @@ class GroupHistory:
         members = (it for it in rows if it.group == run.group)
         self._rows = sorted(members, key=lambda it: (it.inherited.generation, it.shard_index))
         self._newest = {it.shard_index: it for it in self._rows}
+        self._undone = [it for it in self._newest.values() if _is_undone(it)]
 
     def can_resume(self) -> bool:
-        return self.repetition() is None and any(map(_is_undone, self._newest.values()))
+        return self.repetition() is None and bool(self._undone)
 
     def repetition(self) -> Run | None:
-        """Return the run that has already repeated this one."""
-        return next((it for it in self._rows if it.rerun_of == self._run.id), None)
+        """Return the run that has repeated this one, unless only others are left to continue."""
+        known = next((it for it in self._rows if it.rerun_of == self._run.id), None)
+        has_ended = not any(it.is_open for it in self._rows)
+        if known and has_ended and not _is_undone(known) and self._undone:
+            return None
+        return known
 
     def to_resume(self) -> tuple[Run, GroupRepetition]:
         """Select all members whose work is not done. Raises Conflict."""
-        current = self._current()
-        undone = [it for it in current if _is_undone(it)]
+        current, undone = self._current(), self._undone
         if not undone:
             raise Conflict(
                 "there is nothing to continue: all runs of the group succeeded",

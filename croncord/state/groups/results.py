@@ -1,8 +1,9 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Turns the results of a group's members into one result.
 
-That result is a copy of one member's record with the group's verdict. It is not stored. Dependent
-jobs, alerts and the failure count get it in place of the members, so they need no rules for groups.
+That result is a copy of one member's record with the group's verdict. Dependent
+jobs, alerts, the failure count and the job's result get it in place of the members, so they need no
+rules for groups.
 """
 
 from collections.abc import Iterable, Iterator
@@ -54,6 +55,8 @@ def close_member(state: ClusterState, run: Run, at: datetime, *, is_correction: 
         _forget_settled(state)
         groups[run.group] = replace(group, has_ended=True)
     result = _result(group, run)
+    if result is not None:
+        state.add_group_result(result)
     was_notified = (group.stop_cause or group.has_ended) and group.tally.verdict == "failure"
     return Ending(
         result,

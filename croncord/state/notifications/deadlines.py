@@ -71,13 +71,16 @@ def has_success(state: ClusterState, job: Job, due: datetime, scope: str = "") -
 
     One member's success says nothing about its group.
     """
-    is_group_done = state.last_state(job.id) == RunState.SUCCEEDED
+    runs = state.recent.get(job.id, ())
+    result = state.result_of(job.id).worst if any(run.group for run in runs) else None
+    if result and result.state is RunState.SUCCEEDED and result.nominal_time >= due:
+        return True
     return any(
-        (is_group_done or not run.group)
+        not run.group
         and run.state is RunState.SUCCEEDED
         and run.nominal_time >= due
         and scope in ("", run.target)
-        for run in state.recent.get(job.id, ())
+        for run in runs
     )
 
 

@@ -12,6 +12,7 @@ from croncord.domain.jobs.result import (
     result_of_runs,
     was_never_due,
     with_run,
+    without_nodes,
     without_run,
 )
 from croncord.domain.model import Job, Node
@@ -57,7 +58,8 @@ class RecentRuns(NotifyTables):
         job = self.jobs.get(job_id)
         if job is None:
             return JobResult()
-        return result_of_runs(self.recent.get(job_id, ()), job, self.nodes)
+        runs = (run for run in self.recent.get(job_id, ()) if not run.group)
+        return result_of_runs(runs, job, self.nodes)
 
     def last_state(self, job_id: str) -> str | None:
         """Return `result_of(job_id).state`, from an index."""
@@ -82,8 +84,15 @@ class RecentRuns(NotifyTables):
         else:
             self.acknowledgments.pop(job_id, None)
 
+    def add_group_result(self, result: Run) -> None:
+        """Store the record that stands for a run group. Its members are not in the job's result."""
+        if job := self.jobs.get(result.job_id):
+            before = without_nodes(self.result_of(job.id), result.nominal_time)
+            self.results[job.id] = with_run(before, result, job, self.nodes)
+            self._result_changed(job.id)
+
     def _add_recent(self, job: Job, run: Run) -> None:
-        if self.level >= 4:
+        if self.level >= 4 and not run.group:
             self.results[job.id] = with_run(self.result_of(job.id), run, job, self.nodes)
         rows = [row for row in self.recent.get(job.id, ()) if row.id != run.id]
         self._set_recent(job.id, sorted([*rows, run], key=lambda row: row.id)[-RECENT_KEPT:])
@@ -116,6 +125,9 @@ class RecentRuns(NotifyTables):
             self.recent[job_id] = tuple(rows)
         else:
             self.recent.pop(job_id, None)
+        self._result_changed(job_id)
+
+    def _result_changed(self, job_id: str) -> None:
         self._index_last_state(job_id)
         if job_id in self.acknowledgments:
             self.set_acknowledgments(job_id, self.acknowledgments[job_id])
@@ -144,6 +156,6 @@ class RecentRuns(NotifyTables):
 
 def _last_run_decides(rows: Sequence[Run]) -> bool:
     """Whether the last run is alone at its due time: a shortcut for loading large, older snapshots."""
-    if not rows or was_never_due(rows[-1]):
+    if not rows or rows[-1].group or was_never_due(rows[-1]):
         return False
     return len(rows) == 1 or rows[-2].nominal_time < rows[-1].nominal_time
