@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 
 from croncord.domain.fields import ERRORS_MAX, utc_milliseconds, wrong_fields
+from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.input_fields import explain_error, plain_fields
 from croncord.domain.jobs.locks import parse_lock
 from croncord.domain.jobs.parameters import (
@@ -298,6 +299,8 @@ def _contradictions(spec: JobSpec, check_pattern: PatternCheck) -> Iterator[Fiel
         yield FieldError("secrets", f"{both} is also defined in `environment`")
     yield from declaration_errors(spec, check_pattern)
     yield from exit_code_errors(spec.exit_codes)
+    if len(spec.schedule) > 1 and after_end_delay(spec):
+        yield FieldError("schedule", "@after-end must be the only schedule; remove the others")
     names = [parse_lock(lock)[0] for lock in spec.locks]
     if twice := next((name for name in names if names.count(name) > 1), None):
         yield FieldError("locks", f"lists {twice} twice")
