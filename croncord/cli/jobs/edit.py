@@ -32,6 +32,7 @@ from croncord.errors import ConfigError, CronCordError
 from croncord.jobfiles import toml_writer
 from croncord.jobfiles.formats import parse
 from croncord.operations import jobs as ops
+from croncord.schedule import after_end_seconds
 from croncord.text.files import read_text
 
 
@@ -146,6 +147,8 @@ async def print_saved(
         then = (
             f"No scheduled runs start until you run `croncord job resume {shlex.quote(job.name)}`."
         )
+    elif job.running and after_end_seconds(job.schedules):
+        then = "Its next run is scheduled when the active one ends."
     elif job.target.on_boot:
         then = "It runs when its host boots."
     elif job.after:

@@ -39,6 +39,7 @@ class TimelineRun(Interval, frozen=True, kw_only=True):
 
     id: str
     state: str
+    """A run state, `incomplete`, `warning`, `nothing_to_do` or `not_needed`."""
 
 
 class TimelineRow(View, frozen=True, kw_only=True):
@@ -52,6 +53,8 @@ class TimelineRow(View, frozen=True, kw_only=True):
     name: str
     paused: bool
     has_upstream: bool
+    awaits_end: bool
+    """Whether an `@after-end` job has no next time yet, because its run is active."""
     usual_seconds: float | None
     runs: list[TimelineRun]
     runs_condensed: bool

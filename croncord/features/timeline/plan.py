@@ -4,13 +4,17 @@ from collections.abc import Hashable, Iterator, Sequence
 from datetime import UTC, datetime, timedelta
 from itertools import islice, pairwise
 
+from msgspec.structs import replace
+
 from croncord.clock.pacing import checkpoint, paced
 from croncord.domain.calendars import closed_by, named_hours
+from croncord.domain.jobs.after_end import after_end_delay, first_allowed
 from croncord.domain.model import CalendarSpec, Job
 from croncord.features.timeline.operations import Interval
 from croncord.features.timeline.window import RUNS_MAX, Window
 from croncord.schedule import zone_info
 from croncord.service.jobs.planned_runs import schedule_key, ticks_between
+from croncord.state.runs.after_end import has_scheduled_run
 from croncord.state.state import ClusterState
 
 
@@ -32,6 +36,10 @@ class Plan:
         if key not in self._first:
             self._first[key] = next(self._ticks(job, self._start, await self.blocked(job)), None)
         return self._first[key]
+
+    def awaits_end(self, job: Job) -> bool:
+        is_ahead = self._start < self._window.end and not self._state.paused
+        return is_ahead and bool(after_end_delay(job.spec)) and has_scheduled_run(self._state, job)
 
     async def runs(self, job: Job, duration: timedelta) -> list[Interval]:
         tick = await self.first(job)
@@ -64,6 +72,9 @@ class Plan:
         return self._blocked[job.spec.calendars]
 
     def _ticks(self, job: Job, start: datetime, blocked: Sequence[Interval]) -> Iterator[datetime]:
+        if job.next_due and after_end_delay(job.spec):
+            due = first_allowed(job.spec, self._state.calendars_of(job), job.next_due)
+            job = replace(job, next_due=due)
         for it in blocked:
             if start < it.start:
                 yield from ticks_between(job, start, it.start)

@@ -7,7 +7,7 @@ from itertools import groupby
 from msgspec.structs import replace
 
 from croncord.clock.pacing import checkpoint, paced
-from croncord.domain.runs.lifecycle import OPEN_STATES, RunState, Trigger
+from croncord.domain.runs.lifecycle import OPEN_STATES, Reason, RunState, Trigger, shown_state
 from croncord.domain.runs.outcome import FAILED_STATES, GroupOutcome, group_outcome
 from croncord.domain.runs.record import Run
 from croncord.features.timeline.operations import TimelineRun
@@ -21,9 +21,17 @@ WORST_FIRST = (
     "incomplete",
     RunState.RUNNING,
     RunState.PENDING,
+    "warning",
     RunState.SKIPPED,
     RunState.SUCCEEDED,
+    "nothing_to_do",
+    "not_needed",
 )
+
+
+def _band_state(run: Run) -> str:
+    """One run with nothing to do does not show that the others in its cell had no work."""
+    return shown_state(run.state, run.reason if run.reason is Reason.WARNING else None)
 
 
 class Results:
@@ -93,7 +101,8 @@ class Results:
             is_backfill = run.trigger is Trigger.BACKFILL or run.inherited.backfill
             if not is_backfill and started < self._window.end:
                 start = max(start, started)
-        return TimelineRun(id=run.id, state=str(outcome.status), start=start, end=start + duration)
+        state = shown_state(outcome.status, run.reason)
+        return TimelineRun(id=run.id, state=state, start=start, end=start + duration)
 
     async def _condensed(self, where: RunFilter) -> list[TimelineRun]:
         """Return the worst run of each cell, with one index lookup per state and cell, or rerun."""
@@ -102,20 +111,21 @@ class Results:
         samples = [it async for it in paced(active) if window.start <= it.nominal_time < window.end]
         manual = await self._read(replace(where, trigger=Trigger.MANUAL), RUNS_MAX)
         superseded = {run.rerun_of for run in manual}
-        for state in {*RunState} - OPEN_STATES:
-            rest, before = replace(where, state=state), ""
+        kinds = [replace(where, state=state) for state in {*RunState} - OPEN_STATES]
+        for kind in (*kinds, replace(where, state=RunState.SUCCEEDED, reason=Reason.WARNING)):
+            rest, before = kind, ""
             while found := await self._history.paced_page(rest, limit=1, before=before):
                 before = found[0].id
                 if before not in superseded:
                     samples += found
                     rest = replace(rest, until=window.cell(found[0].nominal_time).start)
                 await checkpoint()
-        samples.sort(key=lambda run: -WORST_FIRST.index(run.state))
+        samples.sort(key=lambda run: -WORST_FIRST.index(_band_state(run)))
         worst = {window.cell(run.nominal_time): run async for run in paced(samples)}
         bars = [
             TimelineRun(
                 id=run.id,
-                state=str(run.state),
+                state=_band_state(run),
                 start=cell.start,
                 end=min(cell.end, max(self._now, run.nominal_time)),
             )

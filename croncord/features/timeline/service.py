@@ -63,6 +63,7 @@ class JobTimelineService:
             name=job.name,
             paused=job.spec.paused,
             has_upstream=bool(job.spec.after),
+            awaits_end=plan.awaits_end(job),
             usual_seconds=usual,
             runs=runs,
             runs_condensed=is_condensed,
