@@ -368,6 +368,11 @@ class JobSpec(Value, frozen=True, kw_only=True):
     for_each: Annotated[ForEach, since(4)] = ForEach()
     rollout: Annotated[Rollout, since(4)] = Rollout()
 
+    @property
+    def has_groups(self) -> bool:
+        """Whether each trigger creates a run group."""
+        return self.for_each != ForEach() or self.rollout != Rollout()
+
     def default_parameter_values(self) -> dict[str, str]:
         """Return the default parameter values, except those of secret and file parameters."""
         return {

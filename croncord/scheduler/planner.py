@@ -117,8 +117,8 @@ def assign_along(
         return ()
     spec = job.spec
     may_overlap = spec.overlap != "allow" and state.count_runs(job.id)
-    is_for_each_node = spec.target.every_node and not request.node
-    if may_overlap or is_for_each_node or spec.locks or spec.approver != "none":
+    is_several = spec.has_groups or (spec.target.every_node and not request.node)
+    if may_overlap or is_several or spec.locks or spec.approver != "none":
         return ()
     placer = Placer(state, facts, _unreachable(state, facts, limits))
     placed = placer.place(job, request.run_id, target=request.node)

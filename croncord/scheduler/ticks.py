@@ -125,7 +125,7 @@ class _JobTicks:
         self._job = job
         self._calendars = state.calendars_of(job)
         self._lateness = lateness
-        runs = state.runs_of_job(job.id)
+        runs = list(_one_for_each_group(state, job))
         in_turn = [
             run
             for run in runs
@@ -204,10 +204,28 @@ class _JobTicks:
         elif late and tick not in launched:
             reason, detail = self._lateness.reason(tick)
             yield self._final(tick, RunState.MISSED, reason, Trigger.SCHEDULE, detail=detail)
+        elif self._job.spec.has_groups:
+            yield self._decide_group(tick, trigger)
         elif self._job.spec.target.every_node:
             yield from self._decide_every_node(tick)
         else:
             yield self._launch(tick, trigger, target="", shard=(0, 1))
+
+    def _decide_group(self, tick: datetime, trigger: Trigger) -> Decision:
+        """Decide one run without a node. The state turns it into the members of a group."""
+        job, starts_at = self._job, due_at(self._job, tick)
+        if self._lateness.is_late(tick):
+            starts_at = max(starts_at, next(self._starts))
+        run, is_late = tick_run_id(job, tick, ""), trigger is Trigger.CATCH_UP
+        if not job.spec.wait_for:  # otherwise the policy applies after the wait
+            verdict = self._overlap("", waits=waits_for_its_turn(job, is_late=is_late))
+            if isinstance(verdict, Reason):
+                detail = f"the group of run {self._blocking_run['']} was still active"
+                return self._final(tick, RunState.SKIPPED, verdict, trigger, detail=detail)
+            is_first = not self._active[""] + self._queued[""]
+            (self._active if is_first else self._queued)[""] += 1
+            self._blocking_run.setdefault("", run)
+        return self._pending(tick, starts_at, trigger, None, target="", shard=(0, 1))
 
     def _decide_every_node(self, tick: datetime) -> Iterator[Decision]:
         placer = self._placer
@@ -407,6 +425,16 @@ class _JobTicks:
             shard_count=shard[1],
             detail=detail,
         )
+
+
+def _one_for_each_group(state: ClusterState, job: Job) -> Iterator[Run]:
+    """Yield the job's active runs, with each run group as one run that is active or queued."""
+    yield from (run for run in state.runs_of_job(job.id) if not run.group)
+    for members in state.group_index.running.get(job.id, {}).values():
+        run = next(iter(members.with_turn.values()))
+        yield msgspec.structs.replace(run, target="", node=run.node or "")
+    for members in state.group_index.queued.get(job.id, {}).values():
+        yield msgspec.structs.replace(members.next_run, target="", group="")
 
 
 def _is_paced(run: Run, lateness: Lateness) -> bool:

@@ -304,7 +304,9 @@ class Run(Value, frozen=True, kw_only=True):
 
     @property
     def slot(self) -> str:
-        """Its lane and node: of a job's runs in one workflow run, the newest in each slot counts."""
+        """Its lane and node or item: of a job's runs in a workflow run, each slot's newest counts."""
+        if self.item:
+            return f"{self.inherited.lane}/#{self.shard_index}"
         return f"{self.inherited.lane}/{self.target}" if self.target else self.inherited.lane
 
     @property

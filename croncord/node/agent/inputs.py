@@ -219,6 +219,7 @@ def attempt_environment(run: Run, job: Job, node: str, inputs: Inputs) -> dict[s
         "CRONCORD_FENCE": str(run.fence),
         "CRONCORD_SHARD_INDEX": str(run.shard_index),
         "CRONCORD_SHARD_COUNT": str(run.shard_count),
+        **({"CRONCORD_ITEM": run.item} if run.item else {}),
     }
 
 

@@ -18,7 +18,7 @@ from croncord.state.command import AuditText, Command
 from croncord.state.runs.approval_rules import as_requested
 from croncord.state.runs.endings import store_runs
 from croncord.state.runs.kills import RequestKill
-from croncord.state.runs.starting import for_each_node, new_run
+from croncord.state.runs.starting import fan_out, new_run
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.workflows.inheritance import as_first_step
 
@@ -82,7 +82,7 @@ class Backfill(Command, frozen=True, kw_only=True, tag="Backfill"):
             environment = run.environment | given.get(tick, {})
             run = msgspec.structs.replace(run, environment=environment)
             run = as_requested(state, as_first_step(state, job, run, given.get(tick, {})), self.by)
-            runs = for_each_node(state, job, run)
+            runs = fan_out(state, job, run)
             made += len(runs)
             rows += store_runs(state, runs, self)
         state.remember_key(key, self.backfill_id)

@@ -14,7 +14,7 @@ from croncord.state.auth.accounts import find_account, lost_permission, may_set_
 from croncord.state.command import LeaderCommand
 from croncord.state.runs.approval_rules import as_requested, ask_for_approval, needs_approval
 from croncord.state.runs.endings import not_launched, store_runs
-from croncord.state.runs.starting import for_each_node
+from croncord.state.runs.starting import fan_out
 from croncord.state.state import ClusterState, Outcome
 
 
@@ -67,7 +67,7 @@ def _when_due(state: ClusterState, job: Job, run: Run, command: BeginLaterRuns) 
             return [not_launched(fresh, end, Reason.START_FAILED, command, detail)]
     if must_ask:
         fresh = ask_for_approval(state, job, fresh, run.by, command.at)
-    return [_ended_now(each, command) for each in for_each_node(state, defined, fresh)]
+    return [_ended_now(each, command) for each in fan_out(state, defined, fresh)]
 
 
 def _as_of_now(job: Job, run: Run) -> Run:

@@ -16,7 +16,8 @@ from croncord.state.cluster.reservations import is_accepted
 from croncord.state.cluster.workers import note_secrets
 from croncord.state.command import LeaderCommand, Part
 from croncord.state.runs.concurrency import active_in_backfill, blocking_run
-from croncord.state.runs.endings import end_run, skip_pending
+from croncord.state.runs.endings import end_run, skip_pending, store_runs
+from croncord.state.runs.starting import fan_out
 from croncord.state.state import ClusterState, Outcome
 from croncord.state.workflows.inheritance import as_first_step
 
@@ -99,13 +100,14 @@ class DecideTicks(LeaderCommand, frozen=True, kw_only=True, tag="DecideTicks"):
                 if not row.is_open:
                     rows += end_run(state, row, self)
                     continue
-                state.put_run(row)
+                runs = fan_out(state, job, row) if job.spec.has_groups else [row]
+                rows += store_runs(state, runs, self)
                 note_secrets(state, row)
                 # A pause may have been committed between the leader's decision and this command.
                 if reason := stopping_pause(
                     GATES[Source.SCHEDULE], job, is_cluster_paused=state.paused
                 ):
-                    rows += skip_pending(state, [row], reason, self)
+                    rows += skip_pending(state, runs, reason, self)
             decided.append(job.id)
         return Outcome(tuple(decided), rows=tuple(rows))
 

@@ -11,6 +11,7 @@ from croncord.domain.runs.gates import QUEUE_MAX, gates_of, stopping_pause
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run, run_id
 from croncord.state.command import Command
+from croncord.state.groups.members import members_of
 from croncord.state.runs.approval_rules import ask_for_approval, needs_approval
 from croncord.state.state import ClusterState
 
@@ -84,10 +85,21 @@ def admit(state: ClusterState, job: Job, run: Run, requested_by: str) -> list[Ru
         return [skipped(run, Reason.QUEUE_FULL)]
     if needs_approval(job, run):
         run = ask_for_approval(state, job, run, requested_by, run.decided_at)
-    return [run] if run.is_later else for_each_node(state, job, run)
+    return [run] if run.is_later else fan_out(state, job, run)
 
 
-def for_each_node(state: ClusterState, job: Job, run: Run) -> list[Run]:
+def fan_out(state: ClusterState, job: Job, run: Run) -> list[Run]:
+    """Return the records that a new run becomes: itself, or one for each item or node."""
+    if run.group:  # it repeats a member
+        return [run]
+    items = job.spec.for_each.items
+    runs = members_of(run, items=items) if items else _for_each_node(state, job, run)
+    if runs[0].group and state.count_runs(job.id) + len(runs) > QUEUE_MAX:
+        return [skipped(run, Reason.QUEUE_FULL)]
+    return runs
+
+
+def _for_each_node(state: ClusterState, job: Job, run: Run) -> list[Run]:
     """Return the run itself, or one run per matching node for an every-node job.
 
     The first keeps the run's ID and the other IDs derive from it; together they are one workflow
@@ -104,6 +116,8 @@ def for_each_node(state: ClusterState, job: Job, run: Run) -> list[Run]:
         end = skipped if state.level >= 4 and run.awaits_approval else missed
         detail = exclusions(job.spec.target, job.trusted_tags, state.nodes.values()) or run.detail
         return [end(msgspec.structs.replace(run, detail=detail), Reason.NO_TARGET)]
+    if job.spec.has_groups:  # a node that is down may be back at its turn
+        return members_of(run, nodes=[node.name for node in nodes])
     rows = []
     for index, node in enumerate(nodes):
         key = f"every_node:{run.id}"

@@ -99,7 +99,7 @@ def _has_same_nodes(state: ClusterState, upstream: Job, job: Job) -> bool:
     """Whether both are every-node jobs for the same nodes, so that each node continues by itself."""
     first, second = upstream.spec.target, job.spec.target
     is_same = first.labels == second.labels and set(first.nodes) == set(second.nodes)
-    if not (first.every_node and second.every_node and is_same):
+    if not (first.every_node and second.every_node and is_same) or job.spec.has_groups:
         return False
     reserved = (node for node in state.nodes.values() if node.only_for)
     return all(may_run(upstream, node) == may_run(job, node) for node in reserved)
