@@ -15,8 +15,6 @@ from datetime import date
 from functools import lru_cache
 from typing import NamedTuple
 
-from croniter import CroniterError, croniter
-
 from croncord.errors import ScheduleError
 
 FIRST_YEAR, END_YEAR = 1969, 2200
@@ -153,6 +151,8 @@ class CronTable(NamedTuple):
 @lru_cache(maxsize=65536)
 def cron_table(canonical: str) -> CronTable:
     """Compile a canonical cron expression. Raises ScheduleError if croniter rejects it."""
+    from croniter import CroniterError, croniter  # noqa: PLC0415  # start-up time
+
     try:
         parsed = croniter(canonical, 0, second_at_beginning=True)
     except CroniterError as refused:

@@ -11,6 +11,7 @@ import os
 import secrets
 import shlex
 from collections.abc import Iterable
+from contextlib import suppress
 from datetime import datetime
 from functools import partial
 from pathlib import Path
@@ -33,12 +34,12 @@ from croncord.domain.audit.entry import AuditEntry
 from croncord.domain.backup_format import CA_SECRET_NAME, BackupReader, Header
 from croncord.domain.model import Node
 from croncord.domain.workers import WORKER_KEY_SEAL
-from croncord.errors import ConfigError, Conflict, StoreError
+from croncord.errors import ConfigError, Conflict, ScheduleError, StoreError
 from croncord.features.backups.cli import described, print_backup
 from croncord.logs.history.job_retention import RetentionLimits
 from croncord.node.vault import SecretVault
 from croncord.raft.installing import install
-from croncord.schedule import zone_info, zone_names
+from croncord.schedule import check_schedule, zone_info, zone_names
 from croncord.state.restoring import BY, RestoreParameters, Restoring
 from croncord.state.secrets import SealedValue, put_sealed, sealed_values
 from croncord.state.state import ClusterState
@@ -140,9 +141,7 @@ def restore(args: argparse.Namespace) -> int:
         else None,
     )
     old_nodes = dict(state.nodes)
-    # The owner of the data directory may be unable to read the installation's time zone files.
-    for zone in {job.spec.timezone for job in state.jobs.values()}.intersection(zone_names()):
-        zone_info(zone)
+    _load_schedules(state)
     with open_backup(args.file) as file, editing(settings.data_dir):
         if (settings.data_dir / RESTORING).exists():
             clean(settings.data_dir)
@@ -340,6 +339,15 @@ def _nodes(settings: Settings, now: datetime) -> list[Node]:
         )
         for name, (http, raft) in {**own, **known}.items()
     ]
+
+
+def _load_schedules(state: ClusterState) -> None:
+    """Load time zones and libraries that the owner of the data directory may be unable to read."""
+    for zone in {job.spec.timezone for job in state.jobs.values()}.intersection(zone_names()):
+        zone_info(zone)
+    for expression in {it for job in state.jobs.values() for it in job.spec.schedule}:
+        with suppress(ScheduleError):  # only the loading matters here
+            check_schedule(expression, "UTC")
 
 
 def _print_dry_run(args: argparse.Namespace, header: Header, reader: BackupReader) -> None:

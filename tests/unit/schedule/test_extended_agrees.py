@@ -10,7 +10,7 @@ import pytest
     "count",
     [
         pytest.param(200, marks=pytest.mark.heavy),
-        pytest.param(5000, marks=[pytest.mark.slow, pytest.mark.timeout(900)]),
+        pytest.param(5000, marks=pytest.mark.slow),
     ],
 )
 @pytest.mark.parametrize(
