@@ -6,15 +6,18 @@ the times apply only on those days. It also covers its periods, which come from 
 all other times. A run must pass all calendars of its job.
 """
 
+from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, date, datetime, time, timedelta
+from functools import lru_cache
+from operator import itemgetter
 from typing import Any, Final, NamedTuple
 from zoneinfo import ZoneInfo
 
 from croncord.domain.fields import read_fields, utc_milliseconds
 from croncord.domain.model import Calendar, CalendarSpec, Period
 from croncord.errors import FieldError, Invalid
-from croncord.schedule import zone_info, zone_names
+from croncord.schedule import BusinessCalendar, parse_week, zone_info, zone_names
 
 
 class Hours(NamedTuple):
@@ -52,6 +55,55 @@ def names(spec: CalendarSpec, instant: datetime) -> bool:
     any_day = not spec.dates and not spec.weekdays
     days = (_day_of(text, local) for text in spec.times)
     return any(day is not None and (any_day or _covers_day(spec, day)) for day in days)
+
+
+@lru_cache(maxsize=256)
+def business_calendar(week: str, calendars: tuple[CalendarSpec, ...]) -> BusinessCalendar:
+    """Return the days of `week` whose 12:00 no calendar blocks. Raises ScheduleError."""
+    holidays = [*map(_Holidays, calendars)]
+    if not holidays:
+        return BusinessCalendar(parse_week(week))
+    return BusinessCalendar(parse_week(week), lambda day: any(day in it for it in holidays))
+
+
+class _Holidays:
+    """The dates whose 12:00 a calendar blocks. Indexed, because a search can cover 40 years."""
+
+    def __init__(self, spec: CalendarSpec) -> None:
+        self._spec = spec
+        self._noon = time(12, tzinfo=zone_info(spec.timezone))
+        self._periods = _merge_ranges((it.start, it.end) for it in spec.periods)
+        self._yearly = {text for text in spec.dates if len(text) == len("12-25")}
+        dates = (text.split("/") for text in spec.dates if text not in self._yearly)
+        self._dates = _merge_ranges(
+            (datetime.fromisoformat(it[0]), datetime.fromisoformat(f"{it[-1]}T23:59"))
+            for it in dates
+        )
+        noon = datetime.combine(date.max, self._noon)
+        starts = (_day_of(text, noon) for text in spec.times or ("00:00-24:00",))
+        self._offsets = {noon.date() - day for day in starts if day}
+        """How many days earlier the time ranges that contain 12:00 start."""
+
+    def __contains__(self, day: date) -> bool:
+        is_covered = _is_within(self._periods, datetime.combine(day, self._noon)) or any(
+            self._has_times_on(day - offset) for offset in self._offsets
+        )
+        return is_covered is (self._spec.kind == "blackout")
+
+    def _has_times_on(self, day: date) -> bool:
+        spec = self._spec
+        if not spec.dates and not spec.weekdays:
+            return bool(spec.times)
+        return (
+            WEEKDAYS[day.weekday()] in spec.weekdays
+            or day.isoformat()[5:] in self._yearly
+            or _is_within(self._dates, datetime.combine(day, time()))
+        )
+
+
+def _is_within(ranges: list[tuple[datetime, datetime]], at: datetime) -> bool:
+    index = bisect_right(ranges, at, key=itemgetter(0))
+    return index > 0 and at < ranges[index - 1][1]
 
 
 def closed_until(spec: CalendarSpec, instant: datetime) -> datetime:

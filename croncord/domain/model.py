@@ -166,7 +166,7 @@ class Period(Value, frozen=True, kw_only=True):
     end: datetime
 
 
-class CalendarSpec(Value, frozen=True, kw_only=True):
+class CalendarSpec(Value, frozen=True, kw_only=True, cache_hash=True):
     """A calendar: a named set of dates and times that allows or blocks scheduled runs."""
 
     name: Name
@@ -373,6 +373,11 @@ class JobSpec(Value, frozen=True, kw_only=True):
         """Whether each trigger creates a run group."""
         return self.for_each != ForEach() or self.rollout != Rollout()
 
+    @property
+    def calendar_names(self) -> tuple[str, ...]:
+        """All calendars that the job uses, to block runs or to count business days."""
+        return tuple(dict.fromkeys((*self.calendars, *self.business_days.calendars)))
+
     def default_parameter_values(self) -> dict[str, str]:
         """Return the default parameter values, except those of secret and file parameters."""
         return {
@@ -399,6 +404,14 @@ class JobRights(Value, frozen=True, kw_only=True):
     """Tags added by a user who has no grant for them. They give no secrets and no reserved nodes."""
     suspended: tuple[str, ...] = ()
     """Names of upstream jobs that no longer start this job or pass anything to it."""
+
+
+TIMING_FIELDS = ("schedule", "timezone", "dst", "start_at", "end_at", "business_days")
+
+
+def timing(spec: JobSpec) -> tuple[object, ...]:
+    """Return the fields that determine a job's scheduled times."""
+    return tuple(getattr(spec, field) for field in TIMING_FIELDS)
 
 
 class Job(Value, frozen=True, kw_only=True):

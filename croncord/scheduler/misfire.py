@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from croncord.domain.jobs.scheduled_times import ticks_after
+from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job, Misfire
 from croncord.domain.runs.lifecycle import Reason, Trigger
 from croncord.domain.runs.record import Run
@@ -69,30 +69,30 @@ def _max_catch_ups(misfire: Misfire) -> int | None:
     return {"skip": 0, "run_once": 1, "run_all": misfire.max_runs}[misfire.policy]
 
 
-def first_with_row(job: Job, lateness: Lateness, *, has_calendars: bool) -> datetime:
+def first_with_row(timetable: Timetable, lateness: Lateness) -> datetime:
     """Return the first undecided tick that gets a run record.
 
     After months of downtime, millions of ticks may be missed. Only the newest are recorded, up to
     the job's retention limit.
     """
+    job = timetable.job
     assert job.next_due is not None, "it has a tick to come"
     if not lateness.is_late(job.next_due):
         return job.next_due
     limit = _max_catch_ups(job.spec.misfire)
     rows = min(RetentionLimits().of(job.spec.retention).runs_per_job, _RECORDS_MAX)
     behind = lateness.after
-    if limit is None or has_calendars:  # any tick in the window may run
+    if limit is None or timetable.calendars:  # any tick in the window may run
         behind = max(behind, timedelta(seconds=job.spec.misfire.window_seconds))
     else:
         rows = max(rows, limit)
-    first = job.next_due - timedelta(milliseconds=1)
     span = timedelta(seconds=rows)
     while True:
-        after = max(first, lateness.now - behind - span)
-        ticks = ticks_after(job.spec, job.id, job.anchor, after)
+        start = max(job.next_due, lateness.now - behind - span)
+        ticks = timetable.undecided(start)
         given_up = takewhile(lambda tick: lateness.now - tick > behind, ticks)
         newest = deque(islice(given_up, _TICKS_SCANNED_MAX), maxlen=rows)
-        if after == first and len(newest) < rows:
+        if start == job.next_due and len(newest) < rows:
             return job.next_due
         if len(newest) == rows:
             return newest[0]

@@ -6,7 +6,9 @@ from datetime import datetime, timedelta
 from itertools import islice
 from typing import Final
 
-from croncord.domain.jobs.scheduled_times import ticks_after
+from msgspec.structs import replace
+
+from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
 from croncord.errors import ScheduleError
 from croncord.scheduler.planner_input import PlannerInput
@@ -49,7 +51,8 @@ def _next_tick(state: ClusterState, job: Job, now: datetime) -> NextTick:
     not repeat one that it has just run.
     """
     anchor, soon = min(job.anchor, now), now + timedelta(hours=REPEATED_HOURS)
-    coming = [*islice(ticks_after(job.spec, job.id, anchor, now), RECENT_KEPT + 1)]
+    timetable = Timetable(replace(job, anchor=anchor), state.calendars)
+    coming = [*islice(timetable.after(now), RECENT_KEPT + 1)]
     done: tuple[datetime, ...] = ()
     if sum(tick <= min(soon, job.decided_until or now) for tick in coming) <= RECENT_KEPT:
         known = (*state.recent.get(job.id, ()), *state.runs_of_job(job.id))

@@ -11,14 +11,12 @@ from itertools import chain, islice, takewhile
 
 import msgspec
 
-from croncord.domain.calendars import closed_by
-from croncord.domain.jobs.after_end import after_end_delay, first_allowed
+from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.scheduled_times import (
     due_at,
-    scheduled_values,
     tick_run_id,
-    undecided_ticks,
 )
+from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job, Node
 from croncord.domain.runs.business_date import date_for_command
 from croncord.domain.runs.deferral import Skip, is_scheduled
@@ -123,7 +121,7 @@ class _JobTicks:
         self._locks = locks
         self._deferrals = deferrals
         self._job = job
-        self._calendars = state.calendars_of(job)
+        self._timetable = Timetable(job, state.calendars)
         self._lateness = lateness
         runs = list(_one_for_each_group(state, job))
         in_turn = [
@@ -156,8 +154,8 @@ class _JobTicks:
         job = self._job
         due = job.next_due
         assert due is not None, "only jobs with a next tick are due"
-        first = first_with_row(job, self._lateness, has_calendars=bool(self._calendars))
-        ticks = undecided_ticks(msgspec.structs.replace(job, next_due=first))
+        first = first_with_row(self._timetable, self._lateness)
+        ticks = self._timetable.undecided(first)
         batch: list[datetime] = []
         next_due: datetime | None = None
         for tick in islice(ticks, TICKS_PER_JOB + 1):
@@ -171,7 +169,7 @@ class _JobTicks:
             batch.insert(0, due)
         later = chain([next_due], ticks) if next_due is not None else iter(())
         newer: Iterator[datetime] = takewhile(self._lateness.is_late, later)
-        if self._calendars:
+        if self._timetable.calendars:
             newer = filter(self._is_open, islice(newer, _LOOK_AHEAD))
         opened = [tick for tick in batch if self._is_open(tick)]
         launched = caught_up(job.spec.misfire, self._lateness, opened, newer)
@@ -182,7 +180,7 @@ class _JobTicks:
             decisions[0] = msgspec.structs.replace(decisions[0], detail=detail)
         if after_end_delay(job.spec) and not opened:
             blocked_at = max(due, self._lateness.now)
-            next_due = first_allowed(job.spec, self._calendars, blocked_at)
+            next_due = self._timetable.first_allowed(blocked_at)
         return JobDecisions(
             job_id=job.id,
             job_version=job.version,
@@ -192,7 +190,7 @@ class _JobTicks:
         )
 
     def _is_open(self, tick: datetime) -> bool:
-        return not closed_by(self._calendars, tick)
+        return self._timetable.allows(tick)
 
     def _decide_tick(self, tick: datetime, launched: frozenset[datetime]) -> Iterator[Decision]:
         late = self._lateness.is_late(tick)
@@ -398,7 +396,7 @@ class _JobTicks:
             shard_index=shard[0],
             shard_count=shard[1],
             detail=detail,
-            environment=scheduled_values(self._job, tick),
+            environment=self._timetable.parameter_values(tick),
         )
 
     def _final(
@@ -456,6 +454,6 @@ def skip_cause(
     # The schedule itself yields no time outside of the dates.
     if gates.calendar == "start_time" and (cause := outside_dates(job, at)):
         return Reason.OUTSIDE_DATES, cause
-    if calendar := closed_by(state.calendars_of(job), at):
+    if calendar := Timetable(job, state.calendars).blocked_by(at):
         return Reason.CALENDAR, f"the calendar {calendar}"
     return None

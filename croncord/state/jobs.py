@@ -8,7 +8,7 @@ import msgspec
 
 from croncord.domain.feature_level import reworded, since
 from croncord.domain.jobs.after_end import after_end_delay
-from croncord.domain.model import Instant, Job, JobRights, JobSpec, join_names
+from croncord.domain.model import Instant, Job, JobRights, JobSpec, join_names, timing
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Kill
 from croncord.state.audit import job_audit, script_digest, shorten
@@ -21,7 +21,6 @@ from croncord.state.runs.reconnecting import may_still_run
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.workflows.dependents import circle
 
-TIMING_FIELDS = ("schedule", "timezone", "dst", "start_at", "end_at")
 _AUDITED_VALUES = frozenset(
     {
         *("name", "owner", "tags", "schedule", "timezone", "dst", "start_at", "end_at", "user"),
@@ -241,11 +240,6 @@ def _dependents(state: ClusterState, job: Job, ignored_ids: Collection[str] = ()
     verb = reworded(state.level, f"depend{s} on", before=f"run{s} after")
     noun = reworded(state.level, "job " if len(names) == 1 else "jobs ", before="")
     return f"{noun}{join_names(names)} {verb} {job.name!r}"
-
-
-def timing(spec: JobSpec) -> tuple[object, ...]:
-    """Return the fields that determine a job's scheduled times."""
-    return tuple(getattr(spec, field) for field in TIMING_FIELDS)
 
 
 class PauseJob(Command, frozen=True, kw_only=True, tag="PauseJob"):

@@ -15,7 +15,8 @@ import msgspec
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.eligibility import is_leaving, may_run
 from croncord.domain.jobs.schedule_preview import iso_utc
-from croncord.domain.jobs.scheduled_times import due_at, tick_run_id, undecided_ticks
+from croncord.domain.jobs.scheduled_times import due_at, tick_run_id
+from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Instant, Job, Node, script_sha256
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import FILES_FROM, Run
@@ -137,7 +138,7 @@ class Restoring:
         most = min(job.spec.retention.runs or beginning.rows_per_job, beginning.rows_per_job)
         newest: deque[datetime] = deque(maxlen=most)
         next_due = None
-        for tick in undecided_ticks(job):
+        for tick in Timetable(job, state.calendars).undecided():
             if tick > beginning.at:
                 next_due = tick
                 break
@@ -200,7 +201,7 @@ def _targets(state: ClusterState, job: Job) -> list[str]:
 def _pass_over_known(state: ClusterState, job: Job, history: History) -> None:
     """Advance the job past scheduled times that are already in the backup's run history."""
     targets = _targets(state, job)
-    for tick in undecided_ticks(job):
+    for tick in Timetable(job, state.calendars).undecided():
         if all(history.row(tick_run_id(job, tick, target)) is None for target in targets):
             state.put_job(msgspec.structs.replace(job, next_due=tick))
             return

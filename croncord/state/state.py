@@ -159,10 +159,6 @@ class ClusterState(OpenRuns):
         """Return the user who is linked to an identity provider account."""
         return next((user for user in self.users.values() if user.account == account), None)
 
-    def calendars_of(self, job: Job) -> list[Calendar]:
-        found = (self.calendars.get(name) for name in job.spec.calendars)
-        return [calendar for calendar in found if calendar is not None]
-
     def jobs_after(self, name: str, *, with_suspended: bool = False) -> list[Job]:
         """Return the jobs that depend on the named job, sorted by ID."""
         jobs = (self.jobs[job_id] for job_id in sorted(self._after.get(name, ())))

@@ -10,7 +10,7 @@ from datetime import datetime
 from cluster_telling import seconds
 from cluster_watch import WATCHES, Dependents
 
-from croncord.domain.model import Job, JobSpec, SetBack
+from croncord.domain.model import Job, JobSpec, SetBack, timing
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.protocol.ports import LogKey
@@ -20,7 +20,7 @@ from croncord.state.cluster.settings import PauseCluster
 from croncord.state.command import Command, LeaderCommand
 from croncord.state.commands import decode_command
 from croncord.state.envelope import unseal
-from croncord.state.jobs import DeleteJob, PauseJob, PutJob, timing
+from croncord.state.jobs import DeleteJob, PauseJob, PutJob
 from croncord.state.requests import AppliedRequests
 from croncord.state.runs.claims import ClaimRuns
 from croncord.state.runs.kills import RequestKill

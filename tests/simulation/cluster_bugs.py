@@ -13,7 +13,6 @@ import msgspec
 from cluster_loop import LIFE
 from cluster_machine import SimulatedRunner
 
-from croncord.domain.jobs.scheduled_times import ticks_after, undecided_ticks
 from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import CronCordError
 from croncord.node.agent import agent, result_queue, starter
@@ -294,7 +293,7 @@ def ticks_beyond_the_batch_are_dropped(patch: Patch) -> None:
     def hurried(self, until):
         made = decide(self, until)
         tick = made.next_due
-        schedule = ticks_after(self._job.spec, self._job.id, self._job.anchor, until)
+        schedule = self._timetable.after(until)
         if tick is not None and tick <= until:
             made = msgspec.structs.replace(made, next_due=next(schedule))
         return made
@@ -382,8 +381,8 @@ def lost_is_launched_again(patch: Patch) -> None:
 def all_late_ticks_are_passed_over(patch: Patch) -> None:
     """After an outage the leader begins with what is due now."""
 
-    def hurried(job, lateness, **_more):
-        return next(tick for tick in undecided_ticks(job) if not lateness.is_late(tick))
+    def hurried(timetable, lateness):
+        return next(tick for tick in timetable.undecided() if not lateness.is_late(tick))
 
     patch(ticks, "first_with_row", hurried)
 

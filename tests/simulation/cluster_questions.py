@@ -10,13 +10,12 @@ from cluster_machine import Witness
 from cluster_telling import seconds
 from cluster_watch import is_named, is_tick
 
-from croncord.domain.model import Target
+from croncord.domain.model import Target, timing
 from croncord.domain.runs.lifecycle import Trigger
 from croncord.domain.runs.placement import matches
 from croncord.domain.runs.record import Run
 from croncord.schedule import compile_all
 from croncord.state.cluster.settings import SetLabelLimits
-from croncord.state.jobs import timing
 from croncord.state.runs.scheduling import DecideTicks
 
 _MOMENT = timedelta(milliseconds=1)

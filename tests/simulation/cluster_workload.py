@@ -9,7 +9,7 @@ from itertools import islice
 from cluster_jobs import CALENDARS, LABEL, JobMaker
 from cluster_world import SimulatedNode, World
 
-from croncord.domain.jobs.scheduled_times import first_tick, ticks_after
+from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import run_id
@@ -204,7 +204,7 @@ class People:
     async def _backfill(self, job: Job) -> None:
         rng = self._rng
         since = self._world.instant(self._world.time - rng.uniform(30, 600))
-        ticks = ticks_after(job.spec, job.id, since, since)
+        ticks = Timetable.if_saved(job.spec, None, {}, since, job.id).after(since)
         now = self._world.instant()
         past = tuple(t for t in islice(ticks, rng.randint(1, 8)) if t < now)
         name, parallel = f"fill{rng.randrange(10**9)}", rng.randint(1, 3)
@@ -251,7 +251,7 @@ class People:
 def put(job_id: str, spec: JobSpec, at, expect_version: int | None, old: Job | None = None):
     """Build what the services build."""
     after = max(at, old.decided_until) if old and old.decided_until else at
-    due = first_tick(spec, job_id, at, after)
+    due = Timetable.if_saved(spec, None, {}, at, job_id).first_after(after)
     return PutJob(
         at=at,
         job_id=job_id,

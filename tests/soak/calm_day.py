@@ -26,7 +26,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "simulation"))
 from cluster_loop import simulate
 from cluster_world import SimulatedNode, World
 
-from croncord.domain.jobs.scheduled_times import first_undecided
+from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import JobSpec
 from croncord.state.jobs import PutJob
 from croncord.state.requests import AppliedRequests
@@ -64,7 +64,7 @@ async def _create(world: World, number: int) -> None:
     period = PERIODS_MINUTES[number % len(PERIODS_MINUTES)]
     spec = JobSpec(name=name, script="play 5 2 0", schedule=(f"{number} */{period} * * * *",))
     node = next(iter(world.nodes.values()))
-    due = first_undecided(spec, None, name, world.instant())
+    due = Timetable.rescheduled(spec, None, {}, world.instant(), name).job.next_due
     command = PutJob(at=world.instant(), by="user:ada", job_id=name, spec=spec, next_due=due)
     await node.life.spawn(node.member.propose(command, timeout_seconds=30))
 

@@ -3,7 +3,7 @@
 from datetime import UTC, datetime, timedelta
 
 from croncord.domain.feature_level import LEVEL
-from croncord.domain.jobs.scheduled_times import first_undecided
+from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job, JobSpec, Node
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run, run_id
@@ -105,7 +105,8 @@ class Cluster:
         """Create a job, or replace it, as the services do."""
         spec = JobSpec(name=name, script="true\n", schedule=(schedule,), **fields)
         job_id = f"id-{name}"
-        due = first_undecided(spec, self.state.jobs.get(job_id), job_id, self.now)
+        old, calendars = self.state.jobs.get(job_id), self.state.calendars
+        due = Timetable.rescheduled(spec, old, calendars, self.now, job_id).job.next_due
         command = PutJob(at=self.now, by="user:ada", job_id=job_id, spec=spec, next_due=due)
         outcome = self.do(command)
         assert outcome.refusal is None, outcome.refusal

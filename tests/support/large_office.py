@@ -7,7 +7,7 @@ from many_jobs import row
 from msgspec.structs import replace
 from sample_services import ADMIN
 
-from croncord.domain.jobs.scheduled_times import ticks_after
+from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Dependency
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import run_id
@@ -38,7 +38,7 @@ async def populate(office, *, jobs, queued, steps, hours):
     chance, records = random.Random(34), []
     for number in range(1, jobs):
         job = _add_job(state, first, f"job-{number:05}", now, **_fields(number, chance))
-        for due in ticks_after(job.spec, job.id, job.anchor, now - timedelta(hours=hours)):
+        for due in Timetable(job, {}).after(now - timedelta(hours=hours)):
             if due >= now:
                 break
             failed = chance.random() < 0.03
@@ -64,7 +64,7 @@ def _fields(number, chance):
 def _add_job(state, first, name, now, **fields):
     spec = replace(first.spec, name=name, script=f"{SCRIPT}# {name}\n", **fields)
     job_id = f"{len(state.jobs):016x}"
-    due = next(ticks_after(spec, job_id, first.anchor, now), None)
+    due = Timetable.if_saved(spec, None, {}, first.anchor, job_id).first_after(now)
     job = replace(first, id=job_id, spec=spec, next_due=due)
     state.put_job(job)
     state.put_version(job)

@@ -1,61 +1,15 @@
-"""A job's scheduled times (ticks), bounded by `start_at` and `end_at`."""
+"""The run ID and earliest start for a scheduled time, and the usual interval of a schedule."""
 
-from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from itertools import islice
 
-import msgspec
-
-from croncord.domain.model import Job, JobSpec
+from croncord.domain.model import Job
 from croncord.domain.runs.jitter import jitter_seconds
 from croncord.domain.runs.record import milliseconds, run_id
-from croncord.schedule import Schedule, compile_all
+from croncord.schedule import compile_all
 
-_SECOND = timedelta(seconds=1)
 _MONDAY = datetime(2026, 1, 5, tzinfo=UTC)
-
-
-def job_schedule(spec: JobSpec, job_id: str, anchor: datetime) -> Schedule:
-    """Compile all expressions of a job, with `H` derived from its ID. Raises ScheduleError."""
-    return compile_all(spec.schedule, spec.timezone, spec.dst, anchor=anchor, hash_key=job_id)
-
-
-def ticks_after(
-    spec: JobSpec, job_id: str, anchor: datetime, after: datetime
-) -> Iterator[datetime]:
-    """Yield the scheduled times strictly after `after`, in order, within the job's dates."""
-    if spec.start_at is not None:
-        after = max(after, spec.start_at - timedelta(milliseconds=1))
-    for tick in job_schedule(spec, job_id, anchor).iterate(after):
-        if spec.end_at is not None and tick >= spec.end_at:
-            return
-        yield tick
-
-
-def undecided_ticks(job: Job) -> Iterator[datetime]:
-    """Yield a job's unprocessed scheduled times in order, starting at `next_due`."""
-    if job.next_due is None:
-        return
-    just_before = job.next_due - timedelta(milliseconds=1)
-    done = job.set_back.done if job.set_back else ()
-    for tick in ticks_after(job.spec, job.id, job.anchor, just_before):
-        if tick not in done:
-            yield tick
-
-
-def first_tick(spec: JobSpec, job_id: str, anchor: datetime, after: datetime) -> datetime | None:
-    """Return the first scheduled time strictly after `after`, if any."""
-    return next(ticks_after(spec, job_id, anchor, after), None)
-
-
-def first_undecided(spec: JobSpec, old: Job | None, job_id: str, at: datetime) -> datetime | None:
-    """Return the first scheduled time of a job whose schedule changes at `at`.
-
-    Scheduled times are processed slightly in advance, and a processed one is not due again.
-    """
-    decided = old.decided_until if old is not None else None
-    return first_tick(spec, job_id, at, at if decided is None else max(at, decided))
 
 
 def tick_run_id(job: Job, tick: datetime, target: str = "") -> str:
@@ -67,23 +21,6 @@ def tick_run_id(job: Job, tick: datetime, target: str = "") -> str:
     comes_again = back is not None and back.at < tick <= back.until
     key = f"tick after {milliseconds(back.at)}" if back and comes_again else "tick"
     return run_id(job.id, tick, key, target)
-
-
-def scheduled_values(job: Job, tick: datetime) -> dict[str, str]:
-    """Return the `by_schedule` parameter values of the schedules that are due at `tick`.
-
-    If several schedules are due at once, the later one in the job's list wins.
-    """
-    values: dict[str, str] = {}
-    parameters = [it for it in job.spec.parameters if it.by_schedule]
-    for expression in job.spec.schedule if parameters else ():
-        own = {
-            it.name: it.by_schedule[expression] for it in parameters if expression in it.by_schedule
-        }
-        alone = msgspec.structs.replace(job.spec, schedule=(expression,))
-        if own and job_schedule(alone, job.id, job.anchor).between(tick - _SECOND, tick, 1):
-            values |= own
-    return values
 
 
 def due_at(job: Job, nominal_time: datetime) -> datetime:

@@ -2,14 +2,14 @@
 
 import hashlib
 import secrets
-from datetime import datetime, timedelta
-from itertools import islice, takewhile
+from datetime import datetime
+from itertools import islice
 
 from croncord.domain.fields import utc_milliseconds
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.eligibility import is_leaving, may_run
 from croncord.domain.jobs.schedule_preview import iso_utc
-from croncord.domain.jobs.scheduled_times import scheduled_values, ticks_after
+from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
 from croncord.domain.runs.business_date import date_for_command
 from croncord.domain.runs.lifecycle import RunState
@@ -53,7 +53,7 @@ class BackfillService:
         job = find_job(await self._state_client.read(), caller, ref, "run")
         since, until = utc_milliseconds(since), utc_milliseconds(until)
         found = self._times(job, since, until, max_parallel)
-        values = tuple(scheduled_values(job, tick) for tick in found)
+        values = tuple(map(self._timetable(job).parameter_values, found))
         dates = [date_for_command(self._state_client.state.level, job.spec, it) for it in found]
         token = secrets.token_hex(8)
         if idempotency_key:
@@ -121,6 +121,9 @@ class BackfillService:
         )
         return self._view(job, request.backfill)
 
+    def _timetable(self, job: Job) -> Timetable:
+        return Timetable(job, self._state_client.state.calendars)
+
     def _times(
         self, job: Job, since: datetime, until: datetime, max_parallel: int
     ) -> tuple[datetime, ...]:
@@ -140,11 +143,7 @@ class BackfillService:
         if after_end_delay(job.spec):
             message = "an @after-end job has no fixed times to backfill; start each run manually"
             raise Invalid([FieldError("schedule", message)])
-        before = since - timedelta(milliseconds=1)
-        ticks = takewhile(
-            lambda tick: tick < until, ticks_after(job.spec, job.id, job.anchor, before)
-        )
-        found = tuple(islice(ticks, TICKS_MAX + 1))
+        found = tuple(islice(self._timetable(job).between(since, until), TICKS_MAX + 1))
         if not found:
             raise Invalid([FieldError("since", "the job has no scheduled times in this range")])
         if len(found) > TICKS_MAX:

@@ -7,7 +7,7 @@ from itertools import islice
 from typing import Any, Final, Protocol, TypeVar
 
 from croncord.domain.jobs.dependency_order import upstream_first
-from croncord.domain.jobs.scheduled_times import ticks_after
+from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.jobs.validation import read_job_without_patterns
 from croncord.domain.model import JobSpec
 from croncord.errors import Invalid
@@ -93,7 +93,7 @@ def _read(each: Found, prefix: str, paused: bool, now: datetime, count: int) -> 
 
 
 def next_runs(spec: JobSpec, now: datetime, count: int) -> list[datetime]:
-    return list(islice(ticks_after(spec, spec.name, now, now), count))
+    return list(islice(Timetable.if_saved(spec, None, {}, now, spec.name).undecided(), count))
 
 
 def compare(items: Iterable[ImportedJob], current: Mapping[str, dict[str, Any]]) -> None:

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from croncord.clock.pacing import paced
 from croncord.domain.fields import write_fields
 from croncord.domain.jobs.schedule_preview import iso_utc
-from croncord.domain.jobs.scheduled_times import ticks_after
+from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.jobs.validation import composed, read_job_without_patterns
 from croncord.domain.model import Job, JobSpec, Origin, script_sha256
 from croncord.errors import ConfigError, CronCordError, FieldError, Invalid, NoLeader, NotReady
@@ -297,8 +297,8 @@ def read_text(request: ImportWish, context: ImportContext) -> tuple[TextKind, st
         raise Invalid([FieldError("text", error.message)], hint=error.hint) from None
     for item in items:
         if item.spec is not None:
-            ticks = ticks_after(item.spec, item.name, context.now, context.now)
-            item.next = list(islice(ticks, _TIMES))
+            timetable = Timetable.if_saved(item.spec, None, {}, context.now, item.name)
+            item.next = list(islice(timetable.undecided(), _TIMES))
     return kind, read_as, items
 
 

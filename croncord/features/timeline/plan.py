@@ -4,16 +4,14 @@ from collections.abc import Hashable, Iterator, Sequence
 from datetime import UTC, datetime, timedelta
 from itertools import islice, pairwise
 
-from msgspec.structs import replace
-
 from croncord.clock.pacing import checkpoint, paced
-from croncord.domain.calendars import closed_by, named_hours
-from croncord.domain.jobs.after_end import after_end_delay, first_allowed
+from croncord.domain.calendars import named_hours
+from croncord.domain.jobs.after_end import after_end_delay
+from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import CalendarSpec, Job
 from croncord.features.timeline.operations import Interval
 from croncord.features.timeline.window import RUNS_MAX, Window
 from croncord.schedule import zone_info
-from croncord.service.jobs.planned_runs import schedule_key, ticks_between
 from croncord.state.runs.after_end import has_scheduled_run
 from croncord.state.state import ClusterState
 
@@ -32,7 +30,7 @@ class Plan:
         """Return the time of the job's first planned run."""
         if job.spec.paused or self._state.paused or self._start >= self._window.end:
             return None
-        key = schedule_key(job), job.spec.calendars
+        key = Timetable(job, self._state.calendars).key
         if key not in self._first:
             self._first[key] = next(self._ticks(job, self._start, await self.blocked(job)), None)
         return self._first[key]
@@ -60,26 +58,26 @@ class Plan:
 
     async def blocked(self, job: Job) -> list[Interval]:
         if job.spec.calendars not in self._blocked:
-            window, calendars = self._window, self._state.calendars_of(job)
-            edges = {at async for it in paced(calendars) for at in _edges(it.spec, window)}
+            window, timetable = self._window, Timetable(job, self._state.calendars)
+            edges = {
+                at async for it in paced(timetable.calendars) for at in _edges(it.spec, window)
+            }
             inner = sorted(at for at in edges if window.start < at < window.end)
             found: list[Interval] = []
             async for start, end in paced(pairwise([window.start, *inner, window.end])):
-                if closed_by(calendars, start):
+                if timetable.blocked_by(start):
                     continues = found and found[-1].end == start
                     found.append(Interval(start=found.pop().start if continues else start, end=end))
             self._blocked[job.spec.calendars] = found
         return self._blocked[job.spec.calendars]
 
     def _ticks(self, job: Job, start: datetime, blocked: Sequence[Interval]) -> Iterator[datetime]:
-        if job.next_due and after_end_delay(job.spec):
-            due = first_allowed(job.spec, self._state.calendars_of(job), job.next_due)
-            job = replace(job, next_due=due)
+        timetable = Timetable(job, self._state.calendars)
         for it in blocked:
             if start < it.start:
-                yield from ticks_between(job, start, it.start)
+                yield from timetable.between(start, it.start)
             start = max(start, it.end)
-        yield from ticks_between(job, start, self._window.end)
+        yield from timetable.between(start, self._window.end)
 
 
 def _edges(spec: CalendarSpec, window: Window) -> Iterator[datetime]:

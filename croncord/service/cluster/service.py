@@ -12,7 +12,7 @@ import msgspec
 from croncord import __version__
 from croncord.domain.health import Health
 from croncord.domain.jobs.schedule_preview import iso_or_none
-from croncord.domain.jobs.scheduled_times import undecided_ticks
+from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
 from croncord.domain.notifications.delay_alert import WINDOW_MINUTES
 from croncord.errors import Conflict, FieldError, Invalid, NoLeader, NotFound, ScheduleError
@@ -78,15 +78,18 @@ def backlog(state: ClusterState, now: datetime) -> list[CatchUp]:
     waiting = state.pending_catch_ups()
     jobs = {job.id: job for job in behind}
     jobs |= {key: state.jobs[key] for key in waiting if key in state.jobs}
-    return [_behind(job, now, waiting.get(job.id, 0)) for job in islice(jobs.values(), _JOBS_MAX)]
+    return [
+        _behind(state, job, now, waiting.get(job.id, 0)) for job in islice(jobs.values(), _JOBS_MAX)
+    ]
 
 
-def _behind(job: Job, now: datetime, waiting: int) -> CatchUp:
+def _behind(state: ClusterState, job: Job, now: datetime, waiting: int) -> CatchUp:
     ticks: list[datetime] = []
     late = now - timedelta(seconds=LATE_SECONDS)
     if job.next_due is not None and job.next_due < late:
+        undecided = Timetable(job, state.calendars).undecided()
         try:
-            ticks = [*takewhile(lambda tick: tick < late, islice(undecided_ticks(job), _TICKS_MAX))]
+            ticks = [*takewhile(lambda tick: tick < late, islice(undecided, _TICKS_MAX))]
         except ScheduleError:  # this node cannot compute the later ones; the first is committed
             ticks = [job.next_due]
     return CatchUp(

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from croncord.clock.pacing import paced
 from croncord.domain.jobs.parameters import preset_values
 from croncord.domain.jobs.schedule_preview import iso_utc
-from croncord.domain.model import Job, JobSpec
+from croncord.domain.model import TIMING_FIELDS, Job, JobSpec
 from croncord.errors import Conflict, CronCordError, FieldError, Forbidden, Invalid, NotFound
 from croncord.operations import Json
 from croncord.operations import jobs as ops
@@ -31,7 +31,6 @@ from croncord.service.lookup import find_job, naming_errors, normalize_names
 from croncord.service.patterns import PatternChecker
 from croncord.service.state_client import StateClient
 from croncord.state.cluster.feature_level import NeedsUpgrade
-from croncord.state.jobs import TIMING_FIELDS
 from croncord.state.state import ClusterState
 
 SHOWN_TIMES = 10
@@ -210,7 +209,7 @@ class JobCheck:
         warner = self._warner(caller)
         report = replace(report, warnings=await warner.of(spec, old, invalid_fields))
         if invalid_fields.isdisjoint(TIMING_FIELDS):
-            ticks = tick_changes(spec, old, now)
+            ticks = tick_changes(spec, old, state.calendars, now)
             times = [*map(iso_utc, await warner.allowed_times(spec, old, SHOWN_TIMES))]
             key = old.id if old is not None else ""
             notes = [

@@ -59,7 +59,7 @@ class JobDraft:
         if old is not None and (old.name != spec.name or old.spec.tags != spec.tags):
             names += [job.name for job in real.jobs_after(old.name)]
         self._copy_jobs(names)
-        _copy(real.calendars, self.state.calendars, spec.calendars)
+        _copy(real.calendars, self.state.calendars, spec.calendar_names)
         _copy(real.secrets, self.state.secrets, spec.secrets)
         _copy(real.channels, self.state.channels, spec.notify.channels)
         job_id, version = (old.id, old.version) if old else (secrets.token_hex(8), 0)

@@ -1,18 +1,17 @@
 """Diffs of a job edit: fields, script lines and the next day's scheduled times."""
 
 import difflib
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
 from itertools import islice, takewhile
 
 from croncord.domain.fields import write_fields
 from croncord.domain.jobs.schedule_preview import iso_utc
-from croncord.domain.jobs.scheduled_times import ticks_after
-from croncord.domain.model import Job, JobSpec
+from croncord.domain.jobs.timetable import Timetable
+from croncord.domain.model import Calendar, Job, JobSpec
 from croncord.operations import Json
 from croncord.operations.jobs import FieldChange, JobVersion, TickChanges
 from croncord.service.jobs.views import job_definition, spec_json
-from croncord.state.jobs import timing
 
 _DAY = timedelta(days=1)
 _TICKS_MAX = 2000
@@ -20,13 +19,12 @@ _SHOWN_MAX = 50
 _LINES_MAX = 1000
 
 
-def tick_changes(spec: JobSpec, old: Job | None, now: datetime) -> TickChanges:
+def tick_changes(
+    spec: JobSpec, old: Job | None, calendars: Mapping[str, Calendar], now: datetime
+) -> TickChanges:
     """Compare a job's current scheduled times with those it would have if saved now."""
-    job_id = old.id if old else ""
-    kept = old is not None and timing(old.spec) == timing(spec)
-    anchor = old.anchor if old is not None and kept else now
-    new_ticks = _ticks(spec, job_id, anchor, now)
-    old_ticks = _ticks(old.spec, old.id, old.anchor, now) if old else []
+    new_ticks = _ticks(Timetable.if_saved(spec, old, calendars, now), now)
+    old_ticks = _ticks(Timetable(old, calendars), now) if old else []
     until = now + _DAY
     for ticks in (new_ticks, old_ticks):
         if len(ticks) == _TICKS_MAX:
@@ -42,8 +40,8 @@ def tick_changes(spec: JobSpec, old: Job | None, now: datetime) -> TickChanges:
     )
 
 
-def _ticks(spec: JobSpec, job_id: str, anchor: datetime, now: datetime) -> list[datetime]:
-    ticks = takewhile(lambda tick: tick <= now + _DAY, ticks_after(spec, job_id, anchor, now))
+def _ticks(timetable: Timetable, now: datetime) -> list[datetime]:
+    ticks = takewhile(lambda tick: tick <= now + _DAY, timetable.after(now))
     return list(islice(ticks, _TICKS_MAX))
 
 

@@ -6,12 +6,10 @@ from heapq import heappop, heappush
 from itertools import islice
 from typing import Final, NamedTuple
 
-import msgspec
-
 from croncord.clock.pacing import checkpoint
-from croncord.domain.calendars import DAYS_AHEAD, closed_by, closed_until
-from croncord.domain.jobs.after_end import after_end_delay, first_allowed
-from croncord.domain.jobs.scheduled_times import undecided_ticks
+from croncord.domain.calendars import DAYS_AHEAD, closed_until
+from croncord.domain.jobs.after_end import after_end_delay
+from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Calendar, Job
 from croncord.state.state import ClusterState
 
@@ -51,37 +49,36 @@ class OpenTicks:
     def next(self, state: ClusterState, job: Job) -> datetime | None:
         """Return the job's next scheduled run; None if there is none or none was found yet."""
         due = job.next_due
-        calendars = state.calendars_of(job) if job.spec.calendars else []
-        if job.spec.paused or due is None or not calendars:
+        if job.spec.paused or due is None or not job.spec.calendars:
             return None if job.spec.paused else due
-        key = (job.version, job.anchor, calendars)
+        timetable = Timetable(job, state.calendars)
+        key = timetable.key
         known = self._known.get(job.id)
         if known is None or known.key != key or not known.first <= due <= known.end:
             known = _Stretch(key, due, due, is_open=False)
         if not known.is_open:
             far = due + timedelta(days=DAYS_AHEAD)
-            known = self._continue_search(job, calendars, known, far)
+            known = self._continue_search(timetable, known, far)
         if len(self._known) >= _KNOWN_MAX:
             self._known.clear()
         self._known[job.id] = known
         return known.end if known.is_open else None
 
-    def _continue_search(
-        self, job: Job, calendars: list[Calendar], known: _Stretch, far: datetime
-    ) -> _Stretch:
+    def _continue_search(self, timetable: Timetable, known: _Stretch, far: datetime) -> _Stretch:
         end = known.end
-        if after_end_delay(job.spec) and end < far:
-            end = first_allowed(job.spec, calendars, end) or _NEVER
-            return known._replace(end=end, is_open=end < far and not closed_by(calendars, end))
+        if after_end_delay(timetable.job.spec) and end < far:
+            end = timetable.first_allowed(end) or _NEVER
+            return known._replace(end=end, is_open=end < far and timetable.allows(end))
         for _ in range(LOOKED_AT):
             if end >= far:
                 break
-            tick = next(undecided_ticks(msgspec.structs.replace(job, next_due=end)), None)
+            tick = next(timetable.undecided(end), None)
             if tick is None:
                 return known._replace(end=_NEVER)
-            closed = next((it for it in calendars if closed_by([it], tick)), None)
-            if closed is None:
+            name = timetable.blocked_by(tick)
+            if not name:
                 return known._replace(end=tick, is_open=True)
+            closed = next(it for it in timetable.calendars if it.spec.name == name)
             end = max(self._closed_until(closed, tick), tick + _MILLISECOND)
         return known._replace(end=end)
 

@@ -5,7 +5,7 @@ from datetime import datetime
 from typing import Any, Protocol
 
 from croncord.domain.jobs.parameters import preset_values
-from croncord.domain.jobs.scheduled_times import first_undecided
+from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job, JobRights, JobSpec
 from croncord.errors import Invalid
 from croncord.service.auth.approval_permissions import require_change, require_deletion
@@ -56,12 +56,13 @@ async def save_job(
         old = store.state.jobs.get(job_id)
         require_change(caller, old, spec)
         dependencies = DependencyRights(store.state, cluster.state, caller)
+        timetable = Timetable.rescheduled(spec, old, store.state.calendars, at, job_id)
         return PutJob(
             at=at,
             by=caller.name,
             job_id=job_id,
             spec=spec,
-            next_due=first_undecided(spec, old, job_id, at),
+            next_due=timetable.job.next_due,
             decided_until=old.decided_until if old and store.state.level >= 3 else None,
             expect_version=expect_version,
             must_exist=expect_version != 0,

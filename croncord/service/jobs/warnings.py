@@ -8,13 +8,13 @@ from statistics import median
 from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
-from croncord.domain.calendars import closed_by
-from croncord.domain.jobs.after_end import after_end_delay, due_after_end, first_allowed
+from croncord.domain.jobs.after_end import after_end_delay, due_after_end
 from croncord.domain.jobs.dependency_order import upstream_first
 from croncord.domain.jobs.input_fields import misplaced_field_warnings
-from croncord.domain.jobs.scheduled_times import pace, ticks_after
+from croncord.domain.jobs.scheduled_times import pace
+from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.jobs.unsafe_variables import accepts_code
-from croncord.domain.model import Job, JobSpec
+from croncord.domain.model import TIMING_FIELDS, Job, JobSpec
 from croncord.domain.runs.exit_codes import meaning_of
 from croncord.domain.runs.explanation import span
 from croncord.domain.runs.lifecycle import RunState
@@ -24,7 +24,6 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees
 from croncord.service.jobs.matching_nodes import eligible_nodes, requirements
 from croncord.service.lookup import may_use_secret
-from croncord.state.jobs import TIMING_FIELDS, timing
 from croncord.state.runs.after_end import has_scheduled_run
 from croncord.state.state import ClusterState
 
@@ -80,30 +79,28 @@ class JobWarnings:
 
     async def allowed_times(self, spec: JobSpec, old: Job | None, count: int) -> list[datetime]:
         """Return the first scheduled times that the job's calendars allow."""
-        calendars = [it for name in spec.calendars if (it := self._state.calendars.get(name))]
+        timetable = self._timetable(spec, old)
         if delay := after_end_delay(spec):
             due = self._due_after_end(spec, old, delay)
-            due = due and first_allowed(spec, calendars, due)
-            return [due] if due and not closed_by(calendars, due) else []
+            due = due and timetable.first_allowed(due)
+            return [due] if due and timetable.allows(due) else []
         times = []
-        async for tick in paced(islice(self._ticks(spec, old), _TICKS_SCANNED_MAX)):
-            if not closed_by(calendars, tick):
+        async for tick in paced(islice(timetable.after(self._now), _TICKS_SCANNED_MAX)):
+            if timetable.allows(tick):
                 times.append(tick)
             if len(times) == count:
                 break
         return times
 
-    def _ticks(self, spec: JobSpec, old: Job | None) -> Iterator[datetime]:
-        is_kept = old is not None and timing(old.spec) == timing(spec)
-        anchor = old.anchor if old is not None and is_kept else self._now
-        return ticks_after(spec, old.id if old is not None else "", anchor, self._now)
+    def _timetable(self, spec: JobSpec, old: Job | None) -> Timetable:
+        return Timetable.if_saved(spec, old, self._state.calendars, self._now)
 
     async def _schedule(self, spec: JobSpec, old: Job | None) -> list[str]:
         if after_end_delay(spec):
             old = None  # an active run hides its next time
         if await self.allowed_times(spec, old, 1):
             return []
-        if next(self._ticks(spec, old), None):
+        if self._timetable(spec, old).first_after(self._now):
             return ["The job's calendars block all of its upcoming scheduled runs."]
         return ["The schedule has no future run times."]
 

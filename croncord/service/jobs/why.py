@@ -9,7 +9,7 @@ import msgspec
 from croncord.clock import to_milliseconds
 from croncord.domain.jobs.after_end import after_end_delay, is_from_schedule
 from croncord.domain.jobs.schedule_preview import iso_or_none, iso_utc
-from croncord.domain.jobs.scheduled_times import first_tick, job_schedule
+from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
 from croncord.domain.runs.explanation import RULES, Step, explain_run, when
 from croncord.domain.runs.lifecycle import Reason
@@ -32,7 +32,6 @@ from croncord.state.state import ClusterState
 
 _SPANS = (60, 3600, 86400, 32 * 86400, 400 * 86400)
 _ROWS_MAX = 1000
-_TICKS_MAX = 100_000
 _MILLISECOND = timedelta(milliseconds=1)
 
 
@@ -57,15 +56,15 @@ def nearest(state: ClusterState, ledger: RunHistory, job: Job, at: datetime) -> 
         where = RunFilter(job_id=job.id, since=found, until=found + _MILLISECOND)
         chosen = {run.id: run for run in ledger.page(where, limit=_ROWS_MAX)}
         chosen |= {run.id: run for run in rows.values() if run.nominal_time == found}
-    then = definition_at(state, job, at)
-    if after_end_delay(then.spec):
+    then = _timetable_at(state, job, at)
+    if after_end_delay(then.job.spec):
         due = job.next_due
         later = (
             it.nominal_time for it in rows.values() if it.nominal_time > at and is_from_schedule(it)
         )
         before, after = (due, None) if due and due <= at else (None, min(later, default=due))
     else:
-        before, after = _last_tick(then, at), first_tick(then.spec, then.id, then.anchor, at)
+        before, after = then.last_until(at), then.first_after(at)
     return Nearest(
         rows=tuple(sorted(chosen.values(), key=lambda run: (run.target, run.id))),
         before=before,
@@ -73,9 +72,10 @@ def nearest(state: ClusterState, ledger: RunHistory, job: Job, at: datetime) -> 
     )
 
 
-def definition_at(state: ClusterState, job: Job, at: datetime) -> Job:
-    """Return the job version in effect at `at`, or the oldest retained version."""
-    return state.versions.current_at(job.id, at) or state.versions.get(job.id, (job,))[0]
+def _timetable_at(state: ClusterState, job: Job, at: datetime) -> Timetable:
+    """Return the timetable of the job version in effect at `at`, or of the oldest one retained."""
+    then = state.versions.current_at(job.id, at) or state.versions.get(job.id, (job,))[0]
+    return Timetable(then, state.calendars)
 
 
 def _ledger_rows(ledger: RunHistory, job_id: str, at: datetime) -> list[Run]:
@@ -86,18 +86,6 @@ def _ledger_rows(ledger: RunHistory, job_id: str, at: datetime) -> list[Run]:
         if later:
             return rows + later
     return rows
-
-
-def _last_tick(job: Job, at: datetime) -> datetime | None:
-    spec = job.spec
-    schedule = job_schedule(spec, job.id, job.anchor)
-    latest = at if spec.end_at is None else min(at, spec.end_at - _MILLISECOND)
-    for seconds in _SPANS:
-        ticks = schedule.between(latest - timedelta(seconds=seconds), latest, _TICKS_MAX)
-        if ticks:
-            early = spec.start_at is not None and ticks[-1] < spec.start_at
-            return None if early else ticks[-1]
-    return None
 
 
 _NEAR = timedelta(seconds=1)
@@ -137,7 +125,7 @@ class WhyService:
         near = msgspec.structs.replace(near, rows=seen(near.rows))
         open_runs = seen(state.runs_of_job(job.id))
         answer = _Explainer(state, job, requested_time if at else None, now, near)
-        changed = _change_at(definition_at(state, job, requested_time), requested_time, wall)
+        changed = _change_at(_timetable_at(state, job, requested_time), requested_time, wall)
         explanation = answer.of_clock_change(changed) if changed is not None else answer.of_tick()
         steps = explain_job_status(
             state,
@@ -307,10 +295,11 @@ def _read_time(at: str, job: Job, now: datetime) -> tuple[datetime, datetime | N
     return to_milliseconds(placed), read
 
 
-def _change_at(job: Job, requested_time: datetime, wall: datetime | None) -> ClockChange | None:
+def _change_at(
+    timetable: Timetable, requested_time: datetime, wall: datetime | None
+) -> ClockChange | None:
     """Return the clock change that prevented a run at the requested time, if any."""
-    spec = job.spec
-    schedule = job_schedule(spec, job.id, job.anchor)
+    spec, schedule = timetable.job.spec, timetable.schedule
     for change in clock_changes(schedule, requested_time - _DAY, requested_time + _DAY):
         if change.reason == "dst_gap" and wall in change.walls:
             return change

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from datetime import datetime
 
-from croncord.domain.calendars import closed_by
+from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job, join_names
 from croncord.domain.runs.explanation import REASONS, RULES, Step, approver, when
 from croncord.domain.runs.gates import pause_when_due
@@ -78,7 +78,7 @@ def _then(state: ClusterState, run: Run) -> str:
     if job is not None and (pause := pause_when_due(run, job, is_cluster_paused=state.paused)):
         paused = "job" if pause is Reason.PAUSED else "cluster"
         return f". It will be skipped if the {paused} is still paused at that time"
-    if job is not None and (closed := closed_by(state.calendars_of(job), run.due_at)):
+    if job is not None and (closed := Timetable(job, state.calendars).blocked_by(run.due_at)):
         return f". It will start even though calendar {closed} blocks that time"
     return ""
 

@@ -4,7 +4,7 @@ import pytest
 from builders import NOON, Cluster, at
 from msgspec import structs
 
-from croncord.domain.jobs.scheduled_times import first_undecided
+from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Misfire, Retries
 from croncord.domain.notifications.model import Channel, NotifySettings
 from croncord.domain.runs.lifecycle import RunState
@@ -43,7 +43,7 @@ def test_an_edit_that_was_made_by_the_wrong_clock_is_worked_out_anew():
     cluster.decide()
     seen = cluster.state.jobs[job.id]
     spec = structs.replace(job.spec, schedule=("*/1 * * * * *",))
-    due = first_undecided(spec, seen, job.id, cluster.now)
+    due = Timetable.rescheduled(spec, seen, {}, cluster.now).job.next_due
     cluster.set_back(at(10))
     edit = PutJob(
         at=at(11), job_id=job.id, spec=spec, next_due=due, decided_until=seen.decided_until

@@ -4,16 +4,16 @@
 that runs only in office hours raises no alert at night.
 """
 
-from collections.abc import Container, Sequence
+from collections.abc import Container
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
 import msgspec
 
-from croncord.domain.calendars import closed_by
-from croncord.domain.jobs.after_end import after_end_delay, first_allowed
-from croncord.domain.jobs.scheduled_times import first_tick, pace, ticks_after
-from croncord.domain.model import Calendar, Job
+from croncord.domain.jobs.after_end import after_end_delay
+from croncord.domain.jobs.scheduled_times import pace
+from croncord.domain.jobs.timetable import Timetable
+from croncord.domain.model import Job
 from croncord.state.state import ClusterState
 
 _NEVER: Final = datetime.max.replace(tzinfo=UTC)
@@ -35,13 +35,13 @@ class Expectations:
 
     def is_late(self, state: ClusterState, job: Job, since: datetime, now: datetime) -> bool:
         """Check whether a job that last succeeded at `since` is overdue."""
-        calendars = state.calendars_of(job)
-        key = (job.version, job.anchor, since, calendars)
+        timetable = Timetable(job, state.calendars)
+        key = (job.version, since, timetable.key)
         known, expected = self._known.get(job.id, (None, _Expected(since, is_found=False)))
         if known != key:
             expected = _Expected(since, is_found=False)
         if not expected.is_found and expected.at < now:
-            expected = _find_expected(job, calendars, since, expected.at)
+            expected = _find_expected(timetable, since, expected.at)
             self._known[job.id] = key, expected
         return expected.is_found and expected.at < now
 
@@ -50,36 +50,36 @@ class Expectations:
         self._known = {job_id: known for job_id, known in self._known.items() if job_id in jobs}
 
 
-def _find_expected(
-    job: Job, calendars: Sequence[Calendar], since: datetime, after: datetime
-) -> _Expected:
+def _find_expected(timetable: Timetable, since: datetime, after: datetime) -> _Expected:
     """Find the first allowed scheduled time after `after`, and when its success is due."""
+    job = timetable.job
     limit = timedelta(seconds=job.spec.expect_within_seconds or 0)
     if job.spec.schedule == ("@manual",):
         return _Expected(since + limit)
     if delay := after_end_delay(job.spec):
-        due = first_allowed(job.spec, calendars, max(since + delay, after))
-        if due is None or closed_by(calendars, due):
+        due = timetable.first_allowed(max(since + delay, after))
+        if due is None or timetable.blocked_by(due):
             return _Expected(due or _NEVER, is_found=False)
         return _Expected(due + (limit - delay if limit > delay else limit))
-    for count, tick in enumerate(ticks_after(job.spec, job.id, job.anchor, after)):
-        if not closed_by(calendars, tick):
+    for count, tick in enumerate(timetable.after(after)):
+        if timetable.allows(tick):
             in_time = tick <= since + limit
-            return _Expected(since + limit if in_time else tick + _grace(job, since, limit))
+            return _Expected(since + limit if in_time else tick + _grace(timetable, since, limit))
         if count == _AT_ONCE:
             return _Expected(tick, is_found=False)
     return _Expected(_NEVER)
 
 
-def _grace(job: Job, since: datetime, limit: timedelta) -> timedelta:
+def _grace(timetable: Timetable, since: datetime, limit: timedelta) -> timedelta:
     """Return the time allowed for a success after the first scheduled time following a gap.
 
     This assumes that a run one regular interval earlier had succeeded and taken as long as the last
     one.
     """
-    usual = timedelta(seconds=pace(job.spec.schedule, job.spec.timezone) or 0)
+    spec = timetable.job.spec
+    usual = timedelta(seconds=pace(spec.schedule, spec.timezone) or 0)
     if not usual or usual >= limit:
         return limit
-    last = first_tick(job.spec, job.id, job.anchor, since - usual)
+    last = timetable.first_after(since - usual)
     took = since - last if last is not None and last <= since else timedelta()
     return limit - usual + took

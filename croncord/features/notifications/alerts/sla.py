@@ -9,7 +9,7 @@ from functools import partial
 from statistics import median
 from typing import Final, NamedTuple
 
-from croncord.domain.calendars import closed_by
+from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
 from croncord.domain.notifications.anomalies import seconds_of
 from croncord.domain.notifications.model import Unmet, Watch
@@ -171,7 +171,7 @@ def _is_required(  # noqa: PLR0917
 
 def _is_stopped(state: ClusterState, due: datetime, at: datetime, job: Job) -> bool:
     """Whether a step is paused, or its calendars and dates allow no start before the deadline."""
-    spec, calendars = job.spec, state.calendars_of(job)
+    spec, timetable = job.spec, Timetable(job, state.calendars)
     if (
         spec.paused
         or (spec.end_at and spec.end_at <= due)
@@ -179,7 +179,7 @@ def _is_stopped(state: ClusterState, due: datetime, at: datetime, job: Job) -> b
     ):
         return True
     step = (at - due) / _CALENDAR_SAMPLES
-    return all(closed_by(calendars, due + step * n) for n in range(_CALENDAR_SAMPLES))
+    return all(timetable.blocked_by(due + step * n) for n in range(_CALENDAR_SAMPLES))
 
 
 def _explain(state: ClusterState, job: Job, cause: Run | Unmet) -> str:

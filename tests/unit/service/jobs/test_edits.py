@@ -27,20 +27,20 @@ def spec(schedule, **fields):
 )
 def test_saving_tells_which_ticks_of_the_next_day_appear_and_vanish(old, new, added, removed):
     job = Cluster().add_job(schedule=old) if old else None
-    told = tick_changes(spec(new), job, NOON)
+    told = tick_changes(spec(new), job, {}, NOON)
     assert (told.added_count, told.removed_count) == (added, removed)
     assert told.until == "2026-11-25T12:00:00.000Z"
 
 
 def test_an_edit_that_leaves_the_timing_alone_keeps_the_rhythm_of_every():
     job = Cluster().add_job(schedule="@every 7h")
-    told = tick_changes(spec("@every 7h", description="new"), job, at(3600))
+    told = tick_changes(spec("@every 7h", description="new"), job, {}, at(3600))
     assert (told.added, told.removed) == ([], [])
 
 
 def test_a_job_that_runs_every_second_is_compared_as_far_as_it_is_worth():
     job = Cluster().add_job(schedule="* * * * * *")
-    told = tick_changes(spec("*/2 * * * * *"), job, NOON)
+    told = tick_changes(spec("*/2 * * * * *"), job, {}, NOON)
     assert told.added_count == 0
     assert told.removed_count == 1000
     assert len(told.removed) == 50

@@ -8,7 +8,7 @@ import pytest
 from builders import NOON, Cluster
 
 from croncord.domain.calendars import closed_by, read_calendar
-from croncord.domain.jobs.scheduled_times import undecided_ticks
+from croncord.domain.jobs.timetable import Timetable
 from croncord.service.jobs import next_allowed_time
 from croncord.service.jobs.next_allowed_time import OpenTicks
 from croncord.state.calendars import PutCalendar
@@ -37,8 +37,8 @@ def cluster():
 
 def by_looking(state, job):
     """Return the first open tick among the next thousands."""
-    calendars = state.calendars_of(job)
-    ticks = islice(undecided_ticks(job), 5000)
+    calendars = [state.calendars[name] for name in job.spec.calendars]
+    ticks = islice(Timetable(job, {}).undecided(), 5000)
     return (
         None if job.spec.paused else next((t for t in ticks if not closed_by(calendars, t)), None)
     )
@@ -50,7 +50,7 @@ def test_the_next_run_is_the_first_tick_that_is_open(cluster, monkeypatch, at_on
     monkeypatch.setattr(next_allowed_time, "LOOKED_AT", at_once)
     known, state = OpenTicks(), cluster.state
     for job in state.jobs.values():
-        for due in islice(undecided_ticks(job), 0, 900, 50):
+        for due in islice(Timetable(job, {}).undecided(), 0, 900, 50):
             later = msgspec.structs.replace(job, next_due=due)
             found = {known.next(state, later) for _ in range(5000 // at_once + 1)}
             assert found - {None} == {by_looking(state, later)} - {None}

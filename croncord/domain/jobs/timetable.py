@@ -1,0 +1,172 @@
+"""The timetable of a job: its scheduled times (ticks), and which of them its calendars allow.
+
+It needs time zone data, so a command must carry its results and never call it while it is applied.
+"""
+
+from collections.abc import Hashable, Iterator, Mapping, Sequence
+from datetime import date, datetime, timedelta
+from functools import cached_property
+from itertools import takewhile
+from typing import Self
+
+from msgspec.structs import replace
+
+from croncord.domain.calendars import business_calendar, closed_by
+from croncord.domain.jobs.after_end import after_end_delay, first_allowed
+from croncord.domain.model import Calendar, Job, JobSpec, timing
+from croncord.schedule import BusinessCalendar, Schedule, compile_all
+
+_MILLISECOND = timedelta(milliseconds=1)
+_LOOK_BACK_SECONDS = (60, 3600, 86400, 32 * 86400, 400 * 86400)
+_LOOK_BACK_TICKS = 100_000
+
+
+class Timetable:
+    """A job with the calendars that it has at this moment. Computing times can raise ScheduleError.
+
+    Business calendars determine the scheduled times. The job's other calendars only block some of
+    them, which are still yielded because each gets a run record.
+    """
+
+    def __init__(self, job: Job, calendars: Mapping[str, Calendar]) -> None:
+        self.job = job
+        self.calendars = _named(calendars, job.spec.calendars)
+        self.business_calendars = _named(calendars, job.spec.business_days.calendars)
+
+    @classmethod
+    def if_saved(
+        cls,
+        spec: JobSpec,
+        old: Job | None,
+        calendars: Mapping[str, Calendar],
+        at: datetime,
+        new_id: str = "",
+    ) -> Self:
+        """Return the timetable after saving `spec` over `old`, or as a new job, at that time."""
+        if old is not None and timing(old.spec) == timing(spec):
+            return cls(replace(old, spec=spec), calendars)
+        return cls.rescheduled(spec, old, calendars, at, new_id)
+
+    @classmethod
+    def rescheduled(
+        cls,
+        spec: JobSpec,
+        old: Job | None,
+        calendars: Mapping[str, Calendar],
+        at: datetime,
+        new_id: str = "",
+    ) -> Self:
+        """Return the timetable of a job whose timing is set at that time, with its `next_due`."""
+        job = Job(
+            id=old.id if old else new_id,
+            version=0,
+            spec=spec,
+            created_at=at,
+            updated_at=at,
+            updated_by="",
+            anchor=at,
+            next_due=None,
+        )
+        # Scheduled times are processed slightly in advance, and a processed one is not due again.
+        start = max(at, old.decided_until or at) if old else at
+        return cls(replace(job, next_due=cls(job, calendars).first_after(start)), calendars)
+
+    @cached_property
+    def business(self) -> BusinessCalendar:
+        specs = tuple(it.spec for it in self.business_calendars)
+        return business_calendar(self.job.spec.business_days.week, specs)
+
+    @cached_property
+    def schedule(self) -> Schedule:
+        """All expressions of the job, without `start_at` and `end_at`."""
+        return self._compile(self.job.spec.schedule)
+
+    @property
+    def key(self) -> Hashable:
+        """A cache key that only timetables with the same scheduled and allowed times share."""
+        spec = self.job.spec
+        times = self.job.next_due if after_end_delay(spec) else self.schedule
+        return times, spec.start_at, spec.end_at, *(it.spec for it in self.calendars)
+
+    def after(self, instant: datetime) -> Iterator[datetime]:
+        """Yield the scheduled times strictly after `instant`, in order, within the job's dates."""
+        spec = self.job.spec
+        if spec.start_at is not None:
+            instant = max(instant, spec.start_at - _MILLISECOND)
+        for tick in self.schedule.iterate(instant):
+            if spec.end_at is not None and tick >= spec.end_at:
+                return
+            yield tick
+
+    def first_after(self, instant: datetime) -> datetime | None:
+        return next(self.after(instant), None)
+
+    def between(self, start: datetime, end: datetime) -> Iterator[datetime]:
+        """Yield the scheduled times from `start` to before `end`."""
+        if after_end_delay(self.job.spec):  # only its next time is known
+            due = self.job.next_due and self.first_allowed(self.job.next_due)
+            return iter([due] if due and start <= due < end else [])
+        return takewhile(lambda tick: tick < end, self.after(start - _MILLISECOND))
+
+    def last_until(self, instant: datetime) -> datetime | None:
+        """Return the last scheduled time at or before `instant`, looking back 400 days."""
+        spec = self.job.spec
+        end = instant if spec.end_at is None else min(instant, spec.end_at - _MILLISECOND)
+        for seconds in _LOOK_BACK_SECONDS:
+            start = end - timedelta(seconds=seconds)
+            if ticks := self.schedule.between(start, end, _LOOK_BACK_TICKS):
+                return None if spec.start_at and ticks[-1] < spec.start_at else ticks[-1]
+        return None
+
+    def undecided(self, start: datetime | None = None) -> Iterator[datetime]:
+        """Yield the unprocessed scheduled times from `next_due` on, or from a later `start`."""
+        job = self.job
+        if job.next_due is None:
+            return
+        done = job.set_back.done if job.set_back else ()
+        for tick in self.after((start or job.next_due) - _MILLISECOND):
+            if tick not in done:
+                yield tick
+
+    def blocked_by(self, instant: datetime) -> str:
+        """Return the name of the first calendar that blocks the instant; empty if none does."""
+        return closed_by(self.calendars, instant)
+
+    def allows(self, instant: datetime) -> bool:
+        return not self.blocked_by(instant)
+
+    def first_allowed(self, instant: datetime) -> datetime | None:
+        """Return when an `@after-end` run that is due at `instant` may start, or is tried again."""
+        return first_allowed(self.job.spec, self.calendars, instant)
+
+    def previous_business_day(self, day: date) -> date | None:
+        """Return the last business day before `day`, or None if there is none in two years."""
+        return self.business.previous_business_day(day)
+
+    def parameter_values(self, tick: datetime) -> dict[str, str]:
+        """Return the `by_schedule` parameter values of the schedules that are due at `tick`.
+
+        If several schedules are due at once, the later one in the job's list wins.
+        """
+        values: dict[str, str] = {}
+        parameters = [it for it in self.job.spec.parameters if it.by_schedule]
+        for text in self.job.spec.schedule if parameters else ():
+            own = {it.name: it.by_schedule[text] for it in parameters if text in it.by_schedule}
+            if own and self._compile([text]).next(tick - _MILLISECOND) == tick:
+                values |= own
+        return values
+
+    def _compile(self, expressions: Sequence[str]) -> Schedule:
+        job = self.job
+        return compile_all(
+            expressions,
+            job.spec.timezone,
+            job.spec.dst,
+            anchor=job.anchor,
+            hash_key=job.id,
+            business=self.business,
+        )
+
+
+def _named(calendars: Mapping[str, Calendar], names: Sequence[str]) -> list[Calendar]:
+    return [calendars[name] for name in names if name in calendars]
