@@ -378,6 +378,15 @@ class JobSpec(Value, frozen=True, kw_only=True):
         """All calendars that the job uses, to block runs or to count business days."""
         return tuple(dict.fromkeys((*self.calendars, *self.business_days.calendars)))
 
+    @property
+    def awaited_jobs(self) -> list[str]:
+        return [it.job for it in self.wait_for if it.job]
+
+    @property
+    def upstream_jobs(self) -> list[str]:
+        """The names in `after` and `wait_for`."""
+        return [*(entry.job for entry in self.after), *self.awaited_jobs]
+
     def default_parameter_values(self) -> dict[str, str]:
         """Return the default parameter values, except those of secret and file parameters."""
         return {

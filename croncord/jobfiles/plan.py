@@ -72,8 +72,10 @@ def in_saving_order(
 
     def upstream_of(name: str) -> list[str]:
         if name in by_name and (spec := by_name[name].spec):
-            return [entry.job for entry in spec.after]
-        return [entry["job"] for entry in current.get(name, {}).get("after", ())]
+            return spec.upstream_jobs
+        job = current.get(name, {})
+        entries = (*job.get("after", ()), *job.get("wait_for", ()))
+        return [entry["job"] for entry in entries if entry.get("job")]
 
     ordered = [by_name[name] for name in upstream_first(by_name, upstream_of) if name in by_name]
     return [*(it for it in ordered if it.spec), *(it for it in reversed(ordered) if not it.spec)]

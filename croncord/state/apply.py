@@ -7,6 +7,7 @@ from croncord.domain.feature_level import reworded
 from croncord.state.command import Command, LeaderCommand
 from croncord.state.groups.turns import advance_groups
 from croncord.state.state import ClusterState, Outcome, refuse
+from croncord.state.waiting.job_conditions import advance_waits
 
 _FIRST_YEAR, _END_YEAR = 1970, 2200
 """The range of schedules. Within it, date arithmetic cannot overflow."""
@@ -21,8 +22,10 @@ def apply(state: ClusterState, command: Command) -> Outcome:
     if not _FIRST_YEAR <= command.at.year < _END_YEAR:
         return refuse("malformed", f"the year of the command's time is {command.at.year}")
     outcome = _refuse_stale_term(state, command) or command.apply(state)
-    if rows := advance_groups(state, command):
-        outcome = replace(outcome, rows=(*outcome.rows, *rows))
+    while state.waits.changed or state.group_index.changed:
+        advance_waits(state, command.at)
+        if rows := advance_groups(state, command):
+            outcome = replace(outcome, rows=(*outcome.rows, *rows))
     if outcome.refusal is None or not outcome.old_message:
         return outcome
     message = reworded(state.level, outcome.refusal.message, before=outcome.old_message)

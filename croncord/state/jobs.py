@@ -19,6 +19,7 @@ from croncord.state.runs.after_end import update_next_due
 from croncord.state.runs.endings import set_paused, skip_pending, skip_when_paused
 from croncord.state.runs.reconnecting import may_still_run
 from croncord.state.state import ClusterState, Outcome, refuse
+from croncord.state.waiting.date_results import forget_results
 from croncord.state.workflows.dependents import circle
 
 _AUDITED_VALUES = frozenset(
@@ -106,7 +107,7 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
         if old is not None and old.name != job.name:
             _rename_in_dependents(state, old.name, job.name, self)
         if self.keeps_downstream is not None:
-            downstream = {each.id for each in state.jobs_after(job.name)}
+            downstream = {each.id for each in state.downstream_jobs(job.name)}
             _suspend(state, job, downstream.difference(self.keeps_downstream))
         return Outcome(job, rows=tuple(skip_when_paused(state, job, self)))
 
@@ -132,7 +133,7 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
 
 def _rights(old: Job | None, command: PutJob) -> JobRights:
     """Return the saved job's rights. A suspension outlasts a save that was prepared before it."""
-    kept = {entry.job for entry in command.spec.after}.difference(command.resumes)
+    kept = set(command.spec.upstream_jobs).difference(command.resumes)
     return JobRights(
         needs_own_user=command.needs_own_user,
         foreign_tags=command.foreign_tags,
@@ -142,7 +143,7 @@ def _rights(old: Job | None, command: PutJob) -> JobRights:
 
 def _suspend(state: ClusterState, upstream: Job, job_ids: Collection[str]) -> None:
     """Suspend the dependency of these jobs on the upstream job."""
-    for job in state.jobs_after(upstream.name):
+    for job in state.downstream_jobs(upstream.name):
         if job.id in job_ids:
             state.put_job(_with_suspended(job, {*job.rights.suspended, upstream.name}))
 
@@ -154,14 +155,18 @@ def _with_suspended(job: Job, names: Collection[str]) -> Job:
 
 def _rename_in_dependents(state: ClusterState, old: str, new: str, command: PutJob) -> None:
     """Save a new version of each job that depends on a renamed job."""
-    for job in state.jobs_after(old, with_suspended=True):
+    for job in state.downstream_jobs(old, with_suspended=True):
         after = tuple(
             msgspec.structs.replace(entry, job=new) if entry.job == old else entry
             for entry in job.spec.after
         )
+        wait_for = tuple(
+            msgspec.structs.replace(it, job=new) if it.job == old else it
+            for it in job.spec.wait_for
+        )
         changed = msgspec.structs.replace(
             _with_suspended(job, {new if name == old else name for name in job.rights.suspended}),
-            spec=msgspec.structs.replace(job.spec, after=after),
+            spec=msgspec.structs.replace(job.spec, after=after, wait_for=wait_for),
             version=job.version + 1,
             updated_at=command.at,
             updated_by=command.by,
@@ -193,7 +198,7 @@ def _check_names(state: ClusterState, command: PutJob, old: Job | None) -> Outco
             "name",
             before=f"a job named {spec.name!r} exists already",
         )
-    if unknown := _unknown_name(state, spec):
+    if unknown := _unknown_name(state, spec) or _unknown_awaited(state, spec, old):
         return refuse("invalid", unknown[1], unknown[0])
     if error := secret_reference_error(state, spec):
         return refuse("invalid", error, "secrets")
@@ -202,7 +207,7 @@ def _check_names(state: ClusterState, command: PutJob, old: Job | None) -> Outco
         return refuse(
             "invalid",
             f"would create a dependency cycle: {' after '.join(found)}",
-            "after",
+            "wait_for" if found[1] in spec.awaited_jobs else "after",
             before=f"jobs would wait for each other: {' after '.join(found)}",
         )
     is_renamed = old is not None and old.name != spec.name
@@ -220,6 +225,14 @@ def _unknown_name(state: ClusterState, spec: JobSpec) -> tuple[str, str] | None:
     return None
 
 
+def _unknown_awaited(state: ClusterState, spec: JobSpec, old: Job | None) -> tuple[str, str] | None:
+    known = {spec.name, *(old.rights.suspended if old else ())}
+    for name in spec.awaited_jobs:
+        if name not in known and state.job_named(name) is None:
+            return "wait_for", f"no job is named {name!r}; create that job first"
+    return None
+
+
 def secret_reference_error(state: ClusterState, spec: JobSpec) -> str:
     """Return the error message for a job's secret references; empty if they are valid."""
     for name in spec.secrets:
@@ -233,7 +246,7 @@ def secret_reference_error(state: ClusterState, spec: JobSpec) -> str:
 
 def _dependents(state: ClusterState, job: Job, ignored_ids: Collection[str] = ()) -> str:
     """Return a clause that names the job's downstream jobs; empty if it has none."""
-    names = [each.name for each in state.jobs_after(job.name) if each.id not in ignored_ids]
+    names = [each.name for each in state.downstream_jobs(job.name) if each.id not in ignored_ids]
     if not names:
         return ""
     s = "s" if len(names) == 1 else ""
@@ -314,6 +327,7 @@ class DeleteJob(Command, frozen=True, kw_only=True, tag="DeleteJob"):
                     state.close_run(rows[-1])
         _suspend(state, job, suspends)
         state.remove_job(job)
+        forget_results(state, job.id)
         state.addresses.pop(job.id, None)
         return Outcome(job, rows=tuple(rows))
 

@@ -28,6 +28,7 @@ from croncord.state.runs.after_end import restart_after_restore
 from croncord.state.runs.endings import not_launched
 from croncord.state.state import ClusterState
 from croncord.state.tables.recent_runs import RECENT_KEPT
+from croncord.state.waiting.date_results import DATES, forget_results
 
 BY = "restore"
 FENCE_STEP = 2**32
@@ -127,6 +128,8 @@ class Restoring:
         # Their real results were lost with the old cluster's disks.
         state.lost.clear()
         GROUPS.of(state).clear()
+        for job_id in list(DATES.of(state)):
+            forget_results(state, job_id)
         state.unclosed.clear()
         state.external_runs.clear()  # their results may have gone to the old cluster
 

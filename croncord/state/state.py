@@ -116,6 +116,8 @@ class ClusterState(OpenRuns):
         self._names: SortedDict[str, str] = SortedDict()
         self._after: dict[str, set[str]] = {}
         """IDs of the downstream jobs by job name."""
+        self._waiters: dict[str, set[str]] = {}
+        """Likewise, of the jobs that name it in `wait_for`."""
         self._due: SortedList[tuple[datetime, str]] = SortedList()
         self.paused_jobs: set[str] = set()
         self.tagged = TagIndex()
@@ -159,9 +161,18 @@ class ClusterState(OpenRuns):
         """Return the user who is linked to an identity provider account."""
         return next((user for user in self.users.values() if user.account == account), None)
 
-    def jobs_after(self, name: str, *, with_suspended: bool = False) -> list[Job]:
-        """Return the jobs that depend on the named job, sorted by ID."""
+    def jobs_after(self, name: str) -> list[Job]:
+        """Return the jobs that the named job triggers, sorted by ID."""
         jobs = (self.jobs[job_id] for job_id in sorted(self._after.get(name, ())))
+        return [job for job in jobs if name not in job.rights.suspended]
+
+    def has_waiters(self, name: str) -> bool:
+        return name in self._waiters
+
+    def downstream_jobs(self, name: str, *, with_suspended: bool = False) -> list[Job]:
+        """Return the jobs that have the name in `after` or `wait_for`, sorted by ID."""
+        job_ids = {*self._after.get(name, ()), *self._waiters.get(name, ())}
+        jobs = (self.jobs[job_id] for job_id in sorted(job_ids))
         return [job for job in jobs if with_suspended or name not in job.rights.suspended]
 
     def job_version(self, job_id: str, version: int) -> Job | None:
@@ -260,12 +271,16 @@ class ClusterState(OpenRuns):
             self._unlink(old)
             if (old.spec, old.rights) != (job.spec, job.rights):
                 self.queues.job_changed(job.id)
+            for resumed in map(self.job_named, old.rights.suspended):
+                if resumed is not None and resumed.name not in job.rights.suspended:
+                    self.waits.mark(resumed.id)
         self.jobs[job.id] = job
         self._names[job.name] = job.id
         self._link(job)
         self.tagged.put(job, old)
         was_due = None if old is None else old.next_due
         if was_due != job.next_due:
+            self.waits.mark_from(job.id, min(filter(None, (was_due, job.next_due))))
             if was_due is not None:
                 self._due.remove((was_due, job.id))
             if job.next_due is not None:
@@ -350,7 +365,7 @@ class ClusterState(OpenRuns):
     def rebuild_indexes(self) -> None:
         """Derive every index from the tables, after they were restored from a snapshot."""
         self._names = SortedDict({job.name: job.id for job in self.jobs.values()})
-        self._after, self.paused_jobs = {}, set()
+        self._after, self._waiters, self.paused_jobs = {}, {}, set()
         self.tagged = TagIndex(self.jobs.values())
         for job in self.jobs.values():
             self._link(job)
@@ -370,6 +385,7 @@ class ClusterState(OpenRuns):
         fresh.rebuild_indexes()
         assert self._names == fresh._names, "job names are unique and indexed"
         assert self._after == fresh._after, "dependents are indexed"
+        assert self._waiters == fresh._waiters, "waiting jobs are indexed"
         assert self._filed == fresh._filed, "recent rows are indexed"
         assert self.paused_jobs == fresh.paused_jobs, "paused jobs are indexed"
         assert self.tagged.contents() == fresh.tagged.contents(), "tags are indexed"
@@ -390,13 +406,16 @@ class ClusterState(OpenRuns):
             self.paused_jobs.add(job.id)
         for entry in job.spec.after:
             self._after.setdefault(entry.job, set()).add(job.id)
+        for name in job.spec.awaited_jobs:
+            self._waiters.setdefault(name, set()).add(job.id)
 
     def _unlink(self, job: Job) -> None:
         self.paused_jobs.discard(job.id)
-        for name in {entry.job for entry in job.spec.after}:
-            self._after[name].discard(job.id)
-            if not self._after[name]:
-                del self._after[name]
+        for name in job.spec.upstream_jobs:
+            for index in (self._after, self._waiters):
+                index.get(name, set()).discard(job.id)
+                if not index.get(name):
+                    index.pop(name, None)
 
 
 @dataclass(frozen=True, eq=False)

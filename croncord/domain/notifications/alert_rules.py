@@ -127,6 +127,7 @@ def _is_dropped(run: Run) -> bool:
         Reason.DEPENDENCY_FAILED,
         Reason.NODE_LEFT,
         Reason.NOTHING_TO_DO,
+        Reason.WAIT_EXPIRED,
     }
 
 

@@ -23,13 +23,21 @@ class Condition(Value, frozen=True, kw_only=True):
     """One entry of the job's `wait_for`, at the same position."""
 
     job: str = ""
-    """The upstream job's name when the run was created."""
+    """The upstream job's name when the run was created. Redaction removes it."""
     job_id: str = ""
     day: AwaitedDay | None = None
     file: str = ""
     met_at: Instant | None = None
     met_by: str = ""
     """The ID of the upstream run, or the path of the file."""
+
+    @property
+    def text(self) -> str:
+        if self.file:
+            return f"file {self.file}"
+        if not self.job:
+            return "a job that you cannot access"
+        return f"job {self.job} for {self.day.date}" if self.day else f"job {self.job}"
 
 
 class Wait(Value, frozen=True, kw_only=True):
@@ -40,3 +48,7 @@ class Wait(Value, frozen=True, kw_only=True):
     end: WaitEnd | None = None
     ended_at: Instant | None = None
     released_by: str = ""
+
+    @property
+    def expiry_detail(self) -> str:
+        return f"still missing: {', '.join(it.text for it in self.conditions if not it.met_at)}"

@@ -142,6 +142,6 @@ def in_order(items: Iterable[Becoming]) -> Iterator[Becoming]:
 
     def upstream_of(name: str) -> list[str]:
         spec = waiting[name].spec
-        return [entry.job for entry in spec.after if entry.job in waiting] if spec else []
+        return [it for it in spec.upstream_jobs if it in waiting] if spec else []
 
     return (waiting[name] for name in upstream_first(waiting, upstream_of))

@@ -27,14 +27,14 @@ class DependencyRights:
         """Raise Invalid if the definition passes on more than the caller can see."""
         if sees_all(self._caller):
             return
-        kept = {entry.job for entry in old.spec.after} if old is not None else set()
-        for name in dict.fromkeys(entry.job for entry in spec.after if entry.job != spec.name):
+        kept = _references(old.spec) if old is not None else {}
+        for field, name in _references(spec):
             upstream = self._state.job_named(name)
             if sees(self._caller, upstream):
                 continue
-            if old is None or name not in kept:
+            if old is None or (field, name) not in kept:
                 message = f"job {name!r} does not exist, or you cannot access it"
-                raise Invalid([FieldError("after", message)])
+                raise Invalid([FieldError(field, message)])
             added = [tag for tag in spec.tags if tag not in old.spec.tags]
             foreign = [tag for tag in added if not self._caller.may_job("edit", [tag])]
             if upstream and foreign and not self._editors_see(foreign, upstream.spec.tags):
@@ -58,7 +58,7 @@ class DependencyRights:
         lost = set(old.spec.tags).difference(spec.tags)
         if not lost or all(lost.isdisjoint(it.tags) for each in self._teams for it in each.grants):
             return None
-        downstream = self._state.jobs_after(old.name)
+        downstream = self._state.downstream_jobs(old.name)
         return tuple(job.id for job in downstream if self._editors_see(job.spec.tags, spec.tags))
 
     def _editors_see(self, tags: Collection[str], upstream_tags: Collection[str]) -> bool:
@@ -73,8 +73,15 @@ class DependencyRights:
         return [Caller("", "viewer", "", grants=each) for each in grants if each]
 
 
+def _references(spec: JobSpec) -> dict[tuple[str, str], None]:
+    """Return each field and name of an upstream job once, in order."""
+    found = [("after", entry.job) for entry in spec.after]
+    found += [("wait_for", name) for name in spec.awaited_jobs]
+    return dict.fromkeys(it for it in found if it[1] != spec.name)
+
+
 def suspended_by_deletion(state: ClusterState, caller: Caller, job_id: str) -> tuple[str, ...]:
     """Return the IDs of the downstream jobs that the caller cannot edit."""
     job = state.jobs.get(job_id)
-    downstream = state.jobs_after(job.name) if job is not None and state.level >= 4 else []
+    downstream = state.downstream_jobs(job.name) if job is not None and state.level >= 4 else []
     return tuple(it.id for it in downstream if not caller.may_job("edit", it.spec.tags))

@@ -115,7 +115,7 @@ def redacted_errors(
 def deletion_blockers(state: ClusterState, caller: Caller, job: Job) -> list[Job]:
     """Return the downstream jobs that prevent the caller from deleting a job."""
     ignored = set(suspended_by_deletion(state, caller, job.id))
-    return [it for it in state.jobs_after(job.name) if it.id not in ignored]
+    return [it for it in state.downstream_jobs(job.name) if it.id not in ignored]
 
 
 def _name(caller: Caller, job: Job | None) -> str:

@@ -55,9 +55,9 @@ class JobDraft:
         if not self.is_complete:
             spec = replace(spec, secrets=(), notify=replace(spec.notify, channels=()))
         real = self._state_client.state
-        names = [spec.name, composed(spec.name), *(entry.job for entry in spec.after)]
+        names = [spec.name, composed(spec.name), *spec.upstream_jobs]
         if old is not None and (old.name != spec.name or old.spec.tags != spec.tags):
-            names += [job.name for job in real.jobs_after(old.name)]
+            names += [job.name for job in real.downstream_jobs(old.name)]
         self._copy_jobs(names)
         _copy(real.calendars, self.state.calendars, spec.calendar_names)
         _copy(real.secrets, self.state.secrets, spec.secrets)
@@ -76,7 +76,9 @@ class JobDraft:
 
     async def delete(self, ref: str) -> None:
         if found := self.find(ref):
-            self._copy_jobs(job.name for job in self._state_client.state.jobs_after(found.name))
+            self._copy_jobs(
+                job.name for job in self._state_client.state.downstream_jobs(found.name)
+            )
         with self._skipped_refusals():
             job = find_job(self.state, self._editor, ref, "edit")
             await delete_job(self, self._editor, job.id)
@@ -119,7 +121,7 @@ class JobDraft:
                 is_needed = is_reserved_for_admins(self._editor, job)
                 spec = job.spec if is_needed else replace(job.spec, script="")
                 self.state.put_job(replace(job, spec=spec, next_due=None, decided_until=None))
-                todo += [entry.job for entry in spec.after]
+                todo += spec.upstream_jobs
 
 
 def _copy(

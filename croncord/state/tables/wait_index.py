@@ -53,6 +53,10 @@ class WaitIndex:
         if run.wait.until is not None:
             self.deadlines.discard((run.wait.until, run.id))
 
+    def runs_for(self, job_id: str, day: date) -> Iterator[Run]:
+        for runs in self.for_jobs.get(job_id, {}).get(day, {}).values():
+            yield from runs.values()
+
     def mark(self, job_id: str, day: date | None = None) -> None:
         """Have the conditions on a job checked again, for one date or for all."""
         days = self.for_jobs.get(job_id, ())

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 import msgspec
 
 from croncord.domain.jobs.eligibility import may_run
-from croncord.domain.model import Dependency, Job, JobSpec
+from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.outcome import Result, conditions, meets_condition, result_of
 from croncord.domain.runs.record import Inherited, Run, run_id
@@ -145,8 +145,8 @@ def circle(state: ClusterState, job_id: str, spec: JobSpec, former: str = "") ->
     while todo:
         name = todo.pop()
         found = state.job_named(name)
-        after = spec.after if name == spec.name else _after(found, job_id)
-        for upstream in (entry.job for entry in after):
+        after = spec.upstream_jobs if name == spec.name else _after(found, job_id)
+        for upstream in after:
             if upstream in (spec.name, former):
                 path = [name]
                 while path[-1] != spec.name:
@@ -160,14 +160,14 @@ def circle(state: ClusterState, job_id: str, spec: JobSpec, former: str = "") ->
 
 def _may_close_cycle(state: ClusterState, job_id: str, spec: JobSpec, former: str) -> bool:
     """Rule out the usual cases without a search, so that saving a chain of jobs takes linear time."""
-    upstream, old = {entry.job for entry in spec.after}, state.jobs.get(job_id)
+    upstream, old = set(spec.upstream_jobs), state.jobs.get(job_id)
     if state.level >= 4 and old is not None and old.name == spec.name:
-        upstream -= {entry.job for entry in old.spec.after}
+        upstream -= set(old.spec.upstream_jobs)
     names = (spec.name, former)
     return bool(upstream) and any(
-        name in upstream or state.jobs_after(name, with_suspended=True) for name in names
+        name in upstream or state.downstream_jobs(name, with_suspended=True) for name in names
     )
 
 
-def _after(job: Job | None, replaced: str) -> tuple[Dependency, ...]:
-    return () if job is None or job.id == replaced else job.spec.after
+def _after(job: Job | None, replaced: str) -> list[str]:
+    return [] if job is None or job.id == replaced else job.spec.upstream_jobs

@@ -128,7 +128,7 @@ def _supersede(state: ClusterState, job: Job, run: Run, command: ContinueFlow) -
     """Detach the active runs that a repetition supersedes. Return those that it cancels."""
     rows: list[Run] = []
     for other in detach_superseded(state, job, run):
-        if other.awaits_approval:  # it could otherwise run last, with outdated inputs
+        if other.awaits_approval or other.is_waiting:  # it could run last, with outdated inputs
             cancel = RequestKill(at=command.at, by=command.by, run_id=other.id)
             rows += cancel.apply(state).rows
     return rows

@@ -1,0 +1,163 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""The result of each business date of the jobs that other jobs wait for.
+
+The run that was created last decides, unless it repeats an earlier scheduled time of the date. A
+run group counts as one run. An every-node job must succeed on all nodes.
+"""
+
+from datetime import date
+from typing import Final
+
+from msgspec.structs import replace
+
+from croncord.domain.jobs.eligibility import may_run
+from croncord.domain.model import Instant, Job, Value
+from croncord.domain.runs.gates import Source, source_of
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.record import Run
+from croncord.state.state import ClusterState, FeatureTable
+
+DATES_KEPT: Final = 62
+"""Per job, in addition to the dates that runs wait for."""
+_NO_WORK: Final = frozenset({Reason.NOTHING_TO_DO, Reason.NODE_LEFT})
+_NOT_NEEDED: Final = frozenset(
+    {
+        *(Reason.CALENDAR, Reason.OUTSIDE_DATES, Reason.CLOCK_SET_BACK),
+        *(Reason.OVERLAP, Reason.REPLACED, Reason.QUEUE_FULL, Reason.CLUSTER_DELAY),
+    }
+)
+
+
+class Ended(Value, frozen=True, kw_only=True):
+    run: str
+    state: RunState
+    reason: Reason | None = None
+
+
+class DateResult(Value, frozen=True, kw_only=True):
+    flow: str = ""
+    """The workflow run of the deciding runs; empty if no run counts."""
+    created_at: Instant | None = None
+    last_scheduled: Instant | None = None
+    success: str = ""
+    problems: dict[str, Ended] = {}  # noqa: RUF012  # a struct: each gets a copy
+    """By node for an every-node job."""
+    missing_shards: tuple[int, ...] = ()
+    earlier_success: str = ""
+    """Decides if the newest runs had nothing to do on all nodes."""
+    ignored: Ended | None = None
+    """The last run that did not count, to explain the wait."""
+    has_history: bool = False
+    """Whether it includes the runs from before any job waited for this one."""
+
+    @property
+    def successful_run(self) -> str:
+        return "" if self.problems or self.missing_shards else self.success or self.earlier_success
+
+
+RESULTS = FeatureTable("date_results", DateResult)
+DATES = FeatureTable("result_dates", tuple[date, ...])
+"""By job ID, the dates that have a result, in order."""
+
+
+def date_result(state: ClusterState, job_id: str, day: date) -> DateResult:
+    return RESULTS.of(state).get(f"{job_id}/{day}") or DateResult()
+
+
+def record_result(state: ClusterState, run: Run) -> None:
+    """Count a finished run, or the result of a whole run group."""
+    job = state.jobs.get(run.job_id)
+    if job is None:
+        return
+    is_awaited = job.id in state.waits.for_jobs or state.has_waiters(job.name)
+    if is_awaited and run.business_date is not None:
+        result = with_run(state, job, date_result(state, job.id, run.business_date), run)
+        store_result(state, job.id, run.business_date, result)
+    else:
+        forget_results(state, job.id)
+
+
+def store_result(state: ClusterState, job_id: str, day: date, result: DateResult) -> None:
+    results, days = RESULTS.of(state), DATES.of(state).get(job_id, ())
+    results[f"{job_id}/{day}"] = result
+    state.waits.mark(job_id, day)
+    if day not in days:
+        ordered = sorted((*days, day))
+        unused = set(ordered[:-DATES_KEPT]).difference(state.waits.for_jobs.get(job_id, ()))
+        for old in unused:
+            del results[f"{job_id}/{old}"]
+        DATES.of(state)[job_id] = tuple(it for it in ordered if it not in unused)
+
+
+def forget_results(state: ClusterState, job_id: str) -> None:
+    """Drop a job's results. The leader reads those that are needed from the run history again."""
+    for day in DATES.of(state).pop(job_id, ()):
+        del RESULTS.of(state)[f"{job_id}/{day}"]
+    state.waits.mark(job_id)
+
+
+def with_run(state: ClusterState, job: Job, known: DateResult, run: Run) -> DateResult:
+    """Add a finished run of the date."""
+    if known.last_scheduled is not None and run.nominal_time < known.last_scheduled:
+        return known
+    node = run.target if job.spec.target.every_node else ""
+    is_partial = bool(node) and _is_partial(state, job, run)
+    if _is_ignored(run) or (is_partial and not known.flow):
+        return replace(known, ignored=_ended(run))
+    if is_partial or (node and run.flow_id == known.flow):
+        return _with_node(known, node, run)
+    if known.created_at is not None and run.decided_at < known.created_at:
+        is_later_time = is_scheduled(run) and run.nominal_time > (
+            known.last_scheduled or known.created_at
+        )
+        if not is_later_time:
+            return known
+    newest = DateResult(
+        flow=run.flow_id,
+        created_at=run.decided_at,
+        last_scheduled=run.nominal_time if is_scheduled(run) else known.last_scheduled,
+        missing_shards=tuple(range(run.shard_count)) if node else (),
+        earlier_success=known.successful_run,
+        has_history=known.has_history,
+    )
+    return _with_node(newest, node, run)
+
+
+def is_scheduled(run: Run) -> bool:
+    """Whether the run is for a scheduled time of its job or of its workflow's first job."""
+    if source_of(run) in (Source.BACKFILL, Source.BACKFILL_STEP):
+        return True
+    return not run.by and run.inherited.request is None
+
+
+def _with_node(known: DateResult, node: str, run: Run) -> DateResult:
+    problems = {key: it for key, it in known.problems.items() if key != node}
+    if not run.did_work and run.reason not in _NO_WORK:
+        problems[node] = _ended(run)
+    shard = run.shard_index if run.flow_id == known.flow else None
+    return replace(
+        known,
+        success=run.id if run.did_work else known.success,
+        problems=problems,
+        missing_shards=tuple(it for it in known.missing_shards if it != shard),
+        ignored=_ended(run) if run.reason in _NO_WORK else None,
+    )
+
+
+def _is_ignored(run: Run) -> bool:
+    if run.state is RunState.SKIPPED and run.reason in (Reason.REFUSED, Reason.EXPIRED):
+        return run.trigger is not Trigger.AFTER  # a request that was never approved
+    is_unneeded = run.state is RunState.SKIPPED and run.reason in _NOT_NEEDED
+    return run.shard_count == 1 and (is_unneeded or run.reason in _NO_WORK)
+
+
+def _is_partial(state: ClusterState, job: Job, run: Run) -> bool:
+    """Whether the run was started for one of an every-node job's several nodes."""
+    if run.shard_count > 1:
+        return bool(run.rerun_of)
+    others = (node for node in state.nodes.values() if node.name != run.target)
+    return not is_scheduled(run) and any(may_run(job, node) for node in others)
+
+
+def _ended(run: Run) -> Ended:
+    return Ended(run=run.id, state=run.state, reason=run.reason)
