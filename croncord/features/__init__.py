@@ -14,6 +14,7 @@ FEATURES: Final = (
     "search",
     "timeline",
     "backfills",
+    "waiting",
     "calendars",
     "webhooks",
     "heartbeats",

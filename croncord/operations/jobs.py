@@ -16,7 +16,8 @@ class RunBody(Value, frozen=True, kw_only=True):
     """Options for a manual run.
 
     `at` delays the run until that time, which is in the job's time zone unless it has an offset.
-    `fire_dependents` sets whether the run triggers downstream jobs.
+    `fire_dependents` sets whether the run triggers downstream jobs. With `wait_for` false, the
+    run does not wait for the job's conditions.
     """
 
     environment: dict[str, str] = msgspec.field(default_factory=dict)
@@ -26,6 +27,7 @@ class RunBody(Value, frozen=True, kw_only=True):
     node: str = ""
     idempotency_key: str = ""
     fire_dependents: bool = True
+    wait_for: bool = True
     at: Annotated[str, msgspec.Meta(max_length=64)] = ""
     """For example `2027-01-31T22:00`."""
     business_date: Annotated[str, msgspec.Meta(max_length=64)] = ""

@@ -198,6 +198,37 @@ class AttemptView(View, frozen=True, kw_only=True):
     files: FilesView
 
 
+class ConditionView(View, frozen=True, kw_only=True):
+    """One `wait_for` condition. It has neither `job` nor `file` if you cannot access the job."""
+
+    job: str
+    job_id: str
+    date: str | None
+    """The business date for which the job must succeed."""
+    file: str
+    met_at: Time | None
+    met_by: str
+    """The ID of the upstream run, or the path of the file."""
+    status: str
+    """Why it is not met. Set only when a single run is requested."""
+    run: str
+    """The upstream run that met it, or that `status` refers to."""
+
+
+class WaitView(View, frozen=True, kw_only=True):
+    """A run's wait for other jobs and for files."""
+
+    is_waiting: bool
+    summary: str
+    """While it waits: the open conditions and the end of the wait."""
+    conditions: list[ConditionView]
+    until: Time | None
+    end: str | None
+    """`met`, `released` or `expired`."""
+    ended_at: Time | None
+    released_by: str
+
+
 class RunView(View, frozen=True, kw_only=True):
     """A run record.
 
@@ -231,6 +262,7 @@ class RunView(View, frozen=True, kw_only=True):
     """Input file names by parameter. They are listed as `PARAMETER/NAME` in the files of attempt
     0."""
     approval: ApprovalView | None
+    wait: WaitView | None
     upstream: str
     """The run of the upstream job that triggered this run."""
     flow: str

@@ -24,6 +24,7 @@ from croncord.scheduler.placement import Placed, Placer
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
 from croncord.scheduler.rescheduling import reschedule
 from croncord.scheduler.ticks import decide_due
+from croncord.scheduler.waits import decide_waits
 from croncord.state.cluster.nodes import MarkNodes
 from croncord.state.command import Command
 from croncord.state.runs.claims import Claim, ClaimRuns
@@ -82,8 +83,10 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
         )
         if due.jobs:
             commands.append(DecideTicks(at=facts.now, by=facts.by, term=facts.term, jobs=due.jobs))
-        wakes.append(due.wake_at)
-        failures = due.failures
+        waits = decide_waits(state, facts, limits.batch)
+        commands += waits.commands
+        wakes += [due.wake_at, waits.wake_at]
+        failures = due.failures | waits.failures
     commands += deregistrations(state, facts)
     wake_at = min(at for at in wakes if at is not None)
     return Plan(
@@ -118,7 +121,7 @@ def assign_along(
     spec = job.spec
     may_overlap = spec.overlap != "allow" and state.count_runs(job.id)
     is_several = spec.has_groups or (spec.target.every_node and not request.node)
-    if may_overlap or is_several or spec.locks or spec.approver != "none":
+    if may_overlap or is_several or spec.locks or spec.wait_for or spec.approver != "none":
         return ()
     placer = Placer(state, facts, _unreachable(state, facts, limits))
     placed = placer.place(job, request.run_id, target=request.node)

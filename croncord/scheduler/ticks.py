@@ -7,7 +7,7 @@ locks, node availability.
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from datetime import datetime, timedelta
-from itertools import chain, islice, takewhile
+from itertools import chain, count, islice, takewhile
 
 import msgspec
 
@@ -24,6 +24,7 @@ from croncord.domain.runs.gates import GATES, Gates, Source, gates_of, outside_d
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.wait import WAITING_MAX
 from croncord.errors import ScheduleError
 from croncord.scheduler.deferral import DEFERRED_MAX, Deferrals
 from croncord.scheduler.lock_queue import LockQueue
@@ -37,7 +38,9 @@ from croncord.scheduler.misfire import (
 )
 from croncord.scheduler.placement import Placed, Placer
 from croncord.state.runs.scheduling import Decision, JobDecisions
+from croncord.state.runs.starting import is_queue_full
 from croncord.state.state import ClusterState
+from croncord.state.waiting.progress import is_wait_limit_reached
 
 TICKS_PER_JOB = 100
 """Maximum ticks of one job per round; a long outage takes several rounds."""
@@ -148,6 +151,7 @@ class _JobTicks:
         for run in in_turn:
             if run.is_active or run.is_queued:
                 self._earlier[overlap_scope(job.spec.target, run.target)].append(run)
+        self._triggers = count()
         self._starts = starts(job.spec.misfire, lateness, runs)
 
     def decide(self, until: datetime) -> JobDecisions:
@@ -202,6 +206,9 @@ class _JobTicks:
         elif late and tick not in launched:
             reason, detail = self._lateness.reason(tick)
             yield self._final(tick, RunState.MISSED, reason, Trigger.SCHEDULE, detail=detail)
+        elif self._has_too_many_waiting():
+            detail = f"the job already has {WAITING_MAX} waiting runs"
+            yield self._final(tick, RunState.SKIPPED, Reason.QUEUE_FULL, trigger, detail=detail)
         elif self._job.spec.has_groups:
             yield self._decide_group(tick, trigger)
         elif self._job.spec.target.every_node:
@@ -215,7 +222,7 @@ class _JobTicks:
         if self._lateness.is_late(tick):
             starts_at = max(starts_at, next(self._starts))
         run, is_late = tick_run_id(job, tick, ""), trigger is Trigger.CATCH_UP
-        if not job.spec.wait_for:  # otherwise the policy applies after the wait
+        if not job.spec.wait_for:  # otherwise it queues after the wait
             verdict = self._overlap("", waits=waits_for_its_turn(job, is_late=is_late))
             if isinstance(verdict, Reason):
                 detail = f"the group of run {self._blocking_run['']} was still active"
@@ -224,6 +231,12 @@ class _JobTicks:
             (self._active if is_first else self._queued)[""] += 1
             self._blocking_run.setdefault("", run)
         return self._pending(tick, starts_at, trigger, None, target="", shard=(0, 1))
+
+    def _has_too_many_waiting(self) -> bool:
+        """Count one more trigger, and check the limits of a job with `wait_for`."""
+        state, job = self._state, self._job
+        is_reached = is_wait_limit_reached(state, job, planned=next(self._triggers))
+        return is_reached or (bool(job.spec.wait_for) and is_queue_full(state, job))
 
     def _decide_every_node(self, tick: datetime) -> Iterator[Decision]:
         placer = self._placer
@@ -269,7 +282,8 @@ class _JobTicks:
         starts_at = due_at(self._job, tick)
         if self._lateness.is_late(tick):
             starts_at = max(starts_at, next(self._starts))
-        if starts_at > self._lateness.now and self._lateness.is_late(tick):
+        is_paced = starts_at > self._lateness.now and self._lateness.is_late(tick)
+        if is_paced or self._job.spec.wait_for:
             # It starts later, and the concurrency policy is applied then.
             return self._pending(tick, starts_at, trigger, None, target=target, shard=shard)
         is_late = trigger is Trigger.CATCH_UP or self._lateness.is_late(tick)

@@ -72,6 +72,7 @@ NOTICES = MappingProxyType(
 REASONS = MappingProxyType(
     {
         "overlap": "the previous run was still active",
+        "wait_expired": "the wait expired",
         "rollout_stopped": "the rollout stopped",
         "cluster_delay": "the cluster was late with the previous run",
         "paused": "the job was paused",

@@ -101,6 +101,7 @@ ROWS = (
         POST /api/v1/jobs/{job}/backfill-preview
         DELETE /api/v1/jobs/{job}/backfill/{backfill}
         POST /api/v1/runs/{run}/kill
+        POST /api/v1/runs/{run}/release
         POST /api/v1/runs/{run}/rerun
         POST /api/v1/runs/{run}/continue
         POST /api/v1/runs/{run}/refuse

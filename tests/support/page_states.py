@@ -158,6 +158,7 @@ STATES = {
         "/runs/{flow}",
         "/runs/{asked}",
         "/runs/{asked} | press Reject",
+        "/runs/{held} | see Not met",
         "/runs/{asked} | as eve | go /runs/{asked} | see must approve the run",
     ],
     "GET /workflows": ["/workflows", "/workflows?q=nothing&tag=prod"],

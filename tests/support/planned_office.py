@@ -11,6 +11,7 @@ from croncord.features.notifications.alerts.missed_runs import Expectations
 from croncord.features.notifications.alerts.sla import Deadlines
 from croncord.features.notifications.notifier import alarms
 from croncord.features.notifications.operations import ChannelDefinition
+from croncord.features.waiting.history import ResultSearch
 from croncord.protocol.ports import LogKey, RunFilter
 from croncord.scheduler.planner import plan
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
@@ -29,6 +30,8 @@ class PlannedOffice(Office):
         while commands := plan(self.state, self._facts(), PlannerTimeouts()).commands:
             for command in commands:
                 await self.do(command)
+            if self.state.waits.for_jobs:
+                await ResultSearch(self.replica, self.clock, self.ledger).run_once()
         now = self.clock.now()
         for run in [*self.state.open_runs.values()]:
             if run.state is RunState.PENDING and run.node and run.due_at <= now:

@@ -117,6 +117,10 @@ async def fill_corners(office):
 
     await office.job("disk check", target={"every_node": True})
     await office.ran("disk check", state="failed")
+    await office.job(
+        "stock report", wait_for=[{"job": "disk check"}, {"file": "/srv/in/stock.csv"}]
+    )
+    office.run_ids["held"] = (await office.run("stock report")).id
     office.run_ids["flow"] = await _flow(office)
     await services.jobs.patch(ADMIN, "crm-sync", {"script": "echo two\n", "owner": "ops"})
     await _add_calendars(office)

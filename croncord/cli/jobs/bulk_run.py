@@ -38,6 +38,8 @@ async def run_jobs(client: Client, args: argparse.Namespace, request: Json) -> i
         item.run = run.id
         if run.approval and not run.approval.by:
             item.detail = "waiting for approval"
+        elif run.wait and run.wait.is_waiting:
+            item.detail = run.wait.summary
         elif run.is_later:
             item.detail = f"starts at {run.nominal_time}"
         return "requested"

@@ -20,7 +20,7 @@ from croncord.cli.parser import Verbs, add_verb, moment, pair
 from croncord.cli.runs.commands import summary
 from croncord.cli.runs.logs import follow_run
 from croncord.cli.runs.start import start
-from croncord.cli.runs.wait import outcome_of, wait_for_all_nodes, wait_until_ended
+from croncord.cli.runs.wait import outcome_of, wait_for_all_nodes, wait_until_ended, with_wait_begun
 from croncord.cli.runs.workflows import report_workflow
 from croncord.client.http import Client
 from croncord.domain.fields import write_compatible
@@ -142,6 +142,9 @@ def add_verb_run(verbs: Verbs[Any]) -> None:
         help="make the command safe to repeat: the same key and options return the first run; "
         "the same key with other options is an error",
     )
+    run.add_argument(
+        "--no-wait-for", action="store_true", help="do not wait for the job's wait_for conditions"
+    )
     run.add_argument("--no-dependents", action="store_true", help="do not start downstream jobs")
     run.add_argument(
         "--node",
@@ -157,7 +160,7 @@ async def run_job(client: Client, args: argparse.Namespace) -> int:
         return await run_jobs(client, args, _run_request(args))
     given = ops.JobStart(job=args.jobs[0])
     reply = await start(client, ops.RUN_JOB, given, _run_request(args), job=given.job)
-    run = reply.value
+    run = await with_wait_begun(client, reply.value)
     waits = _wait_message(run)
     if not (args.wait or args.wait_workflow or args.follow):
         if args.json:
@@ -258,6 +261,9 @@ def _wait_message(run: RunView) -> str:
     name = f"Run {run.id} of {fmt.cell(run.job)}"
     if run.approval and not run.approval.by:
         return f"{name} is waiting for approval by another user."
+    if run.wait and run.wait.is_waiting:
+        release = f"To start it now, run `croncord run release {run.id}`."
+        return f"{name} is {fmt.cell(run.wait.summary)}. {release}"
     if run.is_later:
         when = fmt.absolute(run.nominal_time, datetime.now(UTC))
         return f"{name} starts at {when}. To cancel it, run `croncord run kill {run.id}`."
@@ -276,6 +282,8 @@ def _run_request(args: argparse.Namespace) -> Json:
         body["at"] = args.at
     if args.business_date:
         body["business_date"] = args.business_date
+    if args.no_wait_for:
+        body["wait_for"] = False
     if args.no_dependents:
         body["fire_dependents"] = False
     return body

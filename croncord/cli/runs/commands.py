@@ -57,6 +57,7 @@ from croncord.operations.runs import (
     RunView,
     RunWithOutcome,
     SeriesView,
+    WaitView,
 )
 
 _SHOWN = 30
@@ -74,6 +75,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     exit_code: int | None = None
     signal: int | None = None
     duration_ms: int | None = None
+    wait: WaitView | None = None
 
 
 def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
@@ -222,7 +224,7 @@ def print_runs(runs: Reply[list[Row]], *, as_json: bool, of_one_job: bool = Fals
         Column("RUN", lambda r: r.id),
         Column("JOB", lambda r: fmt.cell(r.job), priority="low" if of_one_job else "essential"),
         Column("STATE", lambda r: r.state, colour=state_colour),
-        Column("REASON", lambda r: fmt.cell(r.reason)),
+        Column("REASON", lambda r: fmt.cell(r.reason or (r.wait and r.wait.summary))),
         Column("SCHEDULED", lambda r: fmt.relative(r.nominal_time, now), priority="high"),
         Column("NODE", lambda r: fmt.cell(r.node)),
         Column("EXIT", format_exit, align="right"),
@@ -297,6 +299,7 @@ def _facts(run: RunView, now: datetime) -> list[tuple[str, str]]:
         ("trigger", fmt.cell(run.trigger)),
         ("requested by", fmt.cell(run.by)),
         ("approved by", fmt.cell(run.approval and run.approval.by)),
+        ("released by", fmt.cell(run.wait and run.wait.released_by)),
         ("attempt", fmt.cell(run.attempt)),
         ("started", fmt.absolute(run.started_at, now)),
         ("start delay", fmt.took(run.lateness_ms)),

@@ -25,6 +25,7 @@ from croncord.operations.runs import (
 
 OUTAGE_SECONDS = 60
 """How long to keep waiting while no node responds."""
+_FIRST_CHECK_SECONDS = 0.75
 _FIRST_PAUSE_SECONDS = 0.2
 _LONGEST_PAUSE_SECONDS = 2.0
 
@@ -47,6 +48,15 @@ async def wait_until_ended(client: Client, run_id: str) -> Reply[RunWithOutcome]
             if reply.value.state not in OPEN_STATES:
                 return reply
     raise AssertionError("watch never ends")
+
+
+async def with_wait_begun(client: Client, run: RunView) -> RunView:
+    """Return a new run after the leader has had time to check its `wait_for` conditions."""
+    if not (run.wait and run.wait.is_waiting):
+        return run
+    await asyncio.sleep(_FIRST_CHECK_SECONDS)
+    query = RunQuery(run=run.id)
+    return (await client.call(GET_RUN, query, retry_unreachable_seconds=OUTAGE_SECONDS)).value
 
 
 async def wait_for_all_nodes(client: Client, run_id: str) -> Reply[RunWithOutcome]:

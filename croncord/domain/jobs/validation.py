@@ -23,6 +23,7 @@ from croncord.domain.jobs.parameters import (
     declaration_errors,
     with_plain_defaults,
 )
+from croncord.domain.jobs.wait_rules import wait_errors
 from croncord.domain.model import SCRIPT_BYTES_MAX, JobSpec
 from croncord.domain.notifications.sla_deadline import deadline
 from croncord.domain.runs.business_date import day_start_errors
@@ -301,6 +302,7 @@ def _contradictions(spec: JobSpec, check_pattern: PatternCheck) -> Iterator[Fiel
     yield from exit_code_errors(spec.exit_codes)
     if len(spec.schedule) > 1 and after_end_delay(spec):
         yield FieldError("schedule", "@after-end must be the only schedule; remove the others")
+    yield from wait_errors(spec)
     names = [parse_lock(lock)[0] for lock in spec.locks]
     if twice := next((name for name in names if names.count(name) > 1), None):
         yield FieldError("locks", f"lists {twice} twice")
@@ -312,12 +314,12 @@ def _contradictions(spec: JobSpec, check_pattern: PatternCheck) -> Iterator[Fiel
         )
 
 
-def _deadline_errors(must_end_by: str) -> Iterator[FieldError]:
+def _deadline_errors(text: str, field: str = "must_end_by") -> Iterator[FieldError]:
     try:
-        if must_end_by:
-            deadline(must_end_by, "UTC", datetime(2026, 1, 1, tzinfo=UTC))
+        if text:
+            deadline(text, "UTC", datetime(2026, 1, 1, tzinfo=UTC))
     except ValueError as error:
-        yield FieldError("must_end_by", str(error))
+        yield FieldError(field, str(error))
 
 
 _CHECKS = {
@@ -328,4 +330,5 @@ _CHECKS = {
     "user": _user_errors,
     "must_end_by": _deadline_errors,
     "day_starts_at": day_start_errors,
+    "wait_until": lambda text: _deadline_errors(text, "wait_until"),
 }

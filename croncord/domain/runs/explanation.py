@@ -13,6 +13,7 @@ from croncord.domain.model import JobSpec
 from croncord.domain.runs.exit_codes import forbids_retry
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Attempt, Run
+from croncord.domain.runs.wait import Condition, Wait
 from croncord.schedule import zone_info
 
 
@@ -34,6 +35,7 @@ def explain_run(run: Run, spec: JobSpec | None) -> list[Step]:
     if run.approval is not None and run.approval.at is not None:
         text = f"{actor(run.approval.by)} approved the run."
         timeline.append(Step(at=run.approval.at, text=text, rule="approver"))
+    timeline += _wait_steps(run)
     for attempt in run.attempts:
         timeline += _attempt(attempt, spec)
     timeline += _current_attempt(run, spec)
@@ -69,6 +71,30 @@ def approver(run: Run) -> str:
     who = f"an {run.approval.role} of the job"
     other = f" other than {run.approval.asked_by}" if run.approval.asked_by else ""
     return f"{who}{other}, until {when(run.approval.until)},"
+
+
+def wait_text(wait: Wait, explain: Callable[[Condition], str] = lambda _: "") -> str:
+    """Name the open conditions and the end of the wait."""
+    unmet = ((it.text, explain(it)) for it in wait.conditions if not it.met_at)
+    names = " and ".join(f"{text} ({cause})" if cause else text for text, cause in unmet)
+    if wait.until is not None:
+        return f"waiting until {when(wait.until)} for {names}"
+    return f"waiting {'without a time limit ' if wait.since else ''}for {names}"
+
+
+def _wait_steps(run: Run) -> Iterator[Step]:
+    if (wait := run.wait) is None:
+        return
+    for it in wait.conditions:
+        if it.met_at is not None:
+            text = f"The condition on {it.text} was met."
+            yield Step(at=it.met_at, text=text, rule="wait_for")
+    if wait.end == "released":
+        text = f"{actor(wait.released_by)} released the run ({wait.expiry_detail})."
+        yield Step(at=wait.ended_at, text=text, rule="wait_for")
+    elif wait.end == "expired" and run.reason is not Reason.WAIT_EXPIRED:
+        text = f"The wait expired, and the job is set to run anyway ({wait.expiry_detail})."
+        yield Step(at=wait.ended_at, text=text, rule="wait_expired")
 
 
 _DUE = MappingProxyType(
@@ -129,7 +155,7 @@ def _decision(run: Run, spec: JobSpec | None) -> Step:
         text = _capital(f"{actor(run.decided_by)} recorded the run as {_state_text(run.state)}")
         return Step(at=run.decided_at, text=f"{text}.", node=node, term=term)
     late = (run.decided_at - run.nominal_time).total_seconds()
-    text = f"{actor(run.decided_by)} decided to start the run"
+    text = f"{actor(run.decided_by)} {'created' if run.wait else 'decided to start'} the run"
     if run.trigger is Trigger.CATCH_UP:
         policy = f"the misfire policy is {spec.misfire.policy}" if spec else "of the misfire policy"
         text += f" {span(late)} late, because {policy}"
@@ -198,8 +224,8 @@ def _now_or_end(run: Run, spec: JobSpec | None) -> Step:
     if run.awaits_approval:
         text = f"The run is waiting for {approver(run)} to approve it."
         return Step(at=None, text=text, rule="approver")
-    if run.awaits_turn:
-        return Step(at=None, text="The run is waiting for its turn in its group.", rule="rollout")
+    if run.is_waiting or run.awaits_turn:
+        return _held_back(run)
     if run.state is RunState.PENDING:
         until = (
             reason
@@ -225,6 +251,12 @@ def _now_or_end(run: Run, spec: JobSpec | None) -> Step:
         term=run.ended_term or None,
         rule=rule,
     )
+
+
+def _held_back(run: Run) -> Step:
+    if run.wait is not None and run.is_waiting:
+        return Step(at=None, text=f"The run is {wait_text(run.wait)}.", rule="wait_for")
+    return Step(at=None, text="The run is waiting for its turn in its group.", rule="rollout")
 
 
 def _ending(state: RunState, exit_code: int | None, signal: int | None) -> str:
@@ -294,6 +326,7 @@ REASONS: MappingProxyType[Reason, Sentence] = MappingProxyType(
         Reason.OVERLAP: _plain(
             "the previous run was still active, and the concurrency policy is skip"
         ),
+        Reason.WAIT_EXPIRED: _plain("the wait for other jobs or files expired"),
         Reason.ROLLOUT_STOPPED: _plain("the rollout stopped; `croncord run continue` resumes it"),
         Reason.CLUSTER_DELAY: _plain(
             "the cluster was late with the previous run, and this one could not wait any longer"
@@ -361,6 +394,7 @@ REASONS: MappingProxyType[Reason, Sentence] = MappingProxyType(
 RULES: MappingProxyType[Reason, str] = MappingProxyType(
     {
         Reason.OVERLAP: "overlap",
+        Reason.WAIT_EXPIRED: "wait_until",
         Reason.ROLLOUT_STOPPED: "rollout",
         Reason.CLUSTER_DELAY: "cluster delay",
         Reason.PAUSED: "paused",

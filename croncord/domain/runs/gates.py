@@ -51,6 +51,8 @@ class Gates(NamedTuple):
     locks: Literal["one_waits", "wait"] = "wait"
     approval: Literal["required", "optional", "refused", "ignored"] = "required"
     """`optional` depends on the workflow run; see `croncord.state.runs.approval_rules`."""
+    wait_from: Literal["scheduled_time", "due_time"] = "due_time"
+    """Every run waits for `wait_for`. This is the time from which `wait_until` counts."""
     deadline: bool = True
     skip_alert: Literal["each", "step", "persistent"] = "each"
     """Which skipped runs are reported; see `croncord.domain.notifications.alert_rules`."""
@@ -63,6 +65,7 @@ _SCHEDULED: Final = Gates(
     overlap="policy",
     locks="one_waits",
     approval="ignored",
+    wait_from="scheduled_time",
     skip_alert="persistent",
 )
 GATES: Final = MappingProxyType(
@@ -124,7 +127,11 @@ def source_of(run: Run) -> Source:
 
 
 def gates_of(run: Run) -> Gates:
-    return GATES[source_of(run)]
+    """Return the run's row. With `wait_for` it queues: several dates can become ready at once."""
+    gates = GATES[source_of(run)]
+    if run.wait is None or gates.overlap == "own_limit":
+        return gates
+    return gates._replace(overlap="always_queue", locks="wait")
 
 
 def stopping_pause(gates: Gates, job: Job, *, is_cluster_paused: bool) -> Reason | None:

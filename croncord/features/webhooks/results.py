@@ -61,6 +61,8 @@ def _summary(state: ClusterState, group: GroupOutcome) -> str:
     job = state.jobs[run.job_id]
     if run.awaits_approval:
         return "waiting for approval"
+    if run.is_waiting:
+        return "waiting for other jobs or files"
     if run.is_open or run.reason is None:
         return group.text
     return f"{group.text}: {REASONS[run.reason](job.spec)}"

@@ -3,12 +3,14 @@
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
+from typing import TypeVar
 
 import msgspec
 
-from croncord.domain.model import Dependency, Job, JobSpec, join_names
+from croncord.domain.model import Dependency, Job, JobSpec, WaitCondition, join_names
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.wait import Condition
 from croncord.errors import Conflict, FieldError, Invalid
 from croncord.protocol.ports import RunHistory
 from croncord.service.auth.dependency_permissions import suspended_by_deletion
@@ -18,6 +20,7 @@ from croncord.state.state import ClusterState
 from croncord.state.workflows.dependents import circle
 from croncord.state.workflows.upstream_runs import upstream_ids
 
+_Entry = TypeVar("_Entry", Dependency, WaitCondition)
 _HIDDEN = "a job that you cannot access"
 _HIDDEN_INPUTS = (
     "inputs from an upstream run are missing. You cannot access that run, or it was deleted. "
@@ -34,29 +37,49 @@ def redact_job(state: ClusterState, caller: Caller, job: Job) -> Job:
     hidden = _hidden_upstream(state, caller, job)
     if not hidden:
         return job
-    after = tuple(entry for entry in job.spec.after if entry not in hidden)
-    return msgspec.structs.replace(job, spec=msgspec.structs.replace(job.spec, after=after))
+    after = tuple(entry for entry in job.spec.after if entry.job not in hidden)
+    wait_for = tuple(entry for entry in job.spec.wait_for if entry.job not in hidden)
+    spec = msgspec.structs.replace(job.spec, after=after, wait_for=wait_for)
+    return msgspec.structs.replace(job, spec=spec)
 
 
 def with_hidden_upstream(state: ClusterState, caller: Caller, spec: JobSpec, old: Job) -> JobSpec:
     """Return the definition with the dependencies that the caller cannot see, unless suspended."""
     hidden = _hidden_upstream(state, caller, old)
-    after = (*spec.after, *(entry for entry in hidden if entry not in spec.after))
-    dropped = [entry for entry in hidden if entry.job in old.rights.suspended]
-    return msgspec.structs.replace(spec, after=tuple(it for it in after if it not in dropped))
+
+    def merged(given: tuple[_Entry, ...], stored: tuple[_Entry, ...]) -> tuple[_Entry, ...]:
+        unseen = [entry for entry in stored if entry.job in hidden]
+        entries = (*given, *(entry for entry in unseen if entry not in given))
+        dropped = [entry for entry in unseen if entry.job in old.rights.suspended]
+        return tuple(entry for entry in entries if entry not in dropped)
+
+    after, wait_for = merged(spec.after, old.spec.after), merged(spec.wait_for, old.spec.wait_for)
+    return msgspec.structs.replace(spec, after=after, wait_for=wait_for)
 
 
-def _hidden_upstream(state: ClusterState, caller: Caller, job: Job) -> tuple[Dependency, ...]:
-    if sees_all(caller):
-        return ()
-    upstream = ((entry, state.job_named(entry.job)) for entry in job.spec.after)
-    return tuple(entry for entry, found in upstream if not sees(caller, found))
+def _hidden_upstream(state: ClusterState, caller: Caller, job: Job) -> set[str]:
+    names = () if sees_all(caller) else job.spec.upstream_jobs
+    return {name for name in names if not sees(caller, state.job_named(name))}
+
+
+def redact_wait(state: ClusterState, caller: Caller, run: Run) -> Run:
+    """Return the run without the names and runs of the hidden jobs that it waits for."""
+    if run.wait is None or sees_all(caller):
+        return run
+    conditions = tuple(
+        it if it.file or sees_job_id(state, caller, it.job_id) else Condition(met_at=it.met_at)
+        for it in run.wait.conditions
+    )
+    wait = msgspec.structs.replace(run.wait, conditions=conditions)
+    detail = wait.expiry_detail if run.reason is Reason.WAIT_EXPIRED else run.detail
+    return msgspec.structs.replace(run, wait=wait, detail=detail)
 
 
 def redact_run(state: ClusterState, ledger: RunHistory, caller: Caller, run: Run) -> Run:
     """Return the run without references to hidden upstream runs and lock holders."""
     if sees_all(caller):
         return run
+    run = redact_wait(state, caller, run)
     upstream, detail = run.upstream, run.detail
     if run.reason is Reason.LOCK_HELD:
         detail = redact_text(state, ledger, caller, detail)
@@ -103,13 +126,16 @@ def redacted_errors(
             raise
         raise _dependents_error(caller, old, after) from None
     except Invalid as error:
-        if sees_all(caller) or spec is None or [it.field for it in error.errors] != ["after"]:
+        fields = [it.field for it in error.errors]
+        if sees_all(caller) or spec is None or fields not in (["after"], ["wait_for"]):
             raise
         former = old.name if old is not None and state.level >= 4 else ""
         found = (state.job_named(name) for name in circle(state, job_id, spec, former))
         names = [spec.name if job in (None, old) else _name(caller, job) for job in found]
+        if not names:
+            raise
         message = f"would create a dependency cycle: {' after '.join(names)}"
-        raise Invalid([FieldError("after", message)]) from None
+        raise Invalid([FieldError(fields[0], message)]) from None
 
 
 def deletion_blockers(state: ClusterState, caller: Caller, job: Job) -> list[Job]:

@@ -350,6 +350,7 @@ class JobService:
         node: str = "",
         idempotency_key: str = "",
         fire_dependents: bool = True,
+        wait_for: bool = True,
         address_id: str = "",
         at: str = "",
         business_date: str = "",
@@ -372,6 +373,7 @@ class JobService:
             at,
             fire_dependents,
             business_date=business_date,
+            wait_for=wait_for,
         )
         if idempotency_key and f"{job.id}/{idempotency_key}" in state.keys:
             return await self._repeats.first_run(caller, job, idempotency_key, request, files or {})
@@ -429,6 +431,7 @@ class JobService:
                         idempotency_key=idempotency_key,
                         request_digest=digest,
                         fire_dependents=fire_dependents,
+                        is_released=not wait_for and bool(job.spec.wait_for),
                         address_id=address_id,
                     )
                 )

@@ -21,11 +21,14 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.protocol.vitals import NodeReport
 from croncord.scheduler.admission import Admission, check_availability, check_limits
 from croncord.service.auth.rbac import Caller
+from croncord.service.auth.redaction import redact_job
 from croncord.service.auth.visibility import sees
 from croncord.service.jobs.matching_nodes import eligible_nodes, requirements
+from croncord.service.jobs.wait_warnings import date_warnings
 from croncord.service.lookup import may_use_secret
 from croncord.state.runs.after_end import has_scheduled_run
 from croncord.state.state import ClusterState
+from croncord.text.format import plural
 
 _TICKS_SCANNED_MAX = 10_000
 """Maximum scheduled times searched for those that the calendars allow."""
@@ -71,8 +74,11 @@ class JobWarnings:
         if meaning_of(spec.exit_codes, 0)[0] is RunState.FAILED:
             found.append("Exit code 0 counts as a failure, because exit_codes.success lacks it.")
         found += self._dependencies(spec, old)
+        if spec.awaited_jobs and not invalid_fields:
+            found += await self._awaited_dates(spec, old)
         if old is not None:
             found += self._suspended(spec, old)
+            found += self._waiting_runs(spec, self._state.jobs.get(old.id, old))
         if "secrets" not in invalid_fields:
             found += self._secrets(spec, old)
         return found
@@ -161,7 +167,7 @@ class JobWarnings:
                     "An upstream job was deleted or moved to another team, so it no longer starts "
                     "this job. Saving this job removes that dependency."
                 )
-            elif any(entry.job == name for entry in spec.after):
+            elif name in spec.upstream_jobs:
                 yield (
                     f"The dependency on {name!r} is suspended, because that job was deleted or moved "
                     "to another team. To authorize it again, remove it, save the job and add it back."
@@ -186,6 +192,21 @@ class JobWarnings:
             yield (
                 f"This job would never start: it waits for all of {', '.join(known)} to finish in "
                 "the same workflow, but no workflow runs all of those jobs."
+            )
+
+    async def _awaited_dates(self, spec: JobSpec, old: Job | None) -> list[str]:
+        found = ((it, self._graph.job_named(it.job)) for it in spec.wait_for)
+        upstream = {it: job for it, job in found if job and sees(self._caller, job)}
+        job = Timetable.if_saved(spec, old, self._state.calendars, self._now).job
+        return await date_warnings(self._state, job, upstream, self._now)
+
+    def _waiting_runs(self, spec: JobSpec, old: Job) -> Iterator[str]:
+        is_edited = spec != redact_job(self._state, self._caller, old).spec
+        waiting = (run for run in self._state.runs_of_job(old.id) if run.is_waiting)
+        if count := sum(is_edited or run.job_version != old.version for run in waiting):
+            yield (
+                f"An earlier version of this job still applies to {plural(count, 'waiting run')}. "
+                "To use the new script and conditions, cancel a waiting run and rerun it."
             )
 
     def _first_steps(self, name: str) -> frozenset[str]:

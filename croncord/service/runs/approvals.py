@@ -5,6 +5,7 @@ from croncord.domain.runs.record import Run
 from croncord.errors import Conflict, Forbidden
 from croncord.operations.runs import APPROVE_RUN, REJECT_RUN, RunRef, RunRejection, RunView
 from croncord.service.auth.rbac import Caller
+from croncord.service.auth.redaction import redact_wait
 from croncord.service.auth.visibility import sees_job_id
 from croncord.service.implements import implements
 from croncord.service.runs.service import RunService
@@ -29,7 +30,10 @@ class ApprovalService:
             for run in state.open_runs.values()
             if run.awaits_approval and sees_job_id(state, caller, run.job_id)
         ]
-        return [run_view(run) for run in sorted(found, key=lambda run: run.id)]
+        return [
+            run_view(redact_wait(state, caller, run))
+            for run in sorted(found, key=lambda run: run.id)
+        ]
 
     def may_approve(self, caller: Caller, run_id: str) -> bool:
         """Whether the run awaits approval and the caller can approve it."""
@@ -73,7 +77,7 @@ class ApprovalService:
                 at=at, by=caller.name, run_id=run.id, is_approved=is_approved, note=note
             )
         )
-        return run_view(decided)
+        return self._runs.started(caller, decided)
 
     def _tags(self, run: Run) -> tuple[str, ...]:
         job = self._state_client.state.jobs.get(run.job_id)

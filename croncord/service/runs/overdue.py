@@ -64,6 +64,7 @@ def _is_late(run: Run, since: datetime) -> bool:
         run.state is not RunState.PENDING
         or run.lacks_turn
         or run.awaits_approval
+        or run.is_waiting
         or run.due_at >= since
     ):
         return False

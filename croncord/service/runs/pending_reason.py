@@ -5,13 +5,14 @@ from datetime import datetime
 
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job, join_names
-from croncord.domain.runs.explanation import REASONS, RULES, Step, approver, when
+from croncord.domain.runs.explanation import REASONS, RULES, Step, approver, wait_text, when
 from croncord.domain.runs.gates import pause_when_due
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.outcome import event_order
 from croncord.domain.runs.record import Run
 from croncord.protocol.vitals import NodeReport
 from croncord.scheduler.admission import Admission, Blocked, Requirements
+from croncord.service.runs.waits import obstacle
 from croncord.state.groups.group import group_of
 from croncord.state.groups.overlap import groups_ahead
 from croncord.state.runs.concurrency import active_in_backfill, overlapping_active_runs
@@ -34,6 +35,9 @@ def waits_for(  # noqa: PLR0911 - one for each gate
         return _step(run, "is waiting because the cluster has no leader or has lost quorum")
     if run.awaits_approval:
         return _step(run, f"is waiting for {approver(run)} to approve it", rule="approver")
+    if run.wait is not None and run.is_waiting:
+        text = wait_text(run.wait, lambda it: obstacle(state, run, it).text)
+        return _step(run, f"is {text}", rule="wait_for")
     if step := _in_group(state, run, now):
         return step
     if run.node is not None:

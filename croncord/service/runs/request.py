@@ -28,6 +28,7 @@ class RunRequest(NamedTuple):
     at: str
     fire_dependents: bool
     business_date: str = ""
+    wait_for: bool = True
 
     @property
     def values(self) -> dict[str, Any]:
@@ -36,9 +37,8 @@ class RunRequest(NamedTuple):
 
     def digests(self, vault: Vault | None, key: str, files: Mapping[str, str]) -> list[str]:
         """Return the request's keyed digests, the current one first. `files` are checksums."""
-        content = canonical(
-            [key, self.values, files, self.node, self.at, self.fire_dependents, self.business_date]
-        )
+        options = self.node, self.at, self.fire_dependents, self.business_date, self.wait_for
+        content = canonical([key, self.values, files, *options])
         return [digest[:16].hex() for digest in vault.digests(content)] if vault else []
 
     def could_have_started(self, run: Run, spec: JobSpec, vault: Vault | None) -> bool:

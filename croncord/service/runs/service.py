@@ -32,7 +32,7 @@ from croncord.protocol.peers import Peers
 from croncord.protocol.ports import Absence, LogKey, LogStatus, RunFilter, RunHistory, RunLogs
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.redaction import redact_run, redact_text
+from croncord.service.auth.redaction import redact_run, redact_text, redact_wait
 from croncord.service.auth.visibility import sees_all, sees_job_id, visible_job_ids
 from croncord.service.filters import Values, combinations, values_of
 from croncord.service.implements import implements
@@ -55,6 +55,7 @@ from croncord.service.runs.job_selection import select_jobs
 from croncord.service.runs.pending_reason import waits_for
 from croncord.service.runs.skipped_series import Series, Which, series_view, shorten
 from croncord.service.runs.views import run_view, with_business_date
+from croncord.service.runs.waits import wait_view
 from croncord.service.state_client import StateClient
 from croncord.state.cluster.worker_orders import members_of
 from croncord.state.groups.kills import KillGroup
@@ -188,6 +189,7 @@ class RunService:
             log=log,
             confirmed_bytes=safe,
             waits_for=waits,
+            wait=wait_view(run, state),
         )
 
     async def log(
@@ -298,7 +300,8 @@ class RunService:
     def started(self, caller: Caller, value: Run | str) -> RunView:
         """Return the run from a TriggerRun result: a run record, or the ID of an older run."""
         if isinstance(value, Run):
-            return run_view(with_business_date(self._state_client.state, value))
+            state = self._state_client.state
+            return run_view(with_business_date(state, redact_wait(state, caller, value)))
         return run_view(self._find(self._state_client.state, caller, value))
 
     # Changing
@@ -320,7 +323,7 @@ class RunService:
                 at=at, by=caller.name, run_id=run.id, grace_seconds=grace_seconds
             )
         )
-        return run_view(changed)
+        return run_view(redact_wait(self._state_client.state, caller, changed))
 
     async def _kill_group(self, caller: Caller, run: Run, grace_seconds: int | None) -> None:
         if not run.group:

@@ -21,7 +21,9 @@ from croncord.operations.runs import (
     OutcomeView,
     RunView,
     RunWithOutcome,
+    WaitView,
 )
+from croncord.service.runs.waits import wait_view
 from croncord.state.state import ClusterState
 
 
@@ -42,6 +44,7 @@ def run_view(
     log: LogInfo | None = None,
     confirmed_bytes: int | None = None,
     waits_for: str = "",
+    wait: WaitView | None = None,
 ) -> RunView:
     """Return the view of a run.
 
@@ -86,6 +89,7 @@ def run_view(
         messages=Messages.of(run.messages),
         kill=KillView.of(run.kill) if run.kill else None,
         waits_for=waits_for,
+        wait=wait or wait_view(run),
     )
 
 

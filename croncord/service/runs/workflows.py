@@ -26,7 +26,7 @@ from croncord.operations.runs import FlowPart, FlowView, RunView
 from croncord.protocol.ports import RunFilter, RunHistory
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
-from croncord.service.auth.redaction import redact_job, redact_run, redact_text
+from croncord.service.auth.redaction import redact_job, redact_run, redact_text, redact_wait
 from croncord.service.auth.visibility import sees_all, sees_job_id, visible_job_ids
 from croncord.service.runs.pending_reason import waits_for
 from croncord.service.runs.service import RunService
@@ -154,7 +154,7 @@ class WorkflowService:
 
     def _waits(self, state: ClusterState, caller: Caller, run: Run) -> str:
         now, leader = self._state_client.now(), self._state_client.leader()
-        step = waits_for(state, run, now, leader, self._node_reports())
+        step = waits_for(state, redact_wait(state, caller, run), now, leader, self._node_reports())
         return redact_text(state, self._ledger, caller, step.text)
 
 

@@ -95,6 +95,9 @@ def _restart_timers(run: Run, at: datetime) -> Run:
         return msgspec.structs.replace(run, decided_at=at)
     due_at = max(at, run.due_at - (_counted_from(run) - at))
     decided_at = min(at, run.decided_at)
+    if run.wait is not None and run.is_waiting:
+        wait = msgspec.structs.replace(run.wait, since=None, until=None)
+        run = msgspec.structs.replace(run, wait=wait)
     return msgspec.structs.replace(run, due_at=due_at, decided_at=decided_at, attempts=attempts)
 
 

@@ -22,6 +22,7 @@ from croncord.state.command import AuditText, Command, Event, LeaderCommand, nod
 from croncord.state.runs.endings import end_run
 from croncord.state.runs.starting import new_run, skipped
 from croncord.state.state import ClusterState, Outcome, refuse
+from croncord.state.waiting.progress import with_wait
 
 REMOVED_KEPT = 1000
 """Maximum number of removed disks that are remembered."""
@@ -139,7 +140,7 @@ def _run_once(
         if reason := stopping_pause(gates_of(row), job, is_cluster_paused=state.paused):
             rows += end_run(state, skipped(row, reason), command)
         elif state.run(row.id) is None:
-            state.put_run(row)
+            state.put_run(with_wait(state, job, row))
     return rows
 
 

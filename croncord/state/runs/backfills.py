@@ -20,6 +20,7 @@ from croncord.state.runs.endings import store_runs
 from croncord.state.runs.kills import RequestKill
 from croncord.state.runs.starting import fan_out, new_run
 from croncord.state.state import ClusterState, Outcome, refuse
+from croncord.state.waiting.progress import with_wait
 from croncord.state.workflows.inheritance import as_first_step
 
 TICKS_MAX = 1000
@@ -82,7 +83,7 @@ class Backfill(Command, frozen=True, kw_only=True, tag="Backfill"):
             environment = run.environment | given.get(tick, {})
             run = msgspec.structs.replace(run, environment=environment)
             run = as_requested(state, as_first_step(state, job, run, given.get(tick, {})), self.by)
-            runs = fan_out(state, job, run)
+            runs = fan_out(state, job, with_wait(state, job, run))
             made += len(runs)
             rows += store_runs(state, runs, self)
         state.remember_key(key, self.backfill_id)

@@ -16,6 +16,7 @@ from croncord.state.runs.approval_rules import as_requested, ask_for_approval, n
 from croncord.state.runs.endings import not_launched, store_runs
 from croncord.state.runs.starting import fan_out
 from croncord.state.state import ClusterState, Outcome
+from croncord.state.waiting.progress import with_wait
 
 
 class BeginLaterRuns(LeaderCommand, frozen=True, kw_only=True, tag="BeginLaterRuns"):
@@ -48,6 +49,8 @@ def _when_due(state: ClusterState, job: Job, run: Run, command: BeginLaterRuns) 
     approved = state.job_version(job.id, run.job_version) if is_approved else None
     defined = approved or job  # an approved run keeps the definition that was approved
     fresh = _as_of_now(defined, run)
+    if defined.version != run.job_version and not (run.wait and run.wait.end):
+        fresh = with_wait(state, defined, msgspec.structs.replace(fresh, wait=None))
     if run.inherited.request is None:  # it was requested below feature level 4
         fresh = as_requested(state, fresh, run.by)
     if reason := pause_when_due(run, job, is_cluster_paused=state.paused):

@@ -20,7 +20,7 @@ from croncord.state.notifications.delay_alert import record_delay
 from croncord.state.runs.after_end import start_delay, update_next_due
 from croncord.state.runs.retries import as_last_attempt
 from croncord.state.state import ClusterState
-from croncord.state.waiting.date_results import record_result
+from croncord.state.waiting.date_results import counts_alone, record_result
 from croncord.state.workflows.dependents import rows_after
 from croncord.state.workflows.joins import note_end, rows_of_join
 
@@ -50,9 +50,9 @@ def end_run(state: ClusterState, row: Run, command: Command) -> list[Run]:
                 if notified is not None:
                     notify_run_finished(state, notified, command.at)
                 continue
+            record_result(state, row if counts_alone(row) else result)
             row = result  # from here on, one record stands for a whole run group
             results += 1
-            record_result(state, row)
             todo += _count_failures(state, row, command, is_correction=is_correction)
             if notified is not None:
                 notify_run_finished(state, notified, command.at, is_tolerated=is_tolerated)

@@ -14,6 +14,7 @@ from croncord.domain.model import Instant, Job
 from croncord.domain.runs.gates import QUEUE_MAX, gates_of, outside_dates, stopping_pause
 from croncord.domain.runs.lifecycle import Reason, Trigger
 from croncord.domain.runs.record import GivenSecret, InputFiles, Run
+from croncord.domain.runs.wait import WAITING_MAX
 from croncord.state.audit import job_audit
 from croncord.state.auth.accounts import find_account, has_expired
 from croncord.state.command import AuditText, Command
@@ -29,6 +30,7 @@ from croncord.state.runs.starting import (
     new_run,
 )
 from croncord.state.state import ClusterState, Outcome, refuse
+from croncord.state.waiting.progress import is_wait_limit_reached, with_wait, with_wait_ended
 from croncord.state.webhooks import use_job_address
 from croncord.state.workflows.inheritance import as_first_step
 
@@ -53,6 +55,8 @@ class TriggerRun(Command, frozen=True, kw_only=True, tag="TriggerRun"):
     request_digest: Annotated[str, since(4)] = ""
     """Identifies the request: a known idempotency key with another digest is refused."""
     business_date: Annotated[date | None, since(4)] = None
+    is_released: Annotated[bool, since(4)] = False
+    """Do not wait for the job's `wait_for` conditions."""
 
     def apply(self, state: ClusterState) -> Outcome:
         """Queue a run for the scheduler to place, or one per node for an every-node job.
@@ -86,6 +90,8 @@ class TriggerRun(Command, frozen=True, kw_only=True, tag="TriggerRun"):
         )
         if self.run_at is not None and self.run_at > self.at:
             run = as_later(run, self.run_at, self.environment)
+        if self.is_released:
+            run = with_wait_ended(with_wait(state, job, run), "released", self.at, self.by)
         if refusal := refuse_request(state, job, run):
             return refusal
         run = as_requested(state, as_first_step(state, job, run, self.environment), requested_by)
@@ -102,6 +108,7 @@ class TriggerRun(Command, frozen=True, kw_only=True, tag="TriggerRun"):
         parts.append(f"at {iso_utc(self.run_at)}" if self.run_at else "")
         if self.business_date not in (None, (self.run_at or self.at).date()):
             parts.append(f"for {self.business_date}")
+        parts.append("without wait_for" if self.is_released else "")
         inputs = describe_inputs(state, self.job_id, self.environment, self.secrets, self.given)
         parts.append(reworded(state.level, inputs, before=f"with {names}" if names else ""))
         return job_audit(state, self.job_id, "job.run", "; ".join(filter(None, parts)))
@@ -152,6 +159,8 @@ def refuse_request(state: ClusterState, job: Job, run: Run) -> Outcome | None:
 def limit_reached(state: ClusterState, job: Job, run: Run) -> str:
     if is_queue_full(state, job):
         return f"the job already has {QUEUE_MAX} queued or running runs; wait, or cancel some first"
+    if is_wait_limit_reached(state, job):
+        return f"the job already has {WAITING_MAX} waiting runs; release or cancel some first"
     if is_approval_limit_reached(state, job, run, run.by):
         return (
             f"{run.by} already has {APPROVALS_MAX} runs of the job waiting for approval; "

@@ -19,6 +19,7 @@ from croncord.state.runs.concurrency import active_in_backfill, blocking_run
 from croncord.state.runs.endings import end_run, skip_pending, store_runs
 from croncord.state.runs.starting import fan_out
 from croncord.state.state import ClusterState, Outcome
+from croncord.state.waiting.progress import with_wait
 from croncord.state.workflows.inheritance import as_first_step
 
 _DECIDED_STATES = frozenset({RunState.PENDING, RunState.SKIPPED, RunState.MISSED})
@@ -100,6 +101,7 @@ class DecideTicks(LeaderCommand, frozen=True, kw_only=True, tag="DecideTicks"):
                 if not row.is_open:
                     rows += end_run(state, row, self)
                     continue
+                row = with_wait(state, job, row)
                 runs = fan_out(state, job, row) if job.spec.has_groups else [row]
                 rows += store_runs(state, runs, self)
                 note_secrets(state, row)
@@ -200,7 +202,7 @@ class AssignRuns(LeaderCommand, frozen=True, kw_only=True, tag="AssignRuns"):
                 or run.state is not RunState.PENDING
             ):
                 continue
-            if run.lacks_turn or run.awaits_approval:
+            if run.lacks_turn or run.awaits_approval or run.is_waiting:
                 continue
             if not is_accepted(
                 state, assignment.node, state.job_version(run.job_id, run.job_version)

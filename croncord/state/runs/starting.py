@@ -14,6 +14,7 @@ from croncord.state.command import Command
 from croncord.state.groups.members import members_of
 from croncord.state.runs.approval_rules import ask_for_approval, needs_approval
 from croncord.state.state import ClusterState
+from croncord.state.waiting.progress import is_wait_limit_reached, with_wait
 
 LATER_MAX = 100
 """Maximum delayed manual runs per job."""
@@ -83,6 +84,9 @@ def admit(state: ClusterState, job: Job, run: Run, requested_by: str) -> list[Ru
         state, job, run, run.by or requested_by
     ):
         return [skipped(run, Reason.QUEUE_FULL)]
+    if is_wait_limit_reached(state, job):
+        return [skipped(run, Reason.QUEUE_FULL)]
+    run = with_wait(state, job, run)
     if needs_approval(job, run):
         run = ask_for_approval(state, job, run, requested_by, run.decided_at)
     return [run] if run.is_later else fan_out(state, job, run)

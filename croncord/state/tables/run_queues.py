@@ -13,7 +13,7 @@ from typing import Final, Literal, NamedTuple, Protocol
 from sortedcontainers import SortedList
 
 from croncord.domain.model import Job
-from croncord.domain.runs.gates import GATES, Source, queues, source_of
+from croncord.domain.runs.gates import GATES, Source, gates_of, queues, source_of
 from croncord.domain.runs.lifecycle import Reason, Trigger
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
@@ -69,6 +69,7 @@ class LineKey(NamedTuple):
     is_later: bool
     is_caught_up: bool
     queues: bool
+    may_replace: bool
     had_no_node: bool
 
     @property
@@ -274,6 +275,7 @@ def _line_key(run: Run, late_after: timedelta) -> LineKey:
         is_later=run.is_later,
         is_caught_up=is_late or run.trigger is Trigger.CATCH_UP,
         queues=queues(run),
+        may_replace=gates_of(run).overlap not in ("always_queue", "own_limit"),
         had_no_node=run.reason in WITHOUT_NODE,
     )
 
@@ -301,7 +303,7 @@ def is_in_scope(run: Run, job: Job, scope: str) -> bool:
 
 
 def _replaces(job: Job, key: LineKey) -> bool:
-    is_exempt = key.is_member or GATES[key.source].overlap in ("always_queue", "own_limit")
+    is_exempt = key.is_member or not key.may_replace
     return job.spec.overlap == "replace" and not is_exempt
 
 

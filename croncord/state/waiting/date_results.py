@@ -64,6 +64,11 @@ def date_result(state: ClusterState, job_id: str, day: date) -> DateResult:
     return RESULTS.of(state).get(f"{job_id}/{day}") or DateResult()
 
 
+def counts_alone(run: Run) -> bool:
+    """Whether the run counts by itself. The result of a group for one node would hide that node."""
+    return not run.group or run.shard_count == 1
+
+
 def record_result(state: ClusterState, run: Run) -> None:
     """Count a finished run, or the result of a whole run group."""
     job = state.jobs.get(run.job_id)

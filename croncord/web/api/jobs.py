@@ -104,6 +104,7 @@ async def run(call: Call[ops.JobStart]) -> web.Response:
         node=wanted.node,
         idempotency_key=key,
         fire_dependents=wanted.fire_dependents,
+        wait_for=wanted.wait_for,
         at=wanted.at,
         business_date=wanted.business_date,
     )

@@ -25,7 +25,7 @@ from croncord.service.alert_routing import reports_failures
 from croncord.service.auth.rbac import Caller
 from croncord.service.filters import values_of
 from croncord.service.jobs.attention import FAILURE_WINDOW
-from croncord.service.lookup import job_ids_with_tags
+from croncord.service.lookup import job_ids_with_tags, open_runs_of
 from croncord.web import auth
 from croncord.web.charts import Quorum, stacks
 from croncord.web.format import instant, stamp
@@ -34,6 +34,7 @@ from croncord.web.pages.first_steps import first_steps
 from croncord.web.pages.frame import Frame, utc_now_text
 from croncord.web.pages.jobs.durations import usual
 from croncord.web.pages.jobs.history import history
+from croncord.web.pages.runs.waiting import waiting_runs
 from croncord.web.pages.tag_bar import tag_bar
 
 _LIMIT = 200
@@ -112,6 +113,7 @@ class Overview:
             "failed": failed,
             "failed_runs": len(runs),
             "recovered": [it for job_id, it in failed.items() if job_id not in failing],
+            "waiting": waiting_runs(state, caller, open_runs_of(state, job_ids)),
             "approvals": [
                 (run, services.approvals.may_approve(caller, run.id))
                 for run in services.approvals.waiting(caller)

@@ -23,6 +23,7 @@ from croncord.web.pages.jobs.history import history
 from croncord.web.pages.jobs.node_grid import node_grid
 from croncord.web.pages.runs.error_lines import excerpt_lines
 from croncord.web.pages.runs.start_form import needs_values
+from croncord.web.pages.runs.waiting import waiting_runs
 from croncord.web.query import address, job_path, local_path
 
 _STRIP, _PLACES_MIN = 90, 60
@@ -97,6 +98,7 @@ class JobPage:
             "skipped": newest.skipped,
             "more": len(runs) > _SHOWN,
             "durations": durations(rows, title=title, places=places),
+            "waiting": waiting_runs(state, caller, state.runs_of_job(job.id)),
             "recipients": recipients(state, find_job(state, caller, job.id)),
             "cards": await self._frame.slot(request, JOB_CARDS, ShownJob(job.id, job.name, zone)),
             "warnings": (

@@ -110,6 +110,7 @@ class StartFormPage:
                 at=when,
                 business_date=day,
                 fire_dependents=not no_dependents,
+                wait_for=not post.get("no_wait_for"),
             )
         except Invalid as error:
             return await self._form(
@@ -195,6 +196,7 @@ class StartFormPage:
             "part": part,
             "like": like,
             "no_dependents": no_dependents,
+            "no_wait_for": is_submitted and (await form_of(request)).get("no_wait_for"),
             "has_downstream": services.jobs.checks.has_downstream(auth.caller(request), job.name),
             "kept": kept,
             "nodes": [it.name for it in nodes],

@@ -274,6 +274,13 @@ async def approval(office, kind):
     return "conditional" if waits == [True, False, True] else waits
 
 
+async def wait_for(office, kind):
+    await office.job("load")
+    run = await trigger(office, kind, early={"wait_for": [{"job": "load"}]})
+    await office.start("load", business_date=str(run.business_date))
+    return await waits_and_then_starts(office, run, "load", Reason.WAIT_EXPIRED)
+
+
 async def deadline(office, kind):
     async def report_earlier_runs(it):
         await it.clock.advance(30)
@@ -310,6 +317,7 @@ GATES = {
     "Overlap": overlap,
     "Lock held": lock_held,
     "Approval": approval,
+    "`wait_for`": wait_for,
     "Deadline": deadline,
     "Alert if dropped": alert_if_dropped,
 }

@@ -149,6 +149,8 @@ async def address(door, endpoint):
         )
     if endpoint.path.endswith(("/approve", "/refuse")):
         await services.jobs.patch(ADMIN, "backup", {"approver": "operator"})
+    if endpoint.path.endswith("/release"):
+        await services.jobs.patch(ADMIN, "backup", {"wait_for": [{"file": "/srv/in/orders.csv"}]})
     run = (await door.office.run()).id
     if endpoint.path.endswith(("/resolve", "/continue")):
         await door.office.launch(run)

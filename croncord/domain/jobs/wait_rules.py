@@ -1,0 +1,21 @@
+"""Validation of a job's `wait_for` entries."""
+
+from collections.abc import Iterator
+
+from croncord.domain.model import JobSpec, WaitCondition
+from croncord.errors import FieldError
+
+
+def wait_errors(spec: JobSpec) -> Iterator[FieldError]:
+    for number, it in enumerate(spec.wait_for, 1):
+        if bool(it.job) == bool(it.file):
+            problem = "must have either `job` or `file`; use one entry for each condition"
+        elif it.job and it != WaitCondition(job=it.job, date=it.date):
+            problem = "names a job, but min_bytes, steady_seconds and new apply only to files"
+        elif it.file and it.date != "same":
+            problem = "names a file, but `date` applies only to jobs"
+        elif it in spec.wait_for[: number - 1]:
+            problem = "repeats an earlier entry; remove it"
+        else:
+            continue
+        yield FieldError("wait_for", f"entry {number} {problem}")

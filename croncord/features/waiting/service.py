@@ -1,0 +1,21 @@
+"""Permission check and command for releasing a waiting run."""
+
+from croncord.features.waiting.operations import RELEASE_RUN
+from croncord.operations.runs import RunRef, RunView
+from croncord.service import Caller, Services
+from croncord.service.implements import implements
+from croncord.state.waiting.commands import ReleaseRun
+
+
+class ReleaseService:
+    def __init__(self, services: Services) -> None:
+        self._state_client = services.state_client
+        self._runs = services.runs
+
+    @implements(RELEASE_RUN)
+    async def release(self, caller: Caller, request: RunRef) -> RunView:
+        run = self._runs.row(await self._state_client.read(), caller, request.run, "run")
+        await self._state_client.propose(
+            lambda at: ReleaseRun(at=at, by=caller.name, run_id=run.id)
+        )
+        return self._runs.started(caller, run.id)

@@ -1,0 +1,10 @@
+"""Background search of the run history for the results that runs wait for."""
+
+from croncord.config.settings import Settings
+from croncord.features.waiting.history import ResultSearch
+from croncord.service import Services
+from croncord.service.services import Tasks
+
+
+def tasks(services: Services, _settings: Settings) -> Tasks:
+    yield "wait-history", ResultSearch(services.replica, services.clock, services.ledger).run()

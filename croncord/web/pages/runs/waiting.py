@@ -1,0 +1,27 @@
+"""The waiting runs that the overview and the job page list."""
+
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from croncord.domain.runs.record import Run
+from croncord.operations.runs import RunView
+from croncord.service import Caller
+from croncord.service.auth.redaction import redact_wait
+from croncord.service.auth.visibility import sees_job_id
+from croncord.service.runs.views import run_view
+from croncord.state.state import ClusterState
+
+_SHOWN: Final = 5
+
+
+class WaitingRuns(NamedTuple):
+    runs: list[RunView]
+    """One run of each of the oldest triggers."""
+    total: int
+
+
+def waiting_runs(state: ClusterState, caller: Caller, active: Iterable[Run]) -> WaitingRuns:
+    waiting = [run for run in active if run.is_waiting and sees_job_id(state, caller, run.job_id)]
+    triggers = {(run.nominal_time, run.job, run.flow_id): run for run in waiting}
+    shown = (redact_wait(state, caller, triggers[key]) for key in sorted(triggers)[:_SHOWN])
+    return WaitingRuns([run_view(run) for run in shown], len(waiting))
