@@ -141,12 +141,14 @@ def _is_persistent(run: Run, job: Job, others: Iterable[Run], at: datetime) -> b
     """Return whether a repeating skip means that work is not being done."""
     if gates_of(run).skip_alert == "step" or run.reason is Reason.LOCK_HELD:
         return True
+    if run.reason is Reason.QUEUE_FULL and job.spec.wait_for:
+        return True
     if run.reason is Reason.REPLACED:  # its successor queues for the lock again
         return run.state is RunState.SKIPPED and bool(run.locks)
     scope = overlap_scope(job.spec.target, run.target)
     return run.reason in (Reason.OVERLAP, Reason.QUEUE_FULL, Reason.CLUSTER_DELAY) and any(
         other.is_open
-        and not (other.is_later or other.awaits_approval)
+        and not (other.is_later or other.awaits_approval or other.is_waiting)
         and gates_of(other).overlap != "own_limit"
         and overlap_scope(job.spec.target, other.target) == scope
         and at - max(other.decided_at, other.nominal_time) > STUCK_AFTER

@@ -130,10 +130,10 @@ async def test_a_met_condition_opens_again_when_its_job_runs_again(office):
 
 
 async def test_nothing_to_do_neither_meets_a_condition_nor_undoes_a_success(office):
-    await jobs(office, {"exit_codes": {"nothing": [99]}}, overlap="allow")
+    await jobs(office, {"exit_codes": {"nothing": [1]}}, overlap="allow")
     for expected in (["waiting"], ["running", "running"]):
         await office.start("load")
-        await office.end("load", "failed", exit_code=99)
+        await office.end("load", "failed")
         await office.start("report")
         assert states(office) == expected
         await finish(office, "load")
