@@ -1,15 +1,20 @@
-"""`croncord schedule preview`: list the run times of an expression, without a node."""
+"""`croncord schedule preview`: list the run times of an expression. Only calendars need a node."""
 
 import argparse
 from datetime import datetime
-from typing import Any
+from functools import partial
+from typing import TYPE_CHECKING, Any, cast
 
 from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import Nouns, add_noun, add_verb, at_least_one, moment
 from croncord.clock import SystemClock
-from croncord.domain.jobs.schedule_preview import Preview, preview
+from croncord.domain.jobs.schedule_preview import Preview, preview, preview_days
+from croncord.operations.timeline import PREVIEW_SCHEDULE, PreviewQuery
 from croncord.schedule import POLICIES, after_end_seconds, instant_in
 from croncord.schedule.english import reject_english
+
+if TYPE_CHECKING:
+    from croncord.client.http import Client
 
 _MOST = 1000
 
@@ -23,7 +28,8 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "describe a cron expression and list its next run times",
         example=(
             "croncord schedule preview '30 2 * * *' --tz Europe/Berlin\n"
-            "croncord schedule preview '0 9 * * MON#1' --after 2027-01-01 --count 3 --json"
+            "croncord schedule preview '0 9 * * MON#1' --after 2027-01-01 --count 3 --json\n"
+            "croncord schedule preview '0 9 3B * *' --closed 2027-01-01"
         ),
     )
     verb.add_argument(
@@ -41,13 +47,33 @@ def add_parser(nouns: Nouns[Any]) -> None:
         type=_count,
         default=10,
         metavar="N",
-        help=f"number of run times, up to {_MOST}; default: 10",
+        help=f"number of run times, up to {_MOST} (100 with --business-calendar); default: 10",
     )
     verb.add_argument(
         "--dst",
         choices=POLICIES,
         default="cron",
         help="how to handle local times that daylight saving time skips or repeats; default: cron (behave like Debian's cron)",
+    )
+    verb.add_argument(
+        "--business-week",
+        default="MON-FRI",
+        metavar="DAYS",
+        help="working week for B, roll and shift, such as SUN-THU; default: MON-FRI",
+    )
+    verb.add_argument(
+        "--business-calendar",
+        action="append",
+        default=[],
+        metavar="NAME",
+        help="calendar with holidays, which is read from the cluster; repeatable",
+    )
+    verb.add_argument(
+        "--closed",
+        action="append",
+        default=[],
+        metavar="DATE",
+        help="date that is not a business day; repeatable",
     )
 
 
@@ -61,12 +87,34 @@ def _count(text: str) -> int:
 def _preview(args: argparse.Namespace) -> int:
     after = instant_in(args.after, args.tz, field="after") if args.after else SystemClock().now()
     reject_english(args.expr)
-    answer = preview(args.expr, args.tz, after, args.count, args.dst)
+    if args.business_calendar:
+        from croncord.cli.calling import connected  # noqa: PLC0415  # slow to import
+
+        return connected(partial(_preview_online, after))(args)
+    business = preview_days(args.business_week, (), args.closed)
+    _print(args, preview(args.expr, args.tz, after, args.count, args.dst, business=business))
+    return 0
+
+
+async def _preview_online(after: datetime, client: "Client", args: argparse.Namespace) -> None:
+    query = PreviewQuery(
+        expr=args.expr,
+        tz=args.tz,
+        after=after,
+        n=args.count,
+        dst=args.dst,
+        business_week=args.business_week,
+        business_calendar=tuple(args.business_calendar),
+        closed=tuple(args.closed),
+    )
+    _print(args, cast("Preview", (await client.call(PREVIEW_SCHEDULE, query)).json))
+
+
+def _print(args: argparse.Namespace, answer: Preview) -> None:
     if args.json:
         print_json(answer)
     else:
         _print_preview(answer, args.expr, args.tz)
-    return 0
 
 
 def _print_preview(answer: Preview, expr: str, tz: str) -> None:

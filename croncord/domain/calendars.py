@@ -8,11 +8,14 @@ all other times. A run must pass all calendars of its job.
 
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from operator import itemgetter
 from typing import Any, Final, NamedTuple
 from zoneinfo import ZoneInfo
+
+from msgspec.structs import replace
 
 from croncord.domain.fields import read_fields, utc_milliseconds
 from croncord.domain.model import Calendar, CalendarSpec, Period
@@ -57,13 +60,34 @@ def names(spec: CalendarSpec, instant: datetime) -> bool:
     return any(day is not None and (any_day or _covers_day(spec, day)) for day in days)
 
 
-@lru_cache(maxsize=256)
+@lru_cache(maxsize=1024)
 def business_calendar(week: str, calendars: tuple[CalendarSpec, ...]) -> BusinessCalendar:
     """Return the days of `week` whose 12:00 no calendar blocks. Raises ScheduleError."""
-    holidays = [*map(_Holidays, calendars)]
-    if not holidays:
-        return BusinessCalendar(parse_week(week))
-    return BusinessCalendar(parse_week(week), lambda day: any(day in it for it in holidays))
+    return BusinessCalendar(parse_week(week), _HolidayTest(calendars) if calendars else None)
+
+
+@lru_cache(maxsize=1024)
+def needs_dates(spec: CalendarSpec, today: date) -> bool:
+    """Whether a business calendar covers the 12:00 of no date in the next twelve months."""
+    if spec.kind == "blackout" and (spec.dates or spec.periods):
+        # Weekends must not hide that the holidays have run out.
+        spec = replace(spec, weekdays=(), times=spec.times if spec.dates else ())
+    covered = _Holidays(replace(spec, kind="blackout"))
+    return not any(today + number * _DAY in covered for number in range(DAYS_AHEAD))
+
+
+@dataclass(frozen=True)
+class _HolidayTest:
+    """Equal for equal calendars, so that compiled schedules are shared."""
+
+    calendars: tuple[CalendarSpec, ...]
+
+    @cached_property
+    def _holidays(self) -> list["_Holidays"]:
+        return [*map(_Holidays, self.calendars)]
+
+    def __call__(self, day: date) -> bool:
+        return any(day in it for it in self._holidays)
 
 
 class _Holidays:

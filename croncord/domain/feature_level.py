@@ -7,6 +7,7 @@ release that supports the next one (`croncord.state.cluster.feature_level`). Lev
 
 - New field, with a default: `limit: Annotated[int, since(2)] = 0`
 - New value of a field: `kind: Annotated[Kind, since(3, "slack")]`
+- New syntax in a text field: a property `syntax_level`, as in `JobSpec`
 - New command: `needs_level = 2` in its class
 - Changed rule: `if state.level >= 2: ...`
 
@@ -53,6 +54,7 @@ def needed_level(value: object) -> int:
         return max(map(needed_level, value), default=1)
     kind: type = type(value)
     needed, fields = _levels(kind)
+    needed = max(needed, getattr(value, "syntax_level", 1))
     for name, default, marks in fields:
         held = getattr(value, name)
         if held is default or held == default:

@@ -8,13 +8,14 @@ millisecond resolution.
 
 import hashlib
 from collections.abc import Iterable
-from datetime import datetime
+from datetime import date, datetime
 from typing import Annotated, Final, Literal
 
 import msgspec
 
 from croncord.domain.feature_level import since
 from croncord.domain.notifications.model import Notify
+from croncord.schedule import needs_level_4
 
 SCRIPT_BYTES_MAX = 1024 * 1024
 MEGABYTE = 1024 * 1024
@@ -196,6 +197,15 @@ class CalendarSource(Value, frozen=True, kw_only=True):
     """Error of the last failed fetch."""
 
 
+class MovedRun(Value, frozen=True, kw_only=True):
+    """A job's next scheduled time before and after a change of a business calendar."""
+
+    job_id: str
+    before: datetime | None
+    after: datetime | None
+    is_misfire: bool = False
+
+
 class Calendar(Value, frozen=True, kw_only=True):
     """A stored calendar."""
 
@@ -203,6 +213,10 @@ class Calendar(Value, frozen=True, kw_only=True):
     updated_at: datetime
     updated_by: str
     source: Annotated[CalendarSource | None, since(2)] = None
+    revision: Annotated[int, since(4)] = 0
+    """The number of changes; see `croncord.state.business_days`."""
+    moved: Annotated[tuple[MovedRun, ...], since(4)] = ()
+    """The effect of the last change."""
 
 
 class Retention(Value, frozen=True, kw_only=True):
@@ -374,6 +388,11 @@ class JobSpec(Value, frozen=True, kw_only=True):
         return self.for_each != ForEach() or self.rollout != Rollout()
 
     @property
+    def syntax_level(self) -> int:
+        """The feature level from which every node can parse the schedule."""
+        return 4 if any(map(needs_level_4, self.schedule)) else 1
+
+    @property
     def calendar_names(self) -> tuple[str, ...]:
         """All calendars that the job uses, to block runs or to count business days."""
         return tuple(dict.fromkeys((*self.calendars, *self.business_days.calendars)))
@@ -415,6 +434,17 @@ class JobRights(Value, frozen=True, kw_only=True):
     """Names of upstream jobs that no longer start this job or pass anything to it."""
 
 
+class MovedTimes(Value, frozen=True, kw_only=True):
+    """What keeps a job from repeating or losing a run after its business days changed."""
+
+    until: Instant
+    """The previous business days apply up to this time."""
+    processed: tuple[tuple[str, date, int, int], ...] = ()
+    """The origins (`croncord.schedule.Origin`) that were due by then and would be due again."""
+    overdue: tuple[Instant, ...] = ()
+    """The unprocessed scheduled times that moved to before then, in order."""
+
+
 TIMING_FIELDS = ("schedule", "timezone", "dst", "start_at", "end_at", "business_days")
 
 
@@ -446,6 +476,7 @@ class Job(Value, frozen=True, kw_only=True):
     set_back: Annotated[SetBack | None, since(2)] = None
     """The last clock change to before its processed scheduled times."""
     rights: Annotated[JobRights, since(4)] = JobRights()
+    moved: Annotated[MovedTimes | None, since(4)] = None
     last_ended_at: Annotated[datetime | None, since(4)] = None
     """For `@after-end`: the end of its last scheduled run; None to run without the delay."""
 

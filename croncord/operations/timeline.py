@@ -13,6 +13,12 @@ class PreviewQuery(Input, frozen=True, kw_only=True):
     after: datetime | None = None
     n: int = 10
     dst: DstPolicy = "cron"
+    business_week: str = "MON-FRI"
+    """The working week, such as `SUN-THU`."""
+    business_calendar: tuple[str, ...] = ()
+    """Names of calendars with holidays."""
+    closed: tuple[str, ...] = ()
+    """More holidays, as comma-separated dates."""
 
 
 class TimelineQuery(Input, frozen=True, kw_only=True):

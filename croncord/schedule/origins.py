@@ -6,7 +6,7 @@ Only the times of expressions that use business days have origins; other times n
 """
 
 from collections.abc import Iterator
-from datetime import datetime
+from datetime import date, datetime
 
 from croncord.schedule.day_sets import day_number, month_of, month_start
 from croncord.schedule.day_table import DayTable, Landing, Origin
@@ -72,6 +72,45 @@ def processed_origins(old: Schedule, new: Schedule, until: datetime) -> frozense
             if day_number(day) >= start and (not moved or (moved.day, reached) > (today, second)):
                 found.add(origin)
     return frozenset(found)
+
+
+def overdue_times(old: Schedule, new: Schedule, until: datetime) -> Iterator[datetime]:
+    """Yield the times by `until` in `new` whose origins are due after `until` in `old`, unsorted."""
+    at = to_seconds(until)
+    tables = {table.base.text: table for _, table in _members(new)}
+    for member, before in _members(old):
+        today, now = divmod(at + member.zone.stretch(at).offset, DAY)
+        start = month_start(month_of(before.earliest_unmoved(today)))
+        for it in tables[before.base.text].landings(start):
+            if it.day > today:
+                break
+            was = _landing(before, Origin(before.base.text, *it.source, 0))
+            if was is None or was.day < today:
+                continue
+            second = before.next_time(was, now if was.day == today else -1)
+            while second is not None:
+                moved = wall_second(to_datetime(it.day * DAY + second), member.zone)
+                if moved > at:
+                    break
+                yield to_datetime(moved)
+                second = before.next_time(was, second)
+
+
+def origins_on(schedule: Schedule, day: date) -> list[Origin]:
+    """Return the first origin of each expression that matches `day` before `roll` and `shift`."""
+    return sorted(
+        Origin(table.base.text, *it.source, second)
+        for _, table in _members(schedule)
+        for it in table.rest_of_month(day_number(day))
+        if it.unmoved == day_number(day) and (second := table.next_time(it, -1)) is not None
+    )
+
+
+def local_day(schedule: Schedule, instant: datetime) -> date | None:
+    """Return the date on the clock of the expressions that use business days; None if none does."""
+    return min(
+        (instant.astimezone(it.zone.info).date() for it, _ in _members(schedule)), default=None
+    )
 
 
 def _landing(table: DayTable, origin: Origin) -> Landing | None:

@@ -12,6 +12,7 @@ from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
 from croncord.errors import ScheduleError
 from croncord.scheduler.planner_input import PlannerInput
+from croncord.state.business_days import calendar_revision
 from croncord.state.cluster.clock import NextTick, RescheduleJobs, has_future_timers, is_ahead
 from croncord.state.state import ClusterState
 from croncord.state.tables.recent_runs import RECENT_KEPT
@@ -63,4 +64,5 @@ def _next_tick(state: ClusterState, job: Job, now: datetime) -> NextTick:
         job_version=job.version,
         next_due=next((tick for tick in coming if tick not in done), None),
         done=done,
+        calendar_revision=calendar_revision(state, job.spec),
     )

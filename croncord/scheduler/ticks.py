@@ -37,6 +37,7 @@ from croncord.scheduler.misfire import (
     was_caught_up,
 )
 from croncord.scheduler.placement import Placed, Placer
+from croncord.state.business_days import calendar_revision
 from croncord.state.runs.scheduling import Decision, JobDecisions
 from croncord.state.runs.starting import is_queue_full
 from croncord.state.state import ClusterState
@@ -190,6 +191,7 @@ class _JobTicks:
             job_version=job.version,
             due=due,
             next_due=next_due,
+            calendar_revision=calendar_revision(self._state, job.spec),
             decisions=tuple(decisions),
         )
 
@@ -205,6 +207,8 @@ class _JobTicks:
             yield self._final(tick, RunState.SKIPPED, cause[0], Trigger.SCHEDULE, detail=cause[1])
         elif late and tick not in launched:
             reason, detail = self._lateness.reason(tick)
+            if self._job.moved and tick in self._job.moved.overdue:
+                reason, detail = Reason.LATE, "a change of business days moved it into the past"
             yield self._final(tick, RunState.MISSED, reason, Trigger.SCHEDULE, detail=detail)
         elif self._has_too_many_waiting():
             detail = f"the job already has {WAITING_MAX} waiting runs"

@@ -18,6 +18,7 @@ from croncord.domain.model import (
     join_names,
 )
 from croncord.domain.notifications.model import Notice
+from croncord.state.business_days import OUTDATED, JobMove, are_current, move_jobs
 from croncord.state.command import AuditText, Command, Event, LeaderCommand
 from croncord.state.notifications.alerts import notify_cluster
 from croncord.state.runs.after_end import update_all_next_due
@@ -35,6 +36,7 @@ class PutCalendar(Command, frozen=True, kw_only=True, tag="PutCalendar"):
 
     calendar: CalendarSpec
     source: Annotated[CalendarSource | None, since(2)] = None
+    moves: Annotated[tuple[JobMove, ...], since(4)] = ()
 
     def apply(self, state: ClusterState) -> Outcome:
         name = self.calendar.name
@@ -44,11 +46,15 @@ class PutCalendar(Command, frozen=True, kw_only=True, tag="PutCalendar"):
                 f"the limit of {CALENDARS_MAX} calendars is reached; delete one first",
                 before=f"there are {CALENDARS_MAX} calendars already",
             )
+        if not are_current(state, name, self.moves):
+            return OUTDATED
         calendar = Calendar(
             spec=self.calendar,
             updated_at=self.at,
             updated_by=self.by,
             source=self.source,
+            revision=_next_revision(state, name),
+            moved=move_jobs(state, self.moves),
         )
         state.calendars[name] = calendar
         update_all_next_due(state, self.at, name)
@@ -70,7 +76,7 @@ class DeleteCalendar(Command, frozen=True, kw_only=True, tag="DeleteCalendar"):
         calendar = state.calendars.get(self.name)
         if calendar is None:
             return refuse("not_found", f"no calendar is named {self.name!r}")
-        users = [job.name for job in state.jobs.values() if self.name in job.spec.calendars]
+        users = [job.name for job in state.jobs.values() if self.name in job.spec.calendar_names]
         if users:
             return refuse("conflict", f"the calendar is used by {join_names(users)}")
         del state.calendars[self.name]
@@ -94,6 +100,7 @@ class RecordCalendar(LeaderCommand, frozen=True, kw_only=True, tag="RecordCalend
     periods: Annotated[tuple[Period, ...], msgspec.Meta(max_length=PERIODS_MAX)] | None = None
     """None keeps the current periods."""
     error: str = ""
+    moves: Annotated[tuple[JobMove, ...], since(4)] = ()
 
     def apply(self, state: ClusterState) -> Outcome:
         """Store the periods fetched from a calendar's URL.
@@ -118,7 +125,14 @@ class RecordCalendar(LeaderCommand, frozen=True, kw_only=True, tag="RecordCalend
         )
         spec = calendar.spec
         if self.periods is not None:
+            if not are_current(state, self.name, self.moves):
+                return OUTDATED
             spec = msgspec.structs.replace(spec, periods=self.periods)
+            calendar = msgspec.structs.replace(
+                calendar,
+                revision=_next_revision(state, self.name),
+                moved=move_jobs(state, self.moves),
+            )
         state.calendars[self.name] = msgspec.structs.replace(calendar, spec=spec, source=tried)
         if spec != calendar.spec:
             update_all_next_due(state, self.at, self.name)
@@ -131,3 +145,8 @@ class RecordCalendar(LeaderCommand, frozen=True, kw_only=True, tag="RecordCalend
 
     def events(self, outcome: Outcome) -> Iterable[Event]:
         return [{"kind": "calendar", "name": self.name, "change": "saved"}]
+
+
+def _next_revision(state: ClusterState, name: str) -> int:
+    old = state.calendars.get(name)
+    return old.revision + 1 if old is not None and state.level >= 4 else 0

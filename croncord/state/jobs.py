@@ -12,6 +12,7 @@ from croncord.domain.model import Instant, Job, JobRights, JobSpec, join_names, 
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Kill
 from croncord.state.audit import job_audit, script_digest, shorten
+from croncord.state.business_days import OUTDATED, JobMove, calendar_revision
 from croncord.state.cluster.reservations import unassign_refused
 from croncord.state.command import AuditText, Command, Event
 from croncord.state.notifications.alerts import reset_alerts, unknown_channel
@@ -54,6 +55,10 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
     """Names of upstream jobs whose suspended dependencies count again."""
     keeps_downstream: Annotated[tuple[str, ...] | None, since(4)] = None
     """If set, the dependencies on this job are suspended, except in the jobs with these IDs."""
+    calendar_revision: Annotated[int, since(4)] = 0
+    """Of the business calendars from which `next_due` was computed."""
+    move: Annotated[JobMove | None, since(4)] = None
+    """For an existing job whose times can depend on business days."""
 
     def apply(self, state: ClusterState) -> Outcome:
         """Create or replace a job. Its timing cannot change while a due run is undecided."""
@@ -73,12 +78,9 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
                     f"the job is at version {version}, but your change is based on version {self.expect_version}",
                     before=f"the job is at version {version}, the change was made to {self.expect_version}",
                 )
-        if old is not None and retimed and _is_behind(old, self):
-            return refuse(
-                "behind",
-                "the job cannot be changed while the scheduler is processing a run that is due; try again in a moment",
-                before="ticks of this moment are still being decided; try again",
-            )
+        if retimed and (refusal := self._check_times(state, old)):
+            return refusal
+        moved = self.move.moved if self.move else None
         job = Job(
             id=self.job_id,
             version=old.version + 1 if old else 1,
@@ -94,6 +96,7 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
             paused_by=old.paused_by if old else "",
             set_back=old.set_back if old else None,
             rights=_rights(old, self),
+            moved=moved if old is None or retimed else old.moved,
             last_ended_at=old.last_ended_at if old and after_end_delay(self.spec) else None,
         )
         if job.spec.paused != (old is not None and old.spec.paused):
@@ -110,6 +113,17 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
             downstream = {each.id for each in state.downstream_jobs(job.name)}
             _suspend(state, job, downstream.difference(self.keeps_downstream))
         return Outcome(job, rows=tuple(skip_when_paused(state, job, self)))
+
+    def _check_times(self, state: ClusterState, old: Job | None) -> Outcome | None:
+        """Reject a `next_due` that was computed from an earlier state."""
+        if old is not None and _is_behind(old, self):
+            return refuse(
+                "behind",
+                "the job cannot be changed while the scheduler is processing a run that is due; try again in a moment",
+                before="ticks of this moment are still being decided; try again",
+            )
+        is_same = self.calendar_revision == calendar_revision(state, self.spec)
+        return None if is_same and (self.move is None or self.move.is_current(state)) else OUTDATED
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         if not isinstance(outcome.value, Job):
@@ -184,7 +198,8 @@ def _is_behind(old: Job, command: PutJob) -> bool:
         return False
     if command.decided_until is not None and decided < command.decided_until:
         return True  # the clock has been set back, so those times will recur
-    return due is not None and due <= decided
+    # A move can lead into the past, and has its own check.
+    return command.move is None and due is not None and due <= decided
 
 
 def _check_names(state: ClusterState, command: PutJob, old: Job | None) -> Outcome | None:
@@ -220,6 +235,8 @@ def _unknown_name(state: ClusterState, spec: JobSpec) -> tuple[str, str] | None:
     """Return the field that refers to a missing object, and the error message."""
     if name := next((name for name in spec.calendars if name not in state.calendars), None):
         return "calendars", f"no calendar is named {name!r}"
+    if name := next((name for name in spec.calendar_names if name not in state.calendars), None):
+        return "business_days.calendars", f"no calendar is named {name!r}"
     if name := unknown_channel(state, spec.notify.channels):
         return "notify.channels", f"no channel is named {name!r}"
     return None

@@ -12,6 +12,7 @@ from croncord.scheduler.node_waits import NodeWaits
 from croncord.scheduler.planner import Plan, plan
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
 from croncord.state.apply import apply
+from croncord.state.business_days import JobMove, calendar_revision, can_move
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.command import Command
 from croncord.state.jobs import PutJob
@@ -105,12 +106,23 @@ class Cluster:
         """Create a job, or replace it, as the services do."""
         spec = JobSpec(name=name, script="true\n", schedule=(schedule,), **fields)
         job_id = f"id-{name}"
-        old, calendars = self.state.jobs.get(job_id), self.state.calendars
-        due = Timetable.rescheduled(spec, old, calendars, self.now, job_id).job.next_due
-        command = PutJob(at=self.now, by="user:ada", job_id=job_id, spec=spec, next_due=due)
-        outcome = self.do(command)
+        outcome = self.do(self.put_job(spec, job_id))
         assert outcome.refusal is None, outcome.refusal
         return outcome.value
+
+    def put_job(self, spec: JobSpec, job_id: str) -> PutJob:
+        """Return the command that saves a job now."""
+        state, old = self.state, self.state.jobs.get(job_id)
+        new = Timetable.rescheduled(spec, old, state.calendars, self.now, job_id).job
+        return PutJob(
+            at=self.now,
+            by="user:ada",
+            job_id=job_id,
+            spec=spec,
+            next_due=new.next_due,
+            calendar_revision=calendar_revision(state, spec),
+            move=JobMove.of(state, old, new) if old and can_move(old.spec) else None,
+        )
 
     def plan(self) -> Plan:
         """Ask the planner once."""

@@ -343,7 +343,9 @@ def _nodes(settings: Settings, now: datetime) -> list[Node]:
 
 def _load_schedules(state: ClusterState) -> None:
     """Load time zones and libraries that the owner of the data directory may be unable to read."""
-    for zone in {job.spec.timezone for job in state.jobs.values()}.intersection(zone_names()):
+    zones = {job.spec.timezone for job in state.jobs.values()}
+    zones |= {calendar.spec.timezone for calendar in state.calendars.values()}
+    for zone in zones.intersection(zone_names()):
         zone_info(zone)
     for expression in {it for job in state.jobs.values() for it in job.spec.schedule}:
         with suppress(ScheduleError):  # only the loading matters here

@@ -1,10 +1,16 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """The schedule preview for the API, the web UI and the CLI."""
 
-from datetime import UTC, datetime
+from collections.abc import Iterable
+from datetime import UTC, date, datetime
 from typing import TypedDict
 
+from croncord.domain.calendars import business_calendar
+from croncord.domain.model import CalendarSpec
+from croncord.errors import FieldError, Invalid, ScheduleError
 from croncord.schedule import (
+    MONDAY_TO_FRIDAY,
+    BusinessCalendar,
     as_typed,
     check_schedule,
     clock_change_notes,
@@ -13,6 +19,8 @@ from croncord.schedule import (
     zone_info,
 )
 from croncord.schedule.explain import explain
+
+_CLOSED_MAX = 2000
 
 
 class Preview(TypedDict):
@@ -37,6 +45,7 @@ def preview(
     *,
     hash_key: str = "",
     anchor: datetime | None = None,
+    business: BusinessCalendar = MONDAY_TO_FRIDAY,
 ) -> Preview:
     """Return the first `n` scheduled times strictly after `after`, a description and notes.
 
@@ -45,8 +54,10 @@ def preview(
     with.
     """
     expr = as_typed(expr)
-    check_schedule(expr, tz, dst)
-    schedule = compile_schedule(expr, tz, dst, anchor=anchor or after, hash_key=hash_key)
+    check_schedule(expr, tz, dst, business=BusinessCalendar(business.week))
+    schedule = compile_schedule(
+        expr, tz, dst, anchor=anchor or after, hash_key=hash_key, business=business
+    )
     zone = zone_info(tz)
     due = [at for at, _ in zip(schedule.iterate(after), range(n), strict=False)]
     local = [at.astimezone(zone) for at in due]
@@ -56,8 +67,34 @@ def preview(
         zone_letters=[at.tzname() or "" for at in local],
         description=explain(expr, hash_key),
         notes=reading_notes(expr, hash_key)
-        + clock_change_notes(expr, tz, after, dst, hash_key=hash_key),
+        + clock_change_notes(expr, tz, after, dst, hash_key=hash_key, business=business),
     )
+
+
+def preview_days(
+    week: str, calendars: Iterable[CalendarSpec], closed: Iterable[str]
+) -> BusinessCalendar:
+    """Return the business days for a preview. Each of `closed` has comma-separated dates.
+
+    Raises Invalid, which names the preview's parameter.
+    """
+    dates = [text.strip() for entry in closed for text in entry.split(",") if text.strip()]
+    if len(dates) > _CLOSED_MAX:
+        raise Invalid([FieldError("closed", f"has more than {_CLOSED_MAX} dates; use a calendar")])
+    if dates:
+        calendars = [*calendars, CalendarSpec(name="closed", dates=tuple(map(_closed_date, dates)))]
+    try:
+        return business_calendar(week, tuple(calendars))
+    except ScheduleError as error:
+        raise Invalid([FieldError("business_week", it.message) for it in error.errors]) from None
+
+
+def _closed_date(text: str) -> str:
+    try:
+        return date.fromisoformat(text).isoformat()
+    except ValueError:
+        message = f"{text[:64]!r} is not a date such as 2027-12-24"
+        raise Invalid([FieldError("closed", message)]) from None
 
 
 def iso_utc(instant: datetime) -> str:

@@ -6,19 +6,22 @@ It needs time zone data, so a command must carry its results and never call it w
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from datetime import date, datetime, timedelta
 from functools import cached_property
-from itertools import takewhile
+from itertools import islice, starmap, takewhile
 from typing import Self
 
 from msgspec.structs import replace
 
 from croncord.domain.calendars import business_calendar, closed_by
 from croncord.domain.jobs.after_end import after_end_delay, first_allowed
-from croncord.domain.model import Calendar, Job, JobSpec, timing
-from croncord.schedule import BusinessCalendar, Schedule, compile_all
+from croncord.domain.model import Calendar, Job, JobSpec, MovedTimes, timing
+from croncord.schedule import BusinessCalendar, Origin, Schedule, compile_all, processed_origins
+from croncord.schedule.origins import overdue_times
 
 _MILLISECOND = timedelta(milliseconds=1)
 _LOOK_BACK_SECONDS = (60, 3600, 86400, 32 * 86400, 400 * 86400)
 _LOOK_BACK_TICKS = 100_000
+_OVERDUE_MAX = 1440
+"""Maximum scheduled times of a job that one change of business days can turn into misfires."""
 
 
 class Timetable:
@@ -30,6 +33,7 @@ class Timetable:
 
     def __init__(self, job: Job, calendars: Mapping[str, Calendar]) -> None:
         self.job = job
+        self._available = calendars
         self.calendars = _named(calendars, job.spec.calendars)
         self.business_calendars = _named(calendars, job.spec.business_days.calendars)
 
@@ -67,9 +71,57 @@ class Timetable:
             anchor=at,
             next_due=None,
         )
+        if old is None:
+            return cls(job, calendars).starting_after(at, None)
+        moved = old.moved and replace(old.moved, overdue=())
+        if old.spec.business_days != spec.business_days:
+            recounted = replace(old, spec=replace(old.spec, business_days=spec.business_days))
+            moved = cls(old, calendars).moved_to(cls(recounted, calendars), at).job.moved
         # Scheduled times are processed slightly in advance, and a processed one is not due again.
-        start = max(at, old.decided_until or at) if old else at
-        return cls(replace(job, next_due=cls(job, calendars).first_after(start)), calendars)
+        return cls(job, calendars).starting_after(max(at, old.decided_until or at), moved)
+
+    def moved_to(self, new: Self, at: datetime) -> Self:
+        """Return `new`, the same job with other business days, continuing where this one is.
+
+        No processed time becomes due again, and an unprocessed one that moves into the past stays
+        due. If the job had a run at that past time, both count as one.
+        """
+        job, until = self.job, max(at, self.job.decided_until or at)
+        if job.next_due is not None:
+            until = min(until, job.next_due - _MILLISECOND)
+        pending = self._overdue(job.next_due)
+        if job.moved and job.moved.overdue:
+            until = max(until, job.moved.until)
+        target = new.without_moves().schedule
+        found = islice(overdue_times(self.schedule, target, until), _OVERDUE_MAX)
+        overdue = {it for it in found if not self.has(it)}
+        moved = MovedTimes(
+            until=until,
+            processed=tuple(
+                it[:] for it in sorted(processed_origins(self.schedule, target, until))
+            ),
+            overdue=tuple(sorted(overdue)),
+        )
+        return new.starting_after(until, moved, pending)
+
+    def starting_after(
+        self, after: datetime, moved: MovedTimes | None, pending: Sequence[datetime] = ()
+    ) -> Self:
+        """Return the timetable with these moves and its first unprocessed time as `next_due`."""
+        if moved is not None:
+            plain = self.without_moves()
+            kept = (it for it in moved.overdue if plain.first_after(it - _MILLISECOND) == it)
+            moved = replace(moved, overdue=tuple(sorted({*kept, *pending})))
+        start = moved.overdue[0] if moved and moved.overdue else after + _MILLISECOND
+        timetable = self._with(moved=moved, next_due=start)
+        return self._with(moved=moved, next_due=next(timetable.undecided(), None))
+
+    def without_moves(self) -> Self:
+        """Return the timetable as if the job had always had its current business days."""
+        return self._with(moved=None)
+
+    def _with(self, **fields: object) -> Self:
+        return type(self)(replace(self.job, **fields), self._available)
 
     @cached_property
     def business(self) -> BusinessCalendar:
@@ -101,6 +153,10 @@ class Timetable:
     def first_after(self, instant: datetime) -> datetime | None:
         return next(self.after(instant), None)
 
+    def has(self, tick: datetime) -> bool:
+        """Whether an expression is due at that time, regardless of the job's dates."""
+        return self.schedule.next(tick - _MILLISECOND) == tick
+
     def between(self, start: datetime, end: datetime) -> Iterator[datetime]:
         """Yield the scheduled times from `start` to before `end`."""
         if after_end_delay(self.job.spec):  # only its next time is known
@@ -124,9 +180,16 @@ class Timetable:
         if job.next_due is None:
             return
         done = job.set_back.done if job.set_back else ()
-        for tick in self.after((start or job.next_due) - _MILLISECOND):
-            if tick not in done:
-                yield tick
+        start = start or job.next_due
+        yield from self._overdue(start)
+        after = start - _MILLISECOND
+        if job.moved and job.moved.overdue:
+            after = max(after, job.moved.until)
+        yield from (tick for tick in self.after(after) if tick not in done)
+
+    def _overdue(self, start: datetime | None) -> list[datetime]:
+        moved = self.job.moved
+        return [it for it in moved.overdue if it >= start] if moved and start else []
 
     def blocked_by(self, instant: datetime) -> str:
         """Return the name of the first calendar that blocks the instant; empty if none does."""
@@ -166,6 +229,7 @@ class Timetable:
             anchor=job.anchor,
             hash_key=job.id,
             business=self.business,
+            processed=frozenset(starmap(Origin, job.moved.processed if job.moved else ())),
         )
 
 

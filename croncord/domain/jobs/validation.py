@@ -13,6 +13,7 @@ from typing import Any
 
 import msgspec
 
+from croncord.domain.calendars import business_calendar
 from croncord.domain.fields import ERRORS_MAX, utc_milliseconds, wrong_fields
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.input_fields import explain_error, plain_fields
@@ -29,7 +30,7 @@ from croncord.domain.notifications.sla_deadline import deadline
 from croncord.domain.runs.business_date import day_start_errors
 from croncord.domain.runs.exit_codes import exit_code_errors
 from croncord.errors import FieldError, Invalid, ScheduleError
-from croncord.schedule import check_schedule
+from croncord.schedule import MONDAY_TO_FRIDAY, check_schedule
 from croncord.schedule.english import reject_english
 from croncord.text.files import decode_text
 
@@ -245,6 +246,13 @@ def _timing_errors(fields: Mapping[str, Any]) -> Iterator[FieldError]:
     except ScheduleError as error:
         yield from error.errors
         zone = "UTC"
+    days = fields.get("business_days")
+    week = days.get("week") if isinstance(days, Mapping) else None
+    try:
+        business = business_calendar(week[:64], ()) if isinstance(week, str) else MONDAY_TO_FRIDAY
+    except ScheduleError as error:
+        yield from error.errors
+        business = business_calendar("MON-SUN", ())
     schedule = fields.get("schedule", ["@manual"])
     if not isinstance(schedule, list | tuple):
         yield FieldError("schedule", "must be one expression or a list of them")
@@ -258,7 +266,7 @@ def _timing_errors(fields: Mapping[str, Any]) -> Iterator[FieldError]:
     for expr in schedule:
         try:
             reject_english(expr)
-            check_schedule(expr, zone, dst)
+            check_schedule(expr, zone, dst, business=business)
         except ScheduleError as error:
             which = f"{expr!r}: " if len(schedule) > 1 else ""
             yield from (FieldError(e.field, f"{which}{e.message}") for e in error.errors)

@@ -122,7 +122,7 @@ class BackfillService:
         return self._view(job, request.backfill)
 
     def _timetable(self, job: Job) -> Timetable:
-        return Timetable(job, self._state_client.state.calendars)
+        return Timetable(job, self._state_client.state.calendars).without_moves()
 
     def _times(
         self, job: Job, since: datetime, until: datetime, max_parallel: int

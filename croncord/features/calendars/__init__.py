@@ -8,3 +8,4 @@ NOUNS = {
         "manage calendars that allow or block runs, such as holidays",
     )
 }
+VERBS = {"doctor": "croncord.features.calendars.doctor"}

@@ -5,7 +5,7 @@ from typing import Any
 
 from croncord.cli import format as fmt
 from croncord.cli.calling import add_operation, connected, print_reply
-from croncord.cli.output import Column, echo, print_fields, print_table
+from croncord.cli.output import Column, echo, note, print_fields, print_table
 from croncord.cli.parser import Nouns, add_noun, add_verb, existing_path
 from croncord.cli.secret_input import read_value
 from croncord.client.http import Client
@@ -154,6 +154,14 @@ def _print_calendar(calendar: ops.CalendarView) -> None:
         fields.append(("synced from", f"{source.address} at {source.read_at}"))
         fields.append(("sync error", fmt.cell(source.error)))
     print_fields([*fields, ("jobs", fmt.cell(calendar.jobs))])
+    if calendar.moved:
+        echo()
+        echo("The last change of this calendar moved these runs:")
+    for it in calendar.moved:
+        late = " (in the past: the job's misfire policy applies)" if it.is_misfire else ""
+        echo(f"  {fmt.cell(it.job)}: from {it.before or 'never'} to {it.after or 'never'}{late}")
+    if calendar.needs_dates:
+        note("Warning: this business calendar has no date in the next twelve months.")
 
 
 async def set_calendar(client: Client, args: argparse.Namespace) -> None:

@@ -10,12 +10,14 @@ from datetime import datetime, timedelta
 from typing import Final
 
 import aiohttp
+from msgspec.structs import replace
 
 from croncord.domain.model import Calendar, CalendarSource, Period
 from croncord.domain.notifications.model import CALENDAR_SEAL
-from croncord.errors import CronCordError, FieldError, Invalid, NotReady, StoreError
+from croncord.errors import Conflict, CronCordError, FieldError, Invalid, NotReady, StoreError
 from croncord.features.calendars.ical_files import BYTES_MAX
 from croncord.features.calendars.ical_reader import CalendarReader
+from croncord.features.calendars.moves import CalendarChange
 from croncord.net.addresses import is_secure_url
 from croncord.net.http_client import CallError, call, read_body, redacted_url, url_error
 from croncord.service import Services
@@ -85,17 +87,28 @@ class CalendarFeeds(LeaderTask):
             log.warning(
                 "could not refresh calendar %s: %s", name, error, extra={"action": "calendar"}
             )
-        await self._state_client.propose(
-            lambda at: RecordCalendar(
+        change = None
+        if periods is not None and periods != calendar.spec.periods:
+            spec = replace(calendar.spec, periods=periods)
+            change = CalendarChange(spec, self._state_client.now())
+            await change.prepare(self._replica.state)
+
+        def command(at: datetime) -> RecordCalendar:
+            state = self._replica.state
+            if change and state.calendars.get(name, calendar).spec != calendar.spec:
+                raise Conflict(f"calendar {name} was edited while it was fetched")
+            return RecordCalendar(
                 at=at,
                 by=self._by,
                 term=term,
                 name=name,
                 sealed=source.sealed,
-                periods=None if periods == calendar.spec.periods else periods,
+                periods=periods if change else None,
                 error=error,
+                moves=change.moves(state) if change else (),
             )
-        )
+
+        await self._state_client.propose(command)
 
     def _open(self, name: str, sealed: bytes) -> str:
         try:

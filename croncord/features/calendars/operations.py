@@ -62,6 +62,16 @@ class CalendarSourceView(View, frozen=True, kw_only=True):
     """Why refreshing has failed since; empty if it has not."""
 
 
+class MovedRunView(View, frozen=True, kw_only=True):
+    """A job's next scheduled time before and after a change of its business calendar."""
+
+    job: str
+    before: Time | None
+    after: Time | None
+    is_misfire: bool
+    """The new time was in the past, so the job's misfire policy decides whether it runs."""
+
+
 class CalendarView(View, frozen=True, kw_only=True):
     """A calendar and the jobs that use it."""
 
@@ -79,6 +89,10 @@ class CalendarView(View, frozen=True, kw_only=True):
     """Names of the jobs that use the calendar; read-only."""
     updated_at: Time
     updated_by: str
+    moved: list[MovedRunView] = msgspec.field(default_factory=list)
+    """The jobs whose next run was moved by the last change of the calendar; read-only."""
+    needs_dates: bool = False
+    """Jobs count business days with it, but it has no date in the next twelve months; read-only."""
 
 
 class CalendarList(View, frozen=True, kw_only=True):

@@ -1,27 +1,29 @@
 """Calendars: named sets of times that allow or block scheduled runs."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from datetime import date
 
 import msgspec
 
 from croncord.clock.pacing import paced
-from croncord.domain.calendars import Hours, named_hours, read_calendar
+from croncord.domain.calendars import Hours, named_hours, needs_dates, read_calendar
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Calendar, CalendarSource, CalendarSpec
 from croncord.errors import FieldError, Invalid, NotFound
 from croncord.features.calendars import operations as ops
 from croncord.features.calendars.feeds import CalendarFeeds
+from croncord.features.calendars.moves import CalendarChange
 from croncord.features.calendars.operations import CalendarView
 from croncord.operations import Json, ReadInput
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
+from croncord.service.auth.visibility import sees
 from croncord.service.implements import implements
 from croncord.service.jobs.references import job_names_by
 from croncord.state.calendars import DeleteCalendar, PutCalendar
 from croncord.state.state import ClusterState
 
-_READ_ONLY = frozenset({"jobs", "updated_at", "updated_by"})
+_READ_ONLY = frozenset({"jobs", "moved", "needs_dates", "updated_at", "updated_by"})
 
 
 class CalendarService:
@@ -127,8 +129,16 @@ class CalendarService:
     async def _put(
         self, caller: Caller, spec: CalendarSpec, source: CalendarSource | None = None
     ) -> CalendarView:
+        change = CalendarChange(spec, self._state_client.now())
+        await change.prepare(self._state_client.state)
         calendar: Calendar = await self._state_client.propose(
-            lambda at: PutCalendar(at=at, by=caller.name, calendar=spec, source=source)
+            lambda at: PutCalendar(
+                at=at,
+                by=caller.name,
+                calendar=spec,
+                source=source,
+                moves=change.moves(self._state_client.state),
+            )
         )
         return (await self._views(caller, [calendar]))[0]
 
@@ -143,19 +153,38 @@ class CalendarService:
     async def _views(self, caller: Caller, calendars: Sequence[Calendar]) -> list[CalendarView]:
         if not calendars:
             return []
-        jobs = await job_names_by(self._state_client.state, caller, lambda spec: spec.calendars)
-        return [_view(it, jobs.get(it.spec.name, ())) async for it in paced(calendars)]
+        state, today = self._state_client.state, self._state_client.now().date()
+        jobs = await job_names_by(state, caller, lambda spec: spec.calendar_names)
+        counting = await job_names_by(state, caller, lambda spec: spec.business_days.calendars)
+        return [
+            _view(
+                it,
+                jobs=jobs.get(it.spec.name, []),
+                moved=_moved(state, caller, it),
+                needs_dates=it.spec.name in counting and needs_dates(it.spec, today),
+            )
+            async for it in paced(calendars)
+        ]
 
 
-def _view(calendar: Calendar, jobs: Iterable[str]) -> CalendarView:
+def _moved(state: ClusterState, caller: Caller, calendar: Calendar) -> list[ops.MovedRunView]:
+    found = (
+        ops.MovedRunView.of(it, job=job.name)
+        for it in calendar.moved
+        if (job := state.jobs.get(it.job_id)) and sees(caller, job)
+    )
+    return sorted(found, key=lambda it: (not it.is_misfire, it.job))
+
+
+def _view(calendar: Calendar, **usage: object) -> CalendarView:
     source = calendar.source
     return CalendarView.of(
         calendar.spec,
         periods=[ops.PeriodView.of(period) for period in calendar.spec.periods],
         source=None if source is None else ops.CalendarSourceView.of(source, address=source.shown),
-        jobs=[*jobs],
         updated_at=iso_utc(calendar.updated_at),
         updated_by=calendar.updated_by,
+        **usage,
     )
 
 

@@ -17,7 +17,7 @@ from croncord.domain.fields import write_fields
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.jobs.validation import composed, read_job_without_patterns
-from croncord.domain.model import Job, JobSpec, Origin, script_sha256
+from croncord.domain.model import Calendar, Job, JobSpec, Origin, script_sha256
 from croncord.errors import ConfigError, CronCordError, FieldError, Invalid, NoLeader, NotReady
 from croncord.features.imports.crontab import CRONS, Entry, cron_of
 from croncord.features.imports.crontab.conversion import ImportedLine, read_lines
@@ -153,6 +153,7 @@ class ImportContext:
     jobs: ExistingJobs
     level: int
     now: datetime
+    calendars: Mapping[str, Calendar] = field(default_factory=dict)
 
 
 class ImportService:
@@ -178,7 +179,10 @@ class ImportService:
         async with self._slots.hold(caller.name):  # the scheduler needs the CPU too
             state = self._state_client.state
             context = ImportContext(
-                await ExistingJobs.read(state, caller), state.level, self._state_client.now()
+                await ExistingJobs.read(state, caller),
+                state.level,
+                self._state_client.now(),
+                dict(state.calendars),
             )
             kind, read_as, items = await asyncio.to_thread(read_text, request, context)
         is_job_file = kind in {"toml", "json"}
@@ -297,7 +301,9 @@ def read_text(request: ImportWish, context: ImportContext) -> tuple[TextKind, st
         raise Invalid([FieldError("text", error.message)], hint=error.hint) from None
     for item in items:
         if item.spec is not None:
-            timetable = Timetable.if_saved(item.spec, None, {}, context.now, item.name)
+            timetable = Timetable.if_saved(
+                item.spec, None, context.calendars, context.now, item.name
+            )
             item.next = list(islice(timetable.undecided(), _TIMES))
     return kind, read_as, items
 

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from croncord.clock.pacing import paced
 from croncord.domain.jobs.parameters import preset_values
 from croncord.domain.jobs.schedule_preview import iso_utc
+from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import TIMING_FIELDS, Job, JobSpec
 from croncord.errors import Conflict, CronCordError, FieldError, Forbidden, Invalid, NotFound
 from croncord.operations import Json
@@ -212,12 +213,15 @@ class JobCheck:
             ticks = tick_changes(spec, old, state.calendars, now)
             times = [*map(iso_utc, await warner.allowed_times(spec, old, SHOWN_TIMES))]
             key = old.id if old is not None else ""
+            business = Timetable.if_saved(spec, old, state.calendars, now).business
             notes = [
                 note
                 async for expr in paced(spec.schedule)
                 for note in (
                     *reading_notes(expr, key),
-                    *clock_change_notes(expr, spec.timezone, now, spec.dst, hash_key=key),
+                    *clock_change_notes(
+                        expr, spec.timezone, now, spec.dst, hash_key=key, business=business
+                    ),
                 )
             ]
             report = replace(

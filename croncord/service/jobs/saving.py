@@ -16,6 +16,7 @@ from croncord.service.auth.redaction import redacted_errors, with_hidden_upstrea
 from croncord.service.lookup import naming_errors, normalize_names
 from croncord.service.patterns import PatternChecker
 from croncord.service.state_client import StateClient
+from croncord.state.business_days import JobMove, calendar_revision, can_move
 from croncord.state.command import Command
 from croncord.state.jobs import DeleteJob, PutJob
 from croncord.state.state import ClusterState
@@ -57,6 +58,7 @@ async def save_job(
         require_change(caller, old, spec)
         dependencies = DependencyRights(store.state, cluster.state, caller)
         timetable = Timetable.rescheduled(spec, old, store.state.calendars, at, job_id)
+        move = JobMove.of(store.state, old, timetable.job) if old and can_move(old.spec) else None
         return PutJob(
             at=at,
             by=caller.name,
@@ -64,6 +66,8 @@ async def save_job(
             spec=spec,
             next_due=timetable.job.next_due,
             decided_until=old.decided_until if old and store.state.level >= 3 else None,
+            calendar_revision=calendar_revision(store.state, spec),
+            move=move,
             expect_version=expect_version,
             must_exist=expect_version != 0,
             needs_own_user=rights.needs_own_user,

@@ -16,7 +16,7 @@ from croncord.domain.auth.credentials import Token
 from croncord.domain.fields import merge_patch, utc_milliseconds
 from croncord.domain.jobs.eligibility import exclusions, may_run
 from croncord.domain.jobs.input_fields import expand_short_forms
-from croncord.domain.jobs.schedule_preview import Preview, iso_utc, preview
+from croncord.domain.jobs.schedule_preview import Preview, iso_utc, preview, preview_days
 from croncord.domain.jobs.validation import READ_ONLY, decode_script, environment_errors
 from croncord.domain.model import Calendar, Job, JobSpec, Node
 from croncord.domain.runs.business_date import date_for_command, read_business_date
@@ -27,8 +27,10 @@ from croncord.operations import Json
 from croncord.operations import jobs as ops
 from croncord.operations.jobs import JobAnswer
 from croncord.operations.runs import RunView
+from croncord.operations.timeline import PreviewQuery
 from croncord.protocol.ports import Vault
 from croncord.protocol.vitals import NodeReport
+from croncord.schedule import MONDAY_TO_FRIDAY, BusinessCalendar
 from croncord.schedule.english import reject_english
 from croncord.schedule.instants import instant_in
 from croncord.service.auth.rbac import Caller
@@ -238,13 +240,34 @@ class JobService:
         )
 
     def preview(
-        self, expr: str, tz: str, *, after: datetime | None = None, n: int = 10, dst: str = "cron"
+        self,
+        expr: str,
+        tz: str,
+        *,
+        after: datetime | None = None,
+        n: int = 10,
+        dst: str = "cron",
+        business: BusinessCalendar = MONDAY_TO_FRIDAY,
     ) -> Preview:
         """Return an expression's next times, description and notes."""
         if not 1 <= n <= PREVIEW_MAX:
             raise Invalid([FieldError("n", f"must be an integer from 1 to {PREVIEW_MAX}")])
         reject_english(expr)
-        return preview(expr, tz, after or self._state_client.now(), n, dst)
+        return preview(expr, tz, after or self._state_client.now(), n, dst, business=business)
+
+    async def business_days(self, caller: Caller, query: PreviewQuery) -> BusinessCalendar:
+        """Return the business days for a preview. Only named calendars need a quorum."""
+        specs = []
+        if names := dict.fromkeys(query.business_calendar):
+            caller.require("viewer")
+            calendars = (await self._state_client.read()).calendars
+            if unknown := next((name for name in names if name not in calendars), None):
+                raise Invalid(
+                    [FieldError("business_calendar", f"no calendar is named {unknown[:128]!r}")],
+                    hint="List calendars with `croncord calendar list`.",
+                )
+            specs = [calendars[name].spec for name in names]
+        return preview_days(query.business_week, specs, query.closed)
 
     # Changing
 

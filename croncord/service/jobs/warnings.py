@@ -8,6 +8,7 @@ from statistics import median
 from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
+from croncord.domain.calendars import needs_dates
 from croncord.domain.jobs.after_end import after_end_delay, due_after_end, is_from_schedule
 from croncord.domain.jobs.dependency_order import upstream_first
 from croncord.domain.jobs.input_fields import misplaced_field_warnings
@@ -16,7 +17,7 @@ from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.jobs.unsafe_variables import accepts_code
 from croncord.domain.model import TIMING_FIELDS, Job, JobSpec
 from croncord.domain.runs.exit_codes import meaning_of
-from croncord.domain.runs.explanation import span
+from croncord.domain.runs.explanation import span, when
 from croncord.domain.runs.lifecycle import RunState
 from croncord.protocol.vitals import NodeReport
 from croncord.scheduler.admission import Admission, check_availability, check_limits
@@ -66,8 +67,14 @@ class JobWarnings:
             found += self._too_slow(spec, old)
             found += self._outdated_wait(spec, old)
         if "calendars" not in invalid_fields:
-            missing = (name for name in spec.calendars if name not in self._state.calendars)
+            missing = (name for name in spec.calendar_names if name not in self._state.calendars)
             found += [f"Calendar {name!r} does not exist yet." for name in missing]
+        found += [
+            f"Business calendar {it.spec.name!r} has no date in the next twelve months, so "
+            "business days may be counted incorrectly. Add the upcoming dates to it."
+            for it in map(self._state.calendars.get, spec.business_days.calendars)
+            if it is not None and needs_dates(it.spec, self._now.date())
+        ]
         if "target" not in invalid_fields:
             found += self._nodes(spec, old)
         found += misplaced_field_warnings(spec)
@@ -105,9 +112,17 @@ class JobWarnings:
     async def _schedule(self, spec: JobSpec, old: Job | None) -> list[str]:
         if after_end_delay(spec):
             old = None  # an active run hides its next time
+        timetable = self._timetable(spec, old)
+        due, moved = timetable.job.next_due, timetable.job.moved
+        if due and moved and due in moved.overdue:
+            text = (
+                f"These business days move the next run into the past, to {when(due)}. The "
+                "misfire policy decides whether it runs."
+            )
+            return [text]
         if await self.allowed_times(spec, old, 1):
             return []
-        if self._timetable(spec, old).first_after(self._now):
+        if timetable.first_after(self._now):
             return ["The job's calendars block all of its upcoming scheduled runs."]
         return ["The schedule has no future run times."]
 

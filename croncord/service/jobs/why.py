@@ -8,9 +8,10 @@ import msgspec
 
 from croncord.clock import to_milliseconds
 from croncord.domain.jobs.after_end import after_end_delay, is_from_schedule
+from croncord.domain.jobs.business_day_text import explain_day, explain_time
 from croncord.domain.jobs.schedule_preview import iso_or_none, iso_utc
 from croncord.domain.jobs.timetable import Timetable
-from croncord.domain.model import Job
+from croncord.domain.model import Job, timing
 from croncord.domain.runs.explanation import RULES, Step, explain_run, when
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.outcome import state_words
@@ -75,7 +76,9 @@ def nearest(state: ClusterState, ledger: RunHistory, job: Job, at: datetime) -> 
 def _timetable_at(state: ClusterState, job: Job, at: datetime) -> Timetable:
     """Return the timetable of the job version in effect at `at`, or of the oldest one retained."""
     then = state.versions.current_at(job.id, at) or state.versions.get(job.id, (job,))[0]
-    return Timetable(then, state.calendars)
+    return Timetable(
+        job if timing(then.spec) == timing(job.spec) and job.moved else then, state.calendars
+    )
 
 
 def _ledger_rows(ledger: RunHistory, job_id: str, at: datetime) -> list[Run]:
@@ -125,8 +128,10 @@ class WhyService:
         near = msgspec.structs.replace(near, rows=seen(near.rows))
         open_runs = seen(state.runs_of_job(job.id))
         answer = _Explainer(state, job, requested_time if at else None, now, near)
-        changed = _change_at(_timetable_at(state, job, requested_time), requested_time, wall)
+        timetable = _timetable_at(state, job, requested_time)
+        changed = _change_at(timetable, requested_time, wall)
         explanation = answer.of_clock_change(changed) if changed is not None else answer.of_tick()
+        explanation.steps[:0] = _business_steps(timetable, requested_time, explanation.tick)
         steps = explain_job_status(
             state,
             job,
@@ -245,6 +250,11 @@ class _Explainer:
             "There is no record of this run. It is older than the run history that this node "
             "retains."
         )
+        if job.moved and tick <= job.moved.until:
+            text = (
+                "There is no record of this run. The business days were updated later, so it may "
+                "have been due on another day, or it is older than the retained run history."
+            )
         return "forgotten", [*explanation, _step(text, tick)]
 
     def _no_such_tick(self, nearest_tick: datetime) -> Step:
@@ -258,6 +268,11 @@ class _Explainer:
             self._requested_time,
             "schedule",
         )
+
+
+def _business_steps(timetable: Timetable, asked: datetime, tick: datetime | None) -> list[Step]:
+    texts = [*explain_day(timetable, asked), *(explain_time(timetable, tick) if tick else ())]
+    return [_step(text, rule="business_days") for text in dict.fromkeys(texts)]
 
 
 def _summary(explanation: list[Step], runs: Sequence[Run]) -> str:

@@ -6,15 +6,16 @@ in the future than the allowed clock skew came from a wrong clock.
 """
 
 from datetime import datetime, timedelta
-from typing import ClassVar, Final
+from typing import Annotated, ClassVar, Final
 
 import msgspec
 
-from croncord.domain.feature_level import reworded
+from croncord.domain.feature_level import reworded, since
 from croncord.domain.model import Instant, Job, SetBack, script_sha256
 from croncord.domain.notifications.model import Notice
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run, run_id
+from croncord.state.business_days import calendar_revision
 from croncord.state.command import LeaderCommand, Part
 from croncord.state.notifications.alerts import notify_cluster, store_watch
 from croncord.state.runs.endings import end_run, skip_pending
@@ -55,6 +56,8 @@ class NextTick(Part, frozen=True, kw_only=True):
     next_due: Instant | None
     done: tuple[Instant, ...] = ()
     """Future scheduled times that already ran shortly before the clock was set back."""
+    calendar_revision: Annotated[int, since(4)] = 0
+    """Of the business calendars from which `next_due` was computed."""
 
 
 class RescheduleJobs(LeaderCommand, frozen=True, kw_only=True, tag="RescheduleJobs"):
@@ -71,7 +74,9 @@ class RescheduleJobs(LeaderCommand, frozen=True, kw_only=True, tag="RescheduleJo
         at, rows, jobs = self.at, list[Run](), list[str]()
         for tick in self.jobs:
             job = state.jobs.get(tick.job_id)
-            if job is not None and job.version == tick.job_version and is_ahead(job, at):
+            if job is None or calendar_revision(state, job.spec) != tick.calendar_revision:
+                continue
+            if job.version == tick.job_version and is_ahead(job, at):
                 rows += _reschedule(state, job, tick, self)
                 jobs.append(job.id)
         for run in [*state.open_runs.values()]:
@@ -113,6 +118,7 @@ def _reschedule(
         anchor=min(job.anchor, at),
         next_due=tick.next_due,
         decided_until=at,
+        moved=job.moved and msgspec.structs.replace(job.moved, overdue=()),
         last_ended_at=job.last_ended_at and min(job.last_ended_at, at),
         set_back=SetBack(at=at, until=until, done=tick.done),
     )

@@ -12,6 +12,7 @@ from croncord.domain.model import Instant, Job, script_sha256
 from croncord.domain.runs.gates import GATES, Source, stopping_pause
 from croncord.domain.runs.lifecycle import KnownTrigger, MaybeReason, Reason, RunState
 from croncord.domain.runs.record import Run
+from croncord.state.business_days import calendar_revision
 from croncord.state.cluster.reservations import is_accepted
 from croncord.state.cluster.workers import note_secrets
 from croncord.state.command import LeaderCommand, Part
@@ -60,6 +61,8 @@ class JobDecisions(Part, frozen=True, kw_only=True):
     due: Instant
     next_due: Instant | None
     decisions: tuple[Decision, ...]
+    calendar_revision: Annotated[int, since(4)] = 0
+    """Of the business calendars from which `next_due` was computed."""
 
 
 class DecideTicks(LeaderCommand, frozen=True, kw_only=True, tag="DecideTicks"):
@@ -75,7 +78,8 @@ class DecideTicks(LeaderCommand, frozen=True, kw_only=True, tag="DecideTicks"):
             job = state.jobs.get(batch.job_id)
             if job is None or job.version != batch.job_version or job.next_due != batch.due:
                 continue
-            if not _is_well_formed(batch):
+            is_current = batch.calendar_revision == calendar_revision(state, job.spec)
+            if not is_current or not _is_well_formed(batch):
                 continue
             newest = max((made.nominal_time for made in batch.decisions), default=batch.due)
             state.put_job(

@@ -132,9 +132,16 @@ async def restore(call: Call[ops.VersionRef]) -> web.Response:
 @handles(PREVIEW_SCHEDULE)
 async def preview(call: Call[PreviewQuery]) -> web.Response:
     query, jobs = call.input, call.services.jobs
+    business = await jobs.business_days(call.caller, query)
     # The first lookup of a time zone's distant years is slow.
     times = await asyncio.to_thread(
-        jobs.preview, query.expr, query.tz, after=query.after, n=query.n, dst=query.dst
+        jobs.preview,
+        query.expr,
+        query.tz,
+        after=query.after,
+        n=query.n,
+        dst=query.dst,
+        business=business,
     )
     return json_response(times)
 

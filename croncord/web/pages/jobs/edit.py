@@ -7,9 +7,9 @@ from urllib.parse import quote
 from aiohttp import web
 from msgspec import to_builtins
 
-from croncord.domain.calendars import closed_by
+from croncord.domain.calendars import business_calendar, closed_by
 from croncord.domain.jobs.validation import SCHEDULES_MAX, tidy_script
-from croncord.domain.model import SCRIPT_BYTES_MAX, JobSpec
+from croncord.domain.model import SCRIPT_BYTES_MAX, BusinessDays, JobSpec
 from croncord.domain.notifications.model import JOB_KINDS
 from croncord.errors import (
     Conflict,
@@ -395,18 +395,25 @@ class JobEditor:
         lines = [line for line, _ in schedules(Typed(typed.values))][:SCHEDULES_MAX]
         answers: list[dict[str, Any]] = []
         problems: list[FieldError] = []
+        available = {it.spec.name: it for it in self._frame.services.jobs.calendars(caller)}
+        holidays = typed.chosen("business_days.calendars")
+        specs = tuple(it.spec for name, it in available.items() if name in holidays)
+        week = typed.get("business_days.week").strip()[:64] or BusinessDays().week
         for line in lines:
             try:
                 expr = to_cron(as_typed(line))
                 answer = self._frame.services.jobs.preview(
-                    expr, timezone or "UTC", n=10 if len(lines) == 1 else 4, dst=dst or "cron"
+                    expr,
+                    timezone or "UTC",
+                    n=10 if len(lines) == 1 else 4,
+                    dst=dst or "cron",
+                    business=business_calendar(week, specs),
                 )
                 answers.append({"line": line, "expr": expr, **answer})
             except Invalid as error:
                 problems.extend(error.errors)
         times = {at: instant(at) for answer in answers for at in answer["times"]}
         names = typed.chosen("calendars")
-        available = {it.spec.name: it for it in self._frame.services.jobs.calendars(caller)}
         chosen = [available[name] for name in names if name in available]
         closing = {
             at: name for at, when in times.items() if when and (name := closed_by(chosen, when))
@@ -415,7 +422,7 @@ class JobEditor:
             "previews": answers,
             "upstream": fields.get("after", ()),
             "closing": closing,
-            "preview_problems": problems,
+            "preview_problems": list(dict.fromkeys(problems)),
             "preview_zone": timezone,
             "where": await self._frame.services.jobs.checks.validate(
                 caller, JobFields(body={"target": target})

@@ -165,3 +165,17 @@ async def test_a_lost_secret_is_told(office, server, monkeypatch):
     monkeypatch.setattr(feeds, "_vault", SecretVault(b"another secret of the cluster"))
     await look_later(office, monkeypatch)
     assert "the cluster secret has changed" in held(office).source.error
+
+
+async def test_refresh_moves_the_jobs_that_count_business_days(office, server, monkeypatch):
+    await follow(office, server.url)
+    job = await office.job(
+        schedule="0 9 1B 1 *",
+        start_at=f"20{server.year}-01-01T00:00:00Z",
+        business_days={"week": "MON-SUN", "calendars": ["freeze"]},
+    )
+    server.body = FREEZE.format(server.year + 1).encode()
+    await look_later(office, monkeypatch, hours=1.1)
+    (moved,) = held(office).moved
+    assert (moved.before.day, moved.after.day) == (2, 1)
+    assert office.replica.state.jobs[job.id].next_due == moved.after

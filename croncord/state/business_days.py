@@ -1,0 +1,92 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Keeps the next scheduled time of a job consistent with its business calendars.
+
+Computing that time needs time zone data, so each command carries it, together with the revision of
+the calendars that it used. If these have changed since, the proposer computes it again.
+"""
+
+from collections.abc import Sequence
+from typing import Final, Self
+
+from msgspec.structs import replace
+
+from croncord.domain.model import Instant, Job, JobSpec, MovedRun, MovedTimes
+from croncord.schedule.compile import is_extended
+from croncord.state.command import Part
+from croncord.state.state import ClusterState, refuse
+
+OUTDATED: Final = refuse(
+    "behind", "a job or calendar changed while the next run times were computed; try again"
+)
+
+
+class JobMove(Part, frozen=True, kw_only=True):
+    """A job's next scheduled time with other business days, and what it was computed from."""
+
+    job_id: str
+    job_version: int
+    due: Instant | None
+    calendar_revision: int
+    next_due: Instant | None
+    moved: MovedTimes | None
+
+    @classmethod
+    def of(cls, state: ClusterState, old: Job, new: Job) -> Self:
+        return cls(
+            job_id=old.id,
+            job_version=old.version,
+            due=old.next_due,
+            calendar_revision=calendar_revision(state, old.spec),
+            next_due=new.next_due,
+            moved=new.moved,
+        )
+
+    def is_current(self, state: ClusterState) -> bool:
+        job = state.jobs.get(self.job_id)
+        return (
+            job is not None
+            and (job.version, job.next_due) == (self.job_version, self.due)
+            and calendar_revision(state, job.spec) == self.calendar_revision
+        )
+
+
+def can_move(spec: JobSpec) -> bool:
+    """Whether the job's schedule is of a kind that can depend on business days."""
+    return any(map(is_extended, spec.schedule))
+
+
+def calendar_revision(state: ClusterState, spec: JobSpec) -> int:
+    """Return a number that grows with each calendar change that can move the job's times."""
+    names = spec.business_days.calendars
+    if not names or not can_move(spec):
+        return 0
+    return sum(state.calendars[name].revision for name in names if name in state.calendars)
+
+
+def jobs_counting(state: ClusterState, calendar: str) -> list[Job]:
+    """Return the jobs whose scheduled times a change of the calendar can move."""
+    jobs = state.jobs.values()
+    return [it for it in jobs if calendar in it.spec.business_days.calendars and can_move(it.spec)]
+
+
+def are_current(state: ClusterState, calendar: str, moves: Sequence[JobMove]) -> bool:
+    """Whether there is exactly one current move for each job that the calendar can move."""
+    expected = sorted(job.id for job in jobs_counting(state, calendar))
+    is_complete = sorted(it.job_id for it in moves) == expected
+    return is_complete and all(it.is_current(state) for it in moves)
+
+
+def move_jobs(state: ClusterState, moves: Sequence[JobMove]) -> tuple[MovedRun, ...]:
+    """Apply current moves, and return those that changed a next scheduled time."""
+    for it in moves:
+        state.put_job(replace(state.jobs[it.job_id], next_due=it.next_due, moved=it.moved))
+    return tuple(
+        MovedRun(
+            job_id=it.job_id,
+            before=it.due,
+            after=it.next_due,
+            is_misfire=bool(it.moved and it.moved.overdue),
+        )
+        for it in moves
+        if it.due != it.next_due
+    )

@@ -1,0 +1,127 @@
+"""Business calendars in the API, the CLI and the pages. 1 March 2100 is a Monday."""
+
+import json
+
+import pytest
+
+from croncord.domain.auth.credentials import Grant
+from croncord.features.calendars.operations import CalendarQuery
+from croncord.service import Caller
+
+PATH = "/api/v1/calendars/holidays"
+PREVIEW = "/api/v1/schedule/preview?expr=0+9+3B+*+*&after=2100-03-01T00:00:00Z&n=1"
+JOB = {
+    "schedule": "0 9 3B * *",
+    "start_at": "2100-03-01T00:00:00Z",
+    "business_days": {"calendars": ["holidays"]},
+}
+
+
+async def payroll(office, **fields):
+    await office.put_calendar("holidays", {"dates": ["2100-03-01"]})
+    return await office.job("payroll", **JOB | fields)
+
+
+async def test_response_lists_what_moved(door):
+    assert (await payroll(door.office)).next_run == "2100-03-04T09:00:00.000Z"
+    saved = await (await door.ask("PUT", PATH, json={"dates": ["12-25"]})).json()
+    times = {"before": "2100-03-04T09:00:00.000Z", "after": "2100-03-03T09:00:00.000Z"}
+    assert saved["moved"] == [{"job": "payroll", "is_misfire": False, **times}]
+    assert (saved["jobs"], saved["needs_dates"]) == (["payroll"], False)
+    assert (await door.get("/api/v1/jobs/payroll"))["next_run"] == times["after"]
+    status, problem = await door.problem("DELETE", PATH)
+    assert (status, "payroll" in problem["detail"]) == (409, True)
+
+
+async def test_hidden_jobs_are_not_listed(office):
+    await payroll(office)
+    await office.put_calendar("holidays", {"dates": ["2000-01-01"]})
+    limited = Caller("user:kim", "viewer", grants=(Grant(tags=("web",), role="viewer"),))
+    shown = await office.calendars.get(limited, CalendarQuery(calendar="holidays"))
+    assert (shown.jobs, shown.moved, shown.needs_dates) == ([], [], False)
+
+
+@pytest.mark.parametrize(
+    ("fields", "field"),
+    [
+        ({"business_days": {"week": "workdays"}}, "business_days.week"),
+        ({"business_days": {"week": ""}}, "business_days.week"),
+        ({"business_days": {"calendars": ["none"]}}, "business_days.calendars"),
+        ({"business_days": {"week": "SUN-THU"}, "schedule": "0 9 B * FRI"}, "schedule"),
+    ],
+)
+async def test_invalid_business_days_are_refused(door, fields, field):
+    body = {"name": "a", "script": "true", **fields}
+    _, problem = await door.problem("POST", "/api/v1/jobs", json=body)
+    assert [it["field"] for it in problem["errors"]] == [field]
+
+
+@pytest.mark.parametrize(
+    "schedule", ["0 9 B * *", "@daily roll next", "@oncalendar daily", "@after-end 1m"]
+)
+async def test_new_syntax_needs_feature_level_4(door, schedule):
+    door.office.replica.state.level = 3
+    body = {"name": "a", "script": "true", "schedule": schedule}
+    assert (await door.problem("POST", "/api/v1/jobs", json=body))[0] == 409
+    assert not door.office.replica.state.jobs
+    await door.office.job(schedule=["0 9 1 FEB *", "@every 5m"])
+
+
+async def test_preview_counts_business_days(door):
+    await payroll(door.office)
+    for query, day in {
+        "": "03",
+        "&business_week=WED-SUN": "05",
+        "&business_calendar=holidays": "04",
+        "&business_calendar=holidays&closed=2100-03-02,2100-03-03": "08",
+    }.items():
+        assert (await door.get(PREVIEW + query))["times"] == [f"2100-03-{day}T09:00:00.000Z"]
+    for name in ("business_week", "business_calendar", "closed"):
+        _, problem = await door.problem("GET", f"{PREVIEW}&{name}=wrong")
+        assert [it["field"] for it in problem["errors"]] == [name]
+
+
+@pytest.mark.parametrize(
+    ("days", "words"),
+    [
+        ("3B * *", "is for business day 3 of March 2100."),
+        ("1 * * roll next", "by roll next (it is a holiday in calendar holidays)."),
+        ("1 * * shift +2", "The run for Mon 2100-03-01 is moved to 2100-03-03 09:00"),
+    ],
+)
+async def test_why_explains_the_day(door, days, words):
+    await payroll(door.office, schedule=f"0 9 {days}")
+    why = await door.get("/api/v1/jobs/payroll/why?at=2100-03-01T09:00")
+    closed, moved = (it["text"] for it in why["sentences"] if it["rule"] == "business_days")
+    assert closed == "Mon 2100-03-01 is not a business day: it is a holiday in calendar holidays."
+    assert words in moved
+
+
+async def test_pages_show_moves_and_missing_dates(visitor):
+    await payroll(visitor.office)
+    await visitor.office.put_calendar("holidays", {"dates": ["2000-01-01"]})
+    await visitor.sign_in()
+    assert "Runs moved by the last change" in await visitor.text("/calendar/holidays")
+    assert "no date in the next twelve months" in await visitor.text("/jobs/payroll")
+    await visitor.office.put_calendar("holidays", {"weekdays": ["sat"]})
+    query = "schedule=0+9+B+*+*&business_days.week=SAT-SUN&business_days.calendars=holidays"
+    preview = await visitor.text(f"/jobs/preview?{query}")
+    assert [name for name in ("Sat ", "Sun ", "Mon ") if name in preview] == ["Sun "]
+
+
+def test_commands_preview_list_moves_and_warn(croncord):
+    def first(*options):
+        command = ("schedule", "preview", "0 9 3B * *", "--after", "2100-03-01", "--json")
+        return json.loads(croncord(*command, *options)[1])["times"][0][:10]
+
+    croncord("calendar", "set", "holidays", "--date", "2100-03-01")
+    assert first("--closed", "2100-03-02", "--business-week", "TUE-SAT") == "2100-03-05"
+    assert first("--closed", "2100-03-02", "--business-calendar", "holidays") == "2100-03-05"
+    status, _, err = croncord(
+        "job", "create", "payroll", "--schedule", "0 9 3B * *", "--command", "true",
+        "--start-at", JOB["start_at"], "--business-calendar", "holidays",
+    )  # fmt: skip
+    assert status == 0, err
+    out = croncord("calendar", "set", "holidays", "--date", "2000-01-01")[1]
+    assert "payroll: from 2100-03-04T09:00:00.000Z to 2100-03-03T09:00:00.000Z" in out
+    assert "business calendar holidays has no date" in croncord("doctor")[1]
