@@ -64,6 +64,8 @@ from croncord.net.addresses import split_address
 from croncord.net.peer_auth import PeerVerifier
 from croncord.node.agent.agent import Agent
 from croncord.node.agent.journal import FileJournal
+from croncord.node.files.processes import ScanProcesses
+from croncord.node.files.watcher import FileWatcher
 from croncord.node.host.daemon_process import OwnProcess
 from croncord.node.host.disk_check import DiskCheck
 from croncord.node.host.freezer import Freezer
@@ -345,6 +347,16 @@ class Daemon(BackgroundTasks):
             name=settings.name, instance=instance, replica=replica, clock=clock
         )
         self._in_background("identity", identity.run(on_superseded=self._fail), endless=False)
+        scans = ScanProcesses()
+        self._on_stop(scans.stop)
+        files = FileWatcher(
+            name=settings.name,
+            replica=replica,
+            clock=clock.machine,
+            offset=clock_watch.ahead_of_leader_ms,
+            check=scans.check,
+        )
+        self._in_background("files", files.run_on_member(replica))
         probe = VitalsProbe(
             name=settings.name,
             version=__version__,
@@ -353,6 +365,7 @@ class Daemon(BackgroundTasks):
             groups=groups,
             progress=runner.progress,
             script_seconds=runner.script_seconds,
+            awaited_files=files.statuses,
             clock_offset_ms=clock_watch.ahead_of_leader_ms,
             checks=lambda: (*disk_check.look(), *outputs.health.checks(), *identity.checks()),
             counts=lambda: replica.status().counts,

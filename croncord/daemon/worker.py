@@ -33,6 +33,8 @@ from croncord.domain.model import Node
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, OutcomeUnknown
 from croncord.node.agent.agent import Agent
 from croncord.node.agent.journal import FileJournal
+from croncord.node.files.processes import ScanProcesses
+from croncord.node.files.watcher import FileWatcher
 from croncord.node.host.instance import instance_id
 from croncord.node.host.vitals import VitalsProbe
 from croncord.node.process.cgroup_root import find_home, label_of
@@ -188,6 +190,15 @@ class Worker:
         groups = find_home(label_of(runs))
         self._runner = ProcessRunner(runs, self._outputs, self._clock, groups=groups)
         self._journal = FileJournal(settings.data_dir / "agent.journal", boot=boot_id())
+        self._scans = ScanProcesses()
+        self._files = FileWatcher(
+            name=settings.name,
+            replica=self._attachment,
+            clock=self._clock,
+            offset=self._attachment.ahead_of_leader_ms,
+            check=self._scans.check,
+        )
+        self._attachment.on_file_watches = self._files.update
         self._probe = VitalsProbe(
             name=settings.name,
             version=__version__,
@@ -196,6 +207,7 @@ class Worker:
             groups=groups,
             progress=self._runner.progress,
             script_seconds=self._runner.script_seconds,
+            awaited_files=self._files.statuses,
             clock_offset_ms=self._attachment.ahead_of_leader_ms,
         )
         self._agent = Agent(
@@ -281,12 +293,14 @@ class Worker:
                 part.cancel()
                 await asyncio.wait([part])
             await self._outputs.stop()
+            await self._scans.stop()
             self._journal.close()
 
     def _parts(self) -> list[Coroutine[Any, Any, None]]:
         parts = [
             self._attachment.run(self._measure),
             self._introduce(),
+            self._files.run(),
             self._log_level.follow(self._settings.name, self._attachment),
         ]
         if self._settings.role in _MEMBER_ROLES:

@@ -221,6 +221,8 @@ class WaitView(View, frozen=True, kw_only=True):
     is_waiting: bool
     summary: str
     """While it waits: the open conditions and the end of the wait."""
+    node: str
+    """The node that found the files, and therefore executes the run."""
     conditions: list[ConditionView]
     until: Time | None
     end: str | None

@@ -5,6 +5,7 @@ from datetime import datetime
 import msgspec
 
 from croncord.domain.health import HealthCheck
+from croncord.protocol.file_checks import FileStatuses
 
 
 class Vitals(msgspec.Struct, frozen=True, kw_only=True):
@@ -31,6 +32,7 @@ class Vitals(msgspec.Struct, frozen=True, kw_only=True):
     """The `::progress` percentage by run ID, for a limited number of runs."""
     script_seconds: dict[str, float] = {}
     """The elapsed time of each running script, by run ID. Only the leader keeps it."""
+    awaited_files: FileStatuses | None = None
     groups_lack: str = ""
     """Why its runs have no cgroup, or one that lacks some limits; empty if all limits work."""
     daemon_user: str = ""

@@ -36,6 +36,7 @@ from croncord.errors import (
     Unauthenticated,
     Unreachable,
 )
+from croncord.protocol.file_checks import JobWatch
 from croncord.protocol.ports import LogChunk, LogKey
 from croncord.protocol.vitals import Vitals
 
@@ -280,7 +281,13 @@ class Dismissed(msgspec.Struct, frozen=True, tag=True):
     """Whether it is an ephemeral worker that deregistered and was not removed by an admin."""
 
 
-MemberMessage = Answer | Orders | Dismissed
+class FileWatches(msgspec.Struct, frozen=True, tag=True):
+    """All files that the worker must check. A connection begins with none. Since feature level 4."""
+
+    watches: tuple[JobWatch, ...]
+
+
+MemberMessage = Answer | Orders | Dismissed | FileWatches
 
 
 # Error serialization

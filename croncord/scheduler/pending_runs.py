@@ -150,7 +150,7 @@ class PendingRuns:
 
     def _ends_with_its_worker(self, run: Run) -> bool:
         """End a pending run for an ephemeral worker that has left; returns whether it did."""
-        is_too_late = bool(run.target) and self._is_too_late(run)
+        is_too_late = bool(run.required_node) and self._is_too_late(run)
         end = self._departures.end_of(run, is_too_late=is_too_late)
         if end is not None:
             self._conclude(run, *end)
@@ -320,7 +320,7 @@ class PendingRuns:
             self._miss(run, job, run.reason)
             return
         avoid = run.attempts[-1].node if run.attempts and job.spec.retries.other_node else ""
-        placed = self._placer.place(job, run.id, target=run.target, avoid=avoid)
+        placed = self._placer.place(job, run.id, target=run.required_node, avoid=avoid)
         if isinstance(placed, Placed):
             self._started.add(run.id)
             for target in {"", run.target} if run.node is None else ():
@@ -350,7 +350,9 @@ class PendingRuns:
                 self._miss(run, job, placed)
 
     def _miss(self, run: Run, job: Job, reason: Reason) -> None:
-        detail = self._placer.exclusions(job, run.target) if reason is Reason.NO_TARGET else ""
+        detail = (
+            self._placer.exclusions(job, run.required_node) if reason is Reason.NO_TARGET else ""
+        )
         self._conclude(run, RunState.MISSED, reason, detail)
 
     def _needs_node_since(self, run: Run) -> datetime:

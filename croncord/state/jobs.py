@@ -21,6 +21,7 @@ from croncord.state.runs.endings import set_paused, skip_pending, skip_when_paus
 from croncord.state.runs.reconnecting import may_still_run
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.waiting.date_results import forget_results
+from croncord.state.waiting.file_conditions import prune_used_files
 from croncord.state.workflows.dependents import circle
 
 _AUDITED_VALUES = frozenset(
@@ -344,6 +345,7 @@ class DeleteJob(Command, frozen=True, kw_only=True, tag="DeleteJob"):
                     state.close_run(rows[-1])
         _suspend(state, job, suspends)
         state.remove_job(job)
+        prune_used_files(state)
         forget_results(state, job.id)
         state.addresses.pop(job.id, None)
         return Outcome(job, rows=tuple(rows))

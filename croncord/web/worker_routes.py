@@ -191,6 +191,8 @@ class _Connection:
         """Answer requests and send run assignments until either side disconnects."""
         orders = asyncio.create_task(worker.run())
         orders.add_done_callback(self._close)
+        watches = asyncio.create_task(worker.send_file_watches())
+        watches.add_done_callback(self._close)
         answers: set[asyncio.Task[None]] = set()
 
         async def reply(asked: NumberedRequest) -> None:
@@ -208,7 +210,7 @@ class _Connection:
                 answers.add(task)
                 task.add_done_callback(answers.discard)
         finally:
-            tasks = [orders, *answers]
+            tasks = [orders, watches, *answers]
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)

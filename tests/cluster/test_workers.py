@@ -159,3 +159,39 @@ def test_a_script_on_a_worker_outlives_its_member_and_its_daemon(fleet, tmp_path
     wait_for(member.is_ready, what="the member to be back")
     for node in fleet.nodes:
         wait_for(lambda node=node: fleet.output(run_id, node) == whole, what="the whole output")
+
+
+def test_a_worker_waits_until_a_file_stops_growing_and_takes_each_file_once(fleet, tmp_path):
+    member, witness = fleet.followers()[0], tmp_path / "witness"
+    first, second = tmp_path / "a $(b) [1].csv", tmp_path / "zoë.csv"
+    first.write_text("x")
+    job = {
+        "name": "inbox",
+        "script": f'echo "$CRONCORD_BUSINESS_DATE $(wc -c "$CRONCORD_FILE")" >> {witness}',
+        "schedule": "@after-end 1s",
+        "wait_for": [{"file": f"{tmp_path}/*.csv", "new": True, "steady_seconds": 2}],
+    }
+    member.post("/api/v1/jobs", ON_WORKERS | job)
+
+    def runs(state):
+        return member.get(f"/api/v1/runs?job=inbox&state={state}")["items"]
+
+    def statuses():
+        views = [member.get(f"/api/v1/runs/{it['id']}") for it in runs("pending")]
+        return [it["wait"]["conditions"][0]["status"] for it in views]
+
+    def is_seen_growing():
+        with first.open("a") as file:
+            file.write("x")
+        return statuses() == ["w1: still growing"]
+
+    wait_for(is_seen_growing, what="the worker to see the file grow")
+    second.write_text("xy")
+    wait_for(lambda: statuses() == ["w1: no new file"], what="both files to be processed")
+    newer, older = runs("succeeded")
+    assert (older["node"], newer["node"]) == ("w1", "w1")
+    assert witness.read_text().splitlines() == [
+        f"{older['business_date']} {first.stat().st_size} {first}",
+        f"{newer['business_date']} 2 {second}",
+    ]
+    member.change("DELETE", "/api/v1/jobs/inbox?kill=true")

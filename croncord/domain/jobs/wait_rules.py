@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from croncord.domain.jobs.file_pattern import pattern_problem
 from croncord.domain.model import JobSpec, WaitCondition
 from croncord.errors import FieldError
 
@@ -16,6 +17,10 @@ def wait_errors(spec: JobSpec) -> Iterator[FieldError]:
             problem = "names a file, but `date` applies only to jobs"
         elif it in spec.wait_for[: number - 1]:
             problem = "repeats an earlier entry; remove it"
+        elif it.file and pattern_problem(it.file):
+            problem = pattern_problem(it.file)
+        elif it.new and any(other.new for other in spec.wait_for[: number - 1]):
+            problem = "sets `new`, which only one entry may; use one job for each stream of files"
         else:
             continue
         yield FieldError("wait_for", f"entry {number} {problem}")

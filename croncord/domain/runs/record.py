@@ -310,6 +310,11 @@ class Run(Value, frozen=True, kw_only=True):
         return f"{self.inherited.lane}/{self.target}" if self.target else self.inherited.lane
 
     @property
+    def required_node(self) -> str:
+        """Its target, or the node that has the files that it waited for; empty for any node."""
+        return self.target or (self.wait.node if self.wait else "")
+
+    @property
     def node_left(self) -> bool:
         """Whether its ephemeral worker left before it started. Outcomes do not count such a run."""
         return self.reason is Reason.NODE_LEFT

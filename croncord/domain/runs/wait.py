@@ -2,7 +2,9 @@
 """The progress of a run's `wait_for` conditions."""
 
 from datetime import date
-from typing import Final, Literal
+from typing import Annotated, Final, Literal
+
+import msgspec
 
 from croncord.domain.model import Instant, Value
 
@@ -10,6 +12,13 @@ WAITING_MAX: Final = 1000
 """Maximum runs of a job with `wait_for` that have not started. The runs of one trigger count once."""
 
 WaitEnd = Literal["met", "released", "expired"]
+FileId = tuple[int, Annotated[str, msgspec.Meta(max_length=4096)]]
+"""A file's ctime in nanoseconds, and its path."""
+
+
+class ReceivedFile(Value, frozen=True, kw_only=True):
+    path: str
+    node: str
 
 
 class AwaitedDay(Value, frozen=True, kw_only=True):
@@ -27,9 +36,17 @@ class Condition(Value, frozen=True, kw_only=True):
     job_id: str = ""
     day: AwaitedDay | None = None
     file: str = ""
+    """The path, with the business date once the wait has begun."""
+    is_new: bool = False
+    is_repeated: bool = False
+    """With `is_new`: `file` is no pattern, but the file of the run that this one repeats."""
     met_at: Instant | None = None
     met_by: str = ""
     """The ID of the upstream run, or the path of the file."""
+
+    @property
+    def takes_new_file(self) -> bool:
+        return self.is_new and not self.is_repeated
 
     @property
     def text(self) -> str:
@@ -48,6 +65,26 @@ class Wait(Value, frozen=True, kw_only=True):
     end: WaitEnd | None = None
     ended_at: Instant | None = None
     released_by: str = ""
+    node: str = ""
+    """The node that has the files."""
+
+    @property
+    def files(self) -> tuple[Condition, ...]:
+        return tuple(it for it in self.conditions if it.file)
+
+    @property
+    def needs_file_checks(self) -> bool:
+        """A new file is taken last, so that a wait that expires does not use one up."""
+        missing = [it for it in self.conditions if it.met_at is None]
+        quantifier = all if any(it.takes_new_file for it in missing) else any
+        return quantifier(it.file for it in missing)
+
+    @property
+    def new_file(self) -> ReceivedFile | None:
+        """The file that a repetition of the run gets in place of a new one."""
+        paths = (it.file if it.is_repeated else it.met_by for it in self.conditions if it.is_new)
+        path = next(paths, "")
+        return ReceivedFile(path=path, node=self.node) if path else None
 
     @property
     def expiry_detail(self) -> str:

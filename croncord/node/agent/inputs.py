@@ -208,6 +208,7 @@ def attempt_environment(run: Run, job: Job, node: str, inputs: Inputs) -> dict[s
         **dict.fromkeys((parameter.name for parameter in job.spec.parameters), ""),
         **run.environment,
         **inputs.environment,
+        **_awaited_files(run),
         "CRONCORD_JOB": run.job,
         "CRONCORD_JOB_ID": run.job_id,
         "CRONCORD_RUN_ID": run.id,
@@ -220,6 +221,14 @@ def attempt_environment(run: Run, job: Job, node: str, inputs: Inputs) -> dict[s
         "CRONCORD_SHARD_INDEX": str(run.shard_index),
         "CRONCORD_SHARD_COUNT": str(run.shard_count),
         **({"CRONCORD_ITEM": run.item} if run.item else {}),
+    }
+
+
+def _awaited_files(run: Run) -> dict[str, str]:
+    return {
+        "CRONCORD_FILE" if number == 1 else f"CRONCORD_FILE_{number}": it.met_by
+        for number, it in enumerate(run.wait.files if run.wait else (), 1)
+        if it.met_by
     }
 
 

@@ -12,6 +12,7 @@ from croncord.domain.health import HealthCheck
 from croncord.node.host.pressure import Resources, pressure
 from croncord.node.process.cgroup_root import CgroupRoot
 from croncord.node.process.launch_spec import find_account
+from croncord.protocol.file_checks import FileStatuses
 from croncord.protocol.vitals import Vitals
 
 log = logging.getLogger(__name__)
@@ -34,6 +35,7 @@ class VitalsProbe:
         groups: CgroupRoot,
         progress: Callable[[], dict[str, float]] = dict,
         script_seconds: Callable[[], dict[str, float]] = dict,
+        awaited_files: Callable[[], FileStatuses | None] = lambda: None,
         certificate_end: Callable[[], datetime | None] = lambda: None,
         clock_offset_ms: Callable[[], int | None] = lambda: None,
         checks: Callable[[], tuple[HealthCheck, ...]] = tuple,
@@ -52,6 +54,7 @@ class VitalsProbe:
         self._groups = groups
         self._progress = progress
         self._script_seconds = script_seconds
+        self._awaited_files = awaited_files
         self._certificate_end = certificate_end
         self._name = name
         self._version = version
@@ -96,6 +99,7 @@ class VitalsProbe:
             pressure=self.pressure,
             progress=self._progress(),
             script_seconds=self._script_seconds(),
+            awaited_files=self._awaited_files(),
             holds_cpu=self._groups.holds_cpu,
             groups_lack=self._groups.lacking,
             daemon_user=self._daemon_user,

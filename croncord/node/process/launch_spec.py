@@ -89,6 +89,18 @@ def find_account(user: str) -> Account:
     )
 
 
+def job_account(user: str, *, needs_own_user: bool) -> Account:
+    """Like `find_account`, within the job's rights."""
+    account = find_account(user)
+    if needs_own_user and not (account.is_other and account.uid):
+        raise StartRefused(
+            f"{account.name} is root or the daemon's user on this node, and the job was saved with "
+            "a grant that does not name that user. Set another `user`, or ask an admin to add it "
+            "to the grant's `run_as` and save the job again."
+        )
+    return account
+
+
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 LANG = "C.UTF-8"
 UNBUFFERED: Final = "PYTHONUNBUFFERED"
@@ -139,13 +151,7 @@ def draw_up(
     """
     if request.cpu_percent is not None and not groups.holds_cpu:
         raise StartRefused(f"cannot enforce limits.cpu_percent on this node: {groups.lacking}")
-    account = find_account(request.user)
-    if request.needs_own_user and not (account.is_other and account.uid):
-        raise StartRefused(
-            f"{account.name} is root or the daemon's user on this node, and the job was saved with "
-            "a grant that does not name that user. Set another `user`, or ask an admin to add it "
-            "to the grant's `run_as` and save the job again."
-        )
+    account = job_account(request.user, needs_own_user=request.needs_own_user)
     prepared = prepare_script(request.script)
     name = directory_name(request.key)
     directory = f"{runs}/{name}"

@@ -21,6 +21,7 @@ from croncord.domain.runs.record import Run, milliseconds
 from croncord.errors import CronCordError, NoLeader, Unreachable
 from croncord.node.worker.credentials import WorkerCredentials
 from croncord.node.worker.member_link import MemberLink, Route, connect
+from croncord.protocol.file_checks import JobWatch
 from croncord.protocol.ports import LogKey
 from croncord.protocol.vitals import Vitals
 from croncord.protocol.worker import (
@@ -29,6 +30,7 @@ from croncord.protocol.worker import (
     Decided,
     Dismissed,
     DuplicateNode,
+    FileWatches,
     MemberMessage,
     NextKey,
     Orders,
@@ -97,6 +99,7 @@ class Attachment:
         self._active_attempts = active_attempts
         self._on_members = on_members
         self._on_dismissed = on_dismissed
+        self.on_file_watches: Callable[[tuple[JobWatch, ...]], None] = lambda _: None
         self._state = ClusterState()
         self._upstream_runs: dict[str, Run] = {}
         self.members: dict[str, str] = {}
@@ -292,6 +295,7 @@ class Attachment:
                 self._offsets.append((delay, clock_ms + round(delay * 500) - leader_ms))
             await link.closed_within(next_at - self._clock.monotonic())
         self._connected.clear()
+        self.on_file_watches(())
         is_rotated = credential != self._credentials.secret
         self.link, self._previous_url = None, "" if is_rotated else link.url
 
@@ -316,6 +320,8 @@ class Attachment:
     def _take(self, incoming: MemberMessage) -> None:
         if isinstance(incoming, Dismissed):
             self._on_dismissed(incoming)
+        if isinstance(incoming, FileWatches):
+            self.on_file_watches(incoming.watches)
         if not isinstance(incoming, Orders):
             return
         self._state = state_of(incoming, self._state)

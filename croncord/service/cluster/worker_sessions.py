@@ -17,6 +17,7 @@ from croncord.clock import Clock, to_milliseconds
 from croncord.domain.health import HealthCheck
 from croncord.domain.runs.record import Run, milliseconds
 from croncord.errors import Conflict, CronCordError, Forbidden, Malformed, NoLeader, Unauthenticated
+from croncord.protocol.file_checks import JobWatch
 from croncord.protocol.ports import LogChunk, LogKey, RunLogs, Vault
 from croncord.protocol.vitals import Vitals
 from croncord.protocol.worker import (
@@ -30,6 +31,7 @@ from croncord.protocol.worker import (
     DeleteOutput,
     Dismissed,
     DuplicateNode,
+    FileWatches,
     MemberMessage,
     NextKey,
     NumberedRequest,
@@ -65,6 +67,7 @@ from croncord.state.runs.claims import ClaimRuns
 from croncord.state.runs.kills import ReportKill
 from croncord.state.runs.results import FinishRuns
 from croncord.state.state import ClusterState, Outcome
+from croncord.state.waiting.file_watches import follow_watches
 from croncord.state.workflows.upstream_runs import FindRun
 
 RETRY_SECONDS: Final = 0.5
@@ -325,6 +328,17 @@ class ConnectedWorker:
         finally:
             for stop in stops:
                 stop()
+
+    async def send_file_watches(self) -> None:
+        """Send the files that the worker must check, until cancelled."""
+
+        async def send(watches: tuple[JobWatch, ...]) -> None:
+            if self._access_error() is None:
+                await self._send(FileWatches(watches))
+
+        if not self._greeting.wants_orders:
+            await asyncio.Event().wait()
+        await follow_watches(self._sessions.replica, self._name, self._sessions.clock, send)
 
     def _concerns(self, command: Command) -> bool:
         """Check whether the command may change the worker's orders.

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from croncord.domain.model import Node
 from croncord.errors import Malformed
+from croncord.protocol.file_checks import EXCEPTIONS_MAX, STATUS_TEXTS, FileStatuses
 from croncord.protocol.vitals import Vitals
 from croncord.state.runs.results import RunResult
 
@@ -69,11 +70,18 @@ def bounded_vitals(vitals: Vitals, now: datetime) -> Vitals:
             run_id: _amount(seconds, _CLOCK_OFFSET_MS_MAX // 1000)
             for run_id, seconds in vitals.script_seconds.items()
         },
+        awaited_files=_if_valid(vitals.awaited_files),
         version=vitals.version[:TEXT_CHARACTERS_MAX],
         pressure=vitals.pressure[:TEXT_CHARACTERS_MAX],
         groups_lack=vitals.groups_lack[:TEXT_CHARACTERS_MAX],
         daemon_user=vitals.daemon_user[:TEXT_CHARACTERS_MAX],
     )
+
+
+def _if_valid(files: FileStatuses | None) -> FileStatuses | None:
+    if files is None or len(files.exceptions) > EXCEPTIONS_MAX:
+        return None
+    return files if {files.usual, *files.exceptions.values()} <= {"", *STATUS_TEXTS} else None
 
 
 def past_instant(instant: datetime, now: datetime) -> datetime:

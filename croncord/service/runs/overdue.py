@@ -103,7 +103,7 @@ class _Reasons:
         return self._by_version[key]
 
     def _without_node(self, run: Run, job: Job) -> str:
-        needs = Requirements.of(self._state, job, run.target)
+        needs = Requirements.of(self._state, job, run.required_node)
         found = self._admission.candidates(needs)
         if not isinstance(found, Blocked) or found.reason is Reason.NO_CAPACITY:
             return ""

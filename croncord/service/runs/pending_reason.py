@@ -36,7 +36,7 @@ def waits_for(  # noqa: PLR0911 - one for each gate
     if run.awaits_approval:
         return _step(run, f"is waiting for {approver(run)} to approve it", rule="approver")
     if run.wait is not None and run.is_waiting:
-        text = wait_text(run.wait, lambda it: obstacle(state, run, it).text)
+        text = wait_text(run.wait, lambda it: obstacle(state, run, it, node_reports).text)
         return _step(run, f"is {text}", rule="wait_for")
     if step := _in_group(state, run, now):
         return step
@@ -128,7 +128,7 @@ def _node(
     if job is None:
         return None
     admission = Admission.from_reports(state, node_reports, leader)
-    needs = Requirements.of(state, job, run.target)
+    needs = Requirements.of(state, job, run.required_node)
     if not isinstance(blocked := admission.admit(needs), Blocked):
         return None
     reason = blocked.reason

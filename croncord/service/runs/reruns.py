@@ -21,6 +21,7 @@ from croncord.domain.runs.record import (
     backfill_key,
 )
 from croncord.domain.runs.record import run_id as id_of_run
+from croncord.domain.runs.wait import ReceivedFile
 from croncord.errors import Conflict, Invalid, NotFound
 from croncord.operations.runs import RunView
 from croncord.protocol.ports import RunHistory, Vault
@@ -39,6 +40,7 @@ from croncord.state.groups.repeating import GroupRepetition
 from croncord.state.groups.results import with_group_results
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.state import ClusterState
+from croncord.state.waiting.file_conditions import returns_file
 from croncord.state.workflows.inheritance import private_names
 from croncord.state.workflows.joins import joins_after, unneeded_ends, with_end
 from croncord.state.workflows.reruns import ContinueFlow
@@ -215,9 +217,10 @@ class RerunService:
         group: GroupRepetition | None = None,
     ) -> RunView:
         state = self._state_client.state
-        inherited, ends = NOTHING_INHERITED, None
+        inherited, ends, new_files = NOTHING_INHERITED, None, {}
         if state.level >= 4:
             rows = workflow_runs(state, self._ledger, run.flow_id)
+            new_files = _new_files(run, group, rows)
             generation = 1 + max(it.inherited.generation for it in (run, *rows))
             inherited = _inherited(state, run, values, generation)
             inherited = _with_files(inherited, given, has_uploads=has_uploads)
@@ -250,6 +253,7 @@ class RerunService:
                 rerun_id=rerun_id,
                 inherited=inherited,
                 ends=ends,
+                new_files=new_files,
                 group=group,
             )
         )
@@ -265,6 +269,18 @@ class _Changes(NamedTuple):
     environment: Mapping[str, str]
     parameters: Mapping[str, Any] | None = None
     files: Files | None = None
+
+
+def _new_files(
+    run: Run, group: GroupRepetition | None, rows: Iterable[Run]
+) -> dict[str, ReceivedFile]:
+    others = {it.run_id for it in group.others} if group else set()
+    repeated = [run, *(it for it in rows if it.id in others)]
+    return {
+        it.id: file
+        for it in repeated
+        if it.wait and not returns_file(it) and (file := it.wait.new_file)
+    }
 
 
 def _node_is_gone(run: Run) -> Conflict:

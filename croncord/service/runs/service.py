@@ -189,7 +189,7 @@ class RunService:
             log=log,
             confirmed_bytes=safe,
             waits_for=waits,
-            wait=wait_view(run, state),
+            wait=wait_view(run, state, self._node_reports()),
         )
 
     async def log(

@@ -1,5 +1,6 @@
 """Views of a run's `wait_for` conditions, with the reason why each is not met."""
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from croncord.domain.runs.explanation import wait_text, when
@@ -8,6 +9,8 @@ from croncord.domain.runs.outcome import state_words
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.wait import Condition
 from croncord.operations.runs import ConditionView, WaitView
+from croncord.protocol.vitals import NodeReport
+from croncord.service.runs.file_status import file_status
 from croncord.state.state import ClusterState
 from croncord.state.waiting.date_results import DateResult, date_result
 from croncord.state.waiting.job_conditions import active_run, next_time, upstream_of
@@ -18,14 +21,16 @@ class Obstacle(NamedTuple):
     run: str = ""
 
 
-def wait_view(run: Run, state: ClusterState | None = None) -> WaitView | None:
+def wait_view(
+    run: Run, state: ClusterState | None = None, node_reports: Sequence[NodeReport] = ()
+) -> WaitView | None:
     """Return the view of a redacted run's wait. With `state`, it explains the open conditions."""
     wait = run.wait
     if wait is None:
         return None
     conditions = []
     for it in wait.conditions:
-        found = obstacle(state, run, it) if state is not None else Obstacle()
+        found = obstacle(state, run, it, node_reports) if state is not None else Obstacle()
         view = ConditionView.of(
             it,
             date=str(it.day.date) if it.day else None,
@@ -37,11 +42,15 @@ def wait_view(run: Run, state: ClusterState | None = None) -> WaitView | None:
     return WaitView.of(wait, is_waiting=run.is_waiting, summary=summary, conditions=conditions)
 
 
-def obstacle(state: ClusterState, run: Run, condition: Condition) -> Obstacle:
-    """Explain why a waiting run's condition on a job is not met; empty for any other condition."""
+def obstacle(
+    state: ClusterState, run: Run, condition: Condition, node_reports: Sequence[NodeReport]
+) -> Obstacle:
+    """Explain why a waiting run's condition is not met; empty for any other condition."""
     day = condition.day
-    if not run.is_waiting or condition.met_at or day is None:
+    if not run.is_waiting or condition.met_at:
         return Obstacle()
+    if day is None:
+        return Obstacle(file_status(state, run, condition, node_reports) if condition.file else "")
     job = upstream_of(state, run, condition)
     if job is None:
         return Obstacle("the job was deleted or moved to another team")

@@ -59,6 +59,7 @@ class LineKey(NamedTuple):
     job_id: str
     job_version: int
     target: str
+    required_node: str
     source: Source
     backfill: str
     max_parallel: int
@@ -265,6 +266,7 @@ def _line_key(run: Run, late_after: timedelta) -> LineKey:
         job_id=run.job_id,
         job_version=run.job_version,
         target=run.target,
+        required_node=run.required_node,
         source=source_of(run),
         backfill=run.backfill,
         max_parallel=run.max_parallel,
@@ -328,7 +330,7 @@ def _needs(job: Job, current: Job | None, key: LineKey, reserved_tags: frozenset
         labels=frozenset(spec.target.labels.items()),
         reserved_tags=reserved_tags.intersection(job.trusted_tags, (current or job).trusted_tags),
         limits_cpu=spec.limits.cpu_percent is not None,
-        target=key.target,
+        target=key.required_node,
         is_member=key.is_member and bool(key.target) and not key.is_retry,
         avoided_node=key.last_node if spec.retries.other_node else "",
         start_rules=start_rules,

@@ -9,7 +9,7 @@ from typing import Any
 from sortedcontainers import SortedList
 
 from croncord.domain.runs.record import Run
-from croncord.domain.runs.wait import AwaitedDay, Wait
+from croncord.domain.runs.wait import AwaitedDay, Condition, Wait
 
 Runs = dict[str, Run]
 DATE_SHIFT_DAYS = 2
@@ -20,8 +20,12 @@ DATE_SHIFT_DAYS = 2
 class WaitIndex:
     new: Runs = field(default_factory=dict)
     """The waiting runs without `Wait.since`."""
-    for_files: Runs = field(default_factory=dict)
-    """The other waiting runs that lack a file."""
+    for_files: dict[str, dict[tuple[str, int], dict[tuple[Condition, ...], Runs]]] = field(
+        default_factory=dict
+    )
+    """By required node, job ID and version, and file conditions: the runs that nodes check for."""
+    files_revision: object = field(default_factory=object, compare=False)
+    """Replaced when `for_files` changes."""
     for_jobs: dict[str, dict[date, dict[tuple[AwaitedDay, str], Runs]]] = field(
         default_factory=dict
     )
@@ -37,6 +41,8 @@ class WaitIndex:
         if run.wait is None:
             return
         for index, keys in self._places(run, run.wait):
+            if index is self.for_files:
+                self.files_revision = object()
             runs = index
             for key in keys:
                 runs = runs.setdefault(key, {})
@@ -49,6 +55,8 @@ class WaitIndex:
         if run.wait is None:
             return
         for index, keys in self._places(run, run.wait):
+            if index is self.for_files:
+                self.files_revision = object()
             _drop(index, *keys, run.id)
         if run.wait.until is not None:
             self.deadlines.discard((run.wait.until, run.id))
@@ -56,6 +64,10 @@ class WaitIndex:
     def runs_for(self, job_id: str, day: date) -> Iterator[Run]:
         for runs in self.for_jobs.get(job_id, {}).get(day, {}).values():
             yield from runs.values()
+
+    def lacking_same_files(self, run: Run, wait: Wait) -> Runs:
+        of_node = self.for_files.get(run.required_node, {})
+        return of_node.get((run.job_id, run.job_version), {}).get(wait.files, {})
 
     def mark(self, job_id: str, day: date | None = None) -> None:
         """Have the conditions on a job checked again, for one date or for all."""
@@ -78,8 +90,8 @@ class WaitIndex:
             return
         if wait.since is None:
             yield self.new, ()
-        elif any(it.file and it.met_at is None for it in wait.conditions):
-            yield self.for_files, ()
+        elif wait.needs_file_checks:
+            yield self.for_files, (run.required_node, (run.job_id, run.job_version), wait.files)
         for it in wait.conditions:
             if it.day is not None:
                 yield self.for_jobs, (it.job_id, it.day.date, (it.day, it.met_by))

@@ -15,6 +15,7 @@ from croncord.state.command import AuditText, Command, LeaderCommand, Part
 from croncord.state.runs.endings import end_run, not_launched
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.waiting.date_results import DateResult, date_result, store_result
+from croncord.state.waiting.file_conditions import dated_path
 from croncord.state.waiting.job_conditions import with_jobs_checked
 from croncord.state.waiting.progress import with_wait_ended
 
@@ -40,7 +41,9 @@ class BeginWaits(LeaderCommand, frozen=True, kw_only=True, tag="BeginWaits"):
             if run is None or run.wait is None or len(plan.days) != len(run.wait.conditions):
                 continue
             pairs = zip(run.wait.conditions, plan.days, strict=True)
-            conditions = tuple(replace(it, day=day) for it, day in pairs)
+            conditions = tuple(
+                replace(it, day=day, file=dated_path(it, plan.business_date)) for it, day in pairs
+            )
             wait = replace(run.wait, conditions=conditions, since=self.at, until=plan.until)
             run = replace(run, wait=wait, business_date=plan.business_date)
             state.put_run(with_jobs_checked(state, run, self.at))

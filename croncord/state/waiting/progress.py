@@ -17,7 +17,7 @@ def with_wait(state: ClusterState, job: Job, run: Run) -> Run:
         return run
     found = ((it, state.job_named(it.job)) for it in job.spec.wait_for)
     conditions = tuple(
-        Condition(job=it.job, job_id=upstream.id if upstream else "", file=it.file)
+        Condition(job=it.job, job_id=upstream.id if upstream else "", file=it.file, is_new=it.new)
         for it, upstream in found
     )
     return replace(run, wait=Wait(conditions=conditions))
@@ -26,15 +26,6 @@ def with_wait(state: ClusterState, job: Job, run: Run) -> Run:
 def is_wait_limit_reached(state: ClusterState, job: Job, *, planned: int = 0) -> bool:
     waiting = len(state.waits.unstarted.get(job.id, ()))
     return bool(job.spec.wait_for) and waiting + planned >= WAITING_MAX
-
-
-def with_condition_met(run: Run, position: int, met_by: str, at: datetime) -> Run:
-    """Return a waiting run with one more condition met. The last one ends the wait."""
-    conditions = tuple(
-        replace(it, met_at=at, met_by=met_by) if index == position else it
-        for index, it in enumerate(run.wait.conditions if run.wait else ())
-    )
-    return with_conditions(run, conditions, at)
 
 
 def with_conditions(run: Run, conditions: tuple[Condition, ...], at: datetime) -> Run:

@@ -19,6 +19,7 @@ from croncord.domain.runs.record import (
     WorkflowState,
     run_id,
 )
+from croncord.domain.runs.wait import ReceivedFile
 from croncord.state.audit import job_audit
 from croncord.state.command import AuditText, Command
 from croncord.state.groups.repeating import STILL_ACTIVE, GroupRepetition, reopen_group
@@ -28,6 +29,7 @@ from croncord.state.runs.kills import RequestKill
 from croncord.state.runs.manual import describe_inputs, refuse_request
 from croncord.state.runs.starting import admit, new_run
 from croncord.state.state import ClusterState, Outcome, refuse
+from croncord.state.waiting.file_conditions import with_same_file
 from croncord.state.workflows.joins import detach_superseded, is_being_repeated, remember, reopen
 
 
@@ -60,6 +62,8 @@ class ContinueFlow(Command, frozen=True, kw_only=True, tag="ContinueFlow"):
     ends: Annotated[WorkflowState | None, since(4)] = None
     """The results that joins wait for, from the run history, in case the state has forgotten them."""
     group: Annotated[GroupRepetition | None, since(4)] = None
+    new_files: Annotated[dict[str, ReceivedFile], since(4)] = {}  # noqa: RUF012  # as above
+    """By ID of each repeated run, the file that it received with `new`."""
 
     def apply(self, state: ClusterState) -> Outcome:
         """Queue a run in the same workflow run.
@@ -104,6 +108,7 @@ class ContinueFlow(Command, frozen=True, kw_only=True, tag="ContinueFlow"):
         runs = admit(state, job, run, self.by)
         if self.group is not None:
             runs = reopen_group(state, runs[0], self.group)
+        runs = [with_same_file(state, job, it, self.new_files.get(it.rerun_of)) for it in runs]
         rows += store_runs(state, runs, self)
         state.remember_key(key, run.id)
         return Outcome(runs[0], rows=tuple(rows))

@@ -1,0 +1,123 @@
+"""The real `FileCheck`: one `scan` process for each Unix user whose jobs wait for files."""
+
+import asyncio
+import logging
+import os
+import sys
+from asyncio.subprocess import PIPE
+from collections.abc import Sequence
+from contextlib import suppress
+from itertools import count
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from croncord.node.process.launch_spec import job_account
+from croncord.node.shim.rundir import StartRefused
+from croncord.protocol.file_checks import JobWatch, Listing
+
+log = logging.getLogger(__name__)
+
+LIFETIME_SECONDS: Final = 60.0
+"""A process then takes no more requests: an idle node has none, and group changes take effect."""
+_EXIT_SECONDS: Final = 1.0
+_LINE_BYTES_MAX: Final = 64 * 1024 * 1024
+_PROGRAM: Final = (
+    "import sys; sys.path.append(sys.argv[1]); "
+    "from croncord.node.files.scan import main; main(sys.argv[2:])"
+)
+_ROOT: Final = str(Path(__file__).parents[3])
+_decode = msgspec.json.Decoder(tuple[int, list[Listing]]).decode
+
+
+class _Scanner:
+    """One process and its unanswered requests."""
+
+    def __init__(self, user: str, *, needs_own_user: bool) -> None:
+        self._requests: asyncio.Queue[bytes] = asyncio.Queue()
+        self._answers: dict[int, asyncio.Future[list[Listing]]] = {}
+        self._numbers = count()
+        self.is_open = True
+        self.task = asyncio.create_task(self._run(user, needs_own_user=needs_own_user))
+
+    async def check(self, watch: JobWatch) -> Sequence[Listing]:
+        number = next(self._numbers)
+        answer = self._answers[number] = asyncio.get_running_loop().create_future()
+        self._requests.put_nowait(msgspec.json.encode((number, watch)) + b"\n")
+        await asyncio.wait((answer, self.task), return_when=asyncio.FIRST_COMPLETED)
+        if answer.done():
+            return answer.result()
+        return [Listing(status=self.task.result()) for run in watch.runs for _ in run.queries]
+
+    async def _run(self, user: str, *, needs_own_user: bool) -> str:
+        """Serve requests, and return the status of those that got no answer."""
+        try:
+            account = await asyncio.to_thread(job_account, user, needs_own_user=needs_own_user)
+            await self._serve(
+                (account.uid, account.gid, *account.groups) if account.is_other else ()
+            )
+        except StartRefused:
+            return "user_refused"
+        except (OSError, ValueError) as error:
+            log.warning("cannot check files as %s: %s", user or "the daemon's user", error)
+        finally:
+            self.is_open = False
+        return "failed"
+
+    async def _serve(self, ids: Sequence[int]) -> None:
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-I", "-S", "-X", "utf8", "-c", _PROGRAM, _ROOT, *map(str, ids)),
+            stdin=PIPE,
+            stdout=PIPE,
+            cwd="/",
+            env={name: it for name, it in os.environ.items() if name == "LD_LIBRARY_PATH"},
+            limit=_LINE_BYTES_MAX,
+            start_new_session=True,
+        )
+        assert process.stdin is not None
+        assert process.stdout is not None
+        writing = asyncio.create_task(self._write(process.stdin))
+        try:
+            async for line in process.stdout:
+                number, listings = _decode(line)
+                self._answers.pop(number).set_result(listings)
+            self.is_open = False
+            if status := await process.wait():
+                raise ChildProcessError(f"the checking process ended with status {status}")
+        finally:
+            writing.cancel()
+            with suppress(ProcessLookupError, TimeoutError):  # a mount can delay even SIGKILL
+                process.kill()
+                await asyncio.wait_for(process.wait(), _EXIT_SECONDS)
+
+    async def _write(self, stdin: asyncio.StreamWriter) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(LIFETIME_SECONDS):
+                while True:
+                    stdin.write(await self._requests.get())
+        self.is_open = False
+        while not self._requests.empty():
+            stdin.write(self._requests.get_nowait())
+        stdin.close()
+
+
+class ScanProcesses:
+    def __init__(self) -> None:
+        self._current: dict[tuple[str, bool], _Scanner] = {}
+        self._tasks: set[asyncio.Task[str]] = set()
+
+    async def check(self, watch: JobWatch) -> Sequence[Listing]:
+        key = watch.user, watch.needs_own_user
+        self._current = {user: it for user, it in self._current.items() if it.is_open}
+        if key not in self._current:
+            scanner = self._current[key] = _Scanner(watch.user, needs_own_user=watch.needs_own_user)
+            self._tasks.add(scanner.task)
+            scanner.task.add_done_callback(self._tasks.discard)
+        return await self._current[key].check(watch)
+
+    async def stop(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+        if self._tasks:
+            await asyncio.wait(self._tasks)

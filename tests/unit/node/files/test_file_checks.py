@@ -1,0 +1,172 @@
+"""File checks with real processes, and the watcher with a manual clock."""
+
+import asyncio
+import os
+import tempfile
+from pathlib import Path
+
+import psutil
+import pytest
+from builders import NOON
+from manual_clock import ManualClock
+from msgspec.structs import replace
+from waiting import eventually
+
+from croncord.errors import NoLeader
+from croncord.node.files import processes
+from croncord.node.files.watcher import FileWatcher
+from croncord.protocol.file_checks import FileInfo, FileQuery, JobWatch, Listing, RunWatch
+
+
+def watch(path, job="a", **rules):
+    run = RunWatch(job, (FileQuery(key=ord(job), path=str(path), **rules),))
+    return JobWatch(job_id=job, job_version=1, newest_wait=NOON, runs=(run,))
+
+
+@pytest.fixture
+async def scans():
+    it = processes.ScanProcesses()
+    yield it
+    await it.stop()
+
+
+async def seen(scans, wanted):
+    (listing,) = await scans.check(wanted)
+    return [Path(it.path).name for it in listing.files] or listing.status
+
+
+def children():
+    found = (it.as_dict(["pid", "cmdline"]) for it in psutil.Process().children())
+    return [it["pid"] for it in found if "files.scan" in str(it["cmdline"])]
+
+
+async def test_patterns_odd_names_and_statuses(scans, tmp_path):
+    names = ["-rf $(x)\n.csv", "[a]?.csv", "ab.csv", "é*.csv"]
+    for name in (*names, ".partial.csv", os.fsdecode(b"\xff.bin")):
+        (tmp_path / name).write_text("12")
+    (tmp_path / "sub.csv").mkdir()
+    (tmp_path / "sub.csv/link").symlink_to(tmp_path / "ab.csv")
+    (tmp_path / "loop").symlink_to("loop")
+    os.mkfifo(tmp_path / "pipe")
+    expected = {
+        "*.csv": names,
+        "[a]?*": ["[a]?.csv"],
+        "ab*b.csv": "missing",
+        ".*": [".partial.csv"],
+        "*/l*n*": ["link"],
+        "none/*": "missing",
+        "pipe": "not_a_file",
+        "*.bin": "bad_name",
+        "loop": "io_error",
+    }
+    assert {it: await seen(scans, watch(tmp_path / it, min_bytes=2)) for it in expected} == expected
+    assert await seen(scans, watch(tmp_path / "*.csv", min_bytes=3)) == "too_small"
+    assert await seen(scans, watch(tmp_path / "*.csv", is_literal=True)) == "missing"
+
+
+async def test_used_files_are_left_out_even_with_equal_ctimes(scans, tmp_path):
+    (tmp_path / "a").touch()
+    for name in "bcd":
+        (tmp_path / name).hardlink_to(tmp_path / "a")
+    ids = {it.name: (it.stat().st_ctime_ns, str(it)) for it in tmp_path.iterdir()}
+    wanted = replace(watch(tmp_path / "*", is_new=True), used=(ids["c"],), used_until=ids["a"])
+    assert await seen(scans, wanted) == ["b", "d"]
+    assert await seen(scans, replace(wanted, used_until=ids["d"])) == "no_new"
+
+
+async def test_the_check_has_only_the_permissions_of_the_jobs_user(scans):
+    with tempfile.TemporaryDirectory() as directory:
+        Path(directory, "a").touch(0)
+        Path(directory).chmod(0)
+        wanted = replace(watch(f"{directory}/*"), user="" if os.geteuid() else "nobody")
+        assert await seen(scans, wanted) == "denied"
+        Path(directory).chmod(0o755)
+        assert not (await scans.check(wanted))[0].files[0].is_readable
+        assert await seen(scans, replace(wanted, user="no-such-user")) == "user_refused"
+        assert await seen(scans, replace(wanted, user="", needs_own_user=True)) == "user_refused"
+
+
+async def test_one_process_answers_1000_jobs_while_another_hangs(scans, tmp_path, monkeypatch):
+    hang = "import os, threading; os.scandir = lambda _: threading.Event().wait(); "
+    monkeypatch.setattr(processes, "_PROGRAM", hang + processes._PROGRAM)
+    hanging = asyncio.create_task(seen(scans, watch(tmp_path / "*")))
+    others = [seen(scans, watch(tmp_path / str(it))) for it in range(1000)]
+    assert await asyncio.gather(*others) == ["missing"] * 1000
+    (pid,) = children()
+    psutil.Process(pid).kill()
+    assert await hanging == "failed"
+    assert await seen(scans, watch(tmp_path / "a")) == "missing"
+
+
+async def test_an_unused_process_exits(scans, tmp_path, monkeypatch):
+    monkeypatch.setattr(processes, "LIFETIME_SECONDS", 0)
+    for _ in range(2):
+        assert await seen(scans, watch(tmp_path / "a")) == "missing"
+    await eventually(lambda: not children())
+
+
+class Host:
+    """A watcher's disk and cluster. Checks of the job `h` hang."""
+
+    def __init__(self):
+        self.clock = ManualClock(NOON)
+        self.sizes, self.checks, self.reported, self.has_leader = {}, [], [], True
+        self.watcher = FileWatcher(
+            name="n1", replica=self, clock=self.clock, offset=int, check=self.check
+        )
+
+    async def check(self, wanted):
+        self.checks.append(wanted.job_id)
+        if wanted.job_id == "h":
+            await asyncio.Event().wait()
+        return [Listing(tuple(FileInfo(1, path, size, 1) for path, size in self.sizes.items()))]
+
+    async def propose(self, command):
+        if not self.has_leader:
+            raise NoLeader("no leader")
+        self.reported += [path for it in command.findings for _, path in it.files]
+
+    async def status_after(self, seconds, job="a"):
+        for step in [0, *[1] * seconds]:
+            await self.clock.advance(step)
+            for _ in range(10):
+                await asyncio.sleep(0)
+        statuses = self.watcher.statuses()
+        return statuses and statuses.exceptions.get(ord(job), statuses.usual)
+
+
+@pytest.fixture
+async def host():
+    it = Host()
+    task = asyncio.create_task(it.watcher.run())
+    yield it
+    task.cancel()
+    await asyncio.wait([task])
+
+
+async def test_a_file_is_reported_only_after_it_has_stopped_growing(host):
+    host.watcher.update([watch("/a", steady_seconds=10)])
+    assert await host.status_after(0) == "missing"
+    for host.sizes["/a"], status in ((1, "settling"), (2, "growing"), (2, "settling")):
+        assert (await host.status_after(5), host.reported) == (status, [])
+    for host.has_leader, reported in ((False, []), (True, ["/a"])):
+        assert (await host.status_after(5), host.reported) == ("ready", reported)
+
+
+async def test_a_backlog_of_new_files_waits_for_steady_seconds_only_once(host):
+    host.sizes = {"/a": 1, "/b": 1}
+    watches = [watch("/*", is_new=True, steady_seconds=30)]
+    host.watcher.update(watches)
+    await host.status_after(30)
+    host.watcher.update([])
+    assert (await host.status_after(60), len(host.checks)) == (None, 7)
+    del host.sizes["/a"]
+    host.watcher.update(watches)
+    assert (await host.status_after(0), host.reported) == ("ready", ["/a", "/b"])
+
+
+async def test_a_check_that_hangs_is_shown_is_not_repeated_and_blocks_no_other_job(host):
+    host.watcher.update([watch("/mount/a", "h"), watch("/a")])
+    assert await host.status_after(9, "h") == "unchecked"
+    assert await host.status_after(1, "h") == "hangs"
+    assert host.checks == ["h", "a", "a", "a"]
