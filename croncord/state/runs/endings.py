@@ -21,6 +21,7 @@ from croncord.state.runs.after_end import start_delay, update_next_due
 from croncord.state.runs.retries import as_last_attempt
 from croncord.state.state import ClusterState
 from croncord.state.waiting.date_results import counts_alone, record_result
+from croncord.state.waiting.file_conditions import return_unused_file
 from croncord.state.workflows.dependents import rows_after
 from croncord.state.workflows.joins import note_end, rows_of_join
 
@@ -51,6 +52,7 @@ def end_run(state: ClusterState, row: Run, command: Command) -> list[Run]:
                     notify_run_finished(state, notified, command.at)
                 continue
             record_result(state, row if counts_alone(row) else result)
+            return_unused_file(state, row)
             row = result  # from here on, one record stands for a whole run group
             results += 1
             todo += _count_failures(state, row, command, is_correction=is_correction)

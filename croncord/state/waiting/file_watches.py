@@ -10,7 +10,7 @@ from croncord.domain.runs.record import Run
 from croncord.protocol.file_checks import FileQuery, JobWatch, RunWatch, status_key
 from croncord.state.port import Replica
 from croncord.state.state import ClusterState
-from croncord.state.waiting.file_conditions import checks_files, used_files
+from croncord.state.waiting.file_conditions import USED_FILES, checks_files, used_files
 
 _PAUSE_SECONDS: Final = 0.5
 _PAUSE_SECONDS_PER_WATCH: Final = 0.005
@@ -68,7 +68,8 @@ async def follow_watches(
         state = replica.state
         if not state.waits.for_files:
             return None
-        return state.waits.files_revision, state.nodes.get(name), state.versions.digest
+        digests = state.versions.digest, USED_FILES.of(state).digest
+        return state.waits.files_revision, state.nodes.get(name), digests
 
     def note(*_: object) -> None:
         if revision() != known:

@@ -9,7 +9,7 @@ from sample_services import ADMIN
 
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.business_date import business_date, day_start
-from croncord.errors import Invalid, NeedsUpgrade
+from croncord.errors import Conflict, Invalid
 from croncord.features.backfills.service import BackfillService
 
 TODAY, DAY = NOON.date(), timedelta(days=1)
@@ -96,9 +96,10 @@ async def test_below_level_4_the_date_is_derived_and_cannot_be_set(office):
     run_id = await office.start("a")
     await office.end("a")
     assert (await office.services.runs.get(ADMIN, run_id)).business_date == str(TODAY + DAY)
-    with pytest.raises(NeedsUpgrade):
+    with pytest.raises(Conflict):
         await office.start("a", business_date="2024-02-29")
     for office.state.level in (3, 4):
         await office.wait(1)
         await office.services.reruns.rerun(ADMIN, run_id)
-    assert dates(office, "a") == [None, None, TODAY + DAY]
+    # The first rerun got its date when it was assigned, at level 4.
+    assert dates(office, "a") == [None, TODAY + DAY, TODAY + DAY]

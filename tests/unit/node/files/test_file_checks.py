@@ -76,11 +76,11 @@ async def test_used_files_are_left_out_even_with_equal_ctimes(scans, tmp_path):
 
 async def test_the_check_has_only_the_permissions_of_the_jobs_user(scans):
     with tempfile.TemporaryDirectory() as directory:
-        Path(directory, "a").touch(0)
-        Path(directory).chmod(0)
+        Path(directory, "a").touch(0)  # noqa: ASYNC240
+        Path(directory).chmod(0)  # noqa: ASYNC240
         wanted = replace(watch(f"{directory}/*"), user="" if os.geteuid() else "nobody")
         assert await seen(scans, wanted) == "denied"
-        Path(directory).chmod(0o755)
+        Path(directory).chmod(0o755)  # noqa: ASYNC240
         assert not (await scans.check(wanted))[0].files[0].is_readable
         assert await seen(scans, replace(wanted, user="no-such-user")) == "user_refused"
         assert await seen(scans, replace(wanted, user="", needs_own_user=True)) == "user_refused"
