@@ -19,6 +19,7 @@ from croncord.features.imports.cli_checks import (
 from croncord.features.imports.imported_jobs import ImportedJob, in_order
 from croncord.features.imports.unmatched_targets import unmatched_warning
 from croncord.operations import jobs as job_ops
+from croncord.schedule import after_end_seconds
 from croncord.schedule.explain import explain
 
 TO_DO: Final = {"create": "to create", "update": "to update", "unchanged": "unchanged"}
@@ -146,6 +147,8 @@ def _describe_context(spec: JobSpec) -> str:
 
 def _print_times(item: ImportedJob) -> None:
     new = _format_times(item.new)
+    if item.spec and (pause := after_end_seconds(item.spec.schedule)):
+        new = f"at once, then {fmt.span(pause)} after each run ends"
     when = "paused; after resuming: " if item.spec and item.spec.paused else ""
     if item.old is None:
         echo(f"  new runs  {when}{new or 'none scheduled'}")

@@ -1,12 +1,14 @@
 """Conversion of a timer unit to the scheduling fields of a job; see systemd.timer(5)."""
 
-from typing import Any
+from typing import Any, Final
 
 from croncord.domain.model import SECONDS_MAX
 from croncord.features.imports.crontab.jobs import MISSED_AFTER_SECONDS
 from croncord.features.imports.source_job import Refused
 from croncord.features.imports.systemd.units import BOOT_TRIGGERS, Unit
 from croncord.features.imports.systemd.values import boolean, seconds
+
+_JITTER_SECONDS_MAX: Final = 86400
 
 
 def schedule_fields(timer: Unit, node: str, notes: list[str]) -> dict[str, Any]:
@@ -32,12 +34,18 @@ def schedule_fields(timer: Unit, node: str, notes: list[str]) -> dict[str, Any]:
     return {
         "schedule": schedule or ["@manual"],
         "dst": "skip",
-        "jitter_seconds": timer.take("RandomizedDelaySec", seconds) or 0,
+        "jitter_seconds": timer.take("RandomizedDelaySec", _jitter) or 0,
         "misfire": misfire,
         # A timer that elapses while its service runs starts the service again when it ends.
         "overlap": "skip" if timer.take("DeferReactivation", boolean) or pauses else "queue_one",
         "target": {"nodes": [node] if node else [], "on_boot": on_boot},
     }
+
+
+def _jitter(text: str) -> int:
+    if (delay := seconds(text)) > _JITTER_SECONDS_MAX:
+        raise ValueError("exceeds one day; shorten it, or use --without RandomizedDelaySec")
+    return delay
 
 
 def _runs_on_boot(timer: Unit, node: str, notes: list[str]) -> bool:

@@ -82,6 +82,13 @@ def test_repeated_import_applies_unit_changes_and_keeps_edits(run, croncord, nod
     assert (job.nice, job.user, job.timeout_seconds, job.script) == (0, "ada", 3600, "edited")
 
 
+def test_dry_run_explains_a_schedule_without_fixed_times(run, root):
+    (root / "etc/backup.timer").write_text("[Timer]\nOnBootSec=0\nOnUnitInactiveSec=10s")
+    status, out, _ = run("backup", "--dry-run")
+    assert status == 0
+    assert "at once, then 10 s after each run ends" in out
+
+
 def test_masked_service_is_rejected(run, root):
     (root / "etc/backup.service").symlink_to("/dev/null")
     assert "backup.service is masked" in run("backup")[1]

@@ -111,6 +111,7 @@ def test_service_directives(lines, expected):
         ("OnCalendar=", "", "has no trigger"),
         ("OnUnitInactiveSec=5", "", "cannot be combined"),
         ("RandomizedDelaySec=5 mins", "", "RandomizedDelaySec in a.timer must be a time span"),
+        ("RandomizedDelaySec=5d", "", "RandomizedDelaySec in a.timer exceeds one day"),
         ("Unit=b.service", "", "b.service was not found"),
         ("Unit=b.target", "", "must be a service"),
         ("[Unit]\nConditionACPower=false", "", "cannot keep ConditionACPower"),
