@@ -7,8 +7,10 @@ from aiohttp import FormData
 from page_visitor import check_html
 from sample_services import ADMIN
 
+from croncord.domain.auth.credentials import Grant
 from croncord.features.imports.operations import ImportWish, JobImport
 from croncord.features.imports.systemd import host
+from croncord.service.auth.rbac import Caller
 
 TIMER = "[Timer]\nOnCalendar=*-01-01 02:30\n[Install]\nWantedBy=timers.target\n"
 SERVICE = "[Service]\nType=oneshot\nExecStart=/opt/backup %i\nNice=5\n"
@@ -129,3 +131,20 @@ async def test_page_imports_uploaded_units_without_the_named_directives(visitor)
     page = await upload(without="sandboxing", then="make", job="backup")
     assert "1 job was imported" in page
     assert "systemctl disable --now backup.timer" in page
+
+
+async def test_limited_account_cannot_import_a_command_that_runs_as_root(office):
+    grant = Grant(role="operator", tags=("web",), run_as=("ada",))
+    caller = Caller(name="user:eve", role="viewer", address="", grants=(grant,))
+    for lines, is_allowed in (("User=ada\nExecStart=+/bin/id", False), ("User=ada", True)):
+        request = JobImport(body=ImportWish(text=LISTING + lines, tags=("web",)))
+        [item] = (await office.imports.import_jobs(caller, request)).items
+        assert item.done == is_allowed, item.refused
+
+
+@pytest.mark.parametrize("options", [["--dry-run"], []])
+def test_calendar_timer_needs_feature_level_4(run, node, options):
+    node.state.level = 3
+    status, out, _ = run("backup", *options)
+    assert (status, paused(node)) == (1, {})
+    assert "feature level" in out
