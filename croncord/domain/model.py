@@ -7,7 +7,7 @@ millisecond resolution.
 """
 
 import hashlib
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from datetime import date, datetime
 from typing import Annotated, Final, Literal
 
@@ -15,6 +15,7 @@ import msgspec
 
 from croncord.domain.feature_level import since
 from croncord.domain.notifications.model import Notify
+from croncord.protocol.script_outputs import ITEM_CHARACTERS_MAX, ITEMS_MAX
 from croncord.schedule import needs_level_4
 
 SCRIPT_BYTES_MAX = 1024 * 1024
@@ -282,8 +283,9 @@ class WaitCondition(Value, frozen=True, kw_only=True):
     """Accept only a file that arrived after the one that the previous run got."""
 
 
-ITEMS_MAX: Final = 1000
-Item = Annotated[str, msgspec.Meta(min_length=1, max_length=256, pattern=r"^[^\x00-\x1f\x7f]+$")]
+Item = Annotated[
+    str, msgspec.Meta(min_length=1, max_length=ITEM_CHARACTERS_MAX, pattern=r"^[^\x00-\x1f\x7f]+$")
+]
 
 
 class ForEach(Value, frozen=True, kw_only=True):
@@ -405,6 +407,12 @@ class JobSpec(Value, frozen=True, kw_only=True):
     def upstream_jobs(self) -> list[str]:
         """The names in `after` and `wait_for`."""
         return [*(entry.job for entry in self.after), *self.awaited_jobs]
+
+    def with_item_source(self, old: Collection[str], new: str) -> "JobSpec":
+        """Return the definition with another `for_each.from`, if that is one of the old names."""
+        if self.for_each.from_job not in old:
+            return self
+        return msgspec.structs.replace(self, for_each=ForEach(from_job=new))
 
     def default_parameter_values(self) -> dict[str, str]:
         """Return the default parameter values, except those of secret and file parameters."""

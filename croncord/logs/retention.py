@@ -117,7 +117,11 @@ class Retention:
 
     def _active_steps(self) -> Iterator[Run]:
         """Yield active runs whose workflow runs must be kept, as steps read inputs from them."""
-        return (run for run in self._active_runs() if run.upstream or run.inherited.is_backfill)
+        return (
+            run
+            for run in self._active_runs()
+            if run.upstream or run.group or run.inherited.is_backfill
+        )
 
     def _needed_since(self) -> datetime:
         """Return the beginning of the first day that an active workflow run needs."""

@@ -151,6 +151,10 @@ class Messages(View, frozen=True, kw_only=True):
     warnings: list[str]
     outputs: dict[str, str]
     rejected_outputs: dict[str, str]
+    item_count: int
+    """The number of distinct `::item` values."""
+    items_error: str
+    """Why the `::item` lines are not a valid list."""
 
 
 class KillView(View, frozen=True, kw_only=True):
@@ -277,6 +281,11 @@ class RunView(View, frozen=True, kw_only=True):
     locks: list[str]
     """Held from assignment until the run ends."""
     target: str
+    item: str
+    """Its entry of the job's `for_each` list."""
+    group: str
+    """ID of its run group, if the job has `for_each` or `rollout`."""
+    is_canary: bool
     shard_index: int
     shard_count: int
     node: str | None
@@ -317,9 +326,10 @@ class RunView(View, frozen=True, kw_only=True):
 
 
 class NodeRun(View, frozen=True, kw_only=True):
-    """The current run on one node."""
+    """The current run on one node, or for one item."""
 
     id: str
+    item: str
     node: str | None
     state: str
 
@@ -393,7 +403,7 @@ class FlowPart(View, frozen=True, kw_only=True):
     usual_ms: int | None
     """Typical duration; null if too few runs are known."""
     runs: list[RunView]
-    """The newest first."""
+    """The newest first. Of run groups, up to 10 current members, failures first."""
     go_on_from: list[str]
     """IDs of the runs at which the workflow stopped and can be resumed."""
 

@@ -1,4 +1,4 @@
-"""Parsing of `::` command lines and `::output name=value` in a script's standard output and error.
+"""Parsing of `::` command lines, `::output` and `::item` in a script's standard output and error.
 
 The shim imports this module, so it uses only the standard library.
 """
@@ -14,6 +14,9 @@ REJECTED_MAX: Final = 20
 """Further rejected outputs are reported together, under `UNNAMED`."""
 UNNAMED: Final = "(unnamed)"
 """Stands for rejected outputs whose names are not known."""
+ITEMS_MAX: Final = 1000
+ITEM_CHARACTERS_MAX: Final = 256
+TOO_MANY_ITEMS: Final = f"the list has more than {ITEMS_MAX} items"
 
 _MARK: Final = b"::"
 _OUTPUT: Final = b"::output "
@@ -91,3 +94,29 @@ class Outputs:
         shown = "".join(it if it.isprintable() else " " for it in name[:_NAME_CHARACTERS_SHOWN])
         is_full = shown not in self.rejected and len(self.rejected) >= REJECTED_MAX
         self.rejected[UNNAMED if is_full or not shown else shown] = cause
+
+
+class Items:
+    """The distinct values of one run's `::item` lines. One invalid line voids the whole list."""
+
+    def __init__(self) -> None:
+        self.values: dict[str, None] = {}
+        self.error = ""
+
+    def read(self, line: bytes) -> None:
+        if self.error or line.split(maxsplit=1)[0] != b"::item":
+            return
+        value = line.removeprefix(b"::item").strip().decode(errors="replace")
+        name = f"item {len(self.values) + 1}"
+        self.values[value] = None
+        if len(value) > ITEM_CHARACTERS_MAX or len(line) > LINE_BYTES_MAX:
+            self.reject(f"{name} is longer than {ITEM_CHARACTERS_MAX} characters")
+        elif not value:
+            self.reject(f"{name} is empty")
+        elif min(value) < " " or "\x7f" in value or value.encode() not in line:
+            self.reject(f"{name} contains a control character or invalid UTF-8")
+        elif len(self.values) > ITEMS_MAX:
+            self.reject(TOO_MANY_ITEMS)
+
+    def reject(self, error: str) -> None:
+        self.values, self.error = {}, error

@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from croncord.domain.feature_level import reworded
 from croncord.state.command import Command, LeaderCommand
+from croncord.state.groups.handover import evict_finished
 from croncord.state.groups.turns import advance_groups
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.waiting.job_conditions import advance_waits
@@ -26,6 +27,8 @@ def apply(state: ClusterState, command: Command) -> Outcome:
         advance_waits(state, command.at)
         if rows := advance_groups(state, command):
             outcome = replace(outcome, rows=(*outcome.rows, *rows))
+    for flow_id in {row.flow_id for row in outcome.rows}:
+        evict_finished(state, flow_id)
     if outcome.refusal is None or not outcome.old_message:
         return outcome
     message = reworded(state.level, outcome.refusal.message, before=outcome.old_message)

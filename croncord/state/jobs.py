@@ -181,7 +181,9 @@ def _rename_in_dependents(state: ClusterState, old: str, new: str, command: PutJ
         )
         changed = msgspec.structs.replace(
             _with_suspended(job, {new if name == old else name for name in job.rights.suspended}),
-            spec=msgspec.structs.replace(job.spec, after=after, wait_for=wait_for),
+            spec=msgspec.structs.replace(
+                job.spec.with_item_source([old], new), after=after, wait_for=wait_for
+            ),
             version=job.version + 1,
             updated_at=command.at,
             updated_by=command.by,

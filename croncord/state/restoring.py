@@ -23,6 +23,7 @@ from croncord.domain.runs.record import FILES_FROM, Run
 from croncord.state.cluster.workers import removal_record
 from croncord.state.command import Command
 from croncord.state.groups.group import GROUPS
+from croncord.state.groups.handover import HANDOVERS
 from croncord.state.notifications.alerts import reset_alerts_after_restore
 from croncord.state.runs.after_end import restart_after_restore
 from croncord.state.runs.endings import not_launched
@@ -128,6 +129,7 @@ class Restoring:
         # Their real results were lost with the old cluster's disks.
         state.lost.clear()
         GROUPS.of(state).clear()
+        HANDOVERS.of(state).clear()
         for job_id in list(DATES.of(state)):
             forget_results(state, job_id)
         state.unclosed.clear()

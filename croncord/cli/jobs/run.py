@@ -17,7 +17,7 @@ from croncord.cli.jobs.files import is_job_file, read_jobs
 from croncord.cli.jobs.options import read_script
 from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import Verbs, add_verb, moment, pair
-from croncord.cli.runs.commands import summary
+from croncord.cli.runs.commands import failed_members, summary
 from croncord.cli.runs.logs import follow_run
 from croncord.cli.runs.start import start
 from croncord.cli.runs.wait import outcome_of, wait_for_all_nodes, wait_until_ended, with_wait_begun
@@ -190,7 +190,8 @@ async def _follow_all_nodes(client: Client, run: RunView) -> None:
     outcome = await outcome_of(client, (await wait_until_ended(client, run.id)).value)
     for other in outcome.runs:
         if other.id != run.id:
-            note(f"Run {other.id} on {fmt.cell(other.node)}:")
+            share = f"for {fmt.cell(other.item)}" if other.item else f"on {fmt.cell(other.node)}"
+            note(f"Run {other.id} {share}:")
             await follow_run(client, other.id, 1)
 
 
@@ -199,6 +200,8 @@ def _result_lines(run: RunWithOutcome) -> list[str]:
     outcome = run.outcome
     if run.shard_count == len(outcome.runs) == 1:
         return [summary(run)]
+    if run.group:
+        return [f"{fmt.cell(run.job)} {outcome.summary}.", *failed_members(run)]
     return [
         f"{fmt.cell(run.job)} {outcome.summary}.",
         *(

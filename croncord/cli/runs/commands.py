@@ -41,6 +41,7 @@ from croncord.cli.since_until import add_since_and_until, since_and_until
 from croncord.client.http import Client
 from croncord.client.typed import Reply
 from croncord.domain.runs.lifecycle import OPEN_STATES, Reason, RunState, Trigger, shown_state
+from croncord.domain.runs.outcome import FAILED_STATES
 from croncord.errors import Conflict
 from croncord.operations import Json
 from croncord.operations.runs import (
@@ -71,6 +72,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     state: str
     reason: str | None
     nominal_time: str
+    item: str = ""
     node: str | None = None
     exit_code: int | None = None
     signal: int | None = None
@@ -230,6 +232,8 @@ def print_runs(runs: Reply[list[Row]], *, as_json: bool, of_one_job: bool = Fals
         Column("EXIT", format_exit, align="right"),
         Column("DURATION", lambda r: fmt.took(r.duration_ms), align="right"),
     ]
+    if any(run.item for run in runs.value):
+        columns.insert(2, Column("ITEM", lambda r: fmt.cell(r.item), priority="high"))
     print_table(columns, runs.value, "No runs match.")
 
 
@@ -248,12 +252,25 @@ def _print_run(run: RunWithOutcome) -> None:
     echo(summary(run))
     if len(run.outcome.runs) > 1:
         echo(f"Overall: {run.outcome.summary}.")
+        for line in failed_members(run) if run.group else ():
+            echo(line)
     print_fields(_facts(run, datetime.now(UTC)))
     print_inputs(run)
     if run.excerpt:
         echo("last log lines:")
         for line in run.excerpt.splitlines():
             echo(f"  {fmt.printable(line)}")
+
+
+def failed_members(run: RunWithOutcome, limit: int = 20) -> list[str]:
+    """List the failures in a run's group."""
+    lines = [
+        f"  {fmt.cell(it.item or it.node)}: {it.state.replace('_', ' ')}, run {it.id}"
+        for it in run.outcome.runs
+        if it.state in FAILED_STATES
+    ]
+    more = [f"  and {len(lines) - limit} more; --json lists all"] if lines[limit:] else []
+    return lines[:limit] + more
 
 
 def summary(run: RunView) -> str:
@@ -290,6 +307,8 @@ def _facts(run: RunView, now: datetime) -> list[tuple[str, str]]:
     output = f"{fmt.size(log.bytes)} in {fmt.plural(log.lines, 'line')}"
     return [
         ("run", run.id),
+        ("item", fmt.cell(run.item)),
+        ("group", fmt.cell(run.group) + (" (canary run)" if run.is_canary else "")),
         ("job version", fmt.cell(run.job_version)),
         ("detail", fmt.cell(run.detail)),
         ("anomaly", fmt.cell(run.unusual)),
@@ -315,6 +334,7 @@ def _facts(run: RunView, now: datetime) -> list[tuple[str, str]]:
         ("annotations", fmt.cell(messages.notices)),
         ("outputs", fmt.cell(messages.outputs)),
         ("rejected outputs", fmt.cell(messages.rejected_outputs)),
+        ("items printed", fmt.cell(messages.items_error or messages.item_count or None)),
         ("recovered", _RECOVERED.get(log.recovered, "-")),
         (
             "stored on",

@@ -58,7 +58,9 @@ async def find_run(client: Client, ref: str, which: Which) -> str:
     if (last := job.last_run) and last.nominal_time > run.nominal_time:
         note(f"A later run exists: {last.id} ({last.state.replace('_', ' ')}).")
     if run.shard_count > 1:
-        note(f"This run covers one of {run.shard_count} nodes. {_history_hint(job)}")
+        note(
+            f"This run covers one of {run.shard_count} {'items' if run.item else 'nodes'}. {_history_hint(job)}"
+        )
     elif job.running > (run.state in OPEN_STATES):
         note(f"The job has {fmt.plural(job.running, 'active run')}. {_history_hint(job)}")
     return run.id

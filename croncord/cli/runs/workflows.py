@@ -96,7 +96,12 @@ def print_steps(flow: FlowView) -> None:
         Column("DEPENDS ON", lambda r: fmt.cell(r.part.after)),
         Column("DETAILS", lambda r: fmt.cell(_step_details(*r)), priority="essential", wraps=True),
     ]
+    if any(row.run and row.run.item for row in rows):
+        columns.insert(1, Column("ITEM", lambda r: fmt.cell(r.run and r.run.item), priority="high"))
     print_table(columns, rows, "")
+    for part in flow.parts:
+        if part.summary and any(run.group for run in part.runs):
+            echo(f"{fmt.cell(part.job)} {part.summary}.")
 
 
 def _lines(part: FlowPart) -> list[RunView | None]:

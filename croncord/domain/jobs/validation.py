@@ -16,6 +16,7 @@ import msgspec
 from croncord.domain.calendars import business_calendar
 from croncord.domain.fields import ERRORS_MAX, utc_milliseconds, wrong_fields
 from croncord.domain.jobs.after_end import after_end_delay
+from croncord.domain.jobs.fan_out import fan_out_errors
 from croncord.domain.jobs.input_fields import explain_error, plain_fields
 from croncord.domain.jobs.locks import parse_lock
 from croncord.domain.jobs.parameters import (
@@ -307,6 +308,7 @@ def _contradictions(spec: JobSpec, check_pattern: PatternCheck) -> Iterator[Fiel
     if both := next((name for name in spec.secrets if name in spec.environment), None):
         yield FieldError("secrets", f"{both} is also defined in `environment`")
     yield from declaration_errors(spec, check_pattern)
+    yield from fan_out_errors(spec)
     yield from exit_code_errors(spec.exit_codes)
     if len(spec.schedule) > 1 and after_end_delay(spec):
         yield FieldError("schedule", "@after-end must be the only schedule; remove the others")

@@ -45,13 +45,13 @@ class Finding(NamedTuple):
 
 
 def alike(rows: Iterable[Run], run: Run) -> list[Run]:
-    """Return the comparable runs: successful, with the same parameters and target node."""
+    """Return the comparable runs: successful, with the same parameters, item and node."""
     return [
         row
         for row in rows
         if row.did_work
         and row.trigger is not Trigger.BACKFILL
-        and (row.target, row.environment) == (run.target, run.environment)
+        and (row.target, row.item, row.environment) == (run.target, run.item, run.environment)
         and row.id != run.id
         and seconds_of(row) is not None
     ]

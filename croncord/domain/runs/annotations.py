@@ -5,8 +5,9 @@
 - `::notice text`: an annotation for the run's page
 - `::warning text`: an annotation that makes a success a warning
 - `::output key=value`: a value for downstream runs, see `croncord.protocol.script_outputs`
+- `::item value`: an entry of the list for downstream jobs with `for_each.from`
 
-An invalid output is recorded as rejected. Other lines that are invalid or exceed a limit are
+An invalid output or item is recorded as rejected. Other lines that are invalid or exceed a limit are
 ignored, so a script cannot make its run record large. All lines remain in the log.
 """
 
@@ -17,7 +18,7 @@ from typing import Final
 import msgspec
 
 from croncord.domain.runs.record import Messages
-from croncord.protocol.script_outputs import LINE_BYTES_MAX, CommandLines, Outputs
+from croncord.protocol.script_outputs import LINE_BYTES_MAX, CommandLines, Items, Outputs
 
 NAMES_MAX: Final = 50
 """The maximum number of metrics per run."""
@@ -37,6 +38,7 @@ class MessageReader:
         """Progress, metrics and annotations so far."""
         self._lines = CommandLines()
         self._outputs = Outputs()
+        self._items = Items()
 
     def feed(self, stream: int, data: bytes) -> None:
         for line in self._lines.feed(stream, data):
@@ -47,11 +49,16 @@ class MessageReader:
         for line in self._lines.end():
             self._read(line)
         return msgspec.structs.replace(
-            self.messages, outputs=self._outputs.values, rejected_outputs=self._outputs.rejected
+            self.messages,
+            outputs=self._outputs.values,
+            rejected_outputs=self._outputs.rejected,
+            items=tuple(self._items.values),
+            items_error=self._items.error,
         )
 
     def _read(self, line: bytes) -> None:
         self._outputs.read(line)
+        self._items.read(line)
         if len(line) <= LINE_BYTES_MAX:
             self.messages = with_line(self.messages, line.decode(errors="replace")) or self.messages
 

@@ -126,7 +126,9 @@ def _due(run: Run, spec: JobSpec | None) -> Step:
         text += f" ({local:%Y-%m-%d %H:%M:%S} in {spec.timezone})"
     if run.target:
         text += f", for {run.target}"
-    if run.shard_count > 1:
+    if run.item:
+        text += f', for the item "{run.item}" ({run.shard_index + 1} of {run.shard_count})'
+    elif run.shard_count > 1:
         text += f" (shard {run.shard_index + 1} of {run.shard_count})"
     rules = {
         Trigger.CATCH_UP: "misfire",

@@ -12,7 +12,10 @@ from graphlib import TopologicalSorter
 from itertools import accumulate
 from typing import Final, Literal, NamedTuple, Protocol, TypeVar
 
+from msgspec.structs import replace
+
 from croncord.domain.model import Job, join_names
+from croncord.domain.runs.group_verdict import tally_of
 from croncord.domain.runs.lifecycle import Reason, RunState, shown_state
 from croncord.domain.runs.record import Run
 from croncord.text.format import plural
@@ -116,7 +119,12 @@ def _newest(ordered: Sequence[Run]) -> list[Run]:
         has_no_lane = not run.inherited.lane and not run.joined and run.upstream in known
         return f"{run.job_id} {run.flow_id} {run.upstream if has_no_lane else ''}{run.slot}"
 
-    return newest_in_slots(ordered, slot_of)
+    # A later group replaces all of an earlier one, which may have had more members.
+    groups = {
+        (run.job_id, run.flow_id, run.inherited.lane): run.group for run in ordered if run.group
+    }
+    current = {"", *groups.values()}
+    return [run for run in newest_in_slots(ordered, slot_of) if run.group in current]
 
 
 def newest_in_slots(ordered: Sequence[T], slot_of: Callable[[T], str]) -> list[T]:
@@ -248,7 +256,22 @@ class GroupOutcome(NamedTuple):
     @property
     def text(self) -> str:
         """For example "failed on 1 of 4 nodes"; only the state for a single run."""
-        return describe_runs(self.runs)
+        if not self.run.group:
+            return describe_runs(self.runs)
+        return f"{state_words(self.status, self.run.reason)} ({self.counts})"
+
+    @property
+    def counts(self) -> str:
+        """For the members of run groups, for example "27 succeeded, 3 failed, 70 queued"."""
+        states = [run.state for run in self.runs]
+        others = {
+            "running": states.count(RunState.RUNNING),
+            "queued": states.count(RunState.PENDING),
+            "no longer in the run history": max(0, self.run.shard_count - len(states)),
+        }
+        finished = tally_of(run for run in self.runs if not run.is_open).text
+        parts = (f"{count} {words}" for words, count in others.items() if count)
+        return ", ".join(filter(None, (finished, *parts)))
 
 
 def group_outcome(runs: Iterable[Run]) -> GroupOutcome:
@@ -257,7 +280,24 @@ def group_outcome(runs: Iterable[Run]) -> GroupOutcome:
 
 
 def _group(current: Sequence[Run]) -> GroupOutcome:
-    return GroupOutcome(min(reversed(counted_runs(current)), key=_severity), tuple(current))
+    by_group: dict[str, list[Run]] = {}
+    for run in current:
+        by_group.setdefault(run.group, []).append(run)
+    deciding = [run for runs in by_group.values() for run in _without_tolerated(runs)]
+    return GroupOutcome(min(reversed(counted_runs(deciding)), key=_severity), tuple(current))
+
+
+def _without_tolerated(runs: list[Run]) -> list[Run]:
+    """Replace a finished run group whose failures are tolerated by one success with a warning."""
+    if not runs[0].group or any(it.is_open for it in runs) or tally_of(runs).verdict != "tolerated":
+        return runs
+    return [replace(max(runs, key=_severity), reason=Reason.WARNING)]
+
+
+def member_order(run: Run) -> tuple[bool, bool, bool, int]:
+    """Return a sort key for group members: failures, running ones, warnings, then by position."""
+    is_running, has_warning = run.state is RunState.RUNNING, run.reason is Reason.WARNING
+    return run.state not in FAILED_STATES, not is_running, not has_warning, run.shard_index
 
 
 def _severity(run: Run) -> tuple[int, bool, int]:
@@ -341,7 +381,13 @@ def _step_with_runs(
     run = group.run
     result: StepResult = "open" if group.is_open else result_of(run)
     if result in ("success", "nothing") and not group.succeeded:
-        return StepOutcome(run.job_id, run.job, "not_run", group, "some nodes have no run record")
+        return StepOutcome(
+            run.job_id,
+            run.job,
+            "not_run",
+            group,
+            f"some {'items' if run.item else 'nodes'} have no run record",
+        )
     text = ""
     if job is not None and run.reason is Reason.DEPENDENCY_FAILED:
         text = _unmet(job, earlier)

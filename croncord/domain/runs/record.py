@@ -85,6 +85,20 @@ class Messages(Value, frozen=True, kw_only=True):
     """Unless None, a job with tags gets these values only if it has one of these tags."""
     rejected_outputs: Annotated[dict[str, str], since(4)] = msgspec.field(default_factory=dict)
     """Outputs that were not accepted, each with the cause."""
+    items: Annotated[tuple[str, ...], since(4)] = ()
+    """The values of its `::item` lines; empty if `items_error` says why the list is invalid."""
+    items_error: Annotated[str, since(4)] = ""
+    members: Annotated[tuple[str, ...], since(4)] = ()
+    """Only in the record that stands for a run group: see `Handover.members`."""
+
+
+class Handover(Value, frozen=True, kw_only=True):
+    """The data that finished runs pass to the next step for fan-out."""
+
+    items: tuple[str, ...] = ()
+    items_error: str = ""
+    members: tuple[str, ...] = ()
+    """IDs of the group members that have outputs or artifacts."""
 
 
 class Kill(Value, frozen=True, kw_only=True):
@@ -236,6 +250,8 @@ class Run(Value, frozen=True, kw_only=True):
     """The upstream run that triggered this one."""
     joined: Annotated[tuple[str, ...], since(2)] = ()
     """With `after_mode` all, the upstream runs that it waited for."""
+    upstream_members: Annotated[tuple[str, ...], since(4)] = ()
+    """The members of upstream run groups that have outputs or artifacts."""
     flow: Annotated[str, since(2)] = ""
     """The first run of its workflow run; empty for that run itself, and at feature level 1."""
     inherited: Annotated[Inherited, since(4)] = NOTHING_INHERITED
@@ -395,6 +411,7 @@ class StepEnd(Value, frozen=True, kw_only=True):
     """With `not_needed`, the step may have no run; `run` is then one further upstream."""
     generation: int = 0
     decided_at: datetime | None = None
+    handover: Handover | None = None
 
 
 class UpstreamResult(Value, frozen=True, kw_only=True):

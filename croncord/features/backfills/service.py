@@ -81,12 +81,12 @@ class BackfillService:
         job = find_job(state, caller, request.job, "run")
         since, until = utc_milliseconds(body.since), utc_milliseconds(body.until)
         times = self._times(job, since, until, body.max_parallel)
-        nodes = 1
+        each = len(job.spec.for_each.items) or 1
         if job.spec.target.every_node:
-            nodes = sum(may_run(job, it) and not is_leaving(it) for it in state.nodes.values())
+            each = sum(may_run(job, it) and not is_leaving(it) for it in state.nodes.values())
         return ops.BackfillPreview(
             times=len(times),
-            runs=len(times) * nodes,
+            runs=len(times) * each,
             first=iso_utc(times[0]),
             last=iso_utc(times[-1]),
         )

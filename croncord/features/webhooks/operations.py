@@ -92,6 +92,7 @@ class NodeResult(View, frozen=True, kw_only=True):
     """One run that a webhook started. A job that runs on every node has one run per node."""
 
     run: str
+    item: str
     node: str | None
     state: str
     reason: str | None

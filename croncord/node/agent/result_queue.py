@@ -168,6 +168,12 @@ def _below_level_4(result: RunResult) -> RunResult:
     if not _needs_level_4(result):
         return result
     messages = msgspec.structs.replace(
-        result.messages, sealed_outputs={}, sealed_for=None, rejected_outputs={}, warnings=()
+        result.messages,
+        sealed_outputs={},
+        sealed_for=None,
+        rejected_outputs={},
+        warnings=(),
+        items=(),
+        items_error="",
     )
     return msgspec.structs.replace(result, messages=messages)

@@ -103,6 +103,7 @@ def _result(run: Run) -> dict[str, object]:
         "state": run.state,
         "reason": run.reason,
         "exit_code": run.exit_code,
+        **({"item": run.item} if run.item else {}),
     }
 
 

@@ -26,7 +26,7 @@ from croncord.node.process import orphaned_attempt
 from croncord.node.process.artifacts import keep_files
 from croncord.node.process.shim_handle import ShimHandle
 from croncord.node.shim import rundir
-from croncord.node.shim.output_record import INCOMPLETE, MASKED, unmasked_output
+from croncord.node.shim.output_record import INCOMPLETE, ITEMS_INCOMPLETE, MASKED, unmasked_output
 from croncord.protocol.log_frames import (
     END,
     HEADER_BYTES,
@@ -200,8 +200,11 @@ class Supervision:
         messages = self._messages.end()
         if record := rundir.read_json(str(self._directory), rundir.OUTPUTS):
             recorded = {"outputs": record["outputs"], "rejected_outputs": record["rejected"]}
+            if "items" in record:
+                recorded |= {"items": tuple(record["items"]), "items_error": record["items_error"]}
             return msgspec.structs.replace(messages, **recorded), record["unmasked"]
         if result.get("outputs_lost"):
+            messages = msgspec.structs.replace(messages, items=(), items_error=ITEMS_INCOMPLETE)
             return msgspec.structs.replace(messages, outputs={}, rejected_outputs=INCOMPLETE), {}
         if self.order.get("has_secrets", True):  # older releases omit the key
             return messages, {}

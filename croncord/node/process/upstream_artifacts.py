@@ -2,6 +2,7 @@
 
 Each job has one directory, which the runs of an every-node job share. If several of them stored the
 same name, the last run's file keeps it, and the others get their node's name: `report@n1.csv`.
+The runs of a `for_each` job get their item's index instead, as an item can be any text.
 """
 
 import os
@@ -42,7 +43,7 @@ def _claim_names(run: Run, listing: Listing, taken: set[str]) -> dict[str, str]:
     duplicates = [name for name in paths if name in taken]
     taken.update(paths)
     for name in duplicates:
-        with_node = _tagged(name, run.node or run.id)
+        with_node = _tagged(name, str(run.shard_index) if run.item else run.node or run.id)
         paths[name] = _tagged(name, run.id) if with_node in taken else with_node
         taken.add(paths[name])
     return paths

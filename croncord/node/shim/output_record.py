@@ -6,6 +6,7 @@ a record in the run directory, a JSON object with these keys:
     outputs    name -> value, as users may see it
     rejected   name -> cause
     unmasked   name -> JSON text, see `unmasked_output`; the daemon encrypts it
+    items      the `::item` values, and `items_error`; shims of older releases omit both
 
 The shim imports this module, so it uses only the standard library.
 """
@@ -17,10 +18,11 @@ from typing import Any, Final
 
 from croncord.node.shim.secret_masking import CHARACTERS_MIN, STARS, Mask
 from croncord.protocol.log_frames import decode_frames
-from croncord.protocol.script_outputs import UNNAMED, CommandLines, Outputs
+from croncord.protocol.script_outputs import UNNAMED, CommandLines, Items, Outputs
 
 MASKED: Final = STARS.decode()
 INCOMPLETE: Final = {UNNAMED: "the node could not write to its disk, so outputs may be missing"}
+ITEMS_INCOMPLETE: Final = "the node could not write to its disk, so items may be missing"
 
 _READ_BYTES: Final = 256 * 1024
 
@@ -34,14 +36,17 @@ class _Reader:
     def __init__(self) -> None:
         self._lines = CommandLines()
         self._outputs = Outputs()
+        self.items = Items()
 
     def feed(self, stream: int, data: bytes) -> None:
         for line in self._lines.feed(stream, data):
             self._outputs.read(line)
+            self.items.read(line)
 
     def end(self) -> Outputs:
         for line in self._lines.end():
             self._outputs.read(line)
+            self.items.read(line)
         return self._outputs
 
 
@@ -92,16 +97,31 @@ class OutputRecorder:
             if visible != value or MASKED in visible:
                 changed.setdefault(shown(name), {})[name] = value
         rejected = {shown(name): cause for name, cause in raw.rejected.items()}
+        items = self._raw.items
+        if not items.error and items.values != self._masked.items.values:
+            items.reject("an item contains a secret")
         if not self._is_complete:
+            items.reject(ITEMS_INCOMPLETE)
             rejected |= INCOMPLETE
-        if not (changed or rejected or (outputs and not is_log_complete)):
+        if not (
+            changed
+            or rejected
+            or items.error
+            or ((outputs or items.values) and not is_log_complete)
+        ):
             return None
         mask = Mask(self._secrets)
         unmasked = {
             name: unmasked_output(values, _secrets_in(values, outputs[name], mask))
             for name, values in changed.items()
         }
-        return {"outputs": outputs, "rejected": rejected, "unmasked": unmasked}
+        return {
+            "outputs": outputs,
+            "rejected": rejected,
+            "unmasked": unmasked,
+            "items": [*items.values],
+            "items_error": items.error,
+        }
 
 
 def _secrets_in(values: Mapping[str, str], visible: str, mask: Mask) -> set[str]:

@@ -84,9 +84,13 @@ class OrderSecrets:
         if readers:
             tags = [job.trusted_tags for job in readers]
             sealed = {name: self._output(run, name, tags) for name in run.messages.sealed_outputs}
-            messages = replace(run.messages, sealed_outputs=sealed, notices=(), metrics={})
+            messages = replace(
+                run.messages, sealed_outputs=sealed, notices=(), metrics={}, items=()
+            )
         run = self._run(run, is_own=False)
-        return replace(run, messages=messages, environment={}, given=None, excerpt="")
+        return replace(
+            run, messages=messages, environment={}, given=None, excerpt="", upstream_members=()
+        )
 
     def _output(self, run: Run, name: str, tags: Sequence[tuple[str, ...]]) -> bytes:
         label = output_label(run.id, name)

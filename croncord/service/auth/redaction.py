@@ -7,6 +7,7 @@ from typing import TypeVar
 
 import msgspec
 
+from croncord.domain.jobs.fan_out import HIDDEN_SOURCE
 from croncord.domain.model import Dependency, Job, JobSpec, WaitCondition, join_names
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Run
@@ -39,7 +40,11 @@ def redact_job(state: ClusterState, caller: Caller, job: Job) -> Job:
         return job
     after = tuple(entry for entry in job.spec.after if entry.job not in hidden)
     wait_for = tuple(entry for entry in job.spec.wait_for if entry.job not in hidden)
-    spec = msgspec.structs.replace(job.spec, after=after, wait_for=wait_for)
+    spec = msgspec.structs.replace(
+        job.spec.with_item_source(hidden, HIDDEN_SOURCE),
+        after=after,
+        wait_for=wait_for,
+    )
     return msgspec.structs.replace(job, spec=spec)
 
 
@@ -53,6 +58,8 @@ def with_hidden_upstream(state: ClusterState, caller: Caller, spec: JobSpec, old
         dropped = [entry for entry in unseen if entry.job in old.rights.suspended]
         return tuple(entry for entry in entries if entry not in dropped)
 
+    if (source := old.spec.for_each.from_job) and source not in old.rights.suspended:
+        spec = spec.with_item_source([HIDDEN_SOURCE], source)
     after, wait_for = merged(spec.after, old.spec.after), merged(spec.wait_for, old.spec.wait_for)
     return msgspec.structs.replace(spec, after=after, wait_for=wait_for)
 

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from croncord.domain.model import Node
 from croncord.errors import Malformed
 from croncord.protocol.file_checks import EXCEPTIONS_MAX, STATUS_TEXTS, FileStatuses
+from croncord.protocol.script_outputs import Items
 from croncord.protocol.vitals import Vitals
 from croncord.state.runs.results import RunResult
 
@@ -37,7 +38,9 @@ def bounded_node(node: Node, now: datetime) -> Node:
 
 def bounded_result(result: RunResult, now: datetime) -> RunResult:
     """Return a result with its times, numbers and texts clamped to plausible ranges."""
-    messages = result.messages
+    messages, items = result.messages, Items()
+    for item in messages.items:
+        items.read(f"::item {item}".encode())
     return replace(
         result,
         started_at=result.started_at and past_instant(result.started_at, now),
@@ -50,6 +53,9 @@ def bounded_result(result: RunResult, now: datetime) -> RunResult:
             messages,
             progress=messages.progress and _amount(messages.progress, 100),
             metrics={name: it for name, it in messages.metrics.items() if math.isfinite(it)},
+            items=tuple(items.values),
+            items_error=items.error or messages.items_error[:TEXT_CHARACTERS_MAX],
+            members=(),
         ),
     )
 

@@ -9,7 +9,7 @@ from croncord.domain.model import MEGABYTE, JobSpec
 from croncord.domain.runs.business_date import date_for_command
 from croncord.domain.runs.lifecycle import Trigger
 from croncord.domain.runs.record import run_id
-from croncord.errors import Conflict
+from croncord.errors import Conflict, FieldError, Invalid
 from croncord.operations import Json
 from croncord.operations.runs import RunView
 from croncord.service.auth.approval_permissions import require_test_run
@@ -83,6 +83,9 @@ class JobTestService:
 
 def _unscheduled(fields: Json) -> Json:
     """Return the definition without the fields that apply only to automatic runs."""
+    if isinstance(for_each := fields.get("for_each"), dict) and for_each.get("from"):
+        message = "a test run has no upstream job; set for_each.items to a sample item instead"
+        raise Invalid([FieldError("for_each.from", message)])
     parameters = fields.get("parameters")
     if isinstance(parameters, list):
         parameters = [

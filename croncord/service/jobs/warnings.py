@@ -11,6 +11,7 @@ from croncord.clock.pacing import paced
 from croncord.domain.calendars import needs_dates
 from croncord.domain.jobs.after_end import after_end_delay, due_after_end, is_from_schedule
 from croncord.domain.jobs.dependency_order import upstream_first
+from croncord.domain.jobs.fan_out import fan_out_warnings
 from croncord.domain.jobs.input_fields import misplaced_field_warnings
 from croncord.domain.jobs.scheduled_times import pace
 from croncord.domain.jobs.timetable import Timetable
@@ -78,6 +79,7 @@ class JobWarnings:
         if "target" not in invalid_fields:
             found += self._nodes(spec, old)
         found += misplaced_field_warnings(spec)
+        found += fan_out_warnings(spec)
         found += _code_parameters(spec)
         if meaning_of(spec.exit_codes, 0)[0] is RunState.FAILED:
             found.append("Exit code 0 counts as a failure, because exit_codes.success lacks it.")

@@ -13,8 +13,9 @@ from croncord.domain.jobs.schedule_preview import iso_or_none, iso_utc
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job, timing
 from croncord.domain.runs.explanation import RULES, Step, explain_run, when
+from croncord.domain.runs.gates import QUEUE_MAX
 from croncord.domain.runs.lifecycle import Reason
-from croncord.domain.runs.outcome import state_words
+from croncord.domain.runs.outcome import current_runs, member_order, state_words
 from croncord.domain.runs.record import Run
 from croncord.errors import FieldError, Invalid
 from croncord.operations.jobs import EXPLAIN_JOB, Sentence, WhyAnswer, WhyQuery
@@ -33,6 +34,7 @@ from croncord.state.state import ClusterState
 
 _SPANS = (60, 3600, 86400, 32 * 86400, 400 * 86400)
 _ROWS_MAX = 1000
+_MEMBERS_EXPLAINED = 5
 _MILLISECOND = timedelta(milliseconds=1)
 
 
@@ -57,6 +59,9 @@ def nearest(state: ClusterState, ledger: RunHistory, job: Job, at: datetime) -> 
         where = RunFilter(job_id=job.id, since=found, until=found + _MILLISECOND)
         chosen = {run.id: run for run in ledger.page(where, limit=_ROWS_MAX)}
         chosen |= {run.id: run for run in rows.values() if run.nominal_time == found}
+        if any(run.group for run in chosen.values()):
+            everything = {run.id: run for run in ledger.page(where, limit=QUEUE_MAX)} | chosen
+            chosen = {run.id: run for run in current_runs(everything.values())}
     then = _timetable_at(state, job, at)
     if after_end_delay(then.job.spec):
         due = job.next_due
@@ -154,7 +159,7 @@ class WhyService:
             reason=next((str(reason) for reason in reasons if reason), None),
             summary=_summary(explanation.steps, explanation.runs),
             sentences=[Sentence.of(step) for step in explanation.steps],
-            runs=[run_view(with_business_date(state, run)) for run in explanation.runs],
+            runs=[run_view(with_business_date(state, run)) for run in _explained(explanation.runs)],
             now=[Sentence.of(step) for step in visible_steps],
             next=next_view(state, job),
         )
@@ -207,7 +212,7 @@ class _Explainer:
         rows = [run for run in self._near.rows if run.nominal_time == change.instant]
         rule = f"{RULES[reason]} {self._job.spec.dst}"
         explanation = [Step(at=change.instant, text=change.sentence(), rule=rule)]
-        for run in rows if change.reason == "dst_gap" else ():
+        for run in _explained(rows) if change.reason == "dst_gap" else ():
             explanation += self._run_steps(run)
         return _Explanation(change.instant, "clock_change", explanation, rows, reason)
 
@@ -219,8 +224,10 @@ class _Explainer:
         explanation: list[Step] = []
         if abs(tick - self._requested_time) > _NEAR and not self._any_row:
             explanation.append(self._no_such_tick(tick))
-        for run in self._near.rows:
+        for run in (shown := _explained(self._near.rows)):
             explanation += self._run_steps(run)
+        if len(shown) < (total := len(self._near.rows)):
+            explanation.append(_step(f"Showing {len(shown)} of {total} runs, failures first."))
         return _Explanation(tick, "row", explanation, self._near.rows)
 
     def _run_steps(self, run: Run) -> list[Step]:
@@ -273,6 +280,11 @@ class _Explainer:
 def _business_steps(timetable: Timetable, asked: datetime, tick: datetime | None) -> list[Step]:
     texts = [*explain_day(timetable, asked), *(explain_time(timetable, tick) if tick else ())]
     return [_step(text, rule="business_days") for text in dict.fromkeys(texts)]
+
+
+def _explained(runs: Sequence[Run]) -> list[Run]:
+    members = sorted((run for run in runs if run.group), key=member_order)
+    return [*(run for run in runs if not run.group), *members[:_MEMBERS_EXPLAINED]]
 
 
 def _summary(explanation: list[Step], runs: Sequence[Run]) -> str:

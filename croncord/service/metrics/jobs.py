@@ -101,7 +101,11 @@ class JobMetrics:
         """Return a last success from before feature level 4, which the job's result may lack."""
         run = self._last_successful_run(job_id, state.recent.get(job_id, ()))
         watch = state.watches.get(job_id)
-        if run is None or (run.shard_count > 1 and watch is not None and watch.trouble):
+        if (
+            run is None
+            or run.group
+            or (run.shard_count > 1 and watch is not None and watch.trouble)
+        ):
             return None  # it says nothing about the other nodes
         return run.finished_at
 

@@ -47,7 +47,7 @@ class RunContextService:
             previous=_related(await runs().before(run)),
             next=_related(await runs().after(run)),
         )
-        if run.state not in FAILURES:
+        if run.state not in FAILURES or run.item:  # another item's success says nothing
             return context
         successes = runs(RunState.SUCCEEDED)
         context = replace(context, next_success=_related(await successes.after(run)))

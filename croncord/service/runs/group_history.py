@@ -1,13 +1,17 @@
 """Selects the members of a run group that a resume or a rerun repeats."""
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from msgspec.structs import replace
 
 from croncord.domain.runs.group_verdict import member_result, tally_of
-from croncord.domain.runs.record import Run
+from croncord.domain.runs.outcome import counted_runs, current_runs, result_of
+from croncord.domain.runs.record import Handover, Run
 from croncord.errors import Conflict
+from croncord.state.groups.handover import combined, handover_of, member_handover
 from croncord.state.groups.repeating import STILL_ACTIVE, GroupRepetition, RepeatedMember
+from croncord.state.groups.results import with_group_results
+from croncord.state.state import ClusterState
 
 
 class GroupHistory:
@@ -80,4 +84,39 @@ def _repetition(current: list[Run], first: Run, repeated: list[Run]) -> GroupRep
             if it.id != first.id
         ),
         kept=tally_of(it for it in current if it.shard_index not in positions),
+        handovers=tuple(
+            (it.shard_index, found)
+            for it in current
+            if it.shard_index not in positions and (found := member_handover(it))
+        ),
     )
+
+
+def upstream_handover(
+    state: ClusterState, run: Run, rows: Collection[Run]
+) -> tuple[Handover | None, tuple[str, ...]]:
+    """Return the item list and the `upstream_members` for a repetition of a step.
+
+    There is no list if its source did not succeed, or if retention has deleted a part of it.
+    """
+    direct = set(run.joined or (run.upstream,))
+    groups = {it.group for it in rows if it.id in direct and it.group}
+    upstream = [it for it in current_runs(rows) if it.id in direct or it.group in groups]
+    results = sorted(with_group_results(upstream), key=lambda it: it.slot)
+    known = {it.id for it in rows}
+    deleted = [it for it in run.upstream_members if it not in known]  # the node reports these
+    members = (*deleted, *combined(map(handover_of, results)).members)
+    job = state.jobs.get(run.job_id)
+    source = state.job_named(job.spec.for_each.from_job) if job else None
+    if source is None or run.group or not direct <= known:
+        return None, members
+    runs = [it for it in upstream if it.job_id == source.id]
+    lists = [it for it in results if it.job_id == source.id]
+    is_complete = all(it.shard_count <= len(runs) for it in runs if it.group)
+    if (
+        not lists
+        or not is_complete
+        or any(it.is_open or result_of(it) in ("failure", "skipped") for it in counted_runs(lists))
+    ):
+        return None, members
+    return combined(map(handover_of, lists)), members

@@ -29,13 +29,14 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_run
 from croncord.service.auth.variable_permissions import require_variables
 from croncord.service.patterns import PatternChecker
-from croncord.service.runs.group_history import GroupHistory
+from croncord.service.runs.group_history import GroupHistory, upstream_handover
 from croncord.service.runs.input_files import Files, InputFileService
 from croncord.service.runs.parameters import RunValues, run_values
 from croncord.service.runs.service import RunService
 from croncord.service.runs.views import with_business_date
 from croncord.service.runs.workflows import run_record, workflow_runs
 from croncord.service.state_client import StateClient
+from croncord.state.groups.handover import has_handovers
 from croncord.state.groups.repeating import GroupRepetition
 from croncord.state.groups.results import with_group_results
 from croncord.state.runs.manual import TriggerRun
@@ -218,6 +219,7 @@ class RerunService:
     ) -> RunView:
         state = self._state_client.state
         inherited, ends, new_files = NOTHING_INHERITED, None, {}
+        listed, members = None, run.upstream_members
         if state.level >= 4:
             rows = workflow_runs(state, self._ledger, run.flow_id)
             new_files = _new_files(run, group, rows)
@@ -230,7 +232,8 @@ class RerunService:
                     "cannot repeat this run because an earlier step has been repeated since",
                     hint="Open the workflow and choose one of its current runs.",
                 )
-            if run.flow_id not in state.flows:
+            listed, members = upstream_handover(state, run, rows)
+            if run.flow_id not in state.flows or has_handovers(state, run.flow_id):
                 ends = _ends(state, rows)
         value = await self._state_client.propose(
             lambda at: ContinueFlow(
@@ -249,6 +252,8 @@ class RerunService:
                 shard_count=run.shard_count,
                 upstream=run.upstream,
                 joined=run.joined,
+                upstream_members=members,
+                listed=listed,
                 fire_dependents=run.fire_dependents,
                 rerun_id=rerun_id,
                 inherited=inherited,

@@ -17,6 +17,7 @@ from croncord.domain.runs.outcome import (
     WorkflowOutcome,
     event_order,
     group_outcome,
+    member_order,
     workflow_outcome,
 )
 from croncord.domain.runs.record import Run
@@ -36,6 +37,7 @@ from croncord.state.state import ClusterState
 
 ROWS_MAX: Final = 1000
 """Maximum runs listed in a workflow view, newest first. The outcome counts all runs."""
+_MEMBERS_MAX: Final = 10
 _ALL_ROWS: Final = 1_000_000
 _DURATION_SAMPLES_MIN: Final = 3
 """Minimum number of runs needed to estimate a job's typical duration."""
@@ -80,7 +82,9 @@ class WorkflowService:
             jobs = {job.id: redact_job(state, caller, job) for job in visible}
             shown = _restricted(whole, workflow_outcome(rows, jobs))
         by_job: dict[str, list[Run]] = {}
-        async for run in paced(rows[:ROWS_MAX]):
+        listed = [run for step in shown.steps for run in _listed_members(step)]
+        listed += [run for run in rows if not run.group][:ROWS_MAX]
+        async for run in paced(listed):
             by_job.setdefault(run.job_id, []).append(
                 redact_run(self._state_client.state, self._ledger, caller, run)
             )
@@ -105,7 +109,7 @@ class WorkflowService:
             summary=whole.text_for(shown.steps),
             nominal_time=iso_utc(requested.nominal_time),
             parts=parts,
-            is_more=len(rows) > ROWS_MAX,
+            is_more=len(rows) > len(listed),
         )
 
     def group(self, run_id: str) -> GroupOutcome:
@@ -134,7 +138,7 @@ class WorkflowService:
         state = self._state_client.state
         run = self._runs.row(state, caller, run_id)
         follow = run.fire_dependents and state.jobs_after(run.job)
-        if run.upstream or run.shard_count > 1 or follow:
+        if run.upstream or (run.shard_count > 1 and not run.group) or follow:
             return True
         seen = visible_job_ids(state, caller)
         others = {it.job_id for it in workflow_runs(state, self._ledger, run.flow_id)} - {
@@ -207,6 +211,11 @@ def _was_added_after(state: ClusterState, job: Job, upstream: Job, at: datetime)
     return all(entry.job != upstream.name for entry in earlier.spec.after)
 
 
+def _listed_members(step: StepOutcome) -> list[Run]:
+    members = (run for run in step.group.runs if run.group) if step.group else ()
+    return sorted(members, key=member_order)[:_MEMBERS_MAX]
+
+
 def _restricted(whole: WorkflowOutcome, visible: WorkflowOutcome) -> WorkflowOutcome:
     """Return the visible steps with their true results, and with texts that name only visible jobs."""
     true = {step.job_id: step for step in whole.steps}
@@ -242,8 +251,17 @@ def _part(
         text=step.text,
         usual_ms=usual_ms,
         runs=runs,
-        go_on_from=[run.id for run in group.runs if _has_stopped(run)] if group else [],
+        go_on_from=_stops(group) if group else [],
     )
+
+
+def _stops(outcome: GroupOutcome) -> list[str]:
+    """Return the runs to resume from. One member stands for a run group, once that has ended."""
+    stopped = [run for run in outcome.runs if _has_stopped(run)]
+    active = {run.group for run in outcome.runs if run.is_open}
+    members = (it for it in stopped if it.group and it.group not in active and not it.node_left)
+    first = {run.group: run.id for run in sorted(members, key=member_order, reverse=True)}
+    return [*(run.id for run in stopped if not run.group), *first.values()]
 
 
 def _has_stopped(run: Run) -> bool:

@@ -2,10 +2,16 @@
 """Creates the members of a run group."""
 
 from collections.abc import Sequence
+from typing import Final
 
 from msgspec.structs import replace
 
 from croncord.domain.runs.record import Run, run_id
+
+NO_LIST: Final = (
+    "the job gets its items from a successful run of the upstream job in for_each.from; "
+    "run that job instead"
+)
 
 
 def members_of(run: Run, *, items: Sequence[str] = (), nodes: Sequence[str] = ()) -> list[Run]:

@@ -4,9 +4,10 @@
 from msgspec.structs import replace
 
 from croncord.domain.runs.group_verdict import Tally
-from croncord.domain.runs.record import Run, run_id
+from croncord.domain.runs.record import Handover, Run, run_id
 from croncord.state.command import Part
 from croncord.state.groups.group import GROUPS, new_group
+from croncord.state.groups.handover import store_handover
 from croncord.state.state import ClusterState
 
 STILL_ACTIVE = "the run's group is still active"
@@ -28,6 +29,8 @@ class GroupRepetition(Part, frozen=True, kw_only=True):
     """The members to repeat besides the one that the command names."""
     kept: Tally = Tally()
     """The results of the members that are not repeated."""
+    handovers: tuple[tuple[int, Handover], ...] = ()
+    """What those members pass on, each with its position."""
 
 
 def reopen_group(state: ClusterState, first: Run, repetition: GroupRepetition) -> list[Run]:
@@ -35,6 +38,8 @@ def reopen_group(state: ClusterState, first: Run, repetition: GroupRepetition) -
     kept, others = repetition.kept, repetition.others
     size = kept.total + 1 + len(others)
     GROUPS.of(state)[first.group] = replace(new_group(state, first), size=size, tally=kept)
+    for index, handover in repetition.handovers:
+        store_handover(state, first.group, index, handover)
     return [first, *(_like(first, member) for member in others)]
 
 

@@ -17,6 +17,13 @@ from croncord.domain.runs.group_verdict import member_result
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
 from croncord.state.groups.group import GROUPS, Group, group_of, retract_loss
+from croncord.state.groups.handover import (
+    drop_handovers,
+    member_handover,
+    store_handover,
+    stored_handovers,
+    with_handovers,
+)
 from croncord.state.state import ClusterState
 from croncord.text.format import plural
 
@@ -43,6 +50,7 @@ def close_member(state: ClusterState, run: Run, at: datetime, *, is_correction: 
     if is_correction and (run.group not in groups or before.generation != run.inherited.generation):
         return Ending()
     state.group_index.mark(run)  # a late result can stop the rollout too
+    store_handover(state, run.group, run.shard_index, member_handover(run))
     group = _with_result(before, run)
     if had_place and group.pause_seconds:
         group = _with_pause(group, run, at)
@@ -51,11 +59,15 @@ def close_member(state: ClusterState, run: Run, at: datetime, *, is_correction: 
         groups[run.group] = replace(group, stop_cause=cause) if cause else group
         return Ending(notified=_stop_notice(group, run, cause) if cause else None)
     groups.pop(run.group, None)
+    handovers = stored_handovers(state, run.group, group.size)
     if group.lost:
         _forget_settled(state)
         groups[run.group] = replace(group, has_ended=True)
+    else:
+        drop_handovers(state, run.group, group.size)
     result = _result(group, run)
     if result is not None:
+        result = with_handovers(result, handovers)
         state.add_group_result(result)
     was_notified = (group.stop_cause or group.has_ended) and group.tally.verdict == "failure"
     return Ending(
@@ -79,7 +91,8 @@ def with_group_results(runs: Iterable[Run]) -> Iterator[Run]:
         if found := next(active, None) or _result(
             reduce(_with_result, members, empty), members[-1]
         ):
-            yield found
+            ordered = sorted(members, key=lambda it: it.shard_index)
+            yield with_handovers(found, map(member_handover, ordered))
 
 
 def _with_result(group: Group, run: Run) -> Group:
@@ -165,4 +178,4 @@ def _forget_settled(state: ClusterState) -> None:
     groups = GROUPS.of(state)
     needed = {run.group for run in state.lost.values()} | state.group_index.members.keys()
     for group_id in [key for key, it in groups.items() if it.has_ended and key not in needed]:
-        del groups[group_id]
+        drop_handovers(state, group_id, groups.pop(group_id).size)

@@ -97,4 +97,4 @@ def _refuse_own(approver: str, requester: str) -> Outcome:
 
 
 def _inputs(run: Run) -> tuple[object, ...]:
-    return run.environment, run.secrets, run.given
+    return run.environment, run.secrets, run.given, run.group

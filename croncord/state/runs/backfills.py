@@ -15,10 +15,11 @@ from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import Run, backfill_key, run_id
 from croncord.state.audit import job_audit
 from croncord.state.command import AuditText, Command
+from croncord.state.groups.members import NO_LIST
 from croncord.state.runs.approval_rules import as_requested
 from croncord.state.runs.endings import store_runs
 from croncord.state.runs.kills import RequestKill
-from croncord.state.runs.starting import fan_out, new_run
+from croncord.state.runs.starting import fan_out, new_run, size_error
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.waiting.progress import with_wait
 from croncord.state.workflows.inheritance import as_first_step
@@ -54,7 +55,9 @@ class Backfill(Command, frozen=True, kw_only=True, tag="Backfill"):
         if key in state.keys:
             return Outcome(0)
         ticks = dict.fromkeys(self.ticks)
-        waiting = sum(1 for run in state.runs_of_job(job.id) if run.backfill)
+        if problem := NO_LIST if job.spec.for_each.from_job else size_error(state, job, len(ticks)):
+            return refuse("conflict", problem)
+        waiting = len({run.group or run.id for run in state.runs_of_job(job.id) if run.backfill})
         if len(ticks) + waiting > TICKS_MAX or self.max_parallel < 1:
             return refuse(
                 "conflict",

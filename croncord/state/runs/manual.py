@@ -18,6 +18,7 @@ from croncord.domain.runs.wait import WAITING_MAX
 from croncord.state.audit import job_audit
 from croncord.state.auth.accounts import find_account, has_expired
 from croncord.state.command import AuditText, Command
+from croncord.state.groups.members import NO_LIST
 from croncord.state.runs.approval_rules import as_requested
 from croncord.state.runs.endings import store_runs
 from croncord.state.runs.starting import (
@@ -28,6 +29,7 @@ from croncord.state.runs.starting import (
     is_delayed_limit_reached,
     is_queue_full,
     new_run,
+    size_error,
 )
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.waiting.progress import is_wait_limit_reached, with_wait, with_wait_ended
@@ -130,7 +132,9 @@ def _repeated(state: ClusterState, command: TriggerRun, key: str) -> Outcome | N
     return None if known is None else Outcome(known)
 
 
-def refuse_request(state: ClusterState, job: Job, run: Run) -> Outcome | None:
+def refuse_request(
+    state: ClusterState, job: Job, run: Run, *, has_list: bool = False
+) -> Outcome | None:
     """Reject a request whose run could not start, so that the caller gets the error."""
     if run.is_later and is_delayed_limit_reached(state, job):
         return refuse(
@@ -143,7 +147,8 @@ def refuse_request(state: ClusterState, job: Job, run: Run) -> Outcome | None:
             "conflict",
             f"{run.by} expires before the run is due; use a token that is still valid then",
         )
-    if problem := limit_reached(state, job, run):
+    lacks_list = job.spec.for_each.from_job and not (has_list or run.group)
+    if problem := NO_LIST if lacks_list else limit_reached(state, job, run):
         return refuse("conflict", problem)
     gates = gates_of(run)
     if pause := stopping_pause(gates, job, is_cluster_paused=state.paused):
@@ -161,6 +166,8 @@ def limit_reached(state: ClusterState, job: Job, run: Run) -> str:
         return f"the job already has {QUEUE_MAX} queued or running runs; wait, or cancel some first"
     if is_wait_limit_reached(state, job):
         return f"the job already has {WAITING_MAX} waiting runs; release or cancel some first"
+    if not (run.group or run.is_later) and (problem := size_error(state, job, 1)):
+        return problem
     if is_approval_limit_reached(state, job, run, run.by):
         return (
             f"{run.by} already has {APPROVALS_MAX} runs of the job waiting for approval; "

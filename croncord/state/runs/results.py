@@ -21,6 +21,7 @@ from croncord.domain.runs.lifecycle import (
 from croncord.domain.runs.record import NO_FILES, LogInfo, Messages, Run, RunFiles
 from croncord.state.audit import run_audit
 from croncord.state.command import AuditText, Command, LeaderCommand, Part
+from croncord.state.groups.handover import with_checked_items
 from croncord.state.runs.deferral import skip_overlapped
 from croncord.state.runs.endings import end_run, not_launched
 from croncord.state.runs.reconnecting import as_reconnected
@@ -96,7 +97,7 @@ class FinishRuns(Command, frozen=True, kw_only=True, tag="FinishRuns"):
             if run.state is RunState.LOST and state.level >= 2 and by.startswith("node:"):
                 run = as_reconnected(state, run, self.at)
             ended = _with_result(run, result, state_after, by)
-            ended = with_meaning(ended, _exit_codes(state, run))
+            ended = with_checked_items(state, with_meaning(ended, _exit_codes(state, run)))
             rows += skip_overlapped(state, ended, self)
             clock_is_sane = abs(result.finished_at - self.at) < _DAY
             rows += _end(state, ended, result.finished_at if clock_is_sane else self.at, self)

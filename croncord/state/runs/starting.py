@@ -6,18 +6,20 @@ from datetime import datetime
 import msgspec
 
 from croncord.domain.jobs.eligibility import exclusions, is_leaving, may_run
-from croncord.domain.model import Job, script_sha256
+from croncord.domain.model import Job, Node, script_sha256
 from croncord.domain.runs.gates import QUEUE_MAX, gates_of, stopping_pause
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
-from croncord.domain.runs.record import Run, run_id
+from croncord.domain.runs.record import Handover, Run, run_id
 from croncord.state.command import Command
-from croncord.state.groups.members import members_of
+from croncord.state.groups.members import NO_LIST, members_of
 from croncord.state.runs.approval_rules import ask_for_approval, needs_approval
 from croncord.state.state import ClusterState
 from croncord.state.waiting.progress import is_wait_limit_reached, with_wait
 
 LATER_MAX = 100
 """Maximum delayed manual runs per job."""
+INPUTS_MAX = 100_000
+"""Maximum `upstream_members` in all runs that one trigger creates."""
 APPROVALS_MAX = 100
 """Requests of one user, token or webhook that may wait for approval of one job."""
 
@@ -71,15 +73,19 @@ def is_approval_limit_reached(state: ClusterState, job: Job, run: Run, by: str) 
     return len({(it.flow_id, it.decided_at) for it in waiting}) >= APPROVALS_MAX
 
 
-def admit(state: ClusterState, job: Job, run: Run, requested_by: str) -> list[Run]:
+def admit(
+    state: ClusterState, job: Job, run: Run, requested_by: str, listed: Handover | None = None
+) -> list[Run]:
     """Apply pauses, the queue limit and approval to a new run, and return its records.
 
     The records are active or skipped. The scheduler applies the other gates of
-    `croncord.domain.runs.gates` when the run is due to start.
+    `croncord.domain.runs.gates` when the run is due to start. `listed` is for `for_each.from`.
     """
     gates = gates_of(run)
     if pause := stopping_pause(gates, job, is_cluster_paused=state.paused):
         return [skipped(run, pause)]
+    if ended := _without_items(job, run, listed):
+        return [ended]
     if is_queue_full(state, job) or is_approval_limit_reached(
         state, job, run, run.by or requested_by
     ):
@@ -89,18 +95,67 @@ def admit(state: ClusterState, job: Job, run: Run, requested_by: str) -> list[Ru
     run = with_wait(state, job, run)
     if needs_approval(job, run):
         run = ask_for_approval(state, job, run, requested_by, run.decided_at)
-    return [run] if run.is_later else fan_out(state, job, run)
+    return [run] if run.is_later else fan_out(state, job, run, listed)
 
 
-def fan_out(state: ClusterState, job: Job, run: Run) -> list[Run]:
+def fan_out(state: ClusterState, job: Job, run: Run, listed: Handover | None = None) -> list[Run]:
     """Return the records that a new run becomes: itself, or one for each item or node."""
     if run.group:  # it repeats a member
         return [run]
-    items = job.spec.for_each.items
+    if ended := _without_items(job, run, listed):
+        return [ended]
+    items = listed.items if listed and job.spec.for_each.from_job else job.spec.for_each.items
     runs = members_of(run, items=items) if items else _for_each_node(state, job, run)
     if runs[0].group and state.count_runs(job.id) + len(runs) > QUEUE_MAX:
         return [skipped(run, Reason.QUEUE_FULL)]
+    if len(runs) * len(run.upstream_members) > INPUTS_MAX:
+        detail = (
+            f"{len(runs)} runs would each get inputs from {len(run.upstream_members)} upstream runs, "
+            f"more than {INPUTS_MAX} in total. Add a step in between that combines the inputs."
+        )
+        return [_start_failed(run, detail)]
     return runs
+
+
+def _without_items(job: Job, run: Run, listed: Handover | None) -> Run | None:
+    """Return the only record of a `for_each.from` job whose list is empty, invalid or missing."""
+    if not job.spec.for_each.from_job or run.group or (listed and listed.items):
+        return None
+    if listed is None:
+        return _start_failed(run, NO_LIST)
+    if listed.items_error:
+        return _start_failed(
+            run,
+            f"invalid upstream ::item lines: {listed.items_error}. Fix that job, then rerun it.",
+        )
+    return msgspec.structs.replace(
+        missed(run, Reason.NOTHING_TO_DO),
+        state=RunState.SUCCEEDED,
+        detail="the upstream job printed no ::item lines",
+    )
+
+
+def _start_failed(run: Run, detail: str) -> Run:
+    ended = missed(run, Reason.START_FAILED)
+    return msgspec.structs.replace(ended, state=RunState.FAILED, detail=detail)
+
+
+def size_error(state: ClusterState, job: Job, groups: int) -> str:
+    """Return a message if that many more run groups would exceed the job's queue limit."""
+    if not job.spec.has_groups or job.spec.for_each.from_job:
+        return ""
+    total = state.count_runs(job.id) + groups * len(job.spec.for_each.items or _nodes(state, job))
+    if total <= QUEUE_MAX:
+        return ""
+    return (
+        f"the job would have {total} queued or running runs, and the limit is {QUEUE_MAX}; "
+        "wait, or request fewer"
+    )
+
+
+def _nodes(state: ClusterState, job: Job) -> list[Node]:
+    found = (node for node in state.nodes.values() if may_run(job, node) and not is_leaving(node))
+    return sorted(found, key=lambda node: node.name)
 
 
 def _for_each_node(state: ClusterState, job: Job, run: Run) -> list[Run]:
@@ -112,10 +167,7 @@ def _for_each_node(state: ClusterState, job: Job, run: Run) -> list[Run]:
     """
     if not job.spec.target.every_node or run.target:
         return [run]
-    nodes = sorted(
-        (node for node in state.nodes.values() if may_run(job, node) and not is_leaving(node)),
-        key=lambda node: node.name,
-    )
+    nodes = _nodes(state, job)
     if not nodes:
         end = skipped if state.level >= 4 and run.awaits_approval else missed
         detail = exclusions(job.spec.target, job.trusted_tags, state.nodes.values()) or run.detail

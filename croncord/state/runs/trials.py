@@ -48,6 +48,7 @@ class TryJob(Command, frozen=True, kw_only=True, tag="TryJob"):
         run = msgspec.structs.replace(
             run, by=self.by, fire_dependents=False, business_date=self.business_date
         )
+        run = msgspec.structs.replace(run, item=next(iter(self.spec.for_each.items), ""))
         state.put_run(run)
         state.put_version(job)
         return Outcome(run)

@@ -14,8 +14,9 @@ from croncord.domain.jobs.eligibility import may_run
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.outcome import Result, conditions, meets_condition, result_of
-from croncord.domain.runs.record import Inherited, Run, run_id
+from croncord.domain.runs.record import Handover, Inherited, Run, run_id
 from croncord.state.command import Command
+from croncord.state.groups.handover import combined, handover_of
 from croncord.state.runs.starting import admit, new_run, skipped
 from croncord.state.state import ClusterState
 from croncord.state.workflows.inheritance import lane_after, passed_on, with_inheritance
@@ -56,7 +57,9 @@ def rows_after(state: ClusterState, ended: Run, command: Command) -> Iterator[Ru
                 shard_count=ended.shard_count,
             )
         if not (ended.node_left or is_unneeded):
-            yield from decide_step(state, job, row, starts=starts)
+            has_list = job.spec.for_each.from_job == upstream.name
+            listed = combined([handover_of(ended)]) if has_list else None
+            yield from decide_step(state, job, row, listed, starts=starts)
         elif row.target:
             yield skipped(row, Reason.NOTHING_TO_DO if is_unneeded else Reason.NODE_LEFT)
 
@@ -119,18 +122,21 @@ def new_step(
         ),
         decided_by="",
         upstream=ended.id,
+        upstream_members=ended.messages.members,
         business_date=ended.business_date,
         flow=ended.flow_id if state.level >= 2 else "",
     )
     return with_inheritance(job, row, inherited) if state.level >= 4 else row
 
 
-def decide_step(state: ClusterState, job: Job, row: Run, *, starts: bool) -> list[Run]:
+def decide_step(
+    state: ClusterState, job: Job, row: Run, listed: Handover | None, *, starts: bool
+) -> list[Run]:
     """Return the run records of a step whose upstream jobs have finished."""
     if not starts:
         return [skipped(row, Reason.DEPENDENCY_FAILED)]
     request = row.inherited.request
-    return admit(state, job, row, request.by if request else "")
+    return admit(state, job, row, request.by if request else "", listed)
 
 
 def circle(state: ClusterState, job_id: str, spec: JobSpec, former: str = "") -> list[str]:

@@ -22,6 +22,7 @@ from croncord.domain.runs.outcome import (
 )
 from croncord.domain.runs.record import Inherited, Run, StepEnd, UpstreamResult, WorkflowState
 from croncord.state.command import Command
+from croncord.state.groups.handover import combined, handover_of
 from croncord.state.runs.starting import skipped
 from croncord.state.state import ClusterState
 from croncord.state.workflows.dependents import (
@@ -68,7 +69,9 @@ def unneeded_ends(
     found = {}
     for job, lane in unneeded_after(state, ended):
         if joins_after(state, job):
-            step = msgspec.structs.replace(_step_end(ended), slot=lane, result="not_needed")
+            step = msgspec.structs.replace(
+                _step_end(ended), slot=lane, result="not_needed", handover=None
+            )
             found[job.id] = _with_steps(
                 ends.get(job.id), [step], [Inherited(generation=step.generation)]
             )
@@ -87,6 +90,7 @@ def _step_end(run: Run) -> StepEnd:
         result="node_left" if run.node_left else downstream_result(run),
         generation=run.inherited.generation,
         decided_at=run.decided_at,
+        handover=handover_of(run),
     )
 
 
@@ -184,7 +188,12 @@ def _decide(
         )
     if starts and not is_needed:
         return [skipped(row, Reason.NOTHING_TO_DO)]
-    return decide_step(state, job, row, starts=starts)
+    passed = {
+        name: combined(it.handover for it in sorted(found, key=lambda it: it.slot))
+        for name, found in steps.items()
+    }
+    row = msgspec.structs.replace(row, upstream_members=combined(passed.values()).members)
+    return decide_step(state, job, row, passed.get(job.spec.for_each.from_job), starts=starts)
 
 
 def _worst(steps: Iterable[StepEnd]) -> Result:

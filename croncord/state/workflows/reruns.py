@@ -13,6 +13,7 @@ from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import (
     NOTHING_INHERITED,
     GivenSecret,
+    Handover,
     Inherited,
     InputFiles,
     Run,
@@ -64,6 +65,9 @@ class ContinueFlow(Command, frozen=True, kw_only=True, tag="ContinueFlow"):
     group: Annotated[GroupRepetition | None, since(4)] = None
     new_files: Annotated[dict[str, ReceivedFile], since(4)] = {}  # noqa: RUF012  # as above
     """By ID of each repeated run, the file that it received with `new`."""
+    upstream_members: Annotated[tuple[str, ...], since(4)] = ()
+    listed: Annotated[Handover | None, since(4)] = None
+    """The list for `for_each.from`, if the earlier run did not become a group."""
 
     def apply(self, state: ClusterState) -> Outcome:
         """Queue a run in the same workflow run.
@@ -83,7 +87,7 @@ class ContinueFlow(Command, frozen=True, kw_only=True, tag="ContinueFlow"):
             if earlier.is_open or is_done:
                 return refuse("conflict", f"the run is {earlier.state}")
         run = as_requested(state, _repetition(state, job, self, new_id), self.by)
-        if refusal := refuse_request(state, job, run):
+        if refusal := refuse_request(state, job, run, has_list=self.listed is not None):
             return refusal
         if run.group in state.group_index.members:
             return refuse("conflict", f"{STILL_ACTIVE}; wait for it, or kill it")
@@ -105,7 +109,7 @@ class ContinueFlow(Command, frozen=True, kw_only=True, tag="ContinueFlow"):
             remember(state, self.flow, self.ends)
         if supersedes:
             reopen(state, job, step)
-        runs = admit(state, job, run, self.by)
+        runs = admit(state, job, run, self.by, self.listed)
         if self.group is not None:
             runs = reopen_group(state, runs[0], self.group)
         runs = [with_same_file(state, job, it, self.new_files.get(it.rerun_of)) for it in runs]
@@ -157,6 +161,7 @@ def _repetition(state: ClusterState, job: Job, command: ContinueFlow, new_id: st
         shard_count=command.shard_count,
         upstream=command.upstream,
         joined=command.joined,
+        upstream_members=command.upstream_members,
         flow=command.flow,
         fire_dependents=command.fire_dependents,
         inherited=command.inherited,

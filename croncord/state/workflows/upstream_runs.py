@@ -11,6 +11,11 @@ FindRun = Callable[[str], Run | None]
 
 def upstream_ids(run: Run) -> tuple[str, ...]:
     """Return the IDs of the runs whose outputs and artifacts a run gets."""
+    members = run.upstream_members
+    return (*(it for it in _direct_ids(run) if it not in members), *members)
+
+
+def _direct_ids(run: Run) -> tuple[str, ...]:
     return run.joined or ((run.upstream,) if run.upstream else ())
 
 
@@ -20,7 +25,7 @@ def cause_chain(run: Run, find: FindRun) -> list[Run]:
     The path starts at the first upstream run that failed, or else at the one that ended last. It
     continues through runs that were skipped because their own upstream run failed.
     """
-    direct = filter(None, map(find, upstream_ids(run)))
+    direct = filter(None, map(find, _direct_ids(run)))
     cause = next(filter(_has_failed, direct), None) or (run.upstream and find(run.upstream))
     chain: list[Run] = []
     while cause:

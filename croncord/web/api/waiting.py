@@ -39,7 +39,9 @@ def _active_run(services: Services, run_id: str, *, workflow: bool) -> str | Non
         groups = [step.group for step in services.flows.workflow(run_id).steps if step.group]
     else:
         groups = [services.flows.group(run_id)]
-    return next((group.run.id for group in groups if group.is_open), None)
+    active = (run for group in groups for run in group.runs if run.is_open)
+    last = max(active, key=lambda run: run.shard_index, default=None)  # it gets its turn last
+    return last.id if last else None
 
 
 def end_waits_on_shutdown(app: web.Application) -> None:

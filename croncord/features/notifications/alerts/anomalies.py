@@ -108,6 +108,8 @@ class UnusualRuns(LeaderTask):
         job = state.jobs.get(run.job_id)
         if job is None or job.spec.notify.ignore_unusual or run.trigger is Trigger.BACKFILL:
             return ""
+        if run.item and run.shard_count * ENOUGH > _PAGE:  # one page has too few runs of its item
+            return ""
         before = [row for row in alike(state.recent.get(job.id, ()), run) if row.id < run.id]
         if run.unusual or (before and find(run, before[-1:], now) is None):
             return ""

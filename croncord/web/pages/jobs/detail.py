@@ -1,5 +1,6 @@
 """The job page: status, upcoming and past runs, definition, versions and actions."""
 
+from collections.abc import Sequence
 from typing import NamedTuple
 from urllib.parse import unquote
 
@@ -22,6 +23,7 @@ from croncord.web.pages.jobs.durations import durations
 from croncord.web.pages.jobs.history import history
 from croncord.web.pages.jobs.node_grid import node_grid
 from croncord.web.pages.runs.error_lines import excerpt_lines
+from croncord.web.pages.runs.group_progress import GroupProgress, group_progress
 from croncord.web.pages.runs.start_form import needs_values
 from croncord.web.pages.runs.waiting import waiting_runs
 from croncord.web.query import address, job_path, local_path
@@ -82,6 +84,7 @@ class JobPage:
             "job": job,
             "failure": failure,
             "failure_lines": excerpt_lines(failure.excerpt) if failure else [],
+            "run_group": self._latest_group(job.id, newest.items),
             "grid": await node_grid(self._frame.services, caller, job.id)
             if job.target.every_node
             else None,
@@ -109,6 +112,19 @@ class JobPage:
             "needs_values": needs_values,
         }
         return await self._frame.page(request, "job.html", context)
+
+    def _latest_group(self, job_id: str, newest: Sequence[RunView]) -> GroupProgress | None:
+        """Return the job's oldest running group, or else its newest one."""
+        services = self._frame.services
+        running = services.replica.state.group_index.running.get(job_id)
+        runs = running[min(running)].runs.values() if running else newest
+        try:
+            for run in runs:
+                if run.group:
+                    return group_progress(services.flows.group(run.id), run.group)
+        except NotFound:
+            return None  # retention has just deleted the record
+        return None
 
     def _latest_failure(self, caller: Caller, job_id: str) -> RunView | None:
         """Return the newest failure that no success on its node has followed."""

@@ -33,6 +33,7 @@ from croncord.web.log_reader import Output
 from croncord.web.pages.frame import Frame, see_other
 from croncord.web.pages.jobs.durations import usual
 from croncord.web.pages.runs.error_lines import ErrorLines, read_error_lines
+from croncord.web.pages.runs.group_progress import group_progress
 from croncord.web.pages.runs.log_stream import requested_attempt
 from croncord.web.pages.runs.log_window import parse_window_query, read_window
 from croncord.web.pages.runs.timeline import kill_steps, steps
@@ -90,6 +91,7 @@ class RunPage:
         )
         progress = window.progress if window.progress is not None else run.messages.progress
         recent = await services.runs.recent(caller, [run.job_id]) if run.state == "running" else {}
+        group = services.flows.group(run.id)
         context = {
             "run": run,
             "failure": failure,
@@ -97,7 +99,8 @@ class RunPage:
                 caller, RunRead(run=run.id, stale="allow")
             ),
             "may_resolve": services.runs.may_resolve(caller, run.id),
-            "group": services.flows.group(run.id),
+            "group": group,
+            "run_group": group_progress(group, run.group, request.query.get("members", "")),
             "group_action": services.reruns.group_action(run.id),
             "has_flow": services.flows.is_in_workflow(caller, run.id),
             "usual": usual(recent.get(run.job_id, [])),

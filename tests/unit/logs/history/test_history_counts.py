@@ -24,6 +24,7 @@ from croncord.logs.history.run_sync import RunHistorySync
 from croncord.logs.retention import SOON, Retention
 from croncord.logs.scrub import SHARES, Scrub
 from croncord.logs.store import Reading, Store
+from croncord.state.groups.members import members_of
 
 STATES = [*[RunState.SUCCEEDED] * 4, *sorted(FAILURES), RunState.SKIPPED, RunState.MISSED]
 JOBS = ("j1", "j2")
@@ -261,3 +262,14 @@ async def test_the_scrub_finds_a_corrupted_record_and_it_is_fetched_again(tmp_pa
         assert await ledger.excess({"j1": RetentionLimits(runs_per_job=4)}, NOW + SOON) == [
             runs[-1].id
         ]
+
+
+@pytest.mark.parametrize("state", [RunState.SUCCEEDED, RunState.SKIPPED])
+async def test_the_limit_on_runs_does_not_split_a_run_group(tmp_path, state):
+    old, new = (
+        members_of(replace(row(1, job="j1", minute=minute), state=state), items="abcd")
+        for minute in (2, 1)
+    )
+    async with ledger_at(tmp_path / "history", old + new) as ledger:
+        excess = await ledger.excess({"j1": RetentionLimits(runs_per_job=3)}, NOW)
+    assert set(excess) == {run.id for run in old}

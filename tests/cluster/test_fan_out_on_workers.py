@@ -1,0 +1,46 @@
+"""Fan-out with real scripts on a worker."""
+
+import json
+
+import pytest
+from fleet import Fleet
+from test_rollouts_on_workers import add_worker, outcome
+
+pytestmark = pytest.mark.cluster
+
+LIST = r"""echo '::item <b>/..'; seq 200000; printf '::item $(b) c\r\n'; seq 200000; printf '::item é'"""
+EACH = 'echo "::output name=$CRONCORD_ITEM"; echo "$CRONCORD_ITEM" >"$CRONCORD_FILES/out.txt"'
+MERGE = 'cp "$CRONCORD_UPSTREAM_RUNS" {0}/runs; cp -r "$CRONCORD_UPSTREAM_FILES" {0}/files'
+
+
+def test_items_outputs_and_artifacts_arrive_unchanged_and_secrets_do_not(tmp_path):
+    with Fleet(tmp_path, 1) as fleet:
+        add_worker(fleet, "w1")
+        node = fleet.leader()
+        for job in (
+            {"name": "list", "script": LIST, "limits": {"log_bytes": 65536}},
+            {"name": "each", "script": EACH, "after": ["list"], "for_each": {"from": "list"}},
+            {"name": "merge", "script": MERGE.format(tmp_path), "after": ["each"]},
+        ):
+            node.post("/api/v1/jobs", job | {"schedule": "@manual", "target": {"nodes": ["w1"]}})
+        first = node.post("/api/v1/jobs/list/run")["id"]
+        assert outcome(fleet, first) == "succeeded"
+        assert node.get(f"/api/v1/runs/{first}")["log"]["truncated_bytes"]
+        runs = json.loads((tmp_path / "runs").read_text())
+        assert [run["item"] for run in runs] == ["<b>/..", "$(b) c", "é"]
+        for run in runs:
+            stored = (tmp_path / "files" / run["artifacts"]["out.txt"]).read_text()
+            assert run["outputs"]["name"] == stored.strip() == run["item"]
+        for path in "/jobs/each", f"/runs/{runs[1]['run_id']}?members=x", f"/flows/{first}":
+            assert b"&lt;b&gt;/.." in node.call("GET", path).body
+
+        node.change("PUT", "/api/v1/secrets/KEY", {"value": "correct-horse"})
+        node.change(
+            "PATCH", "/api/v1/jobs/list", {"secrets": ["KEY"], "script": "echo ::item $KEY"}
+        )
+        leaking = fleet.wait_run(node.post("/api/v1/jobs/list/run")["id"], "failed")
+        assert "an item contains a secret" in leaking["detail"]
+
+        draft = {"script": "echo $CRONCORD_ITEM", "for_each": ["eu", "us"]}
+        tried = fleet.wait_run(node.post("/api/v1/jobs:try", draft)["id"], "succeeded")
+        assert tried["excerpt"].strip() == "eu"
