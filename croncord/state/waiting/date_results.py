@@ -112,7 +112,7 @@ def with_run(state: ClusterState, job: Job, known: DateResult, run: Run) -> Date
     if is_partial or (node and run.flow_id == known.flow):
         return _with_node(known, node, run)
     if known.created_at is not None and run.decided_at < known.created_at:
-        is_later_time = is_scheduled(run) and run.nominal_time > (
+        is_later_time = _is_for_scheduled_time(run) and run.nominal_time > (
             known.last_scheduled or known.created_at
         )
         if not is_later_time:
@@ -120,7 +120,7 @@ def with_run(state: ClusterState, job: Job, known: DateResult, run: Run) -> Date
     newest = DateResult(
         flow=run.flow_id,
         created_at=run.decided_at,
-        last_scheduled=run.nominal_time if is_scheduled(run) else known.last_scheduled,
+        last_scheduled=run.nominal_time if _is_for_scheduled_time(run) else known.last_scheduled,
         missing_shards=tuple(range(run.shard_count)) if node else (),
         earlier_success=known.successful_run,
         has_history=known.has_history,
@@ -128,11 +128,11 @@ def with_run(state: ClusterState, job: Job, known: DateResult, run: Run) -> Date
     return _with_node(newest, node, run)
 
 
-def is_scheduled(run: Run) -> bool:
+def _is_for_scheduled_time(run: Run) -> bool:
     """Whether the run is for a scheduled time of its job or of its workflow's first job."""
     if source_of(run) in (Source.BACKFILL, Source.BACKFILL_STEP):
         return True
-    return not run.by and run.inherited.request is None
+    return not run.by and (run.trigger is not Trigger.AFTER or run.inherited.request is None)
 
 
 def _with_node(known: DateResult, node: str, run: Run) -> DateResult:
@@ -161,7 +161,7 @@ def _is_partial(state: ClusterState, job: Job, run: Run) -> bool:
     if run.shard_count > 1:
         return bool(run.rerun_of)
     others = (node for node in state.nodes.values() if node.name != run.target)
-    return not is_scheduled(run) and any(may_run(job, node) for node in others)
+    return not _is_for_scheduled_time(run) and any(may_run(job, node) for node in others)
 
 
 def _ended(run: Run) -> Ended:

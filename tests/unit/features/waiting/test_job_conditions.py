@@ -88,7 +88,8 @@ async def test_an_hourly_job_counts_after_its_last_run_of_the_date(office):
     first = await office.end("load")
     assert await status(office) == f"its next run is scheduled for {TODAY} 14:00:00 UTC"
     await office.wait(HOUR)
-    last = await office.end("load", "failed")
+    await office.services.runs.kill(ADMIN, RunKill(run=office.running("load")[0].id))
+    last = await office.end("load", "killed")
     await rerun(office, first)
     assert states(office) == ["waiting"]
     await rerun(office, last)
