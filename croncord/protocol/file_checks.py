@@ -17,7 +17,7 @@ STATUS_TEXTS: Final = {
     "too_small": "smaller than min_bytes",
     "settling": "found, but not yet unchanged for steady_seconds",
     "growing": "still growing",
-    "ready": "ready",
+    "ready": "ready, and accepted once all of the run's files are",
     "denied": "permission denied for the job's user",
     "bad_name": "the file name is not valid UTF-8",
     "too_many": "more than 100,000 directory entries to search",

@@ -56,6 +56,8 @@ class StartFormPage:
                 day = run.business_date or ""
         values = {name: given.get(name, value) for name, value in job.environment.items()}
         parameter_values = {it.name: given.get(it.name, it.default) for it in job.parameters}
+        if "business_date" not in values | parameter_values:
+            day = query.get("business_date", day)
         errors = [
             *link_errors(job, query),
             *(
@@ -70,7 +72,7 @@ class StartFormPage:
             parameter_values=parameter_values,
             node=query.get("node", ""),
             when=query.get("at", ""),
-            day=query.get("business_date", day),
+            day=day,
             part=part,
             like=query.get("run", ""),
             no_dependents=no_dependents,
