@@ -332,6 +332,10 @@ def _deadline_errors(text: str, field: str = "must_end_by") -> Iterator[FieldErr
         yield FieldError(field, str(error))
 
 
+def _wait_until_errors(text: str) -> Iterator[FieldError]:
+    return _deadline_errors(text, "wait_until")
+
+
 _CHECKS = {
     "name": name_errors,
     "script": _script_errors,
@@ -340,5 +344,5 @@ _CHECKS = {
     "user": _user_errors,
     "must_end_by": _deadline_errors,
     "day_starts_at": day_start_errors,
-    "wait_until": lambda text: _deadline_errors(text, "wait_until"),
+    "wait_until": _wait_until_errors,
 }

@@ -78,8 +78,8 @@ def wait_text(wait: Wait, explain: Callable[[Condition], str] = lambda _: "") ->
     unmet = ((it.text, explain(it)) for it in wait.conditions if not it.met_at)
     names = " and ".join(f"{text} ({cause})" if cause else text for text, cause in unmet)
     if wait.until is not None:
-        return f"waiting until {when(wait.until)} for {names}"
-    return f"waiting {'without a time limit ' if wait.since else ''}for {names}"
+        return f"waiting until {when(wait.until.replace(microsecond=0))} for {names}"
+    return f"waiting {'indefinitely ' if wait.since else ''}for {names}"
 
 
 def _wait_steps(run: Run) -> Iterator[Step]:

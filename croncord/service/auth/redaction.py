@@ -21,7 +21,7 @@ from croncord.state.state import ClusterState
 from croncord.state.workflows.dependents import circle
 from croncord.state.workflows.upstream_runs import upstream_ids
 
-_Entry = TypeVar("_Entry", Dependency, WaitCondition)
+_Entry = TypeVar("_Entry", bound=Dependency | WaitCondition)
 _HIDDEN = "a job that you cannot access"
 _HIDDEN_INPUTS = (
     "inputs from an upstream run are missing. You cannot access that run, or it was deleted. "

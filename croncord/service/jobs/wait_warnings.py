@@ -38,7 +38,7 @@ async def date_warnings(
             listed = ", ".join(map(str, lacking[:3])) + (" and later dates" if lacking[3:] else "")
             found.append(
                 f"This job waits for {other.name!r}, which is not scheduled for {listed}. Those "
-                "runs would wait until wait_until. Give both jobs the same days and calendars."
+                "waits would expire. Give both jobs the same days and calendars."
             )
     return found
 

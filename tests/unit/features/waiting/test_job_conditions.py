@@ -1,6 +1,7 @@
 """Runs that wait for other jobs, through the services and the planner."""
 
 from datetime import timedelta
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -17,6 +18,8 @@ from croncord.operations.jobs import JobQuery, WhyQuery
 from croncord.operations.runs import KillBody, RunKill, RunRef
 from croncord.service import Caller
 from croncord.service.runs.overdue import stranded_runs
+from croncord.state.cluster.feature_level import NeedsUpgrade
+from croncord.state.restoring import RestoreParameters, Restoring
 from croncord.state.waiting import date_results, progress
 
 TODAY, DAY, HOUR = NOON.date(), timedelta(days=1), 3600
@@ -370,3 +373,24 @@ async def test_a_job_that_another_team_deletes_never_meets_the_condition(office)
     await office.start("report")
     await finish(office, "load")
     assert await status(office) == "the job was deleted or moved to another team"
+
+
+async def test_a_restore_skips_waiting_runs_and_forgets_results(office):
+    await jobs(office)
+    await office.start("report")
+    now, nodes = office.clock.now(), (office.state.nodes["n1"],)
+    parameters = RestoreParameters(
+        at=now, backup_at=now, cluster_id="new", session_key=b"s", nodes=nodes, rows_per_job=1
+    )
+    history = SimpleNamespace(row=office.ledger.get, holds=lambda *_: False)
+    steps = Restoring(office.state, parameters, history).steps()
+    assert [run.reason for step in steps for run in step] == ["restored"]
+    assert not date_results.RESULTS.of(office.state)
+
+
+async def test_waiting_needs_feature_level_4(office):
+    office.state.level = 3
+    with pytest.raises(NeedsUpgrade):
+        await jobs(office)
+    with pytest.raises(NeedsUpgrade):
+        await release(office, await office.start("load", wait_for=False))
