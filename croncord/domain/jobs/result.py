@@ -23,7 +23,7 @@ from croncord.domain.runs.outcome import (
     success_rank,
     worst_state,
 )
-from croncord.domain.runs.placement import overlap_scope
+from croncord.domain.runs.placement import cleared_scopes, overlap_scope
 from croncord.domain.runs.record import Run
 
 FAILURE_STATES: Final = (RunState.FAILED, RunState.TIMED_OUT, RunState.LOST, RunState.MISSED)
@@ -214,7 +214,9 @@ def with_run(result: JobResult, run: Run, job: Job, nodes: Mapping[str, Node]) -
             for entries in (conclusive, dropped)
         )
     if run.state is RunState.SUCCEEDED or run.state in FAILURE_STATES:
-        conclusive = _with_newer(conclusive, scope, entry, replaces=[""])
+        conclusive = _with_newer(
+            conclusive, scope, entry, replaces=cleared_scopes(job.spec, run.target)
+        )
         dropped = {
             key: it
             for key, it in dropped.items()

@@ -15,7 +15,7 @@ from croncord.domain.notifications.model import JobKind, Watch
 from croncord.domain.notifications.routing import KIND_OF, AlertDecision
 from croncord.domain.runs.gates import Gates, Source, gates_of, source_of
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.domain.runs.placement import overlap_scope
+from croncord.domain.runs.placement import cleared_scopes, overlap_scope
 from croncord.domain.runs.record import Run
 
 STUCK_AFTER: Final = timedelta(hours=1)
@@ -150,7 +150,7 @@ def _is_persistent(run: Run, job: Job, others: Iterable[Run], at: datetime) -> b
         other.is_open
         and not (other.is_later or other.awaits_approval or other.is_waiting)
         and gates_of(other).overlap != "own_limit"
-        and overlap_scope(job.spec.target, other.target) == scope
+        and (other.group or overlap_scope(job.spec.target, other.target) == scope)
         and at - max(other.decided_at, other.nominal_time) > STUCK_AFTER
         for other in others
     )
@@ -165,8 +165,7 @@ def _judge_success(
     others: Iterable[Run],
     at: datetime,
 ) -> AlertDecision:
-    # An alert without a node, such as a skipped step of an every-node job, ends on any node.
-    scopes = {"", overlap_scope(job.spec.target, run.target)} & watch.trouble.keys()
+    scopes = cleared_scopes(job.spec, run.target) & watch.trouble.keys()
     is_current = not is_outdated(run, others)
     ended = {
         scope

@@ -3,13 +3,22 @@
 
 from collections.abc import Mapping, Sequence
 
-from croncord.domain.model import Node, Strategy, Target
+from croncord.domain.model import JobSpec, Node, Strategy, Target
 from croncord.domain.runs.stable_hash import stable_hash
 
 
 def overlap_scope(target: Target, node_name: str) -> str:
     """Return the scope of the concurrency policy: the node for per-node jobs, else empty."""
     return node_name if target.every_node or target.on_join or target.on_boot else ""
+
+
+def cleared_scopes(spec: JobSpec, node_name: str) -> set[str]:
+    """Return the scopes whose failures a success on a node clears.
+
+    A failure without a node, such as a skipped step, ends on any node. That of a run group does not.
+    """
+    scope = overlap_scope(spec.target, node_name)
+    return {scope} if spec.has_groups else {"", scope}
 
 
 def matches(target: Target, node: Node, *, exactly: bool = False) -> bool:

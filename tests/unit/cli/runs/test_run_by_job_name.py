@@ -75,3 +75,14 @@ def test_a_missing_run_or_job_is_explained(croncord, verb, name, message):
     status, _, err = croncord("run", verb, name)
     assert status == 5
     assert message in err
+
+
+def test_a_group_is_killed_and_continued_by_job_name(croncord, node):
+    node.do(node.office.job("sync", for_each={"items": ["eu", "us"]}, overlap="allow"))
+    first, _ = (node.do(node.office.run("sync")).id for _ in range(2))
+    assert "has 2 active groups" in croncord("run", "kill", "sync", "--group")[2]
+    assert croncord("run", "kill", first, "--group")[0] == 0
+    assert "The group has ended" in croncord("run", "kill", "sync", "--group", "--wait")[1]
+    assert not node.state.open_runs
+    assert "that did not succeed" in croncord("run", "continue", "sync")[1]
+    assert sorted(run.item for run in node.state.open_runs.values()) == ["eu", "us"]

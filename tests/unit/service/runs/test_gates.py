@@ -281,6 +281,18 @@ async def wait_for(office, kind):
     return await waits_and_then_starts(office, run, "load", Reason.WAIT_EXPIRED)
 
 
+async def rollout(office, kind):
+    trial, fields = kind(office), {"target": {"every_node": True}, "rollout": {"first": 1}}
+    await office.job("upstream")
+    await office.job("job", **kind.fields | fields)
+    await trial.prepare()
+    await office.end_all()
+    await trial.fire()
+    await office.schedule()
+    active = sorted(run.state for run in office.runs("job") if run.is_open)
+    return {"pending pending running": "paced", "running": "one run"}[" ".join(active)]
+
+
 async def deadline(office, kind):
     async def report_earlier_runs(it):
         await it.clock.advance(30)
@@ -318,6 +330,7 @@ GATES = {
     "Lock held": lock_held,
     "Approval": approval,
     "`wait_for`": wait_for,
+    "`rollout`": rollout,
     "Deadline": deadline,
     "Alert if dropped": alert_if_dropped,
 }

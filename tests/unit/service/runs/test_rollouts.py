@@ -7,10 +7,12 @@ from builders import NOON
 from planned_office import planned_office
 from sample_services import ADMIN
 
+from croncord.domain.auth.credentials import Grant
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.errors import Conflict
+from croncord.errors import Conflict, Forbidden, NotFound
 from croncord.features.backfills.service import BackfillService
 from croncord.operations.runs import KillBody, RunKill
+from croncord.service.auth.rbac import Caller
 from croncord.state.groups.group import GROUPS
 from croncord.state.runs.approvals import DecideApproval
 from croncord.state.runs.claims import Claim
@@ -351,3 +353,70 @@ async def test_the_parallel_limit_of_a_backfill_counts_groups(office):
         assert len({run.group for run in office.running()}) <= 2
         await office.end("roll")
     assert states(office, "roll") == ["succeeded"] * 9
+
+
+async def test_a_success_on_one_node_does_not_clear_the_failure_of_a_group(office):
+    await office.job("roll", target={"every_node": True}, rollout={"first": 1})
+    await office.start("roll")
+    canary = await office.end("roll", "failed")
+    await office.start("roll", node="n3")
+    await office.end("roll")
+    job = office.state.job_named("roll")
+    failures = office.state.result_of(job.id).failures(job, office.state.nodes)
+    assert ([it.id for it in failures], kinds(office)) == ([canary.id], ["failure"])
+
+
+async def test_a_stuck_rollout_raises_an_alert(office):
+    await office.job("roll", target={"every_node": True}, rollout={"first": 1}, schedule="@hourly")
+    for _ in range(3):
+        await office.wait(3600)
+    assert kinds(office) == ["missed"]
+
+
+async def test_waiting_comes_before_the_turn_and_a_waiter_needs_the_whole_group(office):
+    await office.job("load")
+    first = await begin(office, {"first": 1}, "ab", wait_for=[{"job": "load"}])
+    await office.job("report", wait_for=[{"job": "roll"}], for_each={"items": ["x"]})
+    await office.start("report")
+    await office.start("load")
+    assert running(office) == ""
+    await office.end("load")
+    assert running(office) == "a"
+    await end(office, "a", "failed")
+    await office.wait(13 * 3600)
+    await resume(office, first)
+    await end(office, "a")
+    assert states(office, "report") == ["pending"]
+    await end(office, "b")
+    assert states(office, "report") == ["running"]
+    assert {run.business_date for run in office.runs("roll")} == {NOON.date()}
+
+
+@pytest.mark.parametrize(("last_code", "dependents"), [(0, 1), (1, 0)])
+async def test_nothing_to_do_passes_the_canary(office, last_code, dependents):
+    await begin(office, {"first": 1}, "ab", exit_codes={"nothing": [1]})
+    for code in (1, last_code):
+        await office.end("roll", "failed" if code else "succeeded")
+    assert (len(office.running()), states(office, "undo")) == (dependents, [])
+
+
+async def test_after_end_counts_from_the_end_of_a_stopped_group(office):
+    await define(office, {"first": 1}, "ab", schedule="@after-end 1m")
+    await office.wait(60)
+    await end(office, "a", "failed")
+    for seconds, expected in ((58, ""), (3, "a")):
+        await office.wait(seconds)
+        assert running(office) == expected
+
+
+@pytest.mark.parametrize(
+    ("role", "tag", "error"), [("operator", "other", NotFound), ("viewer", "team", Forbidden)]
+)
+async def test_group_actions_need_permission_to_run_the_job(office, role, tag, error):
+    first = await begin(office, {"first": 1}, tags=["team"])
+    caller = Caller("user:tim", "viewer", "", grants=(Grant(role=role, tags=(tag,)),))
+    with pytest.raises(error):
+        await office.services.runs.kill(caller, RunKill(run=first, body=KillBody(group=True)))
+    await end(office, "a", "failed")
+    with pytest.raises(error):
+        await office.services.reruns.resume(caller, first)

@@ -361,3 +361,16 @@ async def test_a_second_person_approves_a_run_on_its_page(visitor):
     own = await visitor.post("/jobs/load/run")
     page = await visitor.text(own.headers["Location"])
     assert "Another operator with access to this job must approve the run." in page
+
+
+async def test_a_group_is_killed_and_continued_from_a_run_page(visitor):
+    office = visitor.office
+    await office.job(for_each={"items": ["eu", "us"]})
+    run = f"/runs/{(await office.run()).id}"
+    await visitor.sign_in("operator")
+    assert "Kill group" in await visitor.text(run)
+    await visitor.post(f"{run}/kill", group="true")
+    assert not office.replica.state.open_runs
+    assert "Continue group" in await visitor.text(run)
+    await visitor.post(f"{run}/continue")
+    assert len(office.replica.state.open_runs) == 2
