@@ -88,7 +88,7 @@ async def find_active_group(client: Client, ref: str) -> str:
     if _RUN_ID.fullmatch(ref):
         return ref
     job = await _job(client, ref)
-    groups = {(it.nominal_time, it.decided_at): it for it in await _runs(client, job, OPEN_STATES)}
+    groups = {it.group: it for it in await _runs(client, job, OPEN_STATES) if it.group}
     if not groups:
         raise _no_run(job, "active group")
     if len(groups) > 1:

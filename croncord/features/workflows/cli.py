@@ -120,9 +120,13 @@ async def continue_flow(client: Client, args: argparse.Namespace) -> int:
     reply = await start(client, CONTINUE_WORKFLOW, RunRef(run=args.run), body, job=job)
     run = reply.value
     message = f"Retrying {fmt.cell(run.job)} as run {run.id}. Its downstream steps will follow."
+    if run.group:
+        message = (
+            f"Repeating the runs of {fmt.cell(run.job)} that did not succeed; see run {run.id}."
+        )
     if run.finished_at:
         message = (
             f"The retry of this run is run {run.id}, which has already finished: {run.state}. "
-            f"To repeat it, run `croncord run rerun {run.id}`."
+            f"To repeat it, run `croncord run {'continue' if run.group else 'rerun'} {run.id}`."
         )
     return await report_retry(client, args, reply, message)
