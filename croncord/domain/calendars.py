@@ -7,7 +7,7 @@ all other times. A run must pass all calendars of its job.
 """
 
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, time, timedelta
 from functools import cached_property, lru_cache
@@ -18,7 +18,7 @@ from zoneinfo import ZoneInfo
 from msgspec.structs import replace
 
 from croncord.domain.fields import read_fields, utc_milliseconds
-from croncord.domain.model import Calendar, CalendarSpec, Period
+from croncord.domain.model import Calendar, CalendarSpec, JobSpec, Period
 from croncord.errors import FieldError, Invalid
 from croncord.schedule import BusinessCalendar, parse_week, zone_info, zone_names
 
@@ -38,6 +38,7 @@ class Hours(NamedTuple):
 WEEKDAYS = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
 _DAY = timedelta(days=1)
 DAYS_AHEAD: Final = 366
+_SEARCHED_MAX: Final = 200
 
 
 def closed_by(calendars: Iterable[Calendar], instant: datetime) -> str:
@@ -152,6 +153,21 @@ def closed_until(spec: CalendarSpec, instant: datetime) -> datetime:
     else:
         wall = datetime.combine(first + DAYS_AHEAD * _DAY, time())
     return _earliest(wall, zone)
+
+
+def first_allowed(spec: JobSpec, calendars: Sequence[Calendar], at: datetime) -> datetime | None:
+    """Return the first time from `at` on that the job's dates and these calendars allow.
+
+    After a year or `_SEARCHED_MAX` blocked periods, return the time from which to search again.
+    """
+    at = first = max(at, spec.start_at or at)
+    for _ in range(_SEARCHED_MAX):
+        closed = next((it for it in calendars if closed_by([it], at)), None)
+        if closed is None or (at - first).days >= DAYS_AHEAD:
+            break
+        until = closed_until(closed.spec, at)
+        at = until if until > at else at.replace(second=0, microsecond=0) + timedelta(minutes=1)
+    return at if spec.end_at is None or at < spec.end_at else None
 
 
 def _earliest(wall: datetime, zone: ZoneInfo) -> datetime:
