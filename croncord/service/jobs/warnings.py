@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
 from croncord.domain.calendars import needs_dates
-from croncord.domain.jobs.after_end import after_end_delay, due_after_end, is_from_schedule
+from croncord.domain.jobs.after_end import after_end_delay, due_after_end
 from croncord.domain.jobs.dependency_order import upstream_first
 from croncord.domain.jobs.fan_out import fan_out_warnings
 from croncord.domain.jobs.input_fields import misplaced_field_warnings
@@ -66,7 +66,6 @@ class JobWarnings:
             found += await self._schedule(spec, old)
         if old is not None:
             found += self._too_slow(spec, old)
-            found += self._outdated_wait(spec, old)
         if "calendars" not in invalid_fields:
             missing = (name for name in spec.calendar_names if name not in self._state.calendars)
             found += [f"Calendar {name!r} does not exist yet." for name in missing]
@@ -134,18 +133,6 @@ class JobWarnings:
         if has_scheduled_run(self._state, old):
             return None
         return due_after_end(replace(old, spec=spec), delay, self._now)
-
-    def _outdated_wait(self, spec: JobSpec, old: Job) -> Iterator[str]:
-        """Warn if a run with old conditions holds up an `@after-end` job, possibly forever."""
-        runs = self._state.runs_of_job(old.id) if after_end_delay(spec) else ()
-        run = next((it for it in runs if it.is_waiting and is_from_schedule(it)), None)
-        pinned = self._state.job_version(old.id, run.job_version) if run else None
-        if run and pinned and pinned.spec.wait_for != spec.wait_for:
-            yield (
-                f"A run still waits for the conditions of version {pinned.version}, and no other is "
-                f"scheduled until it ends. To cancel it, run `croncord run kill {run.id}"
-                f"{' --group' if run.group else ''}`."
-            )
 
     def _too_slow(self, spec: JobSpec, old: Job) -> Iterator[str]:
         took = [
