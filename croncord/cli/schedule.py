@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Any, cast
 from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import Nouns, add_noun, add_verb, at_least_one, moment
 from croncord.clock import SystemClock
-from croncord.domain.jobs.schedule_preview import Preview, preview, preview_days
+from croncord.domain.calendars import preview_days
+from croncord.domain.jobs.schedule_preview import Preview, preview
 from croncord.operations.timeline import PREVIEW_SCHEDULE, PreviewQuery
 from croncord.schedule import POLICIES, after_end_seconds, instant_in
 from croncord.schedule.english import reject_english

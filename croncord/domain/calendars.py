@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from croncord.domain.fields import read_fields, utc_milliseconds
 from croncord.domain.model import Calendar, CalendarSpec, JobSpec, Period
-from croncord.errors import FieldError, Invalid
+from croncord.errors import FieldError, Invalid, ScheduleError
 from croncord.schedule import BusinessCalendar, parse_week, zone_info, zone_names
 
 
@@ -39,6 +39,7 @@ WEEKDAYS = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
 _DAY = timedelta(days=1)
 DAYS_AHEAD: Final = 366
 _SEARCHED_MAX: Final = 200
+_CLOSED_MAX = 2000
 
 
 def closed_by(calendars: Iterable[Calendar], instant: datetime) -> str:
@@ -283,6 +284,32 @@ def read_calendar(fields: Mapping[str, Any], *, may_be_empty: bool = False) -> C
         times=spec.times,
         periods=periods,
     )
+
+
+def preview_days(
+    week: str, calendars: Iterable[CalendarSpec], closed: Iterable[str]
+) -> BusinessCalendar:
+    """Return the business days for a preview. Each of `closed` has comma-separated dates.
+
+    Raises Invalid, which names the preview's parameter.
+    """
+    dates = [text.strip() for entry in closed for text in entry.split(",") if text.strip()]
+    if len(dates) > _CLOSED_MAX:
+        raise Invalid([FieldError("closed", f"has more than {_CLOSED_MAX} dates; use a calendar")])
+    if dates:
+        calendars = [*calendars, CalendarSpec(name="closed", dates=tuple(map(_closed_date, dates)))]
+    try:
+        return business_calendar(week, tuple(calendars))
+    except ScheduleError as error:
+        raise Invalid([FieldError("business_week", it.message) for it in error.errors]) from None
+
+
+def _closed_date(text: str) -> str:
+    try:
+        return date.fromisoformat(text).isoformat()
+    except ValueError:
+        message = f"{text[:64]!r} is not a date such as 2027-12-24"
+        raise Invalid([FieldError("closed", message)]) from None
 
 
 def _date_error(text: str) -> str:

@@ -1,13 +1,9 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """The schedule preview for the API, the web UI and the CLI."""
 
-from collections.abc import Iterable
-from datetime import UTC, date, datetime
+from datetime import UTC, datetime
 from typing import TypedDict
 
-from croncord.domain.calendars import business_calendar
-from croncord.domain.model import CalendarSpec
-from croncord.errors import FieldError, Invalid, ScheduleError
 from croncord.schedule import (
     MONDAY_TO_FRIDAY,
     BusinessCalendar,
@@ -19,8 +15,6 @@ from croncord.schedule import (
     zone_info,
 )
 from croncord.schedule.explain import explain
-
-_CLOSED_MAX = 2000
 
 
 class Preview(TypedDict):
@@ -69,32 +63,6 @@ def preview(
         notes=reading_notes(expr, hash_key)
         + clock_change_notes(expr, tz, after, dst, hash_key=hash_key, business=business),
     )
-
-
-def preview_days(
-    week: str, calendars: Iterable[CalendarSpec], closed: Iterable[str]
-) -> BusinessCalendar:
-    """Return the business days for a preview. Each of `closed` has comma-separated dates.
-
-    Raises Invalid, which names the preview's parameter.
-    """
-    dates = [text.strip() for entry in closed for text in entry.split(",") if text.strip()]
-    if len(dates) > _CLOSED_MAX:
-        raise Invalid([FieldError("closed", f"has more than {_CLOSED_MAX} dates; use a calendar")])
-    if dates:
-        calendars = [*calendars, CalendarSpec(name="closed", dates=tuple(map(_closed_date, dates)))]
-    try:
-        return business_calendar(week, tuple(calendars))
-    except ScheduleError as error:
-        raise Invalid([FieldError("business_week", it.message) for it in error.errors]) from None
-
-
-def _closed_date(text: str) -> str:
-    try:
-        return date.fromisoformat(text).isoformat()
-    except ValueError:
-        message = f"{text[:64]!r} is not a date such as 2027-12-24"
-        raise Invalid([FieldError("closed", message)]) from None
 
 
 def iso_utc(instant: datetime) -> str:

@@ -13,10 +13,11 @@ import msgspec
 from croncord.clock.pacing import checkpoint, paced
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.auth.credentials import Token
+from croncord.domain.calendars import preview_days
 from croncord.domain.fields import merge_patch, utc_milliseconds
 from croncord.domain.jobs.eligibility import exclusions, may_run
 from croncord.domain.jobs.input_fields import expand_short_forms
-from croncord.domain.jobs.schedule_preview import Preview, iso_utc, preview, preview_days
+from croncord.domain.jobs.schedule_preview import Preview, iso_utc, preview
 from croncord.domain.jobs.validation import READ_ONLY, decode_script, environment_errors
 from croncord.domain.model import Calendar, Job, JobSpec, Node
 from croncord.domain.runs.business_date import date_for_command, read_business_date

@@ -36,7 +36,9 @@ async def test_response_lists_what_moved(door):
 async def test_hidden_jobs_are_not_listed(office):
     await payroll(office)
     await office.put_calendar("holidays", {"dates": ["2000-01-01"]})
-    limited = Caller("user:kim", "viewer", grants=(Grant(tags=("web",), role="viewer"),))
+    limited = Caller(
+        "user:kim", "viewer", "127.0.0.1", grants=(Grant(tags=("web",), role="viewer"),)
+    )
     shown = await office.calendars.get(limited, CalendarQuery(calendar="holidays"))
     assert (shown.jobs, shown.moved, shown.needs_dates) == ([], [], False)
 
@@ -109,7 +111,7 @@ async def test_pages_show_moves_and_missing_dates(visitor):
     assert [name for name in ("Sat ", "Sun ", "Mon ") if name in preview] == ["Sun "]
 
 
-def test_commands_preview_list_moves_and_warn(croncord):
+def test_commands_preview_list_moves_and_warn(croncord, tmp_path):
     def first(*options):
         command = ("schedule", "preview", "0 9 3B * *", "--after", "2100-03-01", "--json")
         return json.loads(croncord(*command, *options)[1])["times"][0][:10]
@@ -117,8 +119,10 @@ def test_commands_preview_list_moves_and_warn(croncord):
     croncord("calendar", "set", "holidays", "--date", "2100-03-01")
     assert first("--closed", "2100-03-02", "--business-week", "TUE-SAT") == "2100-03-05"
     assert first("--closed", "2100-03-02", "--business-calendar", "holidays") == "2100-03-05"
+    script = tmp_path / "pay.sh"
+    script.write_text("true\n")
     status, _, err = croncord(
-        "job", "create", "payroll", "--schedule", "0 9 3B * *", "--command", "true",
+        "job", "create", "payroll", "--schedule", "0 9 3B * *", "--script", str(script),
         "--start-at", JOB["start_at"], "--business-calendar", "holidays",
     )  # fmt: skip
     assert status == 0, err
