@@ -323,6 +323,10 @@ async def test_picked_values_are_saved_and_can_be_copied_while_the_node_is_down(
         target={"labels": {"disk": "ssd", "zone": "eu"}, "nodes": ["n1", "n2"]},
         retries={"count": 2, "backoff": 1.5},
         parameters=[{"name": "MODE", "pattern": "[a-z]+", "default": "full"}],
+        wait_for=["nightly backup:previous", "/in/{date}.csv,min_bytes=1,steady=1m"],
+        for_each=["eu", "a, b"],
+        rollout={"batch": "50%", "max_failures": 0},
+        exit_codes={"warning": [23, 24]},
     )
     await desk_window.go("/jobs/new?from=template")
     await page.get_by_label("Schedule", exact=True).fill("weekdays 8:00")
@@ -335,7 +339,7 @@ async def test_picked_values_are_saved_and_can_be_copied_while_the_node_is_down(
     await expect(page.locator(".upstream .suggestions")).to_have_text("nightly backup")
     await page.keyboard.press("Enter")
     await page.keyboard.press("Enter")
-    await page.get_by_label("Condition").select_option("fails")
+    await page.get_by_label("Condition", exact=True).select_option("fails")
     await dependencies.click()
     await expect(dependencies).to_contain_text("nightly backup on failure")
     await page.locator("#section-parameters > summary").click()
