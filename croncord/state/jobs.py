@@ -7,9 +7,10 @@ from typing import Annotated
 import msgspec
 
 from croncord.domain.feature_level import reworded, since
-from croncord.domain.jobs.after_end import after_end_delay
+from croncord.domain.jobs.after_end import after_end_delay, is_replaced_by_edit
 from croncord.domain.model import Instant, Job, JobRights, JobSpec, join_names, timing
 from croncord.domain.runs.lifecycle import Reason
+from croncord.domain.runs.record import Run
 from croncord.domain.runs.record import Kill
 from croncord.state.audit import job_audit, script_digest, shorten
 from croncord.state.business_days import OUTDATED, JobMove, calendar_revision
@@ -113,7 +114,19 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
         if self.keeps_downstream is not None:
             downstream = {each.id for each in state.downstream_jobs(job.name)}
             _suspend(state, job, downstream.difference(self.keeps_downstream))
-        return Outcome(job, rows=tuple(skip_when_paused(state, job, self)))
+        rows = skip_when_paused(state, job, self)
+        if old is not None and old.spec != job.spec:
+            rows += self._restart_wait(state, old)
+        return Outcome(job, rows=tuple(rows))
+
+    def _restart_wait(self, state: ClusterState, old: Job) -> list[Run]:
+        """Replace the waiting run of an `@after-end` job. Its delay has already passed."""
+        waiting = [it for it in state.runs_of_job(old.id) if is_replaced_by_edit(it, old.spec)]
+        rows = skip_pending(state, waiting, Reason.REPLACED, self, "the job was edited")
+        if rows:
+            job = msgspec.structs.replace(state.jobs[old.id], last_ended_at=None)
+            update_next_due(state, job, self.at)
+        return rows
 
     def _check_times(self, state: ClusterState, old: Job | None) -> Outcome | None:
         """Reject a `next_due` that was computed from an earlier state."""

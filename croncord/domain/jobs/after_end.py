@@ -28,6 +28,11 @@ def is_from_schedule(run: Run) -> bool:
     return run.trigger in _SCHEDULED and not run.by
 
 
+def is_replaced_by_edit(run: Run, spec: JobSpec) -> bool:
+    """Whether an edit ends the run's wait, which could otherwise keep the old version forever."""
+    return run.is_waiting and is_from_schedule(run) and after_end_delay(spec) is not None
+
+
 def due_after_end(job: Job, delay: timedelta, at: datetime) -> datetime | None:
     """Return the next scheduled time from `at` on, without regard to calendars."""
     if job.last_ended_at is not None:

@@ -343,8 +343,9 @@ REASONS: MappingProxyType[Reason, Sentence] = MappingProxyType(
         ),
         Reason.QUEUE_FULL: _plain("the job already had the maximum number of queued runs"),
         Reason.LOCK_HELD: _plain("the job could not get a lock that it needs"),
-        Reason.REPLACED: _plain(
-            "a newer run replaced it, because the concurrency policy is replace"
+        Reason.REPLACED: lambda spec: (
+            "a newer run replaced it"
+            + (", because the concurrency policy is replace" if spec.overlap == "replace" else "")
         ),
         Reason.LATE: lambda spec: f"the scheduler processed the run too late; {_misfire(spec)}",
         Reason.NO_QUORUM: lambda spec: (

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
 from croncord.domain.calendars import needs_dates
-from croncord.domain.jobs.after_end import after_end_delay, due_after_end
+from croncord.domain.jobs.after_end import after_end_delay, due_after_end, is_replaced_by_edit
 from croncord.domain.jobs.dependency_order import upstream_first
 from croncord.domain.jobs.fan_out import fan_out_warnings
 from croncord.domain.jobs.input_fields import misplaced_field_warnings
@@ -219,7 +219,11 @@ class JobWarnings:
 
     def _waiting_runs(self, spec: JobSpec, old: Job) -> Iterator[str]:
         is_edited = spec != redact_job(self._state, self._caller, old).spec
-        waiting = (run for run in self._state.runs_of_job(old.id) if run.is_waiting)
+        waiting = (
+            run
+            for run in self._state.runs_of_job(old.id)
+            if run.is_waiting and not is_replaced_by_edit(run, old.spec)
+        )
         if count := sum(is_edited or run.job_version != old.version for run in waiting):
             yield (
                 f"An earlier version of this job still applies to {plural(count, 'waiting run')}. "

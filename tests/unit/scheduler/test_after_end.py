@@ -66,6 +66,19 @@ def running(**fields):
     return chain, *chain.go(0)
 
 
+@pytest.mark.parametrize("items", [(), ("a", "b")])
+def test_an_edit_replaces_the_waiting_run_without_a_new_delay(items):
+    chain = Chain()
+
+    def wait_for(path, seconds):
+        chain.save("1h", wait_for=(WaitCondition(file=path),), for_each=ForEach(items=items))
+        chain.go(seconds)
+        return {(run.job_version, run.is_waiting) for run in chain.open_runs()}
+
+    assert wait_for("/typo", 1) == wait_for("/typo", 2) == {(1, True)}
+    assert wait_for("/in", 3) == {(3, True)}
+
+
 @pytest.mark.parametrize("state", ["succeeded", "failed", "timed_out", "killed", "lost"])
 def test_delay_counts_from_any_end(state):
     chain, run = running()
