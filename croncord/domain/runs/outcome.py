@@ -258,7 +258,9 @@ class GroupOutcome(NamedTuple):
         """For example "failed on 1 of 4 nodes"; only the state for a single run."""
         if not self.run.group:
             return describe_runs(self.runs)
-        return f"{state_words(self.status, self.run.reason)} ({self.counts})"
+        counts, size = self.counts, len(self.runs)
+        counts = plural(size, "run") if counts == f"{size} {self.status}" else counts
+        return f"{state_words(self.status, self.run.reason)} ({counts})"
 
     @property
     def counts(self) -> str:
@@ -295,9 +297,10 @@ def _without_tolerated(runs: list[Run]) -> list[Run]:
 
 
 def member_order(run: Run) -> tuple[bool, bool, bool, int]:
-    """Return a sort key for group members: failures, running ones, warnings, then by position."""
-    is_running, has_warning = run.state is RunState.RUNNING, run.reason is Reason.WARNING
-    return run.state not in FAILED_STATES, not is_running, not has_warning, run.shard_index
+    """Return a sort key for group members: failures, running ones, skips and warnings, the rest."""
+    is_running = run.state is RunState.RUNNING
+    is_notable = run.state is RunState.SKIPPED or run.reason is Reason.WARNING
+    return run.state not in FAILED_STATES, not is_running, not is_notable, run.shard_index
 
 
 def _severity(run: Run) -> tuple[int, bool, int]:

@@ -125,7 +125,9 @@ def _status(step: StepOutcome) -> StepStatus:
     if group is None:
         state = _WITHOUT_RUN.get(step.result, "not_started")
         return StepStatus(state=state, run=None, summary="", duration_ms=None)
-    durations = (ms_between(run.started_at, run.finished_at) for run in group.runs)
+    # The members of a run group can run one after another.
+    begun = min((it.started_at for it in group.runs if it.group and it.started_at), default=None)
+    durations = (ms_between(begun or run.started_at, run.finished_at) for run in group.runs)
     longest = max((it for it in durations if it is not None), default=None)
     return StepStatus(
         state="not_needed"

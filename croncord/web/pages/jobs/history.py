@@ -6,7 +6,7 @@ from itertools import groupby
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.runs.lifecycle import OPEN_STATES, RunState
 from croncord.domain.runs.outcome import newest_in_slots, success_rank, worst_state
-from croncord.domain.runs.summary import RunSummary
+from croncord.domain.runs.summary import RunSummary, summary_of
 from croncord.service.auth.rbac import Caller
 from croncord.service.services import Services
 from croncord.web.charts import state_of
@@ -33,6 +33,10 @@ async def history(
         worst = services.replica.state.result_of(job_id).worst
         if worst is not None and rows[0]["nominal_time"] == iso_utc(worst.nominal_time):
             rows[0] = {**rows[0], "id": worst.id, "state": str(worst.state), "reason": worst.reason}
+        for members in services.replica.state.group_index.running.get(job_id, {}).values():
+            active = summary_of(next(iter(members.with_turn.values())))
+            if active["nominal_time"] == rows[0]["nominal_time"]:
+                rows[0] = active
     return rows
 
 

@@ -241,3 +241,14 @@ async def test_a_hidden_source_is_not_named_and_survives_an_edit(office):
     saved = await office.services.jobs.patch(caller, "each", {"rollout": {"batch": 2}})
     assert b"payroll" not in msgspec.json.encode(saved)
     assert office.state.job_named("each").spec.for_each.from_job == "payroll"
+
+
+async def test_catch_up_runs_one_group_after_the_other(office):
+    misfire = {"policy": "run_all", "window_seconds": 86400}
+    await office.job("each", for_each=["a", "b"], schedule="0 * * * *", misfire=misfire)
+    await office.wait(2.5 * 3600)
+    for hour in (13, 14):
+        await office.wait(60)
+        assert [run.nominal_time.hour for run in office.running()] == [hour, hour]
+        await end(office, "a")
+        await end(office, "b")
