@@ -1,3 +1,4 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
 """Parsing of `::` command lines, `::output` and `::item` in a script's standard output and error.
 
 The shim imports this module, so it uses only the standard library.

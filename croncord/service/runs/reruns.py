@@ -128,9 +128,10 @@ class RerunService:
         require_variables(self._state_client.state, caller, job, run.environment)
         state, now = self._state_client.state, self._state_client.now()
         target = run.target if run.target in state.nodes else ""
-        if run.upstream and run.is_open:
+        if (run.upstream or run.group) and run.is_open:
+            kind = "workflow step" if run.upstream else "run of a group"
             raise Conflict(
-                f"cannot rerun a workflow step that is {run.state}",
+                f"cannot rerun a {kind} that is {run.state}",
                 hint="Wait for the run to finish, or kill it.",
             )
         has_lost_its_node = job.spec.target.every_node and target != run.target

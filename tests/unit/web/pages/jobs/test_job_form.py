@@ -116,7 +116,15 @@ FULL = {
 VARIANTS = [
     FULL,
     FULL | {"target": {}, "wait_for": [], "for_each": {"items": ["eu", "a, b", '"q"', "7"]}},
-    FULL | {"target": {}, "wait_for": [], "for_each": {"from": "extract"}},
+    FULL
+    | {
+        "target": {},
+        "wait_for": [],
+        "for_each": {"from": "extract"},
+        "after": ["extract"],
+        "schedule": "@manual",
+        "parameters": [],
+    },
 ]
 """Some fields exclude each other."""
 
