@@ -86,6 +86,7 @@ from croncord.node.worker.session_secrets import OrderSecrets
 from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.raft.invitation import Invitations
 from croncord.scheduler.dispatcher import Dispatcher
+from croncord.scheduler.file_watches import follow_watches
 from croncord.scheduler.level_keeper import LevelKeeper
 from croncord.service import Services
 from croncord.service.cluster.worker_sessions import WorkerSessions
@@ -356,7 +357,8 @@ class Daemon(BackgroundTasks):
             offset=clock_watch.ahead_of_leader_ms,
             check=scans.check,
         )
-        self._in_background("files", files.run_on_member(replica))
+        self._in_background("files", files.run())
+        self._in_background("watches", follow_watches(replica, settings.name, clock, files.receive))
         probe = VitalsProbe(
             name=settings.name,
             version=__version__,

@@ -43,7 +43,7 @@ class _Scanner:
 
     async def check(self, watch: JobWatch) -> Sequence[Listing]:
         number = next(self._numbers)
-        answer = self._answers[number] = asyncio.get_running_loop().create_future()
+        answer = self._answers[number] = asyncio.Future[list[Listing]]()
         self._requests.put_nowait(msgspec.json.encode((number, watch)) + b"\n")
         await asyncio.wait((answer, self.task), return_when=asyncio.FIRST_COMPLETED)
         if answer.done():

@@ -21,9 +21,8 @@ from croncord.protocol.file_checks import (
     JobWatch,
     Listing,
 )
-from croncord.state.port import Replica, ReplicatedState
+from croncord.state.port import ReplicatedState
 from croncord.state.waiting.file_conditions import FINDINGS_MAX, Finding, ReportFiles
-from croncord.state.waiting.file_watches import follow_watches
 
 log = logging.getLogger(__name__)
 
@@ -81,6 +80,10 @@ class FileWatcher:
                 progress.pause.cancel()
         self._has_work.set()
 
+    async def receive(self, watches: Sequence[JobWatch]) -> None:
+        """`update` as the callback of `follow_watches`, on a member."""
+        self.update(watches)
+
     def statuses(self) -> FileStatuses | None:
         """Return the results of the last checks, for the node's heartbeat."""
         found: dict[int, str] = {}
@@ -114,16 +117,6 @@ class FileWatcher:
                         tasks.create_task(self._follow(key, tasks))
                 while self._findings:
                     await self._report()
-
-    async def run_on_member(self, replica: Replica) -> None:
-        """Like `run`, with the watches from a member's own copy of the state."""
-
-        async def update(watches: Sequence[JobWatch]) -> None:
-            self.update(watches)
-
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(follow_watches(replica, self._name, self._clock, update))
-            await self.run()
 
     async def _follow(self, key: tuple[str, int], tasks: asyncio.TaskGroup) -> None:
         progress = self._progress[key]

@@ -48,6 +48,7 @@ from croncord.protocol.worker import (
     failure_of,
     masked,
 )
+from croncord.scheduler.file_watches import follow_watches
 from croncord.service.cluster.worker_keys import InvalidKey, WorkerKeys
 from croncord.service.cluster.worker_permissions import may_read, may_write, own_command, own_vitals
 from croncord.service.cluster.worker_values import TEXT_CHARACTERS_MAX
@@ -67,7 +68,6 @@ from croncord.state.runs.claims import ClaimRuns
 from croncord.state.runs.kills import ReportKill
 from croncord.state.runs.results import FinishRuns
 from croncord.state.state import ClusterState, Outcome
-from croncord.state.waiting.file_watches import follow_watches
 from croncord.state.workflows.upstream_runs import FindRun
 
 RETRY_SECONDS: Final = 0.5

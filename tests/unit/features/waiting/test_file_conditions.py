@@ -13,11 +13,12 @@ from waiting import eventually
 from croncord.errors import Forbidden, Invalid
 from croncord.node.agent.inputs import Inputs, attempt_environment
 from croncord.protocol.file_checks import FileStatuses
+from croncord.scheduler import file_watches
+from croncord.scheduler.file_watches import follow_watches, watches_of
 from croncord.service.cluster.worker_permissions import own_command
 from croncord.service.runs.file_status import file_status
-from croncord.state.waiting import file_conditions, file_watches
+from croncord.state.waiting import file_conditions
 from croncord.state.waiting.file_conditions import USED_FILES, Finding, ReportFiles
-from croncord.state.waiting.file_watches import follow_watches, watches_of
 
 ANY, NEW = {"file": "/in/*.csv"}, {"file": "/in/*.csv", "new": True}
 A, B, C = "/in/a.csv", "/in/b.csv", "/in/c.csv"

@@ -42,6 +42,7 @@ from croncord.state.runs.reconnecting import ReconnectRuns
 from croncord.state.runs.results import FinishRuns, RunResult
 from croncord.state.runs.scheduling import Assignment, AssignRuns
 from croncord.state.secrets import PutSecret
+from croncord.state.waiting.file_conditions import ReportFiles
 
 VAULT = SecretVault(SECRET)
 WRITES = {
@@ -50,7 +51,7 @@ WRITES = {
     CloseOutput: lambda key, _: CloseOutput(key=key),
     DeleteOutput: lambda key, _: DeleteOutput(keys=(key,)),
 }
-OWN_COMMANDS = {PutNode, ClaimRuns, ReconnectRuns, FinishRuns, ReportKill, RemoveNode}
+OWN_COMMANDS = {PutNode, ClaimRuns, ReconnectRuns, FinishRuns, ReportKill, RemoveNode, ReportFiles}
 
 
 @pytest.fixture
