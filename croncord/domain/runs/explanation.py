@@ -345,7 +345,11 @@ REASONS: MappingProxyType[Reason, Sentence] = MappingProxyType(
         Reason.LOCK_HELD: _plain("the job could not get a lock that it needs"),
         Reason.REPLACED: lambda spec: (
             "a newer run replaced it"
-            + (", because the concurrency policy is replace" if spec.overlap == "replace" else "")
+            + (
+                ", because the concurrency policy is replace"
+                if spec and spec.overlap == "replace"
+                else ""
+            )
         ),
         Reason.LATE: lambda spec: f"the scheduler processed the run too late; {_misfire(spec)}",
         Reason.NO_QUORUM: lambda spec: (
