@@ -91,7 +91,7 @@ ROWS = (
         """,
     ),
     Row(
-        "Start, pause, resume and backfill a job; manage its webhooks; list and revoke its ping URLs; kill, rerun, reject and resolve its runs",
+        "Start, pause, resume and backfill a job; manage its webhooks; list and revoke its ping URLs; kill, release, rerun, reject and resolve its runs",
         "– ✓ ✓ – ✓/404 ✓/– – ✓ – ✓",
         """
         POST /api/v1/jobs/{job}/pause

@@ -8,7 +8,7 @@ from croncord.cli.calling import connected, print_reply
 from croncord.cli.output import ask, can_ask, echo, note
 from croncord.cli.parser import Verbs, add_old_name, add_verb
 from croncord.client.http import Client
-from croncord.domain.runs.approval_text import input_lines
+from croncord.domain.runs.approval_text import input_lines, option_lines
 from croncord.operations.runs import (
     APPROVE_RUN,
     GET_RUN,
@@ -56,15 +56,26 @@ def print_inputs(run: RunView) -> None:
         echo(f"  {fmt.printable(line)}")
 
 
+def _print_request(run: RunView) -> None:
+    where = f" on {fmt.cell(run.target)}" if run.target else ""
+    if run.group:
+        where = f" for {fmt.cell(run.item or run.target)}"
+    job = f"{fmt.cell(run.job)} (version {run.job_version}){where}"
+    echo(f"{fmt.cell(run.by or 'An upstream job')} requested a run of {job}.")
+    if run.group:
+        echo(f"The approval covers all requested runs of its group of {run.shard_count}.")
+    is_released = run.wait is not None and run.wait.end == "released"
+    for line in option_lines(run.business_date, is_released=is_released):
+        echo(line)
+    print_inputs(run)
+
+
 async def approve_run(client: Client, args: argparse.Namespace) -> int:
     """Print the inputs of a run and approve it; in a terminal, ask first."""
     if not args.json:
         run = (await client.call(GET_RUN, RunQuery(run=args.run))).value
         if run.state == "pending" and run.approval and not run.approval.by:
-            where = f" on {fmt.cell(run.target)}" if run.target else ""
-            job = f"{fmt.cell(run.job)} (version {run.job_version}){where}"
-            echo(f"{fmt.cell(run.by or 'An upstream job')} requested a run of {job}.")
-            print_inputs(run)
+            _print_request(run)
             if not args.yes and can_ask() and not ask("Approve this run?"):
                 note("The run is still waiting for approval.")
                 return 1

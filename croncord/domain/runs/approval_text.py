@@ -3,6 +3,7 @@
 
 import re
 from collections.abc import Iterable, Mapping
+from datetime import date
 from typing import Final
 
 # Fixed ranges, because `str.isprintable` differs between Python versions: control characters, spaces
@@ -36,4 +37,12 @@ def input_lines(
         *(f"{name}: file {quoted(file, limit)}" for name, file in files.items()),
         *(f"{name}: secret" for name in secrets),
         *(f"{name}={quoted(value, limit)}" for name, value in values.items()),
+    ]
+
+
+def option_lines(business_date: date | str | None, *, is_released: bool) -> list[str]:
+    """Describe the requester's choices other than inputs."""
+    return [
+        *([f"Its business date is {business_date}."] if business_date else ()),
+        *(["It does not wait for the job's wait_for conditions."] if is_released else ()),
     ]

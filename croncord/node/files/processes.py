@@ -59,7 +59,7 @@ class _Scanner:
             )
         except StartRefused:
             return "user_refused"
-        except (OSError, ValueError) as error:
+        except (OSError, ValueError, msgspec.DecodeError) as error:
             log.warning("cannot check files as %s: %s", user or "the daemon's user", error)
         finally:
             self.is_open = False

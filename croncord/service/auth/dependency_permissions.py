@@ -7,6 +7,7 @@ suspended when the upstream job leaves a team and an editor of the downstream jo
 from collections.abc import Collection
 from functools import cached_property
 
+from croncord.domain.jobs.fan_out import HIDDEN_SOURCE
 from croncord.domain.model import Job, JobSpec
 from croncord.errors import FieldError, Invalid
 from croncord.service.auth.rbac import Caller
@@ -25,6 +26,11 @@ class DependencyRights:
 
     def require(self, spec: JobSpec, old: Job | None) -> None:
         """Raise Invalid if the definition passes on more than the caller can see."""
+        if spec.for_each.from_job == HIDDEN_SOURCE:  # in a copy, or after a suspension
+            message = (
+                "that job is not available; name one of this job's upstream jobs, or remove it"
+            )
+            raise Invalid([FieldError("for_each.from", message)])
         if sees_all(self._caller):
             return
         kept = _references(old.spec) if old is not None else {}

@@ -128,7 +128,7 @@ class JobWarnings:
         return ["The schedule has no future run times."]
 
     def _due_after_end(self, spec: JobSpec, old: Job | None, delay: timedelta) -> datetime | None:
-        if old is None or old.spec.paused:
+        if old is None or (old.spec.paused and spec.approver == "none"):
             return self._now
         if has_scheduled_run(self._state, old):
             return None

@@ -40,6 +40,18 @@ class ApprovalService:
         run = self._state_client.state.open_runs.get(run_id)
         if run is None or run.approval is None or not run.awaits_approval:
             return False
+        return self._is_approver(caller, run)
+
+    def may_release(self, caller: Caller, run_id: str) -> bool:
+        """Whether the job's `approver` lets the caller end a run's wait."""
+        state = self._state_client.state
+        run = state.run(run_id)
+        job = state.jobs.get(run.job_id) if run else None
+        if run is None or job is None:
+            return True  # the command reports that it is not waiting
+        return (job.spec.approver == "none" and not run.approval) or self._is_approver(caller, run)
+
+    def _is_approver(self, caller: Caller, run: Run) -> bool:
         return (
             caller.may_job("approve", self._tags(run))
             and (caller.has_admin_role or not self._needs_admin(run))

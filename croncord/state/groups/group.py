@@ -9,6 +9,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from croncord.domain.model import Rollout, Value
+from croncord.domain.runs.approval import Request
 from croncord.domain.runs.group_verdict import Tally, share_of
 from croncord.domain.runs.record import Run
 from croncord.state.state import ClusterState, FeatureTable
@@ -34,6 +35,8 @@ class Group(Value, frozen=True, kw_only=True):
     success: Run | None = None
     problem: Run | None = None
     """With `success`, the members that can stand for the group; see `results`."""
+    request: Request | None = None
+    """That of any member. A kill or a release adds one, which later steps need for approval."""
     lost: int = 0
     """The number of members whose result a returning node can still change."""
     has_started: bool = False

@@ -97,7 +97,10 @@ def with_group_results(runs: Iterable[Run]) -> Iterator[Run]:
 
 def _with_result(group: Group, run: Run) -> Group:
     group = replace(
-        group, tally=group.tally.with_run(run), lost=group.lost + (run.state is RunState.LOST)
+        group,
+        tally=group.tally.with_run(run),
+        lost=group.lost + (run.state is RunState.LOST),
+        request=group.request or run.inherited.request,
     )
     if member_result(run) in _WORST_FIRST:
         known = group.problem if group.problem and group.problem.id != run.id else run
@@ -157,7 +160,7 @@ def _result(group: Group, last: Run) -> Run | None:
         run = replace(run, state=RunState.MISSED, reason=Reason.ROLLOUT_STOPPED)
     elif verdict == "skipped" and run.state is not RunState.SKIPPED:
         run = replace(run, state=RunState.SKIPPED, reason=Reason.ROLLOUT_STOPPED)
-    request = last.inherited.request or run.inherited.request  # a kill adds one
+    request = last.inherited.request or run.inherited.request or group.request
     run = replace(
         run,
         finished_at=last.finished_at,

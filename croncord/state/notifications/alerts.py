@@ -26,7 +26,7 @@ from croncord.domain.notifications.routing import (
     kinds_of,
     watch_after_job_change,
 )
-from croncord.domain.runs.approval_text import input_lines
+from croncord.domain.runs.approval_text import input_lines, option_lines
 from croncord.domain.runs.gates import gates_of, source_of
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.placement import overlap_scope
@@ -69,7 +69,7 @@ def notify_run_finished(
         judged = judge(row, before, job, state.notify_rule)
     store_watch(state, job.id, before, judged.watch)
     for kind in judged.kinds:
-        notice = _run_notice(row, job, at, kind=kind)
+        notice = _run_notice(_without_foreign_names(state, job, row), job, at, kind=kind)
         if kind in ("recovery", "success") and state.level >= 2:
             still = sum(trouble in wanted for trouble in judged.watch.trouble.values())
             notice = msgspec.structs.replace(
@@ -85,6 +85,16 @@ def notify_run_finished(
             _notify_dropped(state, job, notice, at, may_merge=bool(before.trouble))
         else:
             notify_job(state, job, notice, at)
+
+
+def _without_foreign_names(state: ClusterState, job: Job, row: Run) -> Run:
+    """Remove from the detail the awaited jobs that one of the job's teams may not see."""
+    detail = row.detail
+    for it in row.wait.conditions if row.wait else ():
+        upstream = state.jobs.get(it.job_id)
+        if it.job and not {*job.spec.tags} <= {*(upstream.spec.tags if upstream else ())}:
+            detail = detail.replace(it.text, "another job")
+    return msgspec.structs.replace(row, detail=detail)
 
 
 def end_run_alerts(state: ClusterState, row: Run) -> None:
@@ -258,7 +268,9 @@ def _approval_request(run: Run, until: str) -> str:
     if len(lines) > _INPUTS_MAX:
         lines[_INPUTS_MAX:] = [f"… and {len(lines) - _INPUTS_MAX} more; see the run's page"]
     head = f"{run.by or 'An upstream job'} requested this run. The request expires at {until}."
-    return "\n".join((head, *lines))
+    day = run.business_date if run.business_date != run.nominal_time.date() else None
+    is_released = run.wait is not None and run.wait.end == "released"
+    return "\n".join((head, *option_lines(day, is_released=is_released), *lines))
 
 
 def _old_approval_request(run: Run, until: str) -> str:

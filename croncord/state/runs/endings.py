@@ -171,7 +171,8 @@ def set_paused(job: Job, command: Command, *, paused: bool, by: str) -> Job:
         paused_at=command.at if paused else None,
         paused_by=by if paused else "",
         failures=job.failures if paused else 0,
-        last_ended_at=None,
+        # A resume must not start an `@after-end` job on demand if a manual run needs approval.
+        last_ended_at=None if job.spec.approver == "none" else job.last_ended_at,
     )
 
 

@@ -12,6 +12,7 @@ from croncord.domain.runs.record import Run
 from croncord.domain.runs.wait import AwaitedDay
 from croncord.state.audit import run_audit
 from croncord.state.command import AuditText, Command, LeaderCommand, Part
+from croncord.state.runs.approval_rules import as_requested
 from croncord.state.runs.endings import end_run, not_launched
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.waiting.date_results import DateResult, date_result, store_result
@@ -118,7 +119,10 @@ class ReleaseRun(Command, frozen=True, kw_only=True, tag="ReleaseRun"):
         if not waiting and not (run and run.wait and run.wait.end == "released"):
             return refuse("conflict", _why_not_waiting(run))
         for each in state.in_order(waiting):
-            state.put_run(with_wait_ended(each, "released", self.at, self.by))
+            released = with_wait_ended(each, "released", self.at, self.by)
+            if each.inherited.request is None:  # later steps no longer count as scheduled
+                released = as_requested(state, released, self.by)
+            state.put_run(released)
         return Outcome()
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:

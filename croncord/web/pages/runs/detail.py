@@ -108,6 +108,7 @@ class RunPage:
             "job": job,
             "job_zone": self._frame.choices(request).zone_for(job.timezone if job else None),
             "is_open": is_open,
+            "may_release": services.approvals.may_release(caller, run.id),
             "may_approve": services.approvals.may_approve(caller, run.id),
             "is_live": output.is_open,
             "may_live": is_open or (run.state, run.reason) == ("lost", "node_down"),

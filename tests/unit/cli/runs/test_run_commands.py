@@ -459,6 +459,7 @@ def test_somebody_else_approves_a_run(croncord, node):
     inputs = f'inputs:\n  AMOUNT="99999"\n  NOTE="a\\n{" " * 600}b"\n'
     assert inputs in croncord("run", "show", run)[1]
     request = "user:ada requested a run of load (version 1).\n"
+    request += f"Its business date is {node.state.open_runs[run].business_date}.\n"
     approved = f"Run {run} of load was approved.\n"
     assert croncord("run", "approve", run) == (0, request + inputs + approved, "")
     assert croncord("run", "reject", own, "--note", "no")[1] == f"Run {own} of load was rejected.\n"

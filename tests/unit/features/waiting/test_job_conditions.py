@@ -7,7 +7,7 @@ import msgspec
 import pytest
 from builders import NOON
 from planned_office import planned_office
-from sample_services import ADMIN
+from sample_services import ADMIN, OPERATOR
 
 from croncord.domain.auth.credentials import Grant
 from croncord.errors import Conflict, Invalid, NotFound
@@ -259,7 +259,7 @@ async def test_neither_release_nor_no_wait_for_replaces_an_approval(office):
     await office.services.jobs.patch(ADMIN, "report", {"approver": "operator"})
     await office.start("report", wait_for=False)
     with pytest.raises(Conflict, match="approval"):
-        await release(office, await office.start("report"))
+        await release(office, await office.start("report"), OPERATOR)
     assert states(office) == ["succeeded", "pending", "pending"]
 
 
@@ -394,3 +394,14 @@ async def test_waiting_needs_feature_level_4(office):
         await jobs(office)
     with pytest.raises(NeedsUpgrade):
         await release(office, await office.start("load", wait_for=False))
+
+
+@pytest.mark.parametrize("items", [[], ["eu", "us"]])
+async def test_a_notification_does_not_name_another_teams_job(office, items):
+    await office.job("rates", tags=["shop", "bank"])
+    conditions = [{"job": "load"}, {"job": "rates"}]
+    await jobs(office, tags=["shop"], wait_for=conditions, for_each={"items": items})
+    await office.start("report")
+    await office.wait(25 * HOUR)
+    [notice] = office.notifications("report")
+    assert notice.detail.endswith(f"still missing: another job, job rates for {TODAY}")

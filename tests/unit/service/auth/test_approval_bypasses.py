@@ -12,10 +12,11 @@ from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.errors import Conflict, Forbidden
 from croncord.features.backfills.service import BackfillService
 from croncord.features.heartbeats.service import Body
+from croncord.features.waiting.service import ReleaseService
 from croncord.features.webhooks.service import WebhookService
 from croncord.operations.auth import TokenRef, UserRef, UserUpdate
 from croncord.operations.jobs import ChangesCheck, JobChanges, JobFields
-from croncord.operations.runs import RunKill, RunRef, RunRejection
+from croncord.operations.runs import KillBody, RunKill, RunRef, RunRejection
 from croncord.service import Caller
 from croncord.service.auth.users import sha256
 from croncord.state.webhooks import PutJobAddress
@@ -23,6 +24,7 @@ from croncord.state.webhooks import PutJobAddress
 SECOND_ADMIN = Caller("user:cy", "admin", "")
 DAILY = "10 12 * * *"
 DUE = NOON + timedelta(minutes=10)
+FILE = [{"file": "/srv/in/go"}]
 AMOUNT = [{"name": "AMOUNT", "default": "1"}]
 
 
@@ -456,3 +458,73 @@ async def test_a_job_that_requires_approval_has_no_test_runs(office):
     for fields in ({"name": "deploy"}, {"id": job.id, "name": "other"}):
         with pytest.raises(Conflict, match="its runs require approval"):
             await office.services.trials.start(ADMIN, {"script": "true\n", **fields})
+
+
+async def release(office, name, by):
+    await office.services.get(ReleaseService).release(by, RunRef(run=office.runs(name)[-1].id))
+    await office.schedule()
+
+
+@pytest.mark.parametrize("role", ["operator", "admin"])
+async def test_only_an_approver_releases_a_waiting_run(office, ci, role):
+    await office.job("pay", schedule=DAILY, approver=role, wait_for=FILE)
+    await office.wait(600)
+    denied, allowed = (ci, OPERATOR) if role == "operator" else (OPERATOR, ADMIN)
+    with pytest.raises(Forbidden, match="approve"):
+        await release(office, "pay", denied)
+    await release(office, "pay", allowed)
+    assert states(office, "pay") == ["running"]
+
+
+async def test_a_requester_cannot_drop_the_conditions_of_an_approved_run(office):
+    await office.job("pay", approver="operator", wait_for=FILE)
+    await start(office, OPERATOR, "pay")
+    await approve(office, "pay")
+    with pytest.raises(Forbidden):
+        await release(office, "pay", OPERATOR)
+    await release(office, "pay", ADMIN)
+    assert states(office, "pay") == ["running"]
+
+
+@pytest.mark.parametrize("items", [[], ["eu", "us"]])
+async def test_a_step_waits_after_the_release_of_a_scheduled_run(office, ci, items):
+    await office.job("load", schedule=DAILY, wait_for=FILE, for_each={"items": items})
+    await office.job("pay", approver="admin", after=after("load"))
+    await office.wait(600)
+    await release(office, "load", ci)
+    await office.end_all()
+    assert states(office, "pay") == ["waits"]
+
+
+@pytest.mark.parametrize("is_whole_group", [True, False])
+async def test_a_failure_handler_waits_after_a_kill_in_a_group(office, ci, is_whole_group):
+    rollout = {"batch": 1, "max_failures": 1}
+    await office.job("load", schedule=DAILY, for_each={"items": [*"abc"]}, rollout=rollout)
+    await office.job("undo", approver="admin", after=after("load", on="failure"))
+    await office.wait(600)
+    await office.end("load", "failed")
+    last = next(it for it in office.runs("load") if it.item == "c")
+    await office.services.runs.kill(ci, RunKill(run=last.id, body=KillBody(group=is_whole_group)))
+    await office.end_all()
+    assert states(office, "undo") == ["waits"]
+
+
+async def test_resuming_an_after_end_job_does_not_start_it_early(office, ci):
+    await office.job("pay", schedule="@after-end 1h", approver="admin")
+    await office.wait(1)
+    await office.end("pay")
+    await office.services.jobs.pause(ci, "pay")
+    await office.services.jobs.resume(ci, "pay")
+    await office.wait(1)
+    assert states(office, "pay") == ["succeeded"]
+    await office.wait(3600)
+    assert states(office, "pay") == ["succeeded", "running"]
+
+
+async def test_the_approver_is_told_the_business_date_and_that_the_run_does_not_wait(office, ci):
+    await office.job("pay", approver="admin", wait_for=FILE)
+    await start(office, ci, "pay", business_date="2026-01-30", wait_for=False)
+    assert office.notifications("pay")[0].detail.splitlines()[1:] == [
+        "Its business date is 2026-01-30.",
+        "It does not wait for the job's wait_for conditions.",
+    ]

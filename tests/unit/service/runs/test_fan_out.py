@@ -9,6 +9,7 @@ from planned_office import planned_office
 from sample_services import ADMIN
 
 from croncord.domain.auth.credentials import Grant
+from croncord.domain.jobs.fan_out import HIDDEN_SOURCE
 from croncord.domain.runs.annotations import MessageReader
 from croncord.errors import Conflict, Invalid
 from croncord.features.backfills.service import BackfillService
@@ -252,3 +253,8 @@ async def test_catch_up_runs_one_group_after_the_other(office):
         assert [run.nominal_time.hour for run in office.running()] == [hour, hour]
         await end(office, "a")
         await end(office, "b")
+
+
+async def test_the_placeholder_for_a_hidden_source_is_not_saved(office):
+    with pytest.raises(Invalid, match="name one of this job's upstream jobs"):
+        await office.job("copy", for_each={"from": HIDDEN_SOURCE})
