@@ -36,6 +36,8 @@ class Witness:
     environment: Mapping[str, str]
     outputs: dict[str, str] = field(default_factory=dict)
     """The outputs that the script printed just before it exited."""
+    items: tuple[str, ...] = ()
+    """The values of its `::item` lines."""
     ended: float | None = None
     how: str = ""
     """`exited 0`, `killed`, `timed_out`, `power`; empty while it runs."""
@@ -64,6 +66,8 @@ class Script:
     `{node}` stands for the node. Its value identifies the attempt.
     """
 
+    items: tuple[str, ...] = ()
+
     def __init__(self, request: LaunchRequest) -> None:
         words = request.script.decode().split()
         self.seconds = float(words[1])
@@ -87,6 +91,7 @@ class Machine:
         self.noted_in: dict[LogKey, str] = {}
         """Which boot each note was made in."""
         self.has_whole_notes = False
+        self.script_type = Script
         self._starts = 1
 
     @property
@@ -140,7 +145,7 @@ class Machine:
         )
         part.started_at = self.now()
         self._world.began(part.witness)
-        script = Script(request)
+        script = self.script_type(request)
         self._world.later(script.seconds, self._exit, part, script)
         if request.timeout_seconds is not None:
             self._world.later(request.timeout_seconds, self._time_out, part)
@@ -148,6 +153,7 @@ class Machine:
     def _exit(self, part: Part, script: Script) -> None:
         if not part.over.is_set() and not part.outcome:
             part.exit_code, part.witness.outputs = script.exit_code, script.outputs
+            part.witness.items = script.items
             self._finish(part, "exited", f"exited {script.exit_code}")
 
     def _time_out(self, part: Part) -> None:
@@ -158,7 +164,7 @@ class Machine:
         if part.over.is_set() or part.outcome:
             return
         part.outcome, part.signalled_at = outcome, self.now()
-        seconds = min(Script(part.request).term_seconds, grace_seconds)
+        seconds = min(self.script_type(part.request).term_seconds, grace_seconds)
         self._world.later(seconds, self._finish, part, outcome, outcome)
 
     def _finish(self, part: Part, outcome: str, how: str) -> None:
@@ -233,7 +239,10 @@ class SimulatedRunner:
             exit_code=part.exit_code,
             signal=15 if part.outcome in ("killed", "timed_out") else None,
             signalled_at=part.signalled_at,
-            messages=Messages(outputs=part.witness.outputs if part.witness else {}),
+            messages=Messages(
+                outputs=part.witness.outputs if part.witness else {},
+                items=part.witness.items if part.witness else (),
+            ),
             log=LogInfo(complete=True),  # simulated scripts have no logs
         )
 

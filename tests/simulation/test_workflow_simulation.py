@@ -100,8 +100,10 @@ def test_a_seed_always_gives_the_same_report():
     assert run_seed(0) == run_seed(0)
 
 
-def test_the_checker_does_not_import_the_product():
+def test_the_checkers_do_not_import_the_product():
     own = {"workflow_checker", "workflow_steps", "workflow_history"}
+    own |= {"batch_checker", "batch_launches", "batch_history", "batch_days"}
+    own |= {"batch_group_rules", "batch_wait_rules"}
     imported = set()
     for name in own:
         for node in ast.walk(ast.parse(Path(__file__).with_name(f"{name}.py").read_text())):

@@ -13,6 +13,7 @@ import random
 import secrets
 import sys
 from collections import Counter
+from collections.abc import Callable
 from unittest import mock
 
 from cluster_faults import Faults
@@ -50,10 +51,10 @@ def run_seed(seed: int) -> Report:
     return report
 
 
-def describe(seed: int, report: Report) -> str:
+def describe(seed: int, report: Report, scenario: str = "workflow") -> str:
     """Return the first violations of a seed, and the command that reproduces them."""
     lines = [f"{kind}: {text}" for kind, text in report.violations[:5]]
-    return "\n  ".join([f"python tests/simulation/workflow_scenario.py {seed}", *lines])
+    return "\n  ".join([f"python tests/simulation/{scenario}_scenario.py {seed}", *lines])
 
 
 async def _simulate(seed: int) -> tuple[History, int]:
@@ -66,7 +67,7 @@ async def _simulate(seed: int) -> tuple[History, int]:
     history = History(random_jobs(rng, world.node_names))
     users = Users(world, history, rng)
     await world.begin()
-    await _wait_until(world, lambda: world.account.state.level == LEVEL, 60)
+    await wait_until(world, lambda: world.account.state.level == LEVEL, 60)
     await users.create_channel()
     # All jobs are created between two scheduled times, so every workflow run has all its steps.
     await asyncio.sleep(PERIOD_SECONDS - (world.time + EPOCH.second) % PERIOD_SECONDS + 0.5)
@@ -78,10 +79,10 @@ async def _simulate(seed: int) -> tuple[History, int]:
             history.scheduled_times[job.name] = list(times)
 
     watcher = asyncio.create_task(users.watch_jobs())
-    actions = await _act_during_faults(world, users, rng)
+    actions = await act_during_faults(world, users, rng, ACTIVE_SECONDS)
     await asyncio.sleep(start + SCHEDULE_SECONDS - world.time)
     state = world.account.state
-    await _wait_until(
+    await wait_until(
         world,
         lambda: all(it.done() for it in actions) and not (state.open_runs or state.deliveries),
         _DRAIN_SECONDS,
@@ -98,11 +99,13 @@ async def _simulate(seed: int) -> tuple[History, int]:
     return history, len({entry.term for entry in world.account.entries.values()}) - 1
 
 
-async def _act_during_faults(world: ServiceWorld, users: Users, rng) -> list[asyncio.Task]:
+async def act_during_faults(
+    world: ServiceWorld, users: Users, rng, seconds: float
+) -> list[asyncio.Task]:
     kinds = frozenset({"leader", *rng.sample(["crash", "cut", "freeze", "transfer"], 1)})
     faults = Faults(world, random.Random(f"faults {world.seed}"), kinds, _OUTAGES_SECONDS)
-    breaking = asyncio.create_task(faults.run(ACTIVE_SECONDS - 15))
-    actions, until = [], world.time + ACTIVE_SECONDS
+    breaking = asyncio.create_task(faults.run(seconds - 15))
+    actions, until = [], world.time + seconds
     while world.time < until:
         actions.append(asyncio.create_task(users.act()))
         await asyncio.sleep(min(rng.expovariate(1 / _ACTION_SECONDS), 10))
@@ -111,7 +114,7 @@ async def _act_during_faults(world: ServiceWorld, users: Users, rng) -> list[asy
     return actions
 
 
-async def _wait_until(world: ServiceWorld, condition, seconds: float) -> None:
+async def wait_until(world: ServiceWorld, condition, seconds: float) -> None:
     until = world.time + seconds
     while not condition() and world.time < until:
         await asyncio.sleep(0.5)
@@ -139,19 +142,19 @@ def _execution(witness: Witness) -> Execution:
     )
 
 
-def _main() -> int:
-    parser = argparse.ArgumentParser(description="Check random workflows on a simulated cluster.")
+def main(scenario: str, run: Callable[[int], Report]) -> int:
+    parser = argparse.ArgumentParser(description=f"Check seeds of the {scenario} simulation.")
     parser.add_argument("first", type=int, help="the first seed")
     parser.add_argument("count", type=int, nargs="?", default=1, help="the number of seeds")
     arguments = parser.parse_args()
     logging.disable()  # injected faults log warnings
     counts, failed = Counter[str](), 0
     for seed in range(arguments.first, arguments.first + arguments.count):
-        report = run_seed(seed)
+        report = run(seed)
         counts += report.counts
         if report.violations:
             failed += 1
-            print(describe(seed, report), flush=True)
+            print(describe(seed, report, scenario), flush=True)
     for name, number in sorted(counts.items()):
         print(f"{number:8} {name}")
     print(f"{failed} of {arguments.count} seeds failed")
@@ -159,4 +162,4 @@ def _main() -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(_main())
+    sys.exit(main("workflow", run_seed))

@@ -58,6 +58,8 @@ def parse_time(text: str) -> float:
 class Users:
     """The users of one simulated cluster."""
 
+    actions = ACTIONS
+
     def __init__(self, world: ServiceWorld, history: History, rng: random.Random) -> None:
         self._world = world
         self._history = history
@@ -94,7 +96,7 @@ class Users:
 
     async def act(self) -> None:
         """Perform one random action, and wait for its result."""
-        action = self._rng.choices(list(ACTIONS), list(ACTIONS.values()))[0]
+        action = self._rng.choices(list(self.actions), list(self.actions.values()))[0]
         await getattr(self, f"_{action}")()
 
     # Requests
@@ -149,7 +151,7 @@ class Users:
         )
         if run is not None:
             request.run_id = run.id
-            await self._wait("wait", request, lambda it: _wait_result(it, run.id))
+            await self._wait("wait", request, lambda it: wait_result(it, run.id))
 
     async def _backfill(self) -> None:
         """Backfill some days that no other backfill covers."""
@@ -298,10 +300,26 @@ class Users:
             page, _ = await self._read(
                 lambda it, cursor=cursor: it.runs.list(USER, RunsQuery(limit=500, cursor=cursor))
             )
-            self._history.runs |= {run.id: _run_record(run) for run in page.items}
+            self._history.runs |= {run.id: self._run_record(run) for run in page.items}
             cursor = page.next_cursor
         for workflow in dict.fromkeys(run.workflow for run in self._history.runs.values()):
             await self._workflow(workflow)
+
+    def _run_record(self, run: RunView) -> RunRecord:
+        states = {run.state, *(attempt.state for attempt in run.attempts)}
+        return RunRecord(
+            id=run.id,
+            job=run.job,
+            workflow=run.flow,
+            target=run.target,
+            trigger=run.trigger,
+            nominal_time=parse_time(run.nominal_time),
+            state=run.state,
+            reason=run.reason,
+            attempt=run.attempt,
+            ended=run.finished_at and parse_time(run.finished_at),
+            was_lost="lost" in states or run.lost_at is not None,
+        )
 
     def _format(self, time: float) -> str:
         return iso_utc(self._world.instant(time))
@@ -321,24 +339,7 @@ async def _reply(services: Services, job_id: str, started, of: str) -> str:
     return str(reply.state)
 
 
-async def _wait_result(services: Services, run_id: str) -> str:
+async def wait_result(services: Services, run_id: str) -> str:
     """Return the state that decides the exit code of `job run --wait`."""
     run = await services.runs.get(USER, run_id)
     return str(with_outcome(run, services.flows.group(run_id)).outcome.state)
-
-
-def _run_record(run: RunView) -> RunRecord:
-    states = {run.state, *(attempt.state for attempt in run.attempts)}
-    return RunRecord(
-        id=run.id,
-        job=run.job,
-        workflow=run.flow,
-        target=run.target,
-        trigger=run.trigger,
-        nominal_time=parse_time(run.nominal_time),
-        state=run.state,
-        reason=run.reason,
-        attempt=run.attempt,
-        ended=run.finished_at and parse_time(run.finished_at),
-        was_lost="lost" in states or run.lost_at is not None,
-    )

@@ -1,0 +1,204 @@
+"""Checks a batch history against the manual, without the product's code.
+
+Each run record is first compared with what its script did. The other rules can then use both.
+"""
+
+from itertools import pairwise
+
+from batch_days import due_times
+from batch_group_rules import check_group
+from batch_history import (
+    FAILURE,
+    NO_RETRY,
+    SKEW_SECONDS,
+    SUCCESS_REASONS,
+    BatchHistory,
+    BatchJob,
+    BatchRun,
+    business_date,
+)
+from batch_launches import Evidence, Launch
+from batch_wait_rules import check_new_files, check_wait
+from workflow_checker import Report
+from workflow_history import Status
+
+_STARTING_RESULTS = {
+    "success": {"success"},
+    "failure": {"failure"},
+    "always": {"success", "failure", "nothing"},
+}
+
+
+def check(history: BatchHistory) -> Report:
+    """Check the history of a simulation that has ended. The report counts each use of a rule."""
+    seen = Evidence(history)
+    for process in history.executions:
+        seen.require(process.run_id in history.runs, "a process has a record", process)
+    for job in history.jobs.values():
+        for launch in seen.launches[job.name]:
+            _check_launch(seen, launch)
+        if job.after:
+            _check_dependent(seen, job)
+        elif job.after_end_seconds:
+            _check_after_end(seen, job)
+        else:
+            _check_schedule(seen, job)
+        if job.takes_new_files:
+            check_new_files(seen, job)
+    for status in history.statuses:
+        if status.state == "succeeded":
+            _check_status(seen, status)
+    return seen.report
+
+
+def _check_launch(seen: Evidence, launch: Launch) -> None:
+    for run in launch.runs:
+        _check_exit_codes(seen, launch, run)
+        _check_environment(seen, launch, run)
+        if launch.job.awaited_job or launch.job.awaited_file:
+            check_wait(seen, launch, run)
+    if launch.job.is_group:
+        check_group(seen, launch)
+
+
+def _check_exit_codes(seen: Evidence, launch: Launch, run: BatchRun) -> None:
+    job, codes = launch.job, [it.exit_code for it in seen.processes[run.id]]
+    if run.state == "succeeded" and (run.slot or not job.takes_items):
+        reasons = [SUCCESS_REASONS[it] for it in codes if it in SUCCESS_REASONS]
+        seen.require(run.reason in reasons, "a success matches its exit code", run)
+    if run.was_lost:
+        return
+    if run.state == "failed":
+        seen.require({FAILURE, NO_RETRY} & {*codes[-1:]}, "a failure matches its exit code", run)
+    if run.state == "missed" and run.reason != "wait_expired" and not job.locks:
+        had_fault = seen.history.healthy_seconds(run.ended - 30, run.ended) < 29
+        seen.require(had_fault, "waiting is no misfire", run)
+    seen.require(not SUCCESS_REASONS.keys() & codes[:-1], "finished work is not repeated", run)
+    if job.retries and NO_RETRY in codes:
+        seen.require(NO_RETRY not in codes[:-1], "no_retry ends a run", run)
+    seen.count("retried members", job.is_group and len(codes) > 1)
+
+
+def _check_environment(seen: Evidence, launch: Launch, run: BatchRun) -> None:
+    if source := run.rerun_of or run.upstream:
+        day = seen.history.runs[source].business_date
+    elif request := seen.manual_request(launch):
+        day = request.business_date
+    else:
+        day = business_date(run.nominal_time)
+    for process in seen.processes[run.id]:
+        seen.require(process.business_date == run.business_date == day, "business date", process)
+        seen.count("runs after their business date", day < business_date(process.began))
+        slot = process.node if launch.job.nodes else process.item
+        seen.require(slot == run.slot, "a script gets its item or node", process)
+
+
+def _steps_after(seen: Evidence, job: BatchJob, upstream: Launch) -> list[Launch]:
+    steps = seen.launches[job.name]
+    return [it for it in steps if seen.launch_of.get(it.first.upstream) is upstream]
+
+
+def _check_dependent(seen: Evidence, job: BatchJob) -> None:
+    starting = _STARTING_RESULTS[job.after_on]
+    for upstream in seen.launches[job.after]:
+        steps = [it for it in _steps_after(seen, job, upstream) if not it.first.rerun_of]
+        subject = f"{job.name} after {upstream}"
+        if not upstream.has_loss or job.after_on == "success":
+            seen.require(len(steps) <= 1, "a dependent starts at most once", subject)
+        if upstream.has_loss:
+            if upstream.result == job.after_on == "success" and not _was_superseded(seen, upstream):
+                has_step = any(_steps_after(seen, job, it) for it in _same_step(seen, upstream))
+                seen.require(has_step, "a dependent follows a late success", subject)
+            continue
+        ended = max((it.ended for it in upstream.processes), default=0)
+        for process in (it for step in steps for it in step.processes):
+            seen.require(process.began >= ended, "a dependent starts after the end", subject)
+        if upstream.result not in starting:
+            has_run = any(it.processes for it in steps)
+            seen.require(not has_run, f"no dependent after {upstream.result}", subject)
+        elif upstream.previous is None or upstream.previous.result not in starting:
+            seen.require(
+                steps or _was_superseded(seen, upstream),
+                f"a dependent follows {upstream.result}",
+                subject,
+            )
+
+
+def _check_after_end(seen: Evidence, job: BatchJob) -> None:
+    history, delay = seen.history, job.after_end_seconds
+    launches = [it for it in seen.launches[job.name] if it.is_scheduled]
+    for before, launch in pairwise(launches):
+        if launch.processes and not before.has_loss:
+            began = launch.processes[0].began
+            was_resumed = history.was_paused(job.name, before.ended, began)
+            due = before.ended + (0 if was_resumed else delay)
+            seen.require(began >= due - SKEW_SECONDS, "@after-end is not early", launch)
+            seen.count("@after-end groups", job.is_group)
+    dues = [history.schedules_began, *(it.ended + delay for it in launches)]
+    starts = [*(it.first.created for it in launches), history.schedules_ended]
+    for due, start in zip(dues, starts, strict=True):
+        resumes = [
+            it.ended for it in history.pauses if it.job in ("", job.name) and it.began < start
+        ]
+        late_report = delay - history.healthy_seconds(due - delay, due)
+        is_alive = seen.is_prompt(max([due, *resumes]), start, 3 + late_report)
+        seen.require(is_alive, "@after-end continues", f"{job.name}, due at {due:.1f}")
+
+
+def _check_schedule(seen: Evidence, job: BatchJob) -> None:
+    launches = [it for it in seen.launches[job.name] if it.is_scheduled]
+    times = sorted(it.first.nominal_time for it in launches)
+    due = dict(due_times(seen.history, job.day_rule)) if job.day_rule else dict.fromkeys(job.times)
+    seen.count("schedules that a holiday change moved", any(due.values()))
+    if not seen.history.was_paused(job.name, 0, seen.history.schedules_ended):
+        subject = f"{job.name} {job.day_rule}: {times} instead of {sorted(due)}"
+        seen.require(times == sorted(due), "one launch for each scheduled time", subject)
+    for launch in launches:
+        if job.day_rule and not job.awaited_job:
+            began = [
+                it.began + SKEW_SECONDS >= launch.first.nominal_time for it in launch.processes
+            ]
+            seen.require(began == [True] or launch.has_loss, "a business day's run starts", launch)
+
+
+def _check_status(seen: Evidence, status: Status) -> None:
+    if status.of == "workflow":
+        launches = _same_step(seen, seen.launch_of[seen.history.runs[status.run_id].workflow])
+        is_true = any(_is_workflow_done(seen, it, status.answered) for it in launches)
+    else:
+        launches = _same_step(seen, seen.launch_of[status.run_id])
+        is_true = any(_is_done(it, status.answered) for it in launches)
+    seen.require(is_true, f"a succeeded {status.of} status is true", status)
+
+
+def _same_step(seen: Evidence, launch: Launch) -> list[Launch]:
+    """Return the launches of the same job in the same workflow run."""
+    return [
+        it for it in seen.launches[launch.job.name] if it.first.workflow == launch.first.workflow
+    ]
+
+
+def _was_superseded(seen: Evidence, launch: Launch) -> bool:
+    """Whether this step or an earlier one was repeated before the cluster knew its result."""
+    step = launch
+    while step is not None:
+        later = (it.first.created for it in _same_step(seen, step))
+        if any(it > step.first.created and seen.is_prompt(launch.ended, it, 0) for it in later):
+            return True
+        step = seen.launch_of.get(step.first.upstream)
+    return False
+
+
+def _is_done(launch: Launch, time: float) -> bool:
+    runs = [it for it in launch.members.values() if not it.was_lost]
+    has_ended = all(it.ended is not None and it.ended <= time + SKEW_SECONDS for it in runs)
+    return has_ended and launch.result in ("success", "nothing")
+
+
+def _is_workflow_done(seen: Evidence, launch: Launch, time: float) -> bool:
+    jobs = (it for it in seen.history.jobs.values() if it.after == launch.job.name)
+    return _is_done(launch, time) and all(
+        any(_is_workflow_done(seen, step, time) for step in _steps_after(seen, job, launch))
+        for job in jobs
+        if launch.result in _STARTING_RESULTS[job.after_on]
+    )

@@ -1,0 +1,91 @@
+"""A simulated cluster whose nodes also check the conditions of waiting runs."""
+
+import asyncio
+import random
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from fnmatch import fnmatchcase
+
+from batch_history import SAMPLE_SECONDS, File
+from workflow_cluster import ServiceNode, ServiceWorld
+
+from croncord.features.waiting.history import ResultSearch
+from croncord.node.files.watcher import FileWatcher
+from croncord.protocol.file_checks import FileInfo, FileQuery, JobWatch, Listing
+from croncord.protocol.ports import LaunchRequest
+
+_RECOVERY_SECONDS = 6.0
+
+
+class BatchScript:
+    """A script whose text lists its possible exit codes. It prints up to five items."""
+
+    term_seconds = 0.2
+
+    def __init__(self, request: LaunchRequest) -> None:
+        rng = random.Random(str(request.key))
+        self.seconds = rng.choice([0.3, 1.0, 2.0, 4.0])
+        self.exit_code = int(rng.choice(request.script.split()))
+        self.items = tuple(rng.sample("uvwxyz", rng.randint(0, 5)))
+        self.outputs = {"run": request.key.run_id}
+
+
+class BatchNode(ServiceNode):
+    async def _serve(self, *parts) -> None:
+        self.world.snapshot_restarts += bool(self.disk.base)
+        await super()._serve(*parts)
+
+    async def _introduce(self) -> None:
+        await super()._introduce()
+        files = FileWatcher(
+            name=self.name,
+            replica=self.member,
+            clock=self.clock.machine,
+            offset=self.clock_watch.ahead_of_leader_ms,
+            check=self._check,
+        )
+        self._spawn(self.life, "files", files.run_on_member(self.member))
+        self._spawn(self.life, "results", ResultSearch(self.member, self.clock, self.ledger).run())
+
+    async def _check(self, watch: JobWatch) -> list[Listing]:
+        await asyncio.sleep(0.01)
+        found = (self._files(watch, query) for run in watch.runs for query in run.queries)
+        return [Listing(tuple(sorted(files, key=lambda it: it.ctime_ns))) for files in found]
+
+    def _files(self, watch: JobWatch, query: FileQuery) -> Iterator[FileInfo]:
+        now = self.world.time
+        for file in self.world.files:
+            if (
+                file.node == self.name
+                and file.created <= now
+                and fnmatchcase(file.path, query.path)
+            ):
+                size = int(min(now, file.complete) - file.grows) + 1 if now >= file.grows else 0
+                changed_ns = int((file.grows + size - 1 if size else file.created) * 1e9)
+                is_used = query.is_new and (changed_ns, file.path) in watch.used
+                if size >= query.min_bytes and not is_used:
+                    yield FileInfo(changed_ns, file.path, size, changed_ns)
+
+
+@dataclass
+class BatchWorld(ServiceWorld):
+    files: list[File] = field(default_factory=list)
+    snapshot_restarts: int = 0
+
+    def add_node(self, name: str) -> BatchNode:
+        node = self.nodes[name] = BatchNode(self, name, {}, self.max_runs)
+        node.machine.script_type = BatchScript
+        return node
+
+    async def sample_health(self, healthy: list[float]) -> None:
+        """Append the times at which the cluster has no excuse for a delay, until canceled."""
+        known, since = None, self.time
+        while True:
+            nodes, leader = self.nodes.values(), self.leader()
+            current = [(node.life, node.disk.term) for node in nodes]
+            is_whole = leader and not self.network.cuts and all(node.is_up for node in nodes)
+            if current != known or not is_whole:
+                known, since = current, self.time
+            elif self.time >= since + _RECOVERY_SECONDS:
+                healthy.append(self.time)
+            await asyncio.sleep(SAMPLE_SECONDS)

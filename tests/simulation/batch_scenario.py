@@ -1,0 +1,184 @@
+"""Runs random batch jobs on a simulated cluster with faults, and checks the history.
+
+Most seeds simulate two busy minutes. Every fifth simulates the days around the end of a month.
+
+python tests/simulation/batch_scenario.py 7          one seed
+python tests/simulation/batch_scenario.py 0 200      200 seeds, starting at 0
+"""
+
+import asyncio
+import random
+import secrets
+import sys
+from collections.abc import Iterator
+from datetime import date, timedelta
+from unittest import mock
+
+from batch_checker import check
+from batch_cluster import BatchWorld
+from batch_days import DAY_SECONDS, DUE_SECONDS
+from batch_history import NEVER, START, BatchHistory, File, Process
+from batch_jobs import DATED_FILE, INBOX, busy_jobs, month_end_jobs
+from batch_workload import DATES, BatchUsers
+from cluster_loop import simulate
+from cluster_machine import Witness
+from cluster_world import Habits
+from workflow_checker import Report
+from workflow_scenario import act_during_faults, main, wait_until
+
+from croncord.domain.feature_level import LEVEL
+from croncord.scheduler.planner_input import PlannerTimeouts
+from croncord.state.groups.group import GROUPS
+from croncord.state.groups.handover import HANDOVERS
+from croncord.state.state import ClusterState
+
+_ACTIVE_SECONDS = 80
+_SCHEDULE_SECONDS = 125
+_DRAIN_SECONDS = 400
+_DAYS = 9
+
+
+def run_seed(seed: int) -> Report:
+    """Simulate a seed and check its history."""
+    with mock.patch.object(secrets, "token_bytes", random.Random(f"ids {seed}").randbytes):
+        history, world = simulate(_simulate(seed))
+    report = check(history)
+    report.violations += [it for it in world.account.problems if it[0] == "diverged"]
+    report.violations += [("leftover", it) for it in _leftovers(world.account.state)]
+    report.counts["leader changes"] = len({it.term for it in world.account.entries.values()}) - 1
+    report.counts["restarts from a snapshot"] = world.snapshot_restarts
+    return report
+
+
+async def _simulate(seed: int) -> tuple[BatchHistory, BatchWorld]:
+    rng, is_month_end = random.Random(f"batch {seed}"), seed % 5 == 4
+    world = BatchWorld(
+        seed=seed,
+        limits=PlannerTimeouts(lost_after_seconds=8.0),
+        habits=Habits(snapshot_entries=40),
+    )
+    jobs = month_end_jobs(rng) if is_month_end else busy_jobs(rng, world.node_names)
+    history = BatchHistory({job.name: job for job in jobs}, files=world.files)
+    users = BatchUsers(world, history, rng)
+    await world.begin()
+    await wait_until(world, lambda: world.account.state.level == LEVEL, 60)
+    await users.create_channel()
+    await (_month_end if is_month_end else _busy_minutes)(world, users, history, rng)
+    await users.read_run_history()
+    history.executions = [_process(witness) for witness in world.witnesses]
+    world.is_over = True
+    return history, world
+
+
+async def _busy_minutes(world: BatchWorld, users: BatchUsers, history: BatchHistory, rng) -> None:
+    world.files += _random_files(rng, world.node_names)
+    await users.save_holidays(frozenset())
+    await users.create_jobs(_SCHEDULE_SECONDS)
+    watchers = [
+        *map(asyncio.create_task, (users.watch_jobs(), world.sample_health(history.healthy)))
+    ]
+    await asyncio.sleep(10)
+    losses = [asyncio.create_task(_lose_a_member(world, history, rng))] if world.seed % 2 else []
+    actions = await act_during_faults(world, users, rng, _ACTIVE_SECONDS)
+    await asyncio.gather(*losses)
+    await asyncio.sleep(max(10, _SCHEDULE_SECONDS + 5 - world.time))
+    runs, inbox = world.account.state.open_runs, world.account.state.job_named("inbox")
+    await wait_until(
+        world, lambda: all(it.job_id == inbox.id for it in runs.values()), _DRAIN_SECONDS
+    )
+    await users.cancel_endless_waits()
+    await wait_until(world, lambda: not runs and all(it.done() for it in actions), 30)
+    for task in (*watchers, *actions):
+        if not task.cancel():
+            task.result()
+
+
+async def _lose_a_member(world: BatchWorld, history: BatchHistory, rng) -> None:
+    """Stop a node that runs a member of a group for so long that the run is declared lost."""
+
+    def busy_nodes() -> list[str]:
+        running = (it for it in world.witnesses if it.ended is None)
+        return [it.node for it in running if history.jobs[it.environment["CRONCORD_JOB"]].is_group]
+
+    await asyncio.sleep(rng.uniform(0, _ACTIVE_SECONDS))
+    await wait_until(world, busy_nodes, 15)
+    for name in busy_nodes()[:1]:
+        node = world.nodes[name]
+        rng.choice([node.kill, node.kill, node.power_cut])()
+        await asyncio.sleep(world.limits.lost_after_seconds + rng.uniform(5, 20))
+        if node.life is None:
+            node.boot()
+
+
+async def _month_end(world: BatchWorld, users: BatchUsers, history: BatchHistory, rng) -> None:
+    """The nodes run only around each day's scheduled time, and on some days not at all."""
+    holidays = frozenset({START.date() + timedelta(days=rng.choice([2, 3, 6, 7]))})
+    await users.save_holidays(holidays)
+    await users.create_jobs(_DAYS * DAY_SECONDS)
+    for day in range(_DAYS):
+        if 0 < day < _DAYS - 1 and rng.random() < 0.2:
+            continue
+        for node in world.nodes.values():
+            node.kill()
+        await asyncio.sleep(day * DAY_SECONDS + DUE_SECONDS - 5 - world.time)
+        for node in world.nodes.values():
+            node.boot()
+        sampler = asyncio.create_task(world.sample_health(history.healthy))
+        await asyncio.sleep(rng.uniform(4.5, 6))
+        if rng.random() < 0.3 and (leader := world.leader()):
+            leader.kill()
+            world.later(1, leader.boot)
+        await asyncio.sleep(8)
+        if rng.random() < 0.7:
+            holidays ^= {START.date() + timedelta(days=day + rng.randint(1, 4))}
+            await users.save_holidays(holidays)
+            await asyncio.sleep(2)
+        await wait_until(world, lambda: not world.account.state.open_runs, _DRAIN_SECONDS)
+        sampler.cancel()
+
+
+def _random_files(rng: random.Random, nodes: tuple[str, ...]) -> Iterator[File]:
+    dated = [(node, DATED_FILE.format(date=day)) for day in DATES for node in nodes]
+    new = [(rng.choice(nodes), INBOX.replace("*", str(number))) for number in range(5)]
+    for node, path in (*rng.sample(dated, 6), *new):
+        created = rng.randint(0, 60)
+        grows = created + rng.choice([0, 12])
+        yield File(node, path, created, grows, grows + rng.choice([0, 12]))
+
+
+def _leftovers(state: ClusterState) -> list[str]:
+    """Only a group with a lost run may stay, because its node can still report a result."""
+    lost = tuple(run.group for run in state.lost.values() if run.group)
+    tables = {
+        "runs": state.open_runs,
+        "groups": [key for key in GROUPS.of(state) if key not in lost],
+        "group outputs": [key for key in HANDOVERS.of(state) if not key.startswith(lost)],
+        "group members": state.group_index.members,
+        "running groups": state.group_index.running,
+        "queued groups": state.group_index.queued,
+        "waits for jobs": state.waits.for_jobs,
+        "waits for files": state.waits.for_files,
+        "unstarted runs": state.waits.unstarted,
+    }
+    return [f"{name}: {list(table)}" for name, table in tables.items() if table]
+
+
+def _process(witness: Witness) -> Process:
+    environment = witness.environment
+    return Process(
+        run_id=environment["CRONCORD_RUN_ID"],
+        attempt=int(environment["CRONCORD_ATTEMPT"]),
+        node=witness.node,
+        revision=int(environment["REVISION"]),
+        business_date=date.fromisoformat(environment["CRONCORD_BUSINESS_DATE"]),
+        item=environment.get("CRONCORD_ITEM", ""),
+        file=environment.get("CRONCORD_FILE", ""),
+        printed_items=witness.items,
+        began=witness.began,
+        ended=NEVER if witness.ended is None else witness.ended,
+        exit_code=int(witness.how.split()[1]) if witness.how.startswith("exited") else None,
+    )
+
+
+if __name__ == "__main__":
+    sys.exit(main("batch", run_seed))
