@@ -24,6 +24,7 @@ from croncord.state.cluster.workers import removal_record
 from croncord.state.command import Command
 from croncord.state.groups.group import GROUPS
 from croncord.state.groups.handover import HANDOVERS
+from croncord.state.groups.results import close_member
 from croncord.state.notifications.alerts import reset_alerts_after_restore
 from croncord.state.runs.after_end import restart_after_restore
 from croncord.state.runs.endings import not_launched
@@ -107,7 +108,7 @@ class Restoring:
                 continue
             row = self._history.row(run.id)
             if row is not None:  # it ended while the backup was written
-                state.close_run(row)
+                self._close(row)
                 continue
             if run.state is RunState.RUNNING:
                 self.lost += 1
@@ -124,7 +125,7 @@ class Restoring:
                 detail = f"the run was queued when the backup was taken at {taken}"
                 row = not_launched(run, RunState.SKIPPED, Reason.RESTORED, command, detail)
             row = _with_local_replicas(row, beginning, self._history)
-            state.close_run(row)
+            self._close(row)
             yield [row]
         # Their real results were lost with the old cluster's disks.
         state.lost.clear()
@@ -134,6 +135,12 @@ class Restoring:
             forget_results(state, job_id)
         state.unclosed.clear()
         state.external_runs.clear()  # their results may have gone to the old cluster
+
+    def _close(self, row: Run) -> None:
+        if row.group:
+            close_member(self._state, row, self._beginning.at, is_correction=False)
+        else:
+            self._state.close_run(row)
 
     def _skip_gap(self, job: Job) -> list[Run]:
         """Record the runs due between the backup and now as skipped, and advance the job."""

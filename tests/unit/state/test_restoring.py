@@ -6,7 +6,7 @@ import msgspec
 import pytest
 from builders import NOON, Cluster, at, node
 
-from croncord.domain.model import Dependency, Misfire, Retention, Retries, Target
+from croncord.domain.model import Dependency, ForEach, Misfire, Retention, Retries, Rollout, Target
 from croncord.domain.runs.lifecycle import RunState
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.restoring import FENCE_STEP, RestoreParameters, Restoring
@@ -187,3 +187,14 @@ def test_after_end_job_continues_after_a_restore(is_running, catch_up, due):
     if not is_running:
         cluster.finish(run)
     assert restored(cluster, catch_up=catch_up)[0].jobs[job.id].next_due == at(due)
+
+
+def test_an_interrupted_rollout_becomes_the_result_of_its_job():
+    cluster = Cluster()
+    items = ForEach(items=("a", "b"))
+    job = cluster.add_job("roll", "@manual", for_each=items, rollout=Rollout(batch=1))
+    cluster.trigger(job)
+    cluster.decide()
+    cluster.claim_all()
+    state, *_ = restored(cluster)
+    assert [it.state for it in state.result_of(job.id).failures(job, state.nodes)] == ["lost"]
