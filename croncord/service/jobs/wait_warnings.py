@@ -6,8 +6,9 @@ from itertools import islice
 from typing import Final
 
 from croncord.clock.pacing import paced
+from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.timetable import Timetable
-from croncord.domain.model import Job, WaitCondition
+from croncord.domain.model import Job, JobSpec, WaitCondition
 from croncord.domain.runs.business_date import business_date, day_start
 from croncord.schedule import after_end_seconds
 from croncord.scheduler.waits import awaited_date
@@ -61,3 +62,16 @@ def _due_dates(
         else:
             yield day
             since = day_start(job.spec, day + _DAY)
+
+
+def endless_wait_warnings(spec: JobSpec) -> list[str]:
+    """Warn if one run of an `@after-end` job can block all later ones."""
+    if spec.wait_until or after_end_delay(spec) is None:
+        return []
+    if spec.target.every_node and any(it.file for it in spec.wait_for):
+        cause = "one node without a file stops this job on all nodes"
+    elif any(it.job or "{date" in it.file for it in spec.wait_for):
+        cause = "a condition that is never met for one business date stops this job"
+    else:
+        return []
+    return [f"With @after-end, a run waits indefinitely, so {cause}. Set wait_until."]

@@ -26,7 +26,7 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job
 from croncord.service.auth.visibility import sees
 from croncord.service.jobs.matching_nodes import eligible_nodes, requirements
-from croncord.service.jobs.wait_warnings import date_warnings
+from croncord.service.jobs.wait_warnings import date_warnings, endless_wait_warnings
 from croncord.service.lookup import may_use_secret
 from croncord.state.runs.after_end import has_scheduled_run
 from croncord.state.state import ClusterState
@@ -80,6 +80,7 @@ class JobWarnings:
         found += misplaced_field_warnings(spec)
         found += fan_out_warnings(spec)
         found += _code_parameters(spec)
+        found += endless_wait_warnings(spec)
         if meaning_of(spec.exit_codes, 0)[0] is RunState.FAILED:
             found.append("Exit code 0 counts as a failure, because exit_codes.success lacks it.")
         found += self._dependencies(spec, old)

@@ -137,6 +137,7 @@ def _notify_dropped(
 
 
 def _run_notice(row: Run, job: Job, at: datetime, *, kind: Kind) -> Notice:
+    files = [f"file: {it.met_by}" for it in row.wait.files if it.met_by] if row.wait else []
     return Notice(
         kind=kind,
         at=at,
@@ -151,7 +152,7 @@ def _run_notice(row: Run, job: Job, at: datetime, *, kind: Kind) -> Notice:
         exit_code=row.exit_code,
         signal=row.signal,
         failures=job.failures,
-        detail=row.detail[:_DETAIL_CHARACTERS],
+        detail="; ".join(filter(None, (row.detail, *files)))[:_DETAIL_CHARACTERS],
         excerpt=row.excerpt[-EXCERPT_CHARACTERS:],
     )
 

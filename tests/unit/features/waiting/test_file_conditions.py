@@ -12,6 +12,7 @@ from waiting import eventually
 
 from croncord.errors import Forbidden, Invalid
 from croncord.node.agent.inputs import Inputs, attempt_environment
+from croncord.operations.jobs import ChangesCheck, JobChanges
 from croncord.protocol.file_checks import FileStatuses
 from croncord.scheduler import file_watches
 from croncord.scheduler.file_watches import follow_watches, watches_of
@@ -68,6 +69,38 @@ async def test_an_invalid_condition_is_refused(office, path, message):
     with pytest.raises(Invalid) as refusal:
         await office.job("load", wait_for=[NEW, {"file": path, "new": True}])
     assert message in refusal.value.errors[0].message
+
+
+async def apply_warnings(office):
+    check = ChangesCheck(body=JobChanges(unchanged=["load"]))
+    checked = await office.services.jobs.checks.changes(ADMIN, check)
+    return checked.items[0].warnings
+
+
+async def test_applying_an_unchanged_job_does_not_call_its_waiting_run_outdated(office):
+    await start(office, ANY)
+    assert await apply_warnings(office) == []
+
+
+@pytest.mark.parametrize(
+    ("fields", "count"),
+    [
+        ({"wait_for": [NEW]}, 0),
+        ({"wait_for": [NEW], "target": {"every_node": True}}, 1),
+        ({"wait_for": [{"file": "/in/{date}"}]}, 1),
+        ({"wait_for": [{"file": "/in/{date}"}], "wait_until": "1h"}, 0),
+    ],
+)
+async def test_a_wait_that_can_stop_an_after_end_job_gets_a_warning(office, fields, count):
+    await office.job("load", schedule="@after-end 1s", **fields)
+    assert sum("Set wait_until" in it for it in await apply_warnings(office)) == count
+
+
+async def test_the_notification_names_the_file(office):
+    await start(office, NEW)
+    await report(office, "n1", A)
+    await office.end("load", "failed")
+    assert [it.detail for it in office.notifications("load")] == [f"file: {A}"]
 
 
 async def test_the_first_node_with_all_files_executes_every_attempt(office):
