@@ -50,7 +50,8 @@ def member_result(run: Run) -> MemberResult:
     if run.state is RunState.SKIPPED:
         return _SKIPS.get(run.reason, "skipped")
     if run.state is RunState.MISSED:
-        return "absent" if run.is_node_of_group and run.reason in NODE_UNAVAILABLE else "missed"
+        is_absent = run.is_node_of_group and run.reason in NODE_UNAVAILABLE
+        return "absent" if is_absent and not run.repeats_failure else "missed"
     return "killed" if run.state is RunState.KILLED else "failed"
 
 

@@ -269,6 +269,8 @@ class Run(Value, frozen=True, kw_only=True):
     """Held from the assignment to the end."""
     group: Annotated[str, since(4)] = ""
     """ID of its run group, if the job has `for_each` or `rollout`."""
+    repeats_failure: Annotated[bool, since(4)] = False
+    """The group member repeats one that failed, so an unavailable node does not excuse it."""
     turn: Annotated[Turn | None, since(4)] = None
     shard_index: int = 0
     shard_count: int = 1

@@ -73,6 +73,10 @@ def _is_undone(run: Run) -> bool:
     return member_result(run) not in ("succeeded", "nothing", "left")
 
 
+def _has_failed(run: Run) -> bool:
+    return _is_undone(run) and (run.claimed_at is not None or run.repeats_failure)
+
+
 def _repetition(current: list[Run], first: Run, repeated: list[Run]) -> GroupRepetition:
     positions = {it.shard_index for it in repeated}
     return GroupRepetition(
@@ -83,6 +87,7 @@ def _repetition(current: list[Run], first: Run, repeated: list[Run]) -> GroupRep
             for it in repeated
             if it.id != first.id
         ),
+        failed=tuple(it.shard_index for it in repeated if _has_failed(it)),
         kept=tally_of(it for it in current if it.shard_index not in positions),
         handovers=tuple(
             (it.shard_index, found)

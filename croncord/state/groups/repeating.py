@@ -31,6 +31,8 @@ class GroupRepetition(Part, frozen=True, kw_only=True):
     """The results of the members that are not repeated."""
     handovers: tuple[tuple[int, Handover], ...] = ()
     """What those members pass on, each with its position."""
+    failed: tuple[int, ...] = ()
+    """The positions of the repeated members whose last execution failed or was killed."""
 
 
 def reopen_group(state: ClusterState, first: Run, repetition: GroupRepetition) -> list[Run]:
@@ -40,7 +42,8 @@ def reopen_group(state: ClusterState, first: Run, repetition: GroupRepetition) -
     GROUPS.of(state)[first.group] = replace(new_group(state, first), size=size, tally=kept)
     for index, handover in repetition.handovers:
         store_handover(state, first.group, index, handover)
-    return [first, *(_like(first, member) for member in others)]
+    members, failed = [first, *(_like(first, it) for it in others)], set(repetition.failed)
+    return [replace(it, repeats_failure=it.shard_index in failed) for it in members]
 
 
 def _like(first: Run, member: RepeatedMember) -> Run:

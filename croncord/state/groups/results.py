@@ -172,7 +172,8 @@ def _result(group: Group, last: Run) -> Run | None:
 
 def _for_group(run: Run, summary: str) -> Run:
     own = "" if run.detail.startswith(f"run {run.upstream} of ") else run.detail
-    detail = "; ".join(filter(None, (summary, own)))
+    item = f'failed item: "{run.item}"' if run.item and member_result(run) == "failed" else ""
+    detail = "; ".join(filter(None, (summary, item, own)))
     return replace(run, target="", item="", shard_index=0, shard_count=1, detail=detail)
 
 

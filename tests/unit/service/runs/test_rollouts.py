@@ -13,6 +13,7 @@ from croncord.errors import Conflict, Forbidden, NotFound
 from croncord.features.backfills.service import BackfillService
 from croncord.operations.runs import KillBody, RunKill
 from croncord.service.auth.rbac import Caller
+from croncord.state.cluster.nodes import DrainNode
 from croncord.state.groups.group import GROUPS
 from croncord.state.runs.approvals import DecideApproval
 from croncord.state.runs.claims import Claim
@@ -364,6 +365,30 @@ async def test_a_success_on_one_node_does_not_clear_the_failure_of_a_group(offic
     job = office.state.job_named("roll")
     failures = office.state.result_of(job.id).failures(job, office.state.nodes)
     assert ([it.id for it in failures], kinds(office)) == ([canary.id], ["failure"])
+
+
+@pytest.mark.parametrize(("drained", "dependents"), [("n1", 0), ("n3", 1)])
+async def test_continuing_excuses_an_unavailable_node_unless_it_failed(office, drained, dependents):
+    await office.job("roll", target={"every_node": True}, rollout={"first": 1, "batch": 1})
+    await office.job("next", after=[{"job": "roll"}])
+    run_id = await office.start("roll")
+    await office.end("roll", "failed")
+    await office.do(DrainNode(at=office.clock.now(), name=drained, draining=True))
+    for _ in range(2):
+        run_id = (await resume(office, run_id)).id
+        await office.wait(1)
+        while office.running("roll"):
+            await office.end("roll")
+        await office.wait(1)
+        assert states(office, "roll").count("succeeded") == 2
+        assert len(office.running("next")) == dependents
+
+
+async def test_the_notification_names_the_failed_item(office):
+    await begin(office, {"batch": 2}, "ab")
+    await end(office, "a", "failed")
+    await end(office, "b")
+    assert 'failed item: "a"' in office.notifications("roll")[0].detail
 
 
 async def test_a_stuck_rollout_raises_an_alert(office):
