@@ -13,6 +13,7 @@ from croncord.features.waiting.history import ResultSearch
 from croncord.node.files.watcher import FileWatcher
 from croncord.protocol.file_checks import FileInfo, FileQuery, JobWatch, Listing
 from croncord.protocol.ports import LaunchRequest
+from croncord.scheduler.file_watches import follow_watches
 
 _RECOVERY_SECONDS = 6.0
 
@@ -44,7 +45,9 @@ class BatchNode(ServiceNode):
             offset=self.clock_watch.ahead_of_leader_ms,
             check=self._check,
         )
-        self._spawn(self.life, "files", files.run_on_member(self.member))
+        self._spawn(self.life, "files", files.run())
+        watches = follow_watches(self.member, self.name, self.clock, files.receive)
+        self._spawn(self.life, "watches", watches)
         self._spawn(self.life, "results", ResultSearch(self.member, self.clock, self.ledger).run())
 
     async def _check(self, watch: JobWatch) -> list[Listing]:
