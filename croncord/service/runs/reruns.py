@@ -135,7 +135,7 @@ class RerunService:
                 hint="Wait for the run to finish, or kill it.",
             )
         has_lost_its_node = job.spec.target.every_node and target != run.target
-        if run.upstream and has_lost_its_node:
+        if (run.upstream or run.group) and has_lost_its_node:
             raise _node_is_gone(run)
         is_past = not run.is_open and run.nominal_time <= now and not has_lost_its_node
         supersedes = bool(run.upstream) or (state.level >= 4 and is_past)
@@ -292,7 +292,7 @@ def _new_files(
 def _node_is_gone(run: Run) -> Conflict:
     return Conflict(
         f"node {run.target} is no longer in the cluster",
-        hint="Retry the workflow from a later step.",
+        hint="Run the job again, or retry the workflow from a later step.",
     )
 
 

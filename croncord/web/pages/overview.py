@@ -10,7 +10,7 @@ from aiohttp import web
 from croncord.clock.pacing import checkpoint, paced
 from croncord.domain.jobs.result import FAILURE_STATES
 from croncord.domain.jobs.schedule_preview import iso_utc
-from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
 from croncord.operations import ReadInput
 from croncord.operations.failures import FailuresQuery
@@ -26,6 +26,7 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.filters import values_of
 from croncord.service.jobs.attention import FAILURE_WINDOW
 from croncord.service.lookup import job_ids_with_tags, open_runs_of
+from croncord.state.state import ClusterState
 from croncord.web import auth
 from croncord.web.charts import Quorum, stacks
 from croncord.web.format import instant, stamp
@@ -104,6 +105,7 @@ class Overview:
         current = await services.failures.current(caller, tags, stale=True)
         groups = await services.failures.grouped(caller, current, FailuresQuery(limit=_GROUPS))
         failing = {it.job.id for it in current}
+        others = [it for job_id, it in failed.items() if job_id not in failing]
         return {
             "rows": await attention(services, caller, groups.items),
             "causes": groups.total,
@@ -112,7 +114,8 @@ class Overview:
             "acknowledged": len({it.job.id for it in current if it.acknowledgment}),
             "failed": failed,
             "failed_runs": len(runs),
-            "recovered": [it for job_id, it in failed.items() if job_id not in failing],
+            "recovered": [it for it in others if _has_recovered(state, it.latest)],
+            "partly_failed": [it for it in others if not _has_recovered(state, it.latest)],
             "waiting": waiting_runs(state, caller, open_runs_of(state, job_ids)),
             "approvals": [
                 (run, services.approvals.may_approve(caller, run.id))
@@ -170,6 +173,13 @@ def _failures_by_job(failed: Iterable[Run]) -> dict[str, Failures]:
         job_id: Failures(runs[0], len(runs), iso_utc(runs[-1].nominal_time))
         for job_id, runs in groups.items()
     }
+
+
+def _has_recovered(state: ClusterState, failed: Run) -> bool:
+    """Return False for a member of a group that is active, or whose failures were tolerated."""
+    last = state.result_of(failed.job_id).worst
+    is_tolerated = last is not None and last.reason is Reason.WARNING
+    return not failed.group or not (is_tolerated or failed.group in state.group_index.members)
 
 
 def _has_run(job: JobAnswer) -> bool:

@@ -13,7 +13,7 @@ from croncord.errors import Conflict, Forbidden, NotFound
 from croncord.features.backfills.service import BackfillService
 from croncord.operations.runs import KillBody, RunKill
 from croncord.service.auth.rbac import Caller
-from croncord.state.cluster.nodes import DrainNode
+from croncord.state.cluster.nodes import DrainNode, RemoveNode
 from croncord.state.groups.group import GROUPS
 from croncord.state.runs.approvals import DecideApproval
 from croncord.state.runs.claims import Claim
@@ -389,6 +389,16 @@ async def test_the_notification_names_the_failed_item(office):
     await end(office, "a", "failed")
     await end(office, "b")
     assert 'failed item: "a"' in office.notifications("roll")[0].detail
+
+
+async def test_rerunning_the_run_of_a_removed_node_starts_no_new_rollout(office):
+    await office.job("roll", target={"every_node": True}, rollout={"first": 1})
+    await office.start("roll")
+    await office.end("roll", "failed")
+    await office.do(RemoveNode(at=office.clock.now(), name="n3", force=True))
+    (run,) = (it for it in office.runs("roll") if it.target == "n3")
+    with pytest.raises(Conflict, match="n3 is no longer in the cluster"):
+        await office.services.reruns.rerun(ADMIN, run.id)
 
 
 async def test_a_stuck_rollout_raises_an_alert(office):

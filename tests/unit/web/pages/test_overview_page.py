@@ -155,3 +155,31 @@ async def test_failures_come_before_the_checklist_and_the_totals(visitor):
     await visitor.sign_in()
     page = await visitor.text("/")
     assert page.index("Needs attention") < page.index("Getting started") < page.index("Next run")
+
+
+async def end_next_member(office, state):
+    run = min(office.replica.state.open_runs.values(), key=lambda it: it.shard_index)
+    await office.launch(run.id)
+    await office.finish(run.id, state)
+    return run.id
+
+
+async def test_a_failure_in_an_active_or_tolerated_group_is_not_called_recovered(visitor):
+    await visitor.office.job("crm", for_each={"items": ["a", "b"]}, rollout={"max_failures": 1})
+    await visitor.office.run("crm")
+    await visitor.sign_in()
+    for state in ("failed", "succeeded"):
+        await end_next_member(visitor.office, state)
+        text = card(await visitor.text("/"), "Needs attention")
+        assert "Failures in run groups: crm (1 failed)" in text
+        assert "recovered" not in text.lower()
+
+
+async def test_a_stopped_rollout_is_continued_as_a_whole(visitor):
+    await visitor.office.job("crm", for_each={"items": ["a", "b"]}, rollout={"first": 1})
+    await visitor.office.run("crm")
+    canary = await end_next_member(visitor.office, "failed")
+    await visitor.sign_in()
+    page = await visitor.text("/")
+    assert "Continue group" in card(page, "Needs attention")
+    assert f"/runs/{canary}/continue" in page
