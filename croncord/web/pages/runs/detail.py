@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 from aiohttp import web
 
+from croncord.clock.pacing import checkpoint
 from croncord.domain.fields import read_fields
 from croncord.domain.runs.lifecycle import OPEN_STATES
 from croncord.errors import CronCordError, Invalid, NotFound
@@ -91,7 +92,13 @@ class RunPage:
         )
         progress = window.progress if window.progress is not None else run.messages.progress
         recent = await services.runs.recent(caller, [run.job_id]) if run.state == "running" else {}
+        await checkpoint()  # each of the next three calls can read all records of a run group
         group = services.flows.group(run.id)
+        await checkpoint()
+        group_action = services.reruns.group_action(run.id)
+        await checkpoint()
+        has_flow = services.flows.is_in_workflow(caller, run.id)
+        await checkpoint()
         context = {
             "run": run,
             "failure": failure,
@@ -101,8 +108,8 @@ class RunPage:
             "may_resolve": services.runs.may_resolve(caller, run.id),
             "group": group,
             "run_group": group_progress(group, run.group, request.query.get("members", "")),
-            "group_action": services.reruns.group_action(run.id),
-            "has_flow": services.flows.is_in_workflow(caller, run.id),
+            "group_action": group_action,
+            "has_flow": has_flow,
             "usual": usual(recent.get(run.job_id, [])),
             "progress": None if progress is None else round(progress),
             "job": job,
