@@ -461,6 +461,14 @@ def timing(spec: JobSpec) -> tuple[object, ...]:
     return tuple(getattr(spec, field) for field in TIMING_FIELDS)
 
 
+class ScheduleState(Value, frozen=True, kw_only=True):
+    """The past events on which a job's scheduled times depend."""
+
+    moved: MovedTimes | None = None
+    last_ended_at: datetime | None = None
+    """For `@after-end`: the end of its last scheduled run; None to run without the delay."""
+
+
 class Job(Value, frozen=True, kw_only=True):
     """A stored job: its definition and the state that the cluster maintains."""
 
@@ -484,9 +492,24 @@ class Job(Value, frozen=True, kw_only=True):
     set_back: Annotated[SetBack | None, since(2)] = None
     """The last clock change to before its processed scheduled times."""
     rights: Annotated[JobRights, since(4)] = JobRights()
-    moved: Annotated[MovedTimes | None, since(4)] = None
-    last_ended_at: Annotated[datetime | None, since(4)] = None
-    """For `@after-end`: the end of its last scheduled run; None to run without the delay."""
+    schedule_state: Annotated[ScheduleState, since(4)] = ScheduleState()
+    # A 16th field would change the state digest; see CONTRIBUTING.md.
+
+    @property
+    def moved(self) -> MovedTimes | None:
+        return self.schedule_state.moved
+
+    @property
+    def last_ended_at(self) -> datetime | None:
+        return self.schedule_state.last_ended_at
+
+    def with_moved(self, moved: MovedTimes | None) -> "Job":
+        changed = msgspec.structs.replace(self.schedule_state, moved=moved)
+        return msgspec.structs.replace(self, schedule_state=changed)
+
+    def with_last_end(self, at: datetime | None) -> "Job":
+        changed = msgspec.structs.replace(self.schedule_state, last_ended_at=at)
+        return msgspec.structs.replace(self, schedule_state=changed)
 
     @property
     def trusted_tags(self) -> tuple[str, ...]:

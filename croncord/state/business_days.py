@@ -79,7 +79,7 @@ def are_current(state: ClusterState, calendar: str, moves: Sequence[JobMove]) ->
 def move_jobs(state: ClusterState, moves: Sequence[JobMove]) -> tuple[MovedRun, ...]:
     """Apply current moves, and return those that changed a next scheduled time."""
     for it in moves:
-        state.put_job(replace(state.jobs[it.job_id], next_due=it.next_due, moved=it.moved))
+        state.put_job(replace(state.jobs[it.job_id].with_moved(it.moved), next_due=it.next_due))
     return tuple(
         MovedRun(
             job_id=it.job_id,

@@ -8,10 +8,17 @@ import msgspec
 
 from croncord.domain.feature_level import reworded, since
 from croncord.domain.jobs.after_end import after_end_delay, is_replaced_by_edit
-from croncord.domain.model import Instant, Job, JobRights, JobSpec, join_names, timing
+from croncord.domain.model import (
+    Instant,
+    Job,
+    JobRights,
+    JobSpec,
+    ScheduleState,
+    join_names,
+    timing,
+)
 from croncord.domain.runs.lifecycle import Reason
-from croncord.domain.runs.record import Run
-from croncord.domain.runs.record import Kill
+from croncord.domain.runs.record import Kill, Run
 from croncord.state.audit import job_audit, script_digest, shorten
 from croncord.state.business_days import OUTDATED, JobMove, calendar_revision
 from croncord.state.cluster.reservations import unassign_refused
@@ -98,8 +105,10 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
             paused_by=old.paused_by if old else "",
             set_back=old.set_back if old else None,
             rights=_rights(old, self),
-            moved=moved if old is None or retimed else old.moved,
-            last_ended_at=old.last_ended_at if old and after_end_delay(self.spec) else None,
+            schedule_state=ScheduleState(
+                moved=moved if old is None or retimed else old.moved,
+                last_ended_at=old.last_ended_at if old and after_end_delay(self.spec) else None,
+            ),
         )
         if job.spec.paused != (old is not None and old.spec.paused):
             job = set_paused(job, self, paused=job.spec.paused, by=self.by)
@@ -114,18 +123,17 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
         if self.keeps_downstream is not None:
             downstream = {each.id for each in state.downstream_jobs(job.name)}
             _suspend(state, job, downstream.difference(self.keeps_downstream))
-        rows = skip_when_paused(state, job, self)
-        if old is not None and old.spec != job.spec:
-            rows += self._restart_wait(state, old)
+        rows = skip_when_paused(state, job, self) + self._restart_wait(state, old)
         return Outcome(job, rows=tuple(rows))
 
-    def _restart_wait(self, state: ClusterState, old: Job) -> list[Run]:
+    def _restart_wait(self, state: ClusterState, old: Job | None) -> list[Run]:
         """Replace the waiting run of an `@after-end` job. Its delay has already passed."""
+        if old is None or old.spec == self.spec:
+            return []
         waiting = [it for it in state.runs_of_job(old.id) if is_replaced_by_edit(it, old.spec)]
         rows = skip_pending(state, waiting, Reason.REPLACED, self, "the job was edited")
         if rows:
-            job = msgspec.structs.replace(state.jobs[old.id], last_ended_at=None)
-            update_next_due(state, job, self.at)
+            update_next_due(state, state.jobs[old.id].with_last_end(None), self.at)
         return rows
 
     def _check_times(self, state: ClusterState, old: Job | None) -> Outcome | None:

@@ -120,8 +120,8 @@ class Timetable:
         """Return the timetable as if the job had always had its current business days."""
         return self._with(moved=None)
 
-    def _with(self, **fields: object) -> Self:
-        return type(self)(replace(self.job, **fields), self._available)
+    def _with(self, moved: MovedTimes | None, **fields: object) -> Self:
+        return type(self)(replace(self.job.with_moved(moved), **fields), self._available)
 
     @cached_property
     def business(self) -> BusinessCalendar:

@@ -1,7 +1,7 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """The progress of a run's `wait_for` conditions."""
 
-import datetime
+import datetime as dt
 from typing import Annotated, Final, Literal
 
 import msgspec
@@ -24,7 +24,7 @@ class ReceivedFile(Value, frozen=True, kw_only=True):
 class AwaitedDay(Value, frozen=True, kw_only=True):
     """A business date of an upstream job."""
 
-    date: datetime.date
+    date: dt.date
     ends_at: Instant
 
 

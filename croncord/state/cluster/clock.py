@@ -11,7 +11,7 @@ from typing import Annotated, ClassVar, Final
 import msgspec
 
 from croncord.domain.feature_level import reworded, since
-from croncord.domain.model import Instant, Job, SetBack, script_sha256
+from croncord.domain.model import Instant, Job, ScheduleState, SetBack, script_sha256
 from croncord.domain.notifications.model import Notice
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run, run_id
@@ -118,8 +118,10 @@ def _reschedule(
         anchor=min(job.anchor, at),
         next_due=tick.next_due,
         decided_until=at,
-        moved=job.moved and msgspec.structs.replace(job.moved, overdue=()),
-        last_ended_at=job.last_ended_at and min(job.last_ended_at, at),
+        schedule_state=ScheduleState(
+            moved=job.moved and msgspec.structs.replace(job.moved, overdue=()),
+            last_ended_at=job.last_ended_at and min(job.last_ended_at, at),
+        ),
         set_back=SetBack(at=at, until=until, done=tick.done),
     )
     state.put_job(job)

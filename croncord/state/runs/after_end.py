@@ -49,10 +49,10 @@ def start_delay(state: ClusterState, run: Run, at: datetime) -> None:
     # A node can report late, and the leader can skip a run shortly before its time.
     ended_at = min(run.finished_at or at, at) if run.shard_count == 1 else at
     ended_at = max(ended_at, job.decided_until or ended_at)
-    update_next_due(state, replace(job, last_ended_at=ended_at), at)
+    update_next_due(state, job.with_last_end(ended_at), at)
 
 
 def restart_after_restore(state: ClusterState, at: datetime) -> None:
     """Start the delay of the jobs whose run the restore has closed or skipped."""
     for job in [it for it in state.jobs.values() if it.next_due is None]:
-        update_next_due(state, replace(job, last_ended_at=at), at)
+        update_next_due(state, job.with_last_end(at), at)

@@ -164,15 +164,14 @@ def _waiting(state: ClusterState, job: Job) -> list[Run]:
 def set_paused(job: Job, command: Command, *, paused: bool, by: str) -> Job:
     """Return the job paused or resumed. Resuming resets the failure count."""
     return msgspec.structs.replace(
-        job,
+        # A resume must not start an `@after-end` job on demand if a manual run needs approval.
+        job.with_last_end(None) if job.spec.approver == "none" else job,
         spec=msgspec.structs.replace(job.spec, paused=paused),
         updated_at=command.at,
         updated_by=by,
         paused_at=command.at if paused else None,
         paused_by=by if paused else "",
         failures=job.failures if paused else 0,
-        # A resume must not start an `@after-end` job on demand if a manual run needs approval.
-        last_ended_at=None if job.spec.approver == "none" else job.last_ended_at,
     )
 
 

@@ -3,6 +3,7 @@
 import json
 import lzma
 import re
+from collections import Counter
 from collections.abc import Iterator
 
 import pytest
@@ -84,6 +85,21 @@ def test_what_is_agreed_keeps_the_form_that_a_release_knows(release):
     more = f"\n… and {len(found) - 10} more" if len(found) > 10 else ""
     advice = ADVICE.format(release=release.name, level=release.level)
     assert not found, "\n" + "\n".join(found[:10]) + more + "\n" + advice
+
+
+@pytest.mark.parametrize("release", releases()[1:], ids=lambda release: release.name)
+def test_no_stored_struct_grows_past_15_fields(release):
+    """msgspec then writes a longer map header, so equal values get another state digest.
+
+    The first release is exempt, because its digests are never compared.
+    """
+    then, now = (
+        Counter(path.rpartition(".")[0] for path in paths if path.startswith("state."))
+        for paths in (recorded(release), formats())
+    )
+    assert then["state.jobs"]
+    grown = [path for path in then if path != "state" and then[path] <= 15 < now[path]]
+    assert not grown, "put the new fields into a nested struct or a new table"
 
 
 def test_nothing_is_marked_with_a_level_that_no_release_will_reach():
