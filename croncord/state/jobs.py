@@ -367,7 +367,7 @@ class DeleteJob(Command, frozen=True, kw_only=True, tag="DeleteJob"):
                     rows.append(msgspec.structs.replace(run, kill=kill))
                     state.close_run(rows[-1])
         _suspend(state, job, suspends)
-        state.remove_job(job)
+        state.remove_job(state.jobs[job.id])  # skipping a run can set `next_due`
         prune_used_files(state)
         forget_results(state, job.id)
         state.addresses.pop(job.id, None)

@@ -14,7 +14,7 @@ from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.service.jobs.next_run import next_view
 from croncord.state.calendars import PutCalendar
 from croncord.state.cluster.settings import PauseCluster
-from croncord.state.jobs import PauseJob
+from croncord.state.jobs import DeleteJob, PauseJob
 from croncord.state.runs.claims import Claim
 from croncord.state.runs.kills import RequestKill
 from croncord.state.runs.reconnecting import ReconnectRuns
@@ -239,3 +239,12 @@ def test_chain_neither_ends_nor_doubles(fields, seed):
             assert (chain.due is None) == (
                 bool(active) or chain.job.spec.paused or chain.state.paused
             )
+
+
+def test_deleting_a_job_with_a_waiting_run_leaves_nothing_due():
+    chain = Chain()
+    chain.save(wait_for=(WaitCondition(file="/srv/in/*", new=True),))
+    chain.go(1)
+    chain.do(DeleteJob(at=chain.now, job_id="id-job"))
+    assert chain.go(120) == []
+    assert [run.reason for run in chain.rows] == [Reason.DELETED]

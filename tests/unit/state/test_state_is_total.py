@@ -3,7 +3,7 @@
 import enum
 import types
 import typing
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime
 
 import msgspec
 import pytest
@@ -12,7 +12,15 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from croncord.domain.calendars import read_calendar
-from croncord.domain.model import Dependency, Misfire, Retries, Target
+from croncord.domain.model import (
+    Dependency,
+    ForEach,
+    Misfire,
+    Retries,
+    Rollout,
+    Target,
+    WaitCondition,
+)
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import run_id
 from croncord.errors import Invalid
@@ -30,24 +38,26 @@ INSTANTS = [NOON, at(-60), at(0.001), at(59), at(60), at(61), at(120), at(1e6), 
 NAMES = ["a", "b", "c", "id-a", "id-b", "id-c", "n1", "n2", "n3", "lunch", "b1", "db", "x=1", ""]
 
 
-def strategy_for(kind, words):  # noqa: PLR0911  # one line per kind of type
+def strategy_for(kind, words, fields):  # noqa: PLR0911  # one line per kind of type
     """Return a strategy for a type as commands use it; words are tried where text is wanted."""
     while typing.get_origin(kind) is typing.Annotated:
         kind = typing.get_args(kind)[0]
     origin, arguments = typing.get_origin(kind), typing.get_args(kind)
     if origin in (typing.Union, types.UnionType):
-        return st.one_of(*(strategy_for(argument, words) for argument in arguments))
+        return st.one_of(*(strategy_for(argument, words, fields) for argument in arguments))
     if origin is typing.Literal:
         return st.sampled_from(arguments)
+    if origin is tuple and arguments[-1] is not ...:
+        return st.tuples(*(strategy_for(argument, words, fields) for argument in arguments))
     if origin is tuple:
-        return st.lists(strategy_for(arguments[0], words), max_size=3).map(tuple)
+        return st.lists(strategy_for(arguments[0], words, fields), max_size=3).map(tuple)
     if origin is dict:
-        key, value = (strategy_for(argument, words) for argument in arguments)
+        key, value = (strategy_for(argument, words, fields) for argument in arguments)
         return st.dictionaries(key, value, max_size=2)
     if isinstance(kind, type) and issubclass(kind, enum.Enum):
         return st.sampled_from(list(kind))
     if isinstance(kind, type) and issubclass(kind, msgspec.Struct):
-        return struct_of(kind, words)
+        return struct_of(kind, words, fields)
     plain = {
         str: st.sampled_from(words) | st.text(max_size=3),
         int: st.integers(-3, 5) | st.sampled_from([60, 2**31, 2**62, -(2**62)]),
@@ -55,21 +65,22 @@ def strategy_for(kind, words):  # noqa: PLR0911  # one line per kind of type
         bool: st.booleans(),
         bytes: st.binary(max_size=3),
         datetime: st.sampled_from(INSTANTS),
+        date: st.sampled_from([NOON.date(), at(-86400).date(), date.min, date.max]),
         type(None): st.none(),
     }
     return plain[kind]
 
 
-def struct_of(kind, words):
+def struct_of(kind, words, fields):
     hints = typing.get_type_hints(kind, include_extras=True)
     required, optional = {}, {}
     for field in msgspec.structs.fields(kind):
-        chosen = strategy_for(hints[field.name], words)
-        (required if field.required else optional)[field.name] = chosen
+        chosen = strategy_for(hints[field.name], words, fields)
+        (required if field.required else optional)[field.name] = fields.get(field.name, chosen)
     if issubclass(kind, LeaderCommand):
         required["term"] = st.sampled_from([0, 1, 1, 2])
     if issubclass(kind, Command):
-        required["at"] = st.sampled_from(INSTANTS)
+        required["at"] = fields.get("at", st.sampled_from(INSTANTS))
     return st.fixed_dictionaries(required, optional=optional).map(lambda given: kind(**given))
 
 
@@ -102,7 +113,7 @@ CLUSTER = lived_in()
 START = encode_state(CLUSTER.state)
 RUNS = [run.id for run in (*CLUSTER.open_runs(), *CLUSTER.rows)]
 FUTURE = [run_id(f"id-{name}", at(120)) for name in "abc"]
-COMMANDS = st.one_of(*(struct_of(kind, [*NAMES, *RUNS, *FUTURE]) for kind in COMMAND_TYPES))
+COMMANDS = st.one_of(*(struct_of(kind, [*NAMES, *RUNS, *FUTURE], {}) for kind in COMMAND_TYPES))
 
 
 @settings(
@@ -111,7 +122,56 @@ COMMANDS = st.one_of(*(struct_of(kind, [*NAMES, *RUNS, *FUTURE]) for kind in COM
 )
 @given(commands=st.lists(COMMANDS, min_size=1, max_size=12))
 def test_no_decodable_command_raises_or_breaks_an_invariant(commands):
-    state, copy = decode_state(START), decode_state(START)
+    apply_all(START, commands)
+
+
+def with_batch_jobs():
+    """A state with a rollout, waiting runs and an `@after-end` job."""
+    cluster = Cluster()
+    items, rollout = ForEach(items=("x", "y", "z")), Rollout(first=1, batch=2, pause_seconds=5)
+    cluster.add_job("a", "1 12 * * *", for_each=items, rollout=rollout)
+    waiter = cluster.add_job("b", "1 12 B * *", wait_for=(WaitCondition(job="a"),))
+    cluster.add_job("c", "@after-end 1s", wait_for=(WaitCondition(file="/{date}*", new=True),))
+    cluster.run_until(at(60))
+    cluster.claim_all()
+    cluster.trigger(waiter)
+    return cluster
+
+
+BATCH = with_batch_jobs()
+BATCH_RUNS = [run.id for run in BATCH.open_runs()]
+BATCH_FIELDS = {
+    **dict.fromkeys(("run_id", "failed_run", "flow", "id"), st.sampled_from(BATCH_RUNS)),
+    "job_id": st.sampled_from(sorted(BATCH.state.jobs)),
+    "node": st.sampled_from(sorted(BATCH.state.nodes)),
+    "attempt": st.just(1),
+    "at": st.sampled_from([at(0), at(61), at(1e6)]),
+}
+"""Values with which a command gets past its first checks."""
+BATCH_TYPES = (
+    *("BeginWaits", "PutDateResults", "ExpireWaits", "ReleaseRun", "ReportFiles", "KillGroup"),
+    *("ContinueFlow", "TriggerRun", "Backfill", "AssignRuns", "ClaimRuns", "FinishRuns"),
+    *("ConcludeRuns", "ReconnectRuns", "RequestKill", "PauseJob", "PauseCluster", "DeleteJob"),
+)
+BY_NAME = {kind.__name__: kind for kind in COMMAND_TYPES}
+BATCH_WORDS = [*BATCH_RUNS, f"/{NOON.date()}.csv"]
+BATCH_COMMANDS = st.one_of(
+    *(struct_of(BY_NAME[it], BATCH_WORDS, BATCH_FIELDS) for it in BATCH_TYPES)
+)
+
+
+@settings(
+    max_examples=60,
+    suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
+)
+@given(commands=st.lists(BATCH_COMMANDS, min_size=4, max_size=12))
+def test_no_command_breaks_run_groups_or_waits(commands):
+    apply_all(encode_state(BATCH.state), commands)
+
+
+def apply_all(start, commands):
+    """Apply commands to two replicas, one of which restarts from a snapshot after each."""
+    state, copy = decode_state(start), decode_state(start)
     for command in commands:
         try:
             data = encode_command(command)
@@ -124,7 +184,8 @@ def test_no_decodable_command_raises_or_breaks_an_invariant(commands):
             assert not outcome.rows
         state.check()
         assert state.digest() == copy.digest()
-    assert decode_state(encode_state(state)).digest() == state.digest()
+        copy = decode_state(encode_state(copy))
+    assert copy.digest() == state.digest()
 
 
 def test_an_instant_without_an_offset_cannot_be_agreed_on():
