@@ -224,6 +224,12 @@ class RunFilter(msgspec.Struct, frozen=True, kw_only=True):
 class RunHistory(Protocol):
     """The run history on this node's disk: the records of all finished runs."""
 
+    def sync_revision(self) -> int | None:
+        """Return a number that changes when missing records are copied from other members.
+
+        None while records may be missing and not every member has been asked for them.
+        """
+
     def put(self, rows: Sequence[Run]) -> None:
         """Insert or replace run records by ID. They are durable within the commit window."""
 

@@ -34,6 +34,8 @@ class SimulatedLedger:
         self._waiting: dict[str, Run] = {}
         self._flushed: list[asyncio.Future[None]] = []
         self._is_committing = False
+        self.is_filling = False
+        self.copied_count = 0
         self.lacks_rows = asyncio.Event()
 
     def put(self, rows) -> None:
@@ -67,6 +69,9 @@ class SimulatedLedger:
         rows = self._disk | self._waiting
         ids = sorted((run_id for run_id in rows if not before or run_id < before), reverse=True)
         return [rows[run_id] for run_id in ids if matches(rows[run_id], where)][:limit]
+
+    def sync_revision(self) -> int | None:
+        return None if self.is_filling or self.lacks_rows.is_set() else self.copied_count
 
     async def paced_page(self, where: RunFilter, *, limit: int, before: str = "") -> list[Run]:
         """Return the same as `page`."""

@@ -1,11 +1,18 @@
-"""Reads an upstream job's result from the run history, once for each date that a run waits for."""
+"""Reads an upstream job's result from the run history, for each date that a run waits for.
+
+A member's history can have gaps. So the search waits until the other members were asked for missing
+records, and is repeated by each new leader and when more records arrive.
+"""
 
 import logging
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from datetime import date, timedelta
-from itertools import islice
+from functools import partial
+from heapq import nsmallest
 from typing import Final
+
+from msgspec.structs import replace
 
 from croncord.clock import Clock
 from croncord.domain.model import Job
@@ -33,16 +40,18 @@ class ResultSearch(LeaderTask):
     def __init__(self, replica: ReplicatedState, clock: Clock, history: RunHistory) -> None:
         super().__init__(replica, clock)
         self._history = history
+        self._revision: tuple[int, int] | None = None
+        self._searched: set[tuple[str, date]] = set()
+        """The job IDs and dates that were read in that term and revision of the history."""
 
     async def step(self, status: ReplicaStatus) -> None:
-        state = self._replica.state
-        results = (
-            (state.jobs[job_id], day, date_result(state, job_id, day))
-            for job_id, days in state.waits.for_jobs.items()
-            if job_id in state.jobs
-            for day in days
-        )
-        wanted = [*islice((it for it in results if not it[2].has_history), DATES_AT_ONCE)]
+        if (revision := self._history.sync_revision()) is None:
+            return
+        if self._revision != (status.term, revision):
+            self._revision, self._searched = (status.term, revision), set()
+        wanted = nsmallest(DATES_AT_ONCE, self._unsearched(), key=lambda it: it[2].has_history)
+        if not wanted:
+            return
         redated: dict[str, list[Run]] = {}
         found = []
         for job, day, known in wanted:
@@ -50,14 +59,26 @@ class ResultSearch(LeaderTask):
                 redated[job.id] = await self._redated_runs(job)
             runs = [*await self._runs_on(job, day), *redated[job.id]]
             result = self._result(job, day, runs)
-            if _lacks_records(known, result, runs):
-                result = known
+            result = known if _lacks_records(known, result, runs) else result
+            result = replace(result, has_history=True)
             found.append(FoundResult(job_id=job.id, day=day, replaces=known, result=result))
-        if found:
+        if changed := tuple(it for it in found if it.result != it.replaces):
             at, by = self._clock.now(), f"node:{status.name}"
             await self._replica.propose(
-                PutDateResults(at=at, by=by, term=status.term, found=tuple(found))
+                PutDateResults(at=at, by=by, term=status.term, found=changed)
             )
+        stored = partial(date_result, self._replica.state)
+        self._searched = {it for it in self._searched if stored(*it).has_history} | {
+            (it.job_id, it.day) for it in found if stored(it.job_id, it.day) == it.result
+        }
+
+    def _unsearched(self) -> Iterator[tuple[Job, date, DateResult]]:
+        state = self._replica.state
+        for job_id, days in state.waits.for_jobs.items():
+            for day in days if job_id in state.jobs else ():
+                known = date_result(state, job_id, day)
+                if not known.has_history or (job_id, day) not in self._searched:
+                    yield state.jobs[job_id], day, known
 
     def log_failure(self, error: CronCordError) -> None:
         _log.warning("could not read the results that runs wait for: %s", error.message)
@@ -100,8 +121,15 @@ def _of_whole_groups(members: list[Run]) -> list[Run]:
 
 def _lacks_records(known: DateResult, found: DateResult, runs: list[Run]) -> bool:
     """Whether the stored result counts runs that this node's history lacks, as after retention."""
+    if known.created_at is None or found.created_at is None:
+        return bool(known.flow)
+    named = {known.success or known.earlier_success, *(it.run for it in known.problems.values())}
+    is_recorded = named <= {"", *(run.id for run in runs)}
     if known.flow == found.flow:
-        return bool(known.flow) and not known.missing_shards
-    is_recorded = any(run.flow_id == known.flow for run in runs)
-    is_repetition = is_recorded and known.last_scheduled is None and bool(found.flow)
-    return bool(known.flow) and not is_repetition
+        is_complete = set(found.missing_shards) <= set(known.missing_shards)
+        return not (is_recorded and is_complete)
+    if known.last_scheduled and known.last_scheduled != found.last_scheduled:
+        return found.last_scheduled is None or found.last_scheduled < known.last_scheduled
+    # Without the history, a repetition of an earlier scheduled time looked like the newest run.
+    is_repetition = is_recorded and not (known.has_history and known.last_scheduled)
+    return found.created_at < known.created_at and not is_repetition

@@ -49,6 +49,8 @@ class DayStore(ABC, Generic[Row]):
         )
         self.lacks_rows = asyncio.Event()
         """Set when records are known to be missing and must be copied from another node."""
+        self.is_filling = False
+        """Whether `PeerSync` has yet to ask each member, after a start or after `lacks_rows`."""
         self._day_counts: dict[str, tuple[int, int]] = {}
         """Cached results of `days`, for days that have not changed since."""
         self._day_changes: Counter[str] = Counter()

@@ -51,6 +51,7 @@ class PeerSync(ABC):
 
     async def run(self) -> None:
         """Sync until cancelled."""
+        self._store.is_filling = True
         await self._clock.sleep(FIRST_PAUSE_SECONDS)
         answered: set[str] = set()
         begun = self._clock.monotonic()
@@ -59,9 +60,11 @@ class PeerSync(ABC):
                 self._store.lacks_rows.is_set()
                 or self._clock.monotonic() > begun + self._pause_seconds
             ):
+                self._store.is_filling |= self._store.lacks_rows.is_set()
                 self._store.lacks_rows.clear()
                 answered, begun = set(), self._clock.monotonic()
             answered |= await self.fill(answered)
+            self._store.is_filling = False
             await self._clock.sleep(RETRY_SECONDS)
 
     async def fill(self, known: Collection[str] = ()) -> set[str]:

@@ -82,6 +82,8 @@ class RunHistoryStore(DayStore[Run | None]):
     def __init__(self, store: Store) -> None:
         super().__init__(store)
         self.changes = ChangeLog(store)
+        self.copied_count = 0
+        """The number of records that were copied from other members."""
         self._changed_jobs: set[str] = set()
         self._has_damage = False
         """A record was found corrupted, which the stored checksums do not show to other nodes."""
@@ -92,6 +94,9 @@ class RunHistoryStore(DayStore[Run | None]):
         store = Store(path, [ROWS, *INDEXED, PAIR, COUNTS, CHANGES])
         _complete_pairs(store)
         return store
+
+    def sync_revision(self) -> int | None:
+        return None if self.is_filling or self.lacks_rows.is_set() else self.copied_count
 
     def put(self, rows: Sequence[Run]) -> None:
         """Insert or replace records. They are durable within the commit window."""

@@ -67,6 +67,7 @@ class RunHistorySync(PeerSync):
         while rows := await self._peers.ledger_rows(address, first, last):
             lacking = [run for run in rows if self._is_newer(run)]
             self._ledger.put(lacking)
+            self._ledger.copied_count += len(lacking)
             await self._ledger.flush()
             taken += len(lacking)
             first = rows[-1].id + "0"

@@ -106,12 +106,17 @@ def with_run(state: ClusterState, job: Job, known: DateResult, run: Run) -> Date
     if known.last_scheduled is not None and run.nominal_time < known.last_scheduled:
         return known
     node = run.target if job.spec.target.every_node else ""
-    is_partial = bool(node) and _is_partial(state, job, run)
+    # A run that was skipped as a whole has no results by node for a repetition to add to.
+    begins_nodes = run.shard_count > 1 and (
+        not known.flow or ("" in known.problems and run.flow_id == known.flow)
+    )
+    is_partial = bool(node) and not begins_nodes and _is_partial(state, job, run)
     if _is_ignored(run) or (is_partial and not known.flow):
         return replace(known, ignored=_ended(run))
-    if is_partial or (node and run.flow_id == known.flow):
+    if is_partial or (node and run.flow_id == known.flow and "" not in known.problems):
         return _with_node(known, node, run)
-    if known.created_at is not None and run.decided_at < known.created_at:
+    created_at = run.nominal_time if source_of(run) is Source.DELAYED else run.decided_at
+    if known.created_at is not None and created_at < known.created_at:
         is_later_time = _is_for_scheduled_time(run) and run.nominal_time > (
             known.last_scheduled or known.created_at
         )
@@ -119,7 +124,7 @@ def with_run(state: ClusterState, job: Job, known: DateResult, run: Run) -> Date
             return known
     newest = DateResult(
         flow=run.flow_id,
-        created_at=run.decided_at,
+        created_at=created_at,
         last_scheduled=run.nominal_time if _is_for_scheduled_time(run) else known.last_scheduled,
         missing_shards=tuple(range(run.shard_count)) if node else (),
         earlier_success=known.successful_run,
@@ -150,6 +155,8 @@ def _with_node(known: DateResult, node: str, run: Run) -> DateResult:
 
 
 def _is_ignored(run: Run) -> bool:
+    if run.is_later:  # it was canceled before its time
+        return True
     if run.state is RunState.SKIPPED and run.reason in (Reason.REFUSED, Reason.EXPIRED):
         return run.trigger is not Trigger.AFTER  # a request that was never approved
     is_unneeded = run.state is RunState.SKIPPED and run.reason in _NOT_NEEDED
