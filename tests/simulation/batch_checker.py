@@ -127,7 +127,13 @@ def _check_dependent(seen: Evidence, job: BatchJob) -> None:
 def _check_after_end(seen: Evidence, job: BatchJob) -> None:
     history, delay = seen.history, job.after_end_seconds
     launches = [it for it in seen.launches[job.name] if it.is_scheduled]
-    for before, launch in pairwise(launches):
+    # An edit replaces a waiting run, which starts no new delay.
+    kept = [
+        it
+        for it in launches
+        if not all(run.reason == "replaced" for run in it.runs) or it.processes
+    ]
+    for before, launch in pairwise(kept):
         if launch.processes and not before.has_loss:
             began = launch.processes[0].began
             was_resumed = history.was_paused(job.name, before.ended, began)
@@ -190,8 +196,9 @@ def _was_superseded(seen: Evidence, launch: Launch) -> bool:
 
 
 def _is_done(launch: Launch, time: float) -> bool:
-    runs = [it for it in launch.members.values() if not it.was_lost]
-    has_ended = all(it.ended is not None and it.ended <= time + SKEW_SECONDS for it in runs)
+    lost = {it.id for it in launch.runs if it.was_lost}
+    ends = (it.ended for it in launch.processes if it.run_id not in lost)
+    has_ended = max(ends, default=launch.first.created - SKEW_SECONDS) <= time
     return has_ended and launch.result in ("success", "nothing")
 
 
