@@ -157,7 +157,7 @@ def _decision(run: Run, spec: JobSpec | None) -> Step:
         text = _capital(f"{actor(run.decided_by)} recorded the run as {_state_text(run.state)}")
         return Step(at=run.decided_at, text=f"{text}.", node=node, term=term)
     late = (run.decided_at - run.nominal_time).total_seconds()
-    text = f"{actor(run.decided_by)} {'created' if run.wait else 'decided to start'} the run"
+    text = f"{actor(run.decided_by)} {'created' if run.wait or run.group else 'decided to start'} the run"
     if run.trigger is Trigger.CATCH_UP:
         policy = f"the misfire policy is {spec.misfire.policy}" if spec else "of the misfire policy"
         text += f" {span(late)} late, because {policy}"
