@@ -54,7 +54,15 @@ class Launch:
         return share(self.job.max_failures or 0, len(self.members))
 
     def is_absent(self, run: BatchRun) -> bool:
-        return bool(self.job.nodes) and run.state == "missed" and run.reason != "wait_expired"
+        """Whether its node was unavailable. That does not clear an earlier failure on the node."""
+        is_down = bool(self.job.nodes) and run.state == "missed" and run.reason != "wait_expired"
+        return is_down and not self._has_failed(run.slot)
+
+    def _has_failed(self, slot: str) -> bool:
+        state = self.members[slot].state
+        if state == "missed" and self.previous:
+            return self.previous._has_failed(slot)
+        return state in (*FAILED, "killed")
 
     @cached_property
     def result(self) -> str:
