@@ -208,6 +208,7 @@ NOTHING_INHERITED: Final = Inherited()
 class Turn(Value, frozen=True, kw_only=True):
     """A group member's permission to start, and the rules under which its failure counts."""
 
+    given_at: datetime | None = None
     is_canary: bool = False
     max_failures: int | None = None
 

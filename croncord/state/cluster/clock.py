@@ -45,7 +45,9 @@ def has_future_timers(state: ClusterState, at: datetime) -> bool:
 def _counted_from(run: Run) -> datetime:
     """Return when the run was claimed, or else when it began to wait."""
     last = run.attempts[-1].finished_at if run.attempts else None
-    return run.claimed_at or last or run.decided_at
+    ready = (run.turn.given_at if run.turn else None, run.wait.ended_at if run.wait else None)
+    counted = () if run.is_later else filter(None, ready)
+    return run.claimed_at or last or max((run.decided_at, *counted))
 
 
 class NextTick(Part, frozen=True, kw_only=True):
@@ -103,6 +105,11 @@ def _restart_timers(run: Run, at: datetime) -> Run:
     if run.wait is not None and run.is_waiting:
         wait = msgspec.structs.replace(run.wait, since=None, until=None)
         run = msgspec.structs.replace(run, wait=wait)
+    elif run.wait is not None and run.wait.ended_at is not None:
+        wait = msgspec.structs.replace(run.wait, ended_at=min(at, run.wait.ended_at))
+        run = msgspec.structs.replace(run, wait=wait)
+    if run.turn is not None:
+        run = msgspec.structs.replace(run, turn=msgspec.structs.replace(run.turn, given_at=at))
     return msgspec.structs.replace(run, due_at=due_at, decided_at=decided_at, attempts=attempts)
 
 

@@ -72,7 +72,7 @@ def _give_turns(state: ClusterState, members: Members, at: datetime) -> None:
     paused = list(group.free_at[-unused:])
     without_pause = unused - len(paused)
     latest = at + timedelta(seconds=group.pause_seconds)  # in case the clock was set back
-    turn = Turn(is_canary=bool(group.canaries_left), max_failures=group.max_failures)
+    turn = Turn(given_at=at, is_canary=bool(group.canaries_left), max_failures=group.max_failures)
     for number, run in enumerate(runs):
         free_at = at if number < without_pause else paused.pop(0)
         free_at = min(latest, max(at, free_at, group.not_before or at))
