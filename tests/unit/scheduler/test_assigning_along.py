@@ -66,7 +66,7 @@ def test_it_is_the_node_that_the_next_round_would_give(fields, node):
     job = cluster.add_job(schedule="@manual", **fields)
     for number in range(3):
         cluster.now += timedelta(seconds=1)
-        asked = ask(cluster, job, node=node)
+        asked = ask(cluster, job, node=node, business_date=cluster.now.date())
         (assigned,) = along(cluster, asked)
         cluster.do(asked)
         assert cluster.plan().commands == (assigned,)

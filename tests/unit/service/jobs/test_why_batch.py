@@ -1,0 +1,50 @@
+"""`job why` for exit codes, `@after-end`, waits and rollouts."""
+
+import pytest
+from builders import at
+from why_cluster import Inquiry, launched, rules_of, text_of
+
+from croncord.domain.model import Dependency, ExitCodes, ForEach, Rollout, WaitCondition
+from croncord.domain.runs.lifecycle import RunState
+
+
+@pytest.mark.parametrize(("kind", "reason"), [("warning", "warning"), ("nothing", "nothing_to_do")])
+async def test_mapped_exit_code_names_its_list(kind, reason):
+    cluster, run = launched(exit_codes=ExitCodes(**{kind: (9,)}))
+    cluster.add_job("load", "@manual", after=(Dependency(job="job"),))
+    cluster.finish(run, exit_code=9)
+    answer = await cluster.why(at(60))
+    assert answer.reason == reason
+    assert f"exit_codes.{kind}" in rules_of(answer)
+    status = (await cluster.why(at(60), "load")).now[-1].text
+    assert status.startswith("The last run of job had nothing to do") == (kind == "nothing")
+
+
+async def test_after_end_time_is_explained_before_it_comes():
+    cluster = Inquiry()
+    cluster.add_job(schedule="@after-end 10m")
+    cluster.decide()
+    cluster.finish(*cluster.claim_all())
+    answer = await cluster.why(at(600))
+    assert (answer.kind, answer.tick) == ("future", answer.next.at)
+
+
+async def test_an_expired_wait_names_the_missing_file():
+    cluster = Inquiry()
+    cluster.add_job(wait_for=(WaitCondition(file="/in/{date}.csv"),), wait_until="10s")
+    cluster.run_until(at(75))
+    answer = await cluster.why(at(60))
+    assert answer.reason == "wait_expired"
+    assert "/in/2026-11-24.csv" in answer.summary
+
+
+async def test_a_stopped_rollout_names_the_canary_and_the_next_step():
+    cluster = Inquiry()
+    cluster.add_job(for_each=ForEach(items=("a", "b")), rollout=Rollout(first=1))
+    cluster.run_until(at(61))
+    (canary,) = cluster.claim_all()
+    cluster.finish(canary, RunState.FAILED)
+    answer = await cluster.why(at(60))
+    assert answer.reason == "rollout_stopped"
+    assert f"canary run {canary.id} failed" in text_of(answer)
+    assert "croncord run continue" in text_of(answer)
