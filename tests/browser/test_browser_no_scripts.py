@@ -18,3 +18,15 @@ async def test_every_form_works(browser):
         for route, line in FORMS.items():
             await person.play(line)
             assert person.office.shown in {*STATES, *PARTS}, route
+
+
+async def test_a_run_group_is_created_killed_and_continued(browser):
+    async with player(browser, fill, java_script_enabled=False) as person:
+        await person.play(
+            "/jobs/new | fill Name: shops | fill Script: true | open Fan-out and rollout"
+            " | fill Items: eu, us | fill Canary runs: 1 | press Save and run"
+            " | press Kill group | press Kill group | see 2 killed | press Continue group"
+        )
+        state = person.office.replica.state
+        runs = state.runs_of_job(state.job_named("shops").id)
+        assert {(run.item, bool(run.turn)) for run in runs} == {("eu", True), ("us", False)}

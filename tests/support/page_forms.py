@@ -27,7 +27,7 @@ FORMS = {
     "POST /runs/{run}/rerun": "/runs/{failed} | press Run again | see New run created. | press Cancel run | press Cancel run | see Killed",
     "POST /runs/{run}/continue": "/jobs/plain/edit | open Dependencies | fill Depends on: crm-sync | press Save | go /runs/{failed} | press Retry from here | see Retrying crm-sync. Its downstream jobs will run next.",
     "POST /workflows/{job}/run": "/workflows/plain | press Run workflow | see 0 of 2 steps succeeded",
-    "POST /runs/{run}/release": "/runs/{held} | press Release | see Run released.",
+    "POST /runs/{run}/release": "/jobs/new | fill Name: held | fill Script: true | open Waiting | fill Job: crm-sync | press Save and run | see Not met | press Release | see Run released.",
     "POST /runs/{run}/approve": "/runs/{asked} | press Approve | see Run approved.",
     "POST /runs/{run}/refuse": "/runs/{asked_too} | press Reject | fill Reason: not today | press Reject | see not today",
     "POST /runs/{run}/resolve": "/runs/{lost} | press Close run | choose Result: Succeeded | press Close run | see Run closed as succeeded.",
