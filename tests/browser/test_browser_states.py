@@ -1,7 +1,7 @@
 """Every page in every state: axe finds nothing in light or dark, nothing is wider than a phone, Tab works."""
 
 import pytest
-from browser_window import expect
+from browser_window import expect, window
 from cut_replica import BROKEN, NO_LEADER, STALE
 from many_jobs import LONG, crowd
 from page_looks import faults_in, walk
@@ -119,6 +119,43 @@ async def test_tab_comes_to_everything_in_order_and_the_focus_is_always_seen(bro
             assert await walk(person.page) == [], path
         await person.play(WALKED[0])
         assert await walk(person.page, backwards=True) == []
+
+
+async def tab_faults(browser, html, backwards):
+    async with window(browser, "") as watched:
+        style = "button { display: block; margin: 8px } :focus { outline: 2px solid }"
+        await watched.page.set_content(f"<style>{style}</style>{html}")
+        return [fault for fault, _ in await walk(watched.page, backwards=backwards)]
+
+
+@pytest.mark.parametrize("backwards", [False, True])
+@pytest.mark.parametrize(
+    ("attribute", "fault"),
+    [
+        ('style="translate: 0 200px"', "out of order"),
+        ('style="outline: none"', "not marked"),
+        ('style="position: relative; z-index: -1"', "covered"),
+        ("inert", "not reached"),
+    ],
+)
+async def test_tab_check_finds_planted_faults(browser, attribute, fault, backwards):
+    html = f"<button>a</button><button {attribute}>b</button><button>c</button>"
+    assert await tab_faults(browser, html, backwards) == [fault]
+
+
+@pytest.mark.parametrize("backwards", [False, True])
+@pytest.mark.parametrize(
+    "change",
+    [
+        "gap.style.height = '400px'",
+        "gap.style.height = 0",
+        "gap.innerHTML = '<button>late</button>'",
+    ],
+)
+async def test_tab_check_accepts_a_page_that_changes_between_two_keys(browser, change, backwards):
+    html = f"""<div id="gap" style="height: 200px"></div>
+        <button>a</button><button onblur="{change}">b</button><button>c</button>"""
+    assert await tab_faults(browser, html, backwards) == []
 
 
 async def test_pages_on_which_nothing_is_yet_invite_to_go_on(browser):

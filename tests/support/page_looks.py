@@ -3,6 +3,7 @@
 from weakref import WeakKeyDictionary
 
 from browser_window import WIDE, Axe
+from waiting import eventually
 
 RULES = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa", "best-practice"]
 COLOUR_RULES = {"type": "rule", "values": ["color-contrast", "link-in-text-block"]}
@@ -60,23 +61,27 @@ _JUDGE = """async ([rules, passedBefore]) => {
 _passed_looks = WeakKeyDictionary()
 """By browser tab, the looks whose contrast passed in it, as JSON."""
 
-# Controls are known by what they are: a live page may replace them meanwhile.
+# Pickers load when they are near the viewport.
+_LOAD_PICKERS = """() => {
+  const empty = [...document.querySelectorAll(".suggestions:empty")].find((it) => it.checkVisibility());
+  empty?.scrollIntoView();
+  return !empty;
+}"""
+# Controls are identified by content, because a live page may replace them during the walk.
 _LISTEN = """() => {
+  const CONTROLS = "a[href], button, input:not([type=hidden]), select, textarea, summary, [tabindex]";
   window.called = (it) => [it.id, it.name, it.getAttribute("href") || it.textContent, it.value].join();
-  window.walked = new Set();
+  window.controls = () => [...document.querySelectorAll(CONTROLS)].filter((it) =>
+    it.tabIndex >= 0 && !it.disabled && it.type != "radio" && it.checkVisibility({visibilityProperty: true}));
+  window.unreached = new Set(controls().map(called));
   window.start = window.before = null;
   document.body.tabIndex = -1;
   document.body.focus();  // the next Tab begins at the top, wherever the page had put the focus
   document.body.removeAttribute("tabindex");
   scrollTo(0, 0);
 }"""
-_UNREACHED = """() => {
-  const controls = "a[href], button, input:not([type=hidden]), select, textarea, summary, [tabindex]";
-  return [...document.querySelectorAll(controls)]
-    .filter((it) => it.tabIndex >= 0 && !it.disabled && it.checkVisibility({visibilityProperty: true}))
-    .filter((it) => !walked.has(called(it)) && it.type != "radio")
-    .map((it) => ["not reached", it.outerHTML.slice(0, 120)]);
-}"""
+_UNREACHED = """() => controls().filter((it) => unreached.has(called(it)))
+  .map((it) => ["not reached", it.outerHTML.slice(0, 120)])"""
 # Of what has the focus: is it marked, does anything lie over it, and does it come after what had it
 # before in the order of reading, which is further down or to the right? Null at the end of the round.
 _JUDGE_FOCUS = """(backwards) => {
@@ -84,18 +89,19 @@ _JUDGE_FOCUS = """(backwards) => {
   if (it == document.body) return start ? null : [];
   if (it == start) return null;
   start ||= it;
-  walked.add(called(it));
+  unreached.delete(called(it));
   if (style.outlineStyle == "none" || parseFloat(style.outlineWidth) < 2) found.push("not marked");
   const box = it.getClientRects()[0], x = box.x + Math.min(box.width / 2, 40);
   const isCovered = (y) => !it.contains(document.elementFromPoint(x, y));
   const [top, bottom] = [isCovered(box.top + 3), isCovered(box.bottom - 3)];
   if (box.height < 100 ? top || bottom : top && bottom) found.push("covered");
-  const here = {top: box.top + scrollY, bottom: box.bottom + scrollY, left: box.left, right: box.right};
-  for (let up = it; up; up = up.parentElement) here.sticks ||= getComputedStyle(up).position == "sticky";
-  const [first, second] = backwards ? [here, before] : [before, here];
-  const isAbove = before && second.bottom <= first.top && second.left < first.right;
-  if (isAbove && !first.sticks && !second.sticks) found.push("out of order");
-  before = here;
+  const sticks = (up) => up && (getComputedStyle(up).position == "sticky" || sticks(up.parentElement));
+  const previous = before?.getClientRects()[0];  // measured now: the layout may have changed since
+  if (previous && !sticks(before) && !sticks(it)) {
+    const [first, second] = backwards ? [box, previous] : [previous, box];
+    if (second.bottom <= first.top && second.left < first.right) found.push("out of order");
+  }
+  before = it;
   return found.map((fault) => [fault, it.outerHTML.slice(0, 120)]);
 }"""
 
@@ -130,6 +136,7 @@ async def faults_in(page, *, measures_all=False):
 async def walk(page, *, backwards=False):
     """Press Tab until the focus leaves the page; returns what was not reached, not seen or out of order."""
     await page.evaluate(_UNFOLD)
+    await eventually(lambda: page.evaluate(_LOAD_PICKERS), "the suggestions of every picker")
     await page.evaluate(_LISTEN)
     found = []
     for _ in range(_STEPS_MAX):
