@@ -22,7 +22,8 @@ from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
-from croncord.domain.model import JobSpec, Node
+from croncord.domain.model import JobSpec
+from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import RunState
 from croncord.logs.history.run_history import RunHistoryStore
 from croncord.scheduler.planner import plan

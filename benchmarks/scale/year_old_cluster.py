@@ -29,7 +29,7 @@ from sample_jobs import TEAMS, VERSIONS, sample_jobs
 import croncord
 from croncord.domain.auth.credentials import Grant, User
 from croncord.domain.feature_level import LEVEL
-from croncord.domain.model import Node
+from croncord.domain.node_model import Node
 from croncord.raft.installing import install
 from croncord.raft.snapshotfile import SnapshotMeta, read_snapshot, write_snapshot
 from croncord.service.auth.sessions import seal, session_of

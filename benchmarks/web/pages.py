@@ -30,7 +30,8 @@ from aiohttp import web
 
 from croncord.clock import SystemClock
 from croncord.daemon.audit_writer import AuditWriter
-from croncord.domain.model import Job, Node
+from croncord.domain.model import Job
+from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import LogInfo, Run, run_id
 from croncord.features.web import ENDPOINTS, PAGE_MODULES

@@ -20,7 +20,8 @@ from croncord.config.security_policy import (
 from croncord.domain.auth.credentials import Role
 from croncord.domain.auth.sso_group_roles import GroupRole, parse_group_role
 from croncord.domain.fields import field_types, wrong_fields
-from croncord.domain.model import LogLevel, Name, NodeRole
+from croncord.domain.model import Name
+from croncord.domain.node_model import LogLevel, NodeRole
 from croncord.domain.public_url import public_url_error
 from croncord.domain.spellings import standard_spelling
 from croncord.errors import ConfigError, Invalid

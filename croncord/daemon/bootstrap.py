@@ -21,7 +21,7 @@ from croncord.config.settings import Settings, read_key_file
 from croncord.daemon.data_dir import DataDir, write_private
 from croncord.domain.auth.credentials import Token
 from croncord.domain.feature_level import LEVEL
-from croncord.domain.model import Node, NodeRole
+from croncord.domain.node_model import Node, NodeRole
 from croncord.domain.workers import as_admitted
 from croncord.errors import ConfigError, NoLeader, OutcomeUnknown, StartBlocked
 from croncord.net.addresses import split_address

@@ -15,7 +15,7 @@ from croncord.daemon.auto_tls import store_ca
 from croncord.daemon.data_dir import ClusterRecord, DataDir, cluster_secret
 from croncord.daemon.joining import Joiner, cluster_id_at
 from croncord.domain.feature_level import LEVEL
-from croncord.domain.model import NodeRole
+from croncord.domain.node_model import NodeRole
 from croncord.errors import ConfigError, CronCordError, Unreachable
 from croncord.net.addresses import is_loopback, split_address
 from croncord.node.host.instance import instance_id

@@ -26,7 +26,8 @@ import msgspec
 from croncord.config.node_identity import NodeIdentity, StoredIdentity, no_stored_identity
 from croncord.config.settings import Settings, read_secret
 from croncord.domain.jobs.schedule_preview import iso_utc
-from croncord.domain.model import Instant, Node, NodeRole
+from croncord.domain.model import Instant
+from croncord.domain.node_model import Node, NodeRole
 from croncord.errors import ConfigError, NodeRemoved, StoreError
 from croncord.protocol.worker import OwnKey
 from croncord.text.os_errors import os_error_text

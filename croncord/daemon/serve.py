@@ -23,7 +23,7 @@ from croncord.daemon.sd_notify import ServiceManager
 from croncord.daemon.setup import service_unit
 from croncord.daemon.setup.ownership import check_not_started_by_root, checked_place_of
 from croncord.domain.auth.credentials import Role
-from croncord.domain.model import NodeRole
+from croncord.domain.node_model import NodeRole
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, StartBlocked
 from croncord.node.host.daemon_process import raise_open_files
 

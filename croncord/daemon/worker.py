@@ -29,7 +29,7 @@ from croncord.daemon.log_level import LogLevelControl
 from croncord.daemon.sd_notify import ServiceManager
 from croncord.daemon.watchdog import Watchdog
 from croncord.domain.feature_level import LEVEL
-from croncord.domain.model import Node
+from croncord.domain.node_model import Node
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, OutcomeUnknown
 from croncord.node.agent.agent import Agent
 from croncord.node.agent.journal import FileJournal

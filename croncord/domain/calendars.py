@@ -17,8 +17,9 @@ from zoneinfo import ZoneInfo
 
 from msgspec.structs import replace
 
+from croncord.domain.calendar_model import Calendar, CalendarSpec, Period
 from croncord.domain.fields import read_fields, utc_milliseconds
-from croncord.domain.model import Calendar, CalendarSpec, JobSpec, Period
+from croncord.domain.model import JobSpec
 from croncord.errors import FieldError, Invalid, ScheduleError
 from croncord.schedule import BusinessCalendar, parse_week, zone_info, zone_names
 

@@ -19,14 +19,9 @@ import msgspec
 from msgspec import inspect
 
 from croncord.domain.auth.credentials import NODE_LABEL_PATTERN
+from croncord.domain.calendar_model import DATE_PATTERN, TIMES_PATTERN
 from croncord.domain.feature_level import drop_unset
-from croncord.domain.model import (
-    DATE_PATTERN,
-    IONICE_PATTERN,
-    LOCK_PATTERN,
-    TIMES_PATTERN,
-    UMASK_PATTERN,
-)
+from croncord.domain.model import IONICE_PATTERN, LOCK_PATTERN, UMASK_PATTERN
 from croncord.domain.notifications.model import ADDRESS_PATTERN, CHANNEL_PATTERN
 from croncord.errors import FieldError, Invalid
 

@@ -1,5 +1,5 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""Immutable values of the replicated state: jobs, calendars and nodes.
+"""Immutable values of the replicated state: the base types, jobs and saved views.
 
 Field names match the API. msgspec checks types and rejects unknown fields; other rules, such as
 valid schedules and time zones, are in `croncord.domain.jobs.validation`. Times are aware UTC with
@@ -46,8 +46,6 @@ Strategy = Literal["least_loaded", "spread", "hash", "random"]
 Overlap = Literal["skip", "queue_one", "queue_all", "replace", "allow"]
 Delivery = Literal["at_most_once", "at_least_once"]
 DstPolicy = Literal["cron", "once", "skip", "every"]
-NodeRole = Literal["auto", "voter", "observer", "worker"]
-LogLevel = Literal["debug", "info", "warning", "error"]
 
 
 # gc=False: values cannot form reference cycles, and scanning a large table stalls a node for 0.2 s.
@@ -150,74 +148,6 @@ class Parameter(Value, frozen=True, kw_only=True):
     def default_value(self) -> str:
         """The value that the script gets if none is given."""
         return self.default or ("false" if self.kind == "boolean" else "")
-
-
-PERIODS_MAX = 5000
-DATE_PATTERN = r"^(\d{4}-)?\d\d-\d\d(/\d{4}-\d\d-\d\d)?$"
-TIMES_PATTERN = r"^(([01]\d|2[0-3]):[0-5]\d)-(([01]\d|2[0-3]):[0-5]\d|24:00)$"
-DateText = Annotated[str, msgspec.Meta(max_length=21, pattern=DATE_PATTERN)]
-"""`2026-12-25`, a yearly `12-25`, or an inclusive range `2026-12-24/2026-12-26`."""
-TimesText = Annotated[str, msgspec.Meta(max_length=11, pattern=TIMES_PATTERN)]
-"""`09:00-17:00`, excluding the end; `22:00-02:00` continues into the next day."""
-
-
-class Period(Value, frozen=True, kw_only=True):
-    """A time range with a start and an end."""
-
-    start: datetime
-    end: datetime
-
-
-class CalendarSpec(Value, frozen=True, kw_only=True, cache_hash=True):
-    """A calendar: a named set of dates and times that allows or blocks scheduled runs."""
-
-    name: Name
-    kind: Literal["blackout", "allowed"] = "blackout"
-    description: Text = ""
-    timezone: Annotated[str, msgspec.Meta(max_length=64)] = "UTC"
-    dates: Annotated[tuple[DateText, ...], msgspec.Meta(max_length=2000)] = ()
-    weekdays: tuple[Literal["mon", "tue", "wed", "thu", "fri", "sat", "sun"], ...] = ()
-    times: Annotated[tuple[TimesText, ...], msgspec.Meta(max_length=50)] = ()
-    periods: Annotated[tuple[Period, ...], msgspec.Meta(max_length=PERIODS_MAX)] = ()
-
-
-class CalendarSource(Value, frozen=True, kw_only=True):
-    """The URL from which a calendar's periods are fetched every hour."""
-
-    shown: str
-    """The part shown to users: the host without the path, which may be a secret."""
-    sealed: bytes
-    key_id: str
-    read_at: datetime
-    """Time of the last successful fetch."""
-    next_at: datetime
-    """Time of the next fetch."""
-    failures: int = 0
-    """Consecutive failed fetches."""
-    error: str = ""
-    """Error of the last failed fetch."""
-
-
-class MovedRun(Value, frozen=True, kw_only=True):
-    """A job's next scheduled time before and after a change of a business calendar."""
-
-    job_id: str
-    before: datetime | None
-    after: datetime | None
-    is_misfire: bool = False
-
-
-class Calendar(Value, frozen=True, kw_only=True):
-    """A stored calendar."""
-
-    spec: CalendarSpec
-    updated_at: datetime
-    updated_by: str
-    source: Annotated[CalendarSource | None, since(2)] = None
-    revision: Annotated[int, since(4)] = 0
-    """The number of changes; see `croncord.state.business_days`."""
-    moved: Annotated[tuple[MovedRun, ...], since(4)] = ()
-    """The effect of the last change."""
 
 
 class Retention(Value, frozen=True, kw_only=True):
@@ -521,99 +451,6 @@ class Job(Value, frozen=True, kw_only=True):
         return self.spec.name
 
 
-class Node(Value, frozen=True, kw_only=True):
-    """A member or worker, as registered in the replicated state."""
-
-    name: Name
-    http: str
-    raft: str
-    role: Annotated[NodeRole, since(2, "worker")] = "voter"
-    """The requested role. Raft's configuration determines which nodes actually vote."""
-    labels: dict[Label, Label] = {}
-    version: str = ""
-    level: Annotated[int, since(2)] = 1
-    """The highest feature level that its release supports."""
-    boot: Annotated[str, since(2)] = ""
-    """Boot ID of its host."""
-    tzdata: str = ""
-    max_runs: int = 0
-    """Maximum concurrent runs; 0 means no limit."""
-    up: bool = True
-    draining: bool = False
-    log_level: LogLevel | Literal[""] = ""
-    """Runtime override of the configured daemon log level."""
-    log_level_until: Instant | None = None
-    """Expiry of that override; None means that it lasts until it is reset."""
-    joining: bool = False
-    """Admitted but not yet registered as a member. It gets no runs."""
-    disk: str = ""
-    """ID of its data directory; a wiped host gets a new one."""
-    runs_jobs: Annotated[bool, since(4)] = True
-    only_for: Annotated[tuple[Label, ...], since(4)] = ()
-    """If not empty, the node runs only jobs that have one of these tags."""
-    has_assigned_labels: Annotated[bool, since(4)] = False
-    """Whether `labels` came from the join token."""
-    requested_labels: Annotated[dict[Label, Label] | None, since(4)] = None
-    """Other labels that a worker has reported. They take effect when an admin accepts them."""
-    ephemeral_seconds: Annotated[int, since(4)] = 0
-    """If not 0, the worker deregisters when it shuts down or has been down for this long."""
-    join_token: Annotated[str, since(4)] = ""
-    """Id of the join token that admitted it."""
-    instance: Annotated[str, since(4)] = ""
-    """The process that may start its runs; see `croncord.node.host.instance`."""
-    instance_at: Annotated[Instant | None, since(4)] = None
-    joined_at: datetime
-    changed_at: datetime
-
-
-class JoinUse(Value, frozen=True, kw_only=True):
-    """One use of a join token. The request's digest makes a repeated request idempotent."""
-
-    name: Name
-    request_sha256: str
-    at: datetime
-
-
-class JoinToken(Value, frozen=True, kw_only=True):
-    """A join token. The stored key verifies the token but cannot reproduce it."""
-
-    id: str
-    key: str
-    """One-way derivation of the token; see `croncord.raft.invitation`."""
-    role: Annotated[NodeRole, since(2, "worker")] = "auto"
-    uses_left: int = 1
-    uses: tuple[JoinUse, ...] = ()
-    """The last 100 uses."""
-    is_reusable: Annotated[bool, since(4)] = False
-    """Whether it admits any number of workers, regardless of `uses_left`."""
-    name: Annotated[str, since(4)] = ""
-    """Pattern of the node names that it admits; see `name_matches`."""
-    labels: Annotated[dict[Label, Label], since(4)] = {}
-    """Like the next two fields, it is copied to the nodes that the token admits."""
-    only_for: Annotated[tuple[Label, ...], since(4)] = ()
-    ephemeral_seconds: Annotated[int, since(4)] = 0
-    expires_at: Instant
-    created_at: Instant
-    created_by: str = ""
-
-
-class RemovedNode(Value, frozen=True, kw_only=True):
-    """The disk of a removed node, which must never rejoin."""
-
-    name: Name
-    at: datetime
-    by: str = ""
-    revocations: Annotated[dict[str, bytes], since(4)] = {}
-    """For a worker: `WorkerKey.revocation` by key ID."""
-    has_deregistered: Annotated[bool, since(4)] = False
-    """Whether it was an ephemeral worker that left without an admin's action, and may join again."""
-    secrets: Annotated[tuple[str, ...] | None, since(4)] = None
-    """See `WorkerIdentity.secrets`. None for a node that authenticated with the cluster secret."""
-    had_cluster_secret: Annotated[bool, since(4)] = False
-    """For a worker with a key: whether it previously had the cluster secret."""
-    join_token: Annotated[str, since(4)] = ""
-
-
 def join_names(names: Iterable[str]) -> str:
     """Return the first few names, sorted, and the number of remaining ones."""
     first, more = sorted(names), ""
@@ -637,19 +474,3 @@ class SavedView(Value, frozen=True, kw_only=True):
     name: Name
     query: Annotated[str, msgspec.Meta(max_length=QUERY_CHARACTERS_MAX)] = ""
     """The query string without the `?`, such as `state=failed&q=backup`."""
-
-
-FREEZE_SECONDS_MAX: Final = 30
-
-
-class Freeze(Value, frozen=True, kw_only=True):
-    """A failover drill: the node freezes for this long, as if its disk or hypervisor hung."""
-
-    seconds: Annotated[int, msgspec.Meta(ge=1, le=FREEZE_SECONDS_MAX)] = 10
-
-
-class FreezeOrder(Freeze, frozen=True, kw_only=True):
-    """A freeze request that one node sends to another."""
-
-    by: str = ""
-    """The requester, for the daemon log."""

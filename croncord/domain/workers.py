@@ -5,7 +5,8 @@ from typing import Final
 
 import msgspec
 
-from croncord.domain.model import Instant, Name, Node, Value
+from croncord.domain.model import Instant, Name, Value
+from croncord.domain.node_model import Node
 
 WORKER_KEY_SEAL: Final = "worker-key:"
 

@@ -4,7 +4,8 @@ from typing import Annotated, Final
 
 import msgspec
 
-from croncord.domain.model import Label, Name, NodeRole, PositiveSeconds, Seconds, Value
+from croncord.domain.model import Label, Name, PositiveSeconds, Seconds, Value
+from croncord.domain.node_model import NodeRole
 from croncord.operations import NO_CONTENT, Input, Operation, Time, View
 
 EXPIRES_SECONDS: Final = 3600

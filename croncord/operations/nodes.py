@@ -5,7 +5,8 @@ from typing import Annotated, Literal
 import msgspec
 
 from croncord.domain.health import HealthCheck
-from croncord.domain.model import Label, LogLevel, PositiveSeconds, Value
+from croncord.domain.model import Label, PositiveSeconds, Value
+from croncord.domain.node_model import LogLevel
 from croncord.operations import NO_CONTENT, Input, Operation, ReadInput, Time, View
 from croncord.operations.join_tokens import JoinTokenView, Tags
 

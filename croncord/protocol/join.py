@@ -7,7 +7,8 @@ from typing import Protocol
 
 import msgspec
 
-from croncord.domain.model import Name, NodeRole
+from croncord.domain.model import Name
+from croncord.domain.node_model import NodeRole
 from croncord.protocol.worker import OwnKey
 
 VOTERS_WANTED = 5

@@ -12,7 +12,7 @@ from typing import Any, Concatenate, Final, Generic, ParamSpec, Self, TypeVar, g
 from croncord.clock.cluster import ClockReading
 from croncord.domain.audit.entry import AuditEntry
 from croncord.domain.audit.verification import Anchor, ChainReport
-from croncord.domain.model import FreezeOrder
+from croncord.domain.node_model import FreezeOrder
 from croncord.domain.runs.record import Run
 from croncord.protocol.peer_status import PeerStatus
 from croncord.protocol.ports import LogKey, LogSearchRequest, LogStatus, SearchAnswer

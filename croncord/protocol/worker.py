@@ -21,7 +21,8 @@ from typing import Final, NamedTuple
 import msgspec
 
 from croncord.domain.auth.credentials import Secret
-from croncord.domain.model import Job, Node
+from croncord.domain.model import Job
+from croncord.domain.node_model import Node
 from croncord.domain.runs.record import Run
 from croncord.errors import (
     Conflict,

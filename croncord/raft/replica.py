@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from croncord.domain.model import NodeRole
+from croncord.domain.node_model import NodeRole
 from croncord.errors import (
     ConfigError,
     CronCordError,

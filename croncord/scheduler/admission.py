@@ -9,7 +9,8 @@ from typing import Final, Self
 import msgspec
 
 from croncord.domain.jobs.eligibility import accepts, exclusions
-from croncord.domain.model import Job, JobSpec, Node
+from croncord.domain.model import Job, JobSpec
+from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.placement import matches
 from croncord.protocol.vitals import NodeReport

@@ -7,7 +7,7 @@ from functools import cached_property
 from itertools import islice
 from typing import Final
 
-from croncord.domain.model import Node
+from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run
 from croncord.scheduler.placement import Placer

@@ -5,7 +5,8 @@ from typing import Final
 
 import msgspec
 
-from croncord.domain.model import Job, Node
+from croncord.domain.model import Job
+from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.log_replicas import choose_replicas
 from croncord.domain.runs.placement import choose_node, spread_loads

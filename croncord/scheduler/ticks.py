@@ -17,7 +17,8 @@ from croncord.domain.jobs.scheduled_times import (
     tick_run_id,
 )
 from croncord.domain.jobs.timetable import Timetable
-from croncord.domain.model import Job, Node
+from croncord.domain.model import Job
+from croncord.domain.node_model import Node
 from croncord.domain.runs.business_date import date_for_command
 from croncord.domain.runs.deferral import Skip, is_scheduled
 from croncord.domain.runs.gates import GATES, Gates, Source, gates_of, outside_dates, stopping_pause

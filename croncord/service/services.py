@@ -7,7 +7,7 @@ from croncord.clock import Clock
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.auth.identity_provider import IdentityProvider
 from croncord.domain.backup_format import CA_SECRET_NAME
-from croncord.domain.model import FreezeOrder
+from croncord.domain.node_model import FreezeOrder
 from croncord.protocol.join import Invitations
 from croncord.protocol.peer_status import PeerAnswer
 from croncord.protocol.peers import Peers

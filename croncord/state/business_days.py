@@ -10,7 +10,8 @@ from typing import Final, Self
 
 from msgspec.structs import replace
 
-from croncord.domain.model import Instant, Job, JobSpec, MovedRun, MovedTimes
+from croncord.domain.calendar_model import MovedRun
+from croncord.domain.model import Instant, Job, JobSpec, MovedTimes
 from croncord.schedule.compile import is_extended
 from croncord.state.command import Part
 from croncord.state.state import ClusterState, refuse

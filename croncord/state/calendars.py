@@ -7,16 +7,15 @@ from typing import Annotated, Final
 
 import msgspec
 
-from croncord.domain.feature_level import since
-from croncord.domain.model import (
+from croncord.domain.calendar_model import (
     PERIODS_MAX,
     Calendar,
     CalendarSource,
     CalendarSpec,
-    Name,
     Period,
-    join_names,
 )
+from croncord.domain.feature_level import since
+from croncord.domain.model import Name, join_names
 from croncord.domain.notifications.model import Notice
 from croncord.state.business_days import OUTDATED, JobMove, are_current, move_jobs
 from croncord.state.command import AuditText, Command, Event, LeaderCommand

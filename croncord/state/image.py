@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import msgspec
 
-from croncord.domain.model import Node
+from croncord.domain.node_model import Node
 from croncord.state.interning import SharedParts
 from croncord.state.requests import AppliedRequests
 from croncord.state.snapshot import TABLE_TYPES, StateFields

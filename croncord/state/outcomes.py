@@ -10,7 +10,9 @@ from typing import Any, Final
 import msgspec
 
 from croncord.domain.auth.credentials import Link, Secret, Token, User
-from croncord.domain.model import Calendar, Job, JoinToken, Node
+from croncord.domain.calendar_model import Calendar
+from croncord.domain.model import Job
+from croncord.domain.node_model import JoinToken, Node
 from croncord.domain.runs.record import Run
 from croncord.domain.workers import WorkerKey, WorkerPolicy
 from croncord.state.state import Outcome, Refusal

@@ -17,7 +17,8 @@ from croncord.domain.jobs.eligibility import is_leaving, may_run
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.scheduled_times import due_at, tick_run_id
 from croncord.domain.jobs.timetable import Timetable
-from croncord.domain.model import Instant, Job, Node, script_sha256
+from croncord.domain.model import Instant, Job, script_sha256
+from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import FILES_FROM, Run
 from croncord.state.cluster.workers import removal_record

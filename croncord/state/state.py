@@ -18,7 +18,9 @@ from sortedcontainers import SortedDict, SortedList
 from croncord.domain.audit.entry import AuditEntry
 from croncord.domain.audit.hash_chain import ChainHead
 from croncord.domain.auth.credentials import Account, JobAddress, Link, Secret, Token, User
-from croncord.domain.model import Calendar, Job, JoinToken, Node, RemovedNode, SavedView
+from croncord.domain.calendar_model import Calendar
+from croncord.domain.model import Job, SavedView
+from croncord.domain.node_model import JoinToken, Node, RemovedNode
 from croncord.domain.runs.record import Run, WorkflowState
 from croncord.domain.workers import WorkerIdentity, WorkerPolicy
 from croncord.state.discovery import module_globals

@@ -18,7 +18,7 @@ from aiohttp.typedefs import Handler
 
 from croncord.clock.cluster import ClusterClock
 from croncord.domain.audit.verification import Anchor, ChainReport
-from croncord.domain.model import FreezeOrder
+from croncord.domain.node_model import FreezeOrder
 from croncord.domain.runs.record import milliseconds
 from croncord.errors import (
     CronCordError,

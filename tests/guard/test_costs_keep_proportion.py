@@ -20,7 +20,8 @@ from fleet import Fleet, wait_for
 from rows import rows
 from stage import footprint
 
-from croncord.domain.model import JobSpec, Node, Target
+from croncord.domain.model import JobSpec, Target
+from croncord.domain.node_model import Node
 from croncord.logs.history.run_history import RunHistoryStore
 from croncord.protocol.ports import RunFilter
 from croncord.service.jobs.sorting import follow

@@ -9,7 +9,8 @@ from datetime import UTC, datetime, timedelta
 import msgspec
 from replay import Step
 
-from croncord.domain.model import Job, JobSpec, Node
+from croncord.domain.model import Job, JobSpec
+from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run, run_id
 from croncord.state.apply import apply

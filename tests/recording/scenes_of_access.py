@@ -6,7 +6,8 @@ from scene import NOON, Scene, at, node, scene
 from scenes_of_jobs import secret, webhook
 
 from croncord.domain.auth.credentials import Account, Grant, Link, Token, User
-from croncord.domain.model import JoinToken, RemovedNode, SavedView, Target
+from croncord.domain.model import SavedView, Target
+from croncord.domain.node_model import JoinToken, RemovedNode
 from croncord.domain.notifications.model import Heartbeat, NotifySettings, Smtp
 from croncord.state.auth.sessions import EndSession, EndSessions, PutLink, UseLink
 from croncord.state.auth.tokens import PutToken, RevokeToken, RotateToken

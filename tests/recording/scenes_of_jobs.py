@@ -5,17 +5,8 @@ from datetime import timedelta
 from scene import MINUTE, NOON, Scene, at, node, scene
 
 from croncord.domain.auth.credentials import Secret
-from croncord.domain.model import (
-    CalendarSpec,
-    Dependency,
-    JobSpec,
-    Limits,
-    Misfire,
-    Period,
-    Retention,
-    Retries,
-    Target,
-)
+from croncord.domain.calendar_model import CalendarSpec, Period
+from croncord.domain.model import Dependency, JobSpec, Limits, Misfire, Retention, Retries, Target
 from croncord.domain.notifications.model import Channel, Notify
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.state.calendars import DeleteCalendar, PutCalendar

@@ -9,18 +9,8 @@ from scenes_of_notices import listened
 from scenes_of_runs import lost
 
 from croncord.domain.auth.credentials import JobAddress
-from croncord.domain.model import (
-    CalendarSource,
-    CalendarSpec,
-    Dependency,
-    Job,
-    Limits,
-    Parameter,
-    Period,
-    Retries,
-    SavedView,
-    Target,
-)
+from croncord.domain.calendar_model import CalendarSource, CalendarSpec, Period
+from croncord.domain.model import Dependency, Job, Limits, Parameter, Retries, SavedView, Target
 from croncord.domain.notifications.model import Notify, NotifySettings, ReportPlan, Route
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import GivenSecret, LogInfo, Run, RunFiles

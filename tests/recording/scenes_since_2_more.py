@@ -7,7 +7,8 @@ from scenes_of_notices import listened
 from scenes_of_runs import lost
 
 from croncord.domain.auth.credentials import JobAddress, Link
-from croncord.domain.model import CalendarSource, CalendarSpec, Dependency, Job, Retries, Target
+from croncord.domain.calendar_model import CalendarSource, CalendarSpec
+from croncord.domain.model import Dependency, Job, Retries, Target
 from croncord.domain.notifications.model import Notify
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import GivenSecret

@@ -3,7 +3,7 @@
 from scene import NOON, Scene, at, node, scene
 
 from croncord.domain.auth.credentials import Secret, User
-from croncord.domain.model import JoinToken
+from croncord.domain.node_model import JoinToken
 from croncord.domain.runs.record import GivenSecret
 from croncord.domain.workers import WorkerKey, seal_name
 from croncord.state.auth.users import PutUser

@@ -6,15 +6,8 @@ from datetime import datetime, timedelta
 
 import msgspec
 
-from croncord.domain.model import (
-    CalendarSpec,
-    Dependency,
-    JobSpec,
-    Misfire,
-    Period,
-    Retries,
-    Target,
-)
+from croncord.domain.calendar_model import CalendarSpec, Period
+from croncord.domain.model import Dependency, JobSpec, Misfire, Retries, Target
 
 OVERLAPS = ("skip", "queue_one", "queue_all", "replace", "allow")
 CALENDARS = ("holiday", "office")

@@ -11,7 +11,8 @@ from itertools import pairwise
 
 from cluster_telling import told
 
-from croncord.domain.model import CalendarSpec, Job, SetBack
+from croncord.domain.calendar_model import CalendarSpec
+from croncord.domain.model import Job, SetBack
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.placement import matches
 from croncord.domain.runs.record import Run, milliseconds, run_id

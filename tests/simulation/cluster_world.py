@@ -26,7 +26,7 @@ from cluster_telling import EPOCH
 
 from croncord.clock.cluster import ClockReading, ClusterClock
 from croncord.domain.feature_level import LEVEL
-from croncord.domain.model import Node
+from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.errors import NoLeader, NotFound, OutcomeUnknown, Unreachable

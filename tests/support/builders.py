@@ -4,7 +4,8 @@ from datetime import UTC, datetime, timedelta
 
 from croncord.domain.feature_level import LEVEL
 from croncord.domain.jobs.timetable import Timetable
-from croncord.domain.model import Job, JobSpec, Node
+from croncord.domain.model import Job, JobSpec
+from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run, run_id
 from croncord.protocol.vitals import RunningScripts, Vitals

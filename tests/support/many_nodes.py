@@ -2,7 +2,7 @@
 
 from datetime import timedelta
 
-from croncord.domain.model import Node
+from croncord.domain.node_model import Node
 from croncord.protocol.vitals import NodeReport, Vitals
 
 DOWN, DRAINING = 41, 57

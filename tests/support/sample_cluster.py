@@ -6,7 +6,7 @@ from left_files import leave
 from many_jobs import row
 from sample_services import ADMIN, OPERATOR, STDERR
 
-from croncord.domain.model import CalendarSource, CalendarSpec, Period
+from croncord.domain.calendar_model import CalendarSource, CalendarSpec, Period
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Messages
 from croncord.features.notifications.operations import ChannelDefinition, ChannelRef

@@ -15,7 +15,7 @@ from croncord.clock import SystemClock
 from croncord.daemon.audit_writer import AuditWriter
 from croncord.domain.auth.credentials import User
 from croncord.domain.feature_level import LEVEL
-from croncord.domain.model import Node
+from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import LogInfo
 from croncord.features.audit.service import AuditService

@@ -12,7 +12,8 @@ from volatile_journal import VolatileJournal
 from waiting import eventually
 
 from croncord.clock import SystemClock
-from croncord.domain.model import JobSpec, Node
+from croncord.domain.model import JobSpec
+from croncord.domain.node_model import Node
 from croncord.domain.runs.record import run_id
 from croncord.logs.log_store import LogStore
 from croncord.node.agent.agent import Agent

@@ -9,7 +9,7 @@ from croncord.cli.calling import add_operation, connected, print_reply
 from croncord.cli.output import Column, echo, note, print_json, print_table
 from croncord.cli.parser import Verbs, add_verb, at_least_one, duration, entries, option_type
 from croncord.client.http import Client
-from croncord.domain.model import NodeRole
+from croncord.domain.node_model import NodeRole
 from croncord.errors import Conflict, FieldError, Invalid
 from croncord.operations.join_tokens import (
     CREATE_JOIN_TOKEN,

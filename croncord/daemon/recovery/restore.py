@@ -32,7 +32,7 @@ from croncord.daemon.setup.ownership import checked_place_of, service_user
 from croncord.daemon.setup.stopped_node import CONFIG_HELP, config_file, editing
 from croncord.domain.audit.entry import AuditEntry
 from croncord.domain.backup_format import CA_SECRET_NAME, BackupReader, Header
-from croncord.domain.model import Node
+from croncord.domain.node_model import Node
 from croncord.domain.workers import WORKER_KEY_SEAL
 from croncord.errors import ConfigError, Conflict, ScheduleError, StoreError
 from croncord.features.backups.cli import described, print_backup

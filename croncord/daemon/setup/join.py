@@ -27,7 +27,7 @@ from croncord.daemon.setup.host import (
     add_setup_options,
     tls_kind,
 )
-from croncord.domain.model import NodeRole
+from croncord.domain.node_model import NodeRole
 from croncord.errors import ConfigError, Conflict, CronCordError, NodeRemoved, Unreachable
 from croncord.features.secrets.operations import LIST_SECRETS
 from croncord.net.addresses import HTTP_PORT, with_scheme

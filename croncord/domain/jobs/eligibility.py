@@ -6,7 +6,8 @@ Below feature level 4 no node is reserved, ephemeral or without jobs, so only th
 
 from collections.abc import Collection, Iterable
 
-from croncord.domain.model import Job, Node, Target, join_names
+from croncord.domain.model import Job, Target, join_names
+from croncord.domain.node_model import Node
 from croncord.domain.runs.placement import matches
 
 

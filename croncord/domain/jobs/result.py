@@ -13,7 +13,8 @@ from typing import Final, Self
 import msgspec
 
 from croncord.domain.jobs.eligibility import may_run
-from croncord.domain.model import Job, Node, Value
+from croncord.domain.model import Job, Value
+from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.outcome import (
     counted_runs,

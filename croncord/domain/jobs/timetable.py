@@ -11,9 +11,10 @@ from typing import Self
 
 from msgspec.structs import replace
 
+from croncord.domain.calendar_model import Calendar
 from croncord.domain.calendars import business_calendar, closed_by, first_allowed
 from croncord.domain.jobs.after_end import after_end_delay
-from croncord.domain.model import Calendar, Job, JobSpec, MovedTimes, timing
+from croncord.domain.model import Job, JobSpec, MovedTimes, timing
 from croncord.schedule import BusinessCalendar, Origin, Schedule, compile_all, processed_origins
 from croncord.schedule.origins import overdue_times
 

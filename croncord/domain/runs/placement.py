@@ -3,7 +3,8 @@
 
 from collections.abc import Mapping, Sequence
 
-from croncord.domain.model import JobSpec, Node, Strategy, Target
+from croncord.domain.model import JobSpec, Strategy, Target
+from croncord.domain.node_model import Node
 from croncord.domain.runs.stable_hash import stable_hash
 
 

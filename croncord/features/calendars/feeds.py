@@ -12,7 +12,7 @@ from typing import Final
 import aiohttp
 from msgspec.structs import replace
 
-from croncord.domain.model import Calendar, CalendarSource, Period
+from croncord.domain.calendar_model import Calendar, CalendarSource, Period
 from croncord.domain.notifications.model import CALENDAR_SEAL
 from croncord.errors import Conflict, CronCordError, FieldError, Invalid, NotReady, StoreError
 from croncord.features.calendars.ical_files import BYTES_MAX

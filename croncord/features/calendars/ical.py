@@ -24,7 +24,7 @@ from icalendar.parser import Contentline
 from icalendar.timezone import TZP
 from icalendar.timezone.zoneinfo import ZONEINFO
 
-from croncord.domain.model import PERIODS_MAX, Period
+from croncord.domain.calendar_model import PERIODS_MAX, Period
 from croncord.errors import FieldError, Invalid, ScheduleError
 from croncord.schedule import zone_info
 from croncord.text.files import normalize_newlines

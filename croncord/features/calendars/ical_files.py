@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from croncord.domain.model import Period
+from croncord.domain.calendar_model import Period
 from croncord.errors import FieldError
 from croncord.text.files import decode_text, normalize_newlines
 

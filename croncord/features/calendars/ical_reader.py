@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 
 from croncord.clock.bounded_process import run_bounded
-from croncord.domain.model import Period
+from croncord.domain.calendar_model import Period
 from croncord.errors import FieldError, Invalid
 from croncord.features.calendars.ical_files import Answer, Request
 from croncord.service.concurrency_limit import Slots

@@ -4,8 +4,9 @@ from collections.abc import Hashable
 from datetime import datetime
 
 from croncord.clock.pacing import paced
+from croncord.domain.calendar_model import Calendar, CalendarSpec
 from croncord.domain.jobs.timetable import Timetable
-from croncord.domain.model import Calendar, CalendarSpec, Job
+from croncord.domain.model import Job
 from croncord.state.business_days import JobMove, jobs_counting
 from croncord.state.state import ClusterState
 

@@ -4,7 +4,8 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from croncord.domain.model import CalendarSpec, Value
+from croncord.domain.calendar_model import CalendarSpec
+from croncord.domain.model import Value
 from croncord.features.calendars.ical_files import BYTES_MAX
 from croncord.operations import NO_CONTENT, Input, Json, Operation, ReadInput, Time, View
 

@@ -10,10 +10,10 @@ from urllib.parse import quote
 
 from aiohttp import web
 
+from croncord.domain.calendar_model import CalendarSpec
 from croncord.domain.calendars import WEEKDAYS, Hours, named_hours, read_calendar
 from croncord.domain.fields import write_fields
 from croncord.domain.jobs.schedule_preview import iso_utc
-from croncord.domain.model import CalendarSpec
 from croncord.errors import CronCordError, FieldError, Invalid
 from croncord.features.calendars.operations import (
     CalendarDefinition,

@@ -6,9 +6,9 @@ from datetime import date
 import msgspec
 
 from croncord.clock.pacing import paced
+from croncord.domain.calendar_model import Calendar, CalendarSource, CalendarSpec
 from croncord.domain.calendars import Hours, named_hours, needs_dates, read_calendar
 from croncord.domain.jobs.schedule_preview import iso_utc
-from croncord.domain.model import Calendar, CalendarSource, CalendarSpec
 from croncord.errors import FieldError, Invalid, NotFound
 from croncord.features.calendars import operations as ops
 from croncord.features.calendars.feeds import CalendarFeeds

@@ -1,6 +1,6 @@
 """API operation for failover drills."""
 
-from croncord.domain.model import Freeze
+from croncord.domain.node_model import Freeze
 from croncord.operations import Operation, View
 from croncord.operations.nodes import NodeRef
 

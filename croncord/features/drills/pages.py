@@ -9,7 +9,7 @@ from urllib.parse import urlencode
 from aiohttp import web
 
 from croncord.domain.fields import read_fields
-from croncord.domain.model import Freeze
+from croncord.domain.node_model import Freeze
 from croncord.errors import FieldError, Invalid
 from croncord.features.drills.operations import NodeFreeze
 from croncord.features.drills.service import DrillService

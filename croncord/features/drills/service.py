@@ -3,7 +3,7 @@
 from collections.abc import Awaitable, Callable
 from functools import partial
 
-from croncord.domain.model import FreezeOrder
+from croncord.domain.node_model import FreezeOrder
 from croncord.errors import Conflict, NotFound, Unreachable
 from croncord.features.drills.operations import FREEZE_NODE, Frozen, NodeFreeze
 from croncord.service import Services

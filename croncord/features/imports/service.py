@@ -13,11 +13,12 @@ from typing import Any, Final, Literal, Self
 from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
+from croncord.domain.calendar_model import Calendar
 from croncord.domain.fields import write_fields
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.jobs.validation import composed, read_job_without_patterns
-from croncord.domain.model import Calendar, Job, JobSpec, Origin, script_sha256
+from croncord.domain.model import Job, JobSpec, Origin, script_sha256
 from croncord.errors import ConfigError, CronCordError, FieldError, Invalid, NoLeader, NotReady
 from croncord.features.imports.crontab import CRONS, Entry, cron_of
 from croncord.features.imports.crontab.conversion import ImportedLine, read_lines

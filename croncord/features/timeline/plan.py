@@ -5,10 +5,11 @@ from datetime import UTC, datetime, timedelta
 from itertools import islice, pairwise
 
 from croncord.clock.pacing import checkpoint, paced
+from croncord.domain.calendar_model import CalendarSpec
 from croncord.domain.calendars import named_hours
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.timetable import Timetable
-from croncord.domain.model import CalendarSpec, Job
+from croncord.domain.model import Job
 from croncord.features.timeline.operations import Interval
 from croncord.features.timeline.window import RUNS_MAX, Window
 from croncord.schedule import zone_info

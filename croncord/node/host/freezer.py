@@ -12,7 +12,7 @@ import sys
 from asyncio.subprocess import DEVNULL
 from pathlib import Path
 
-from croncord.domain.model import FreezeOrder
+from croncord.domain.node_model import FreezeOrder
 from croncord.errors import Conflict
 from croncord.node.host import freezer_worker
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from croncord.clock import Clock, to_milliseconds
 from croncord.domain.health import HealthCheck
-from croncord.domain.model import Node
+from croncord.domain.node_model import Node
 from croncord.errors import DuplicateMember, NoLeader, OutcomeUnknown
 from croncord.state.cluster.workers import TakeIdentity
 from croncord.state.envelope import REQUEST_ID_BYTES

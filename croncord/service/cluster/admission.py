@@ -9,7 +9,7 @@ import msgspec
 from croncord import __version__
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.validation import name_errors
-from croncord.domain.model import Node, NodeRole
+from croncord.domain.node_model import Node, NodeRole
 from croncord.domain.runs.record import milliseconds
 from croncord.errors import ConfigError, Conflict, FieldError, Forbidden, Invalid, Unauthenticated
 from croncord.net.addresses import is_loopback, is_wildcard, split_address

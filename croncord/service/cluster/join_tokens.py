@@ -12,7 +12,7 @@ import msgspec
 
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.validation import name_errors
-from croncord.domain.model import JoinToken, Node
+from croncord.domain.node_model import JoinToken, Node
 from croncord.errors import FieldError, Invalid, NotFound
 from croncord.net.addresses import is_loopback, split_address
 from croncord.operations import Input

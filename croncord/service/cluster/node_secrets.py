@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sequence
 
 from croncord.domain.jobs.schedule_preview import iso_or_none
-from croncord.domain.model import RemovedNode
+from croncord.domain.node_model import RemovedNode
 from croncord.errors import NotFound
 from croncord.operations.nodes import (
     LIST_NODE_SECRETS,

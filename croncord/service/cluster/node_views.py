@@ -9,7 +9,7 @@ from datetime import timedelta
 
 from croncord.clock import to_milliseconds
 from croncord.domain.jobs.schedule_preview import iso_or_none, iso_utc
-from croncord.domain.model import Node
+from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import RunState
 from croncord.operations.cluster import Elsewhere
 from croncord.operations.nodes import NodeView, Space

@@ -10,7 +10,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from croncord.domain.model import Node
+from croncord.domain.node_model import Node
 from croncord.errors import Malformed
 from croncord.protocol.file_checks import EXCEPTIONS_MAX, STATUS_TEXTS, FileStatuses
 from croncord.protocol.script_outputs import Items

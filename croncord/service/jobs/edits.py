@@ -5,10 +5,11 @@ from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
 from itertools import islice, takewhile
 
+from croncord.domain.calendar_model import Calendar
 from croncord.domain.fields import write_fields
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.timetable import Timetable
-from croncord.domain.model import Calendar, Job, JobSpec
+from croncord.domain.model import Job, JobSpec
 from croncord.operations import Json
 from croncord.operations.jobs import FieldChange, JobVersion, TickChanges
 from croncord.service.jobs.views import job_definition, spec_json

@@ -1,7 +1,8 @@
 """The nodes that a job can currently run on."""
 
 from croncord.domain.jobs.eligibility import is_leaving
-from croncord.domain.model import Job, JobSpec, Node
+from croncord.domain.model import Job, JobSpec
+from croncord.domain.node_model import Node
 from croncord.operations.jobs import PlacementView
 from croncord.scheduler.admission import Admission, Requirements
 from croncord.state.state import ClusterState

@@ -7,10 +7,11 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from croncord.clock.pacing import checkpoint
+from croncord.domain.calendar_model import Calendar
 from croncord.domain.calendars import DAYS_AHEAD, closed_until
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.timetable import Timetable
-from croncord.domain.model import Calendar, Job
+from croncord.domain.model import Job
 from croncord.state.state import ClusterState
 
 LOOKED_AT: Final = 500

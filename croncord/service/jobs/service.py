@@ -13,13 +13,15 @@ import msgspec
 from croncord.clock.pacing import checkpoint, paced
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.auth.credentials import Token
+from croncord.domain.calendar_model import Calendar
 from croncord.domain.calendars import preview_days
 from croncord.domain.fields import merge_patch, utc_milliseconds
 from croncord.domain.jobs.eligibility import exclusions, may_run
 from croncord.domain.jobs.input_fields import expand_short_forms
 from croncord.domain.jobs.schedule_preview import Preview, iso_utc, preview
 from croncord.domain.jobs.validation import READ_ONLY, decode_script, environment_errors
-from croncord.domain.model import Calendar, Job, JobSpec, Node
+from croncord.domain.model import Job, JobSpec
+from croncord.domain.node_model import Node
 from croncord.domain.runs.business_date import date_for_command, read_business_date
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import GivenSecret, run_id

@@ -6,7 +6,8 @@ from datetime import datetime
 from typing import Final
 
 from croncord.domain.feature_level import FIRST_RELEASES, LEVEL, needed_level
-from croncord.domain.model import Node, SavedView, join_names
+from croncord.domain.model import SavedView, join_names
+from croncord.domain.node_model import Node
 from croncord.errors import Conflict
 from croncord.state.command import AuditText, Command, LeaderCommand
 from croncord.state.saved_views import LEVEL_HOLD_OWNER, PutView

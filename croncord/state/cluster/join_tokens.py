@@ -8,7 +8,8 @@ import msgspec
 
 from croncord.domain.feature_level import reworded, since
 from croncord.domain.jobs.schedule_preview import iso_utc
-from croncord.domain.model import JoinToken, JoinUse, Name, Node, NodeRole
+from croncord.domain.model import Name
+from croncord.domain.node_model import JoinToken, JoinUse, Node, NodeRole
 from croncord.domain.workers import WorkerIdentity, WorkerKey, name_matches
 from croncord.state.audit import labels_text
 from croncord.state.cluster.nodes import ban_disk

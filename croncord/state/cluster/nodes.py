@@ -9,7 +9,8 @@ import msgspec
 from croncord.domain.feature_level import reworded, since
 from croncord.domain.jobs.eligibility import accepts
 from croncord.domain.jobs.schedule_preview import iso_utc
-from croncord.domain.model import Instant, Job, LogLevel, Name, Node
+from croncord.domain.model import Instant, Job, Name
+from croncord.domain.node_model import LogLevel, Node
 from croncord.domain.runs.gates import gates_of, stopping_pause
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.placement import matches

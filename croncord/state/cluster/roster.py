@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping
 
 import msgspec
 
-from croncord.domain.model import Node, RemovedNode
+from croncord.domain.node_model import Node, RemovedNode
 
 
 class Roster(msgspec.Struct, frozen=True):

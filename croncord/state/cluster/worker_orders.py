@@ -6,7 +6,8 @@ only the worker, its runs and what those need.
 
 from collections.abc import Callable, Iterable
 
-from croncord.domain.model import Job, Node
+from croncord.domain.model import Job
+from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.protocol.ports import LogKey

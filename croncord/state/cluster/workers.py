@@ -7,7 +7,8 @@ from typing import Final
 
 import msgspec
 
-from croncord.domain.model import Label, Name, Node, RemovedNode, join_names
+from croncord.domain.model import Label, Name, join_names
+from croncord.domain.node_model import Node, RemovedNode
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.domain.workers import WorkerIdentity, WorkerKey, WorkerPolicy

@@ -6,7 +6,8 @@ from datetime import datetime
 import msgspec
 
 from croncord.domain.jobs.eligibility import exclusions, is_leaving, may_run
-from croncord.domain.model import Job, Node, script_sha256
+from croncord.domain.model import Job, script_sha256
+from croncord.domain.node_model import Node
 from croncord.domain.runs.gates import QUEUE_MAX, gates_of, stopping_pause
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Handover, Run, run_id

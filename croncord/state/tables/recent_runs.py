@@ -15,7 +15,8 @@ from croncord.domain.jobs.result import (
     without_nodes,
     without_run,
 )
-from croncord.domain.model import Job, Node
+from croncord.domain.model import Job
+from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.state.tables.notify_tables import NotifyTables

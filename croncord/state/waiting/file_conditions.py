@@ -10,7 +10,8 @@ from msgspec.structs import replace
 
 from croncord.domain.jobs.eligibility import may_run
 from croncord.domain.jobs.file_pattern import path_matches, with_date
-from croncord.domain.model import Job, Node, Value
+from croncord.domain.model import Job, Value
+from croncord.domain.node_model import Node
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.wait import Condition, FileId, ReceivedFile, Wait
 from croncord.state.cluster.reservations import is_accepted

@@ -5,6 +5,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from croncord.domain.calendar_model import Calendar
 from croncord.domain.calendars import (
     WEEKDAYS,
     closed_by,
@@ -13,7 +14,6 @@ from croncord.domain.calendars import (
     names,
     read_calendar,
 )
-from croncord.domain.model import Calendar
 from croncord.errors import Invalid
 from croncord.schedule import zone_info
 

@@ -6,7 +6,8 @@ from datetime import UTC, datetime
 import pytest
 
 from croncord.domain.feature_level import LEVEL
-from croncord.domain.model import JobSpec, Node
+from croncord.domain.model import JobSpec
+from croncord.domain.node_model import Node
 from croncord.errors import OutcomeUnknown
 from croncord.raft import applier as applier_module
 from croncord.raft.applier import Applier, Unappliable

@@ -8,9 +8,10 @@ import pytest
 from builders import Cluster
 from msgspec.structs import replace
 
+from croncord.domain.calendar_model import CalendarSpec
 from croncord.domain.calendars import business_calendar, names, needs_dates, read_calendar
 from croncord.domain.jobs.timetable import Timetable
-from croncord.domain.model import BusinessDays, CalendarSpec, Misfire
+from croncord.domain.model import BusinessDays, Misfire
 from croncord.features.calendars.moves import CalendarChange
 from croncord.state.calendars import PutCalendar
 from croncord.state.snapshot import decode_state, encode_state

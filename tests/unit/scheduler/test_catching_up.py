@@ -6,7 +6,8 @@ from itertools import pairwise
 import pytest
 from builders import Cluster, at
 
-from croncord.domain.model import CalendarSpec, Misfire, Period, Retention, Target
+from croncord.domain.calendar_model import CalendarSpec, Period
+from croncord.domain.model import Misfire, Retention, Target
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.state.calendars import PutCalendar
 from croncord.state.jobs import PauseJob

@@ -6,7 +6,8 @@ from datetime import timedelta
 import pytest
 from builders import NOON, Cluster, node
 
-from croncord.domain.model import CalendarSpec, Dependency, Limits, Misfire, Period, Retries, Target
+from croncord.domain.calendar_model import CalendarSpec, Period
+from croncord.domain.model import Dependency, Limits, Misfire, Retries, Target
 from croncord.domain.runs.gates import queues
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.scheduler import planner

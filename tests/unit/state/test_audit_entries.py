@@ -5,7 +5,9 @@ import pytest
 from builders import NOON, Cluster, at
 
 from croncord.domain.auth.credentials import Account, Grant, Link, Secret, Token, User
-from croncord.domain.model import CalendarSpec, JobSpec, JoinToken, SavedView
+from croncord.domain.calendar_model import CalendarSpec
+from croncord.domain.model import JobSpec, SavedView
+from croncord.domain.node_model import JoinToken
 from croncord.domain.runs.lifecycle import RunState
 from croncord.state.audit import audit_entry
 from croncord.state.auth.sessions import EndAllSessions, EndSession, EndSessions, PutLink, UseLink

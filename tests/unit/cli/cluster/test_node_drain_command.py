@@ -3,7 +3,7 @@ import json
 import pytest
 
 from croncord.cli.output import note
-from croncord.domain.model import Node
+from croncord.domain.node_model import Node
 from croncord.state.cluster.nodes import PutNode
 
 

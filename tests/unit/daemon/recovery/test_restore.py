@@ -24,7 +24,7 @@ from croncord.daemon.recovery.unpack import check_backup
 from croncord.daemon.setup import stopped_node
 from croncord.domain.audit.entry import AuditFilter
 from croncord.domain.backup_format import BODY_BYTES_MAX, MAGIC
-from croncord.domain.model import Node
+from croncord.domain.node_model import Node
 from croncord.errors import ConfigError, Forbidden
 from croncord.features.backups.operations import BackupOrder
 from croncord.features.notifications.operations import ChannelDefinition

@@ -7,7 +7,7 @@ from dateutil.rrule import rrulestr
 from hypothesis import given
 from hypothesis import strategies as st
 
-from croncord.domain.model import PERIODS_MAX
+from croncord.domain.calendar_model import PERIODS_MAX
 from croncord.errors import Invalid
 from croncord.features.calendars.ical import AHEAD, BACK, read_periods
 

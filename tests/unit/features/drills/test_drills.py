@@ -7,7 +7,7 @@ from solo_replica import SoloReplica
 
 from croncord.domain.audit.entry import AuditFilter
 from croncord.domain.fields import read_fields
-from croncord.domain.model import Freeze, Node
+from croncord.domain.node_model import Freeze, Node
 from croncord.errors import Conflict, Forbidden, Invalid, NotFound, Unreachable
 from croncord.features.drills.operations import Frozen, NodeFreeze
 from croncord.state.cluster.nodes import MarkNodes, PutNode

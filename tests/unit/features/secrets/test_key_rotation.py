@@ -10,7 +10,7 @@ from builders import NOON
 from sample_services import ADMIN, OPERATOR
 from waiting import eventually
 
-from croncord.domain.model import CalendarSource, CalendarSpec
+from croncord.domain.calendar_model import CalendarSource, CalendarSpec
 from croncord.domain.notifications.model import (
     CALENDAR_SEAL,
     CHANNEL_SEAL,

@@ -15,7 +15,8 @@ from waiting import eventually
 
 from croncord.clock import SystemClock
 from croncord.domain.auth.credentials import Grant, Secret
-from croncord.domain.model import JobSpec, Node
+from croncord.domain.model import JobSpec
+from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import PARAMETER_SEAL, GivenSecret, Messages
 from croncord.errors import NotFound

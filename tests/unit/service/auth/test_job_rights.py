@@ -8,7 +8,8 @@ from sample_services import ADMIN, OPERATOR
 
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.jobs.eligibility import may_run
-from croncord.domain.model import JobRights, JoinToken
+from croncord.domain.model import JobRights
+from croncord.domain.node_model import JoinToken
 from croncord.errors import Conflict, Forbidden, Invalid
 from croncord.features.secrets.operations import SecretDefinition
 from croncord.operations.jobs import ChangesCheck, JobChanges, JobFields, JobQuery, WhyQuery

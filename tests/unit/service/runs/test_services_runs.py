@@ -6,7 +6,7 @@ from datetime import timedelta
 import pytest
 from sample_services import ADMIN, OPERATOR, VIEWER, Office, fast_directory
 
-from croncord.domain.model import Node
+from croncord.domain.node_model import Node
 from croncord.domain.runs.record import LogInfo
 from croncord.errors import Conflict, Forbidden, Invalid, NotFound, Unreachable
 from croncord.operations import Input

@@ -3,7 +3,7 @@
 import pytest
 from builders import NOON, Cluster, at, node
 
-from croncord.domain.model import JoinToken
+from croncord.domain.node_model import JoinToken
 from croncord.state.cluster.join_tokens import AdmitNode, PutJoinToken
 from croncord.state.cluster.nodes import REMOVED_KEPT, MarkNodes, PutNode, RemoveNode, SetLogLevel
 from croncord.state.cluster.roster import roster_of

@@ -5,7 +5,7 @@ from builders import NOON, Cluster, at, node
 
 from croncord.domain.auth.credentials import Secret, Token, User
 from croncord.domain.feature_level import needed_level
-from croncord.domain.model import JoinToken, RemovedNode
+from croncord.domain.node_model import JoinToken, RemovedNode
 from croncord.domain.runs.record import GivenSecret
 from croncord.domain.workers import WorkerKey, name_matches
 from croncord.state.auth.tokens import PutToken, RevokeToken

@@ -1,7 +1,7 @@
 import pytest
 from sample_services import ADMIN
 
-from croncord.domain.model import Node
+from croncord.domain.node_model import Node
 from croncord.operations.nodes import NodeRef
 from croncord.state.cluster.nodes import PutNode
 

@@ -5,7 +5,7 @@ from datetime import datetime
 import pytest
 from builders import Cluster
 
-from croncord.domain.model import CalendarSpec
+from croncord.domain.calendar_model import CalendarSpec
 from croncord.features.notifications.alerts import missed_runs
 from croncord.features.notifications.alerts.missed_runs import Expectations
 from croncord.state.calendars import PutCalendar

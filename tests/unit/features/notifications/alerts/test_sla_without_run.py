@@ -6,7 +6,8 @@ import pytest
 from alert_cluster import AlertCluster, after
 from builders import NOON, at
 
-from croncord.domain.model import CalendarSpec, Target
+from croncord.domain.calendar_model import CalendarSpec
+from croncord.domain.model import Target
 from croncord.domain.notifications.text import text
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.state.calendars import PutCalendar

@@ -9,7 +9,7 @@ from builders import NOON
 from notice_servers import http_sink
 from notifier_cluster import Seat
 
-from croncord.domain.model import Calendar, CalendarSource, CalendarSpec
+from croncord.domain.calendar_model import Calendar, CalendarSource, CalendarSpec
 from croncord.domain.notifications.delay_alert import Delays
 from croncord.domain.notifications.model import Delivery, Notice, Notify, NotifySettings
 from croncord.features.notifications.channels.alertmanager import (
