@@ -1,12 +1,16 @@
 """Forms: preview while typing, errors next to their fields, and nothing typed is lost."""
 
+import asyncio
 import json
+from types import SimpleNamespace
 
 import pytest
 from browser_window import expect
 from sample_services import ADMIN, PASSWORD
+from waiting import eventually
 
 from croncord.domain.jobs.validation import read_job
+from croncord.web.pages.preferences import CommonRoutes
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
@@ -235,6 +239,38 @@ async def test_after_back_a_job_is_not_saved_over_a_version_that_came_meanwhile(
     await desk_tab.click("Save")
     await desk_tab.see("Version 2 was saved after you opened this form")
     assert (await office.services.jobs.get(ADMIN, name)).description == "theirs"
+
+
+@pytest.fixture
+def held_polls(monkeypatch):
+    """Hold the status polls of open pages until `release` is set. Request it before the server."""
+    held = SimpleNamespace(count=0, release=asyncio.Event())
+    respond = CommonRoutes.pulse
+
+    async def pulse(self, request):
+        held.count += 1
+        await held.release.wait()
+        return await respond(self, request)
+
+    monkeypatch.setattr(CommonRoutes, "pulse", pulse)
+    return held
+
+
+async def test_leaving_during_a_poll_does_not_block_saving_after_back(held_polls, desk_tab, office):
+    try:
+        await desk_tab.go("/jobs/crm-sync/edit")
+        await desk_tab.fill("Description", "mine")
+        await eventually(lambda: held_polls.count, "a poll")
+        await desk_tab.click("Runs")
+        await desk_tab.until("location.pathname === '/runs'")
+    finally:
+        held_polls.release.set()
+    await desk_tab.back()
+    assert not await desk_tab.run("document.body.innerText.includes('is not responding')")
+    await desk_tab.holds("Description", "mine")
+    await desk_tab.click("Save")
+    await desk_tab.until("location.pathname === '/jobs/crm-sync'")
+    assert office.replica.state.job_named("crm-sync").spec.description == "mine"
 
 
 async def test_a_filter_follows_the_typing_and_is_there_after_back(desk_tab):

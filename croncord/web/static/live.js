@@ -94,7 +94,7 @@ async function poll(url, headers) {
       show(fresh);
     }
   } catch {
-    setBanner("silent");
+    if (request.signal.reason !== "left") setBanner("silent");
   }
   clearTimeout(timeout);
   request = null;
@@ -142,6 +142,11 @@ export function startLive() {
     if (Date.now() - lastReply > 1000) poll(urlFor("/pulse"));
   }, PULSE_MS);
   document.addEventListener("visibilitychange", refresh);
+  // WebKit fails a pending poll when the user leaves, and Back restores the page with its banner.
+  addEventListener("pagehide", () => {
+    request?.abort("left");
+    setBanner("");
+  });
   const block = (event) => {
     if (!isOffline) return;
     event.preventDefault();
