@@ -1,12 +1,13 @@
 """The API operation that imports jobs."""
 
-from typing import Annotated, Any, Literal
+from typing import Annotated, Literal
 
 import msgspec
 
 from croncord.domain.model import Label, Value
 from croncord.jobfiles.formats import TextKind
 from croncord.operations import Input, Operation, Time, View
+from croncord.operations.job_plans import FieldDifference
 
 
 class ImportWish(Value, frozen=True, kw_only=True):
@@ -42,14 +43,6 @@ class ImportWish(Value, frozen=True, kw_only=True):
     jobs: tuple[str, ...] | None = None
     """The jobs to save or delete; null for all new and changed jobs."""
     dry_run: bool = False
-
-
-class FieldDifference(View, frozen=True, kw_only=True):
-    """The change that an import makes to one field of a job."""
-
-    field: str
-    before: Any
-    after: Any
 
 
 class ImportedView(View, frozen=True, kw_only=True):

@@ -34,7 +34,6 @@ from croncord.features.imports.crontab.sync import compare as compare_crontabs
 from croncord.features.imports.imported_jobs import compare, in_order, read_found
 from croncord.features.imports.operations import (
     IMPORT_JOBS,
-    FieldDifference,
     ImportAnswer,
     ImportedView,
     ImportWish,
@@ -48,6 +47,7 @@ from croncord.features.imports.unmatched_targets import unmatched_warning
 from croncord.jobfiles.formats import TextKind, jobs_in, kind_of, parse
 from croncord.jobfiles.plan import Difference, plan
 from croncord.operations import Json
+from croncord.operations.job_plans import FieldDifference
 from croncord.operations.jobs import ChangesCheck, JobChanges
 from croncord.schedule import zone_info
 from croncord.schedule.explain import explain_all
