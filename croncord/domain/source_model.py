@@ -2,8 +2,95 @@
 """Git sources of jobs, and what the cluster records about the jobs that they manage."""
 
 from datetime import datetime
+from typing import Annotated, Final, Literal
 
+import msgspec
+
+from croncord.domain.auth.credentials import Grant, NodeLabels, SystemUsers, Tags
 from croncord.domain.model import Value
+
+SOURCE_ACTOR: Final = "source:"
+"""With a source's name: the actor of its changes, and the name of its encrypted credential."""
+CredentialKind = Literal["password", "ssh_key"]
+
+
+class SourceSpec(Value, frozen=True, kw_only=True):
+    """The settings of a source."""
+
+    repository: Annotated[str, msgspec.Meta(min_length=1, max_length=2000)]
+    branch: Annotated[str, msgspec.Meta(min_length=1, max_length=255)] = "main"
+    path: Annotated[str, msgspec.Meta(max_length=1000)] = ""
+    """The directory or file with the job definitions; empty for the whole repository."""
+    every_seconds: Annotated[int, msgspec.Meta(ge=1, le=86400)] = 60
+    manual: bool = False
+    """Plan new commits, but apply them only on request."""
+    prune: bool = False
+    """Delete the jobs that were removed from the repository."""
+    prune_limit: Annotated[int, msgspec.Meta(ge=0, le=100_000)] = 10
+    """A commit that deletes more jobs needs confirmation."""
+    tags: Tags = ()
+    run_as: SystemUsers = ()
+    run_on: NodeLabels = ()
+    known_hosts: Annotated[str, msgspec.Meta(max_length=65536)] = ""
+    """The SSH server's public keys, in the format of OpenSSH."""
+
+    @property
+    def grant(self) -> Grant:
+        return Grant(role="operator", tags=self.tags, run_as=self.run_as, run_on=self.run_on)
+
+
+class SourceCredential(Value, frozen=True, kw_only=True):
+    """An encrypted password or SSH private key."""
+
+    kind: CredentialKind
+    sealed: bytes
+    key_id: str
+
+
+class AppliedCommit(Value, frozen=True, kw_only=True):
+    """The commit that a source's jobs were last taken from."""
+
+    commit: str
+    at: datetime
+    by: str
+    instead_of: str = ""
+    """After `sync --commit`, the head of the branch at that time, which polling does not apply."""
+
+
+class PendingCommit(Value, frozen=True, kw_only=True):
+    """The head of the branch, and why it is not applied."""
+
+    commit: str
+    state: Literal["behind", "held", "failed"]
+    message: str
+    plan: bytes
+    """A `Plan` of limited size as JSON, so that every member can show it without fetching."""
+
+
+class Source(Value, frozen=True, kw_only=True):
+    """A git repository that defines jobs, and the result of its last sync."""
+
+    id: str
+    name: str
+    spec: SourceSpec
+    credential: SourceCredential | None = None
+    updated_at: datetime
+    updated_by: str
+    revision: int = 0
+    """Increases with every change of the settings or the status."""
+    is_checked: bool = False
+    """Whether a commit was planned with the current settings."""
+    applied: AppliedCommit | None = None
+    pending: PendingCommit | None = None
+    fetch_failures: int = 0
+    """Consecutive failed fetches, counted until they are notified."""
+    fetch_error: str = ""
+    alert: str = ""
+    """The notified problem, until its recovery is notified."""
+
+    @property
+    def actor(self) -> str:
+        return f"{SOURCE_ACTOR}{self.name}"
 
 
 class Override(Value, frozen=True, kw_only=True):
