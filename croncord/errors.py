@@ -3,7 +3,7 @@
 - Invalid (422): invalid field values; subclass ScheduleError
 - Malformed (400): the request cannot be parsed
 - Unauthenticated (401), Forbidden (403), NotFound (404), TooLarge (413)
-- Conflict (409): name in use or wrong state; subclass VersionChanged (412)
+- Conflict (409): name in use or wrong state; subclasses VersionChanged (412) and JobManaged
 - NoLeader (503): no quorum, so changes are impossible
 - NotReady (503): this node is catching up, or is still deciding which runs were due
 - OutcomeUnknown (504): not confirmed; a retry with the same idempotency key is safe
@@ -117,6 +117,13 @@ class VersionChanged(Conflict):
     kind = "version-changed"
     status = 412
     title = "Version conflict"
+
+
+class JobManaged(Conflict):
+    """A git source manages the job, and the change has no override reason."""
+
+    kind = "job-managed"
+    title = "Job is managed by a source"
 
 
 class TooLarge(CronCordError):

@@ -7,11 +7,12 @@ from typing import Annotated, Final, Literal
 import msgspec
 
 from croncord.domain.auth.credentials import Grant, NodeLabels, SystemUsers, Tags
-from croncord.domain.model import Value
+from croncord.domain.model import JobSpec, Value
 
 SOURCE_ACTOR: Final = "source:"
 """With a source's name: the actor of its changes, and the name of its encrypted credential."""
 CredentialKind = Literal["password", "ssh_key"]
+ManagedState = Literal["synced", "drifted", "orphaned"]
 
 
 class SourceSpec(Value, frozen=True, kw_only=True):
@@ -108,9 +109,31 @@ class ManagedJob(Value, frozen=True, kw_only=True):
     file: str
     commit: str
     """The commit that last changed the job."""
-    digest: str
-    """Of the normalized definition in the repository, without `paused`."""
+    definition: JobSpec | None = None
+    """The definition in the repository while the job differs from it; else the job has it.
+
+    Unlike a digest, it gives the diff, and stays comparable when a release adds fields.
+    """
     paused: bool = False
     """The value in the repository, which is applied only when it changes."""
     is_orphaned: bool = False
     override: Override | None = None
+    """The latest change since the job drifted."""
+
+    @property
+    def state(self) -> ManagedState:
+        if self.is_orphaned:
+            return "orphaned"
+        return "synced" if self.definition is None else "drifted"
+
+
+class VersionCommit(Value, frozen=True, kw_only=True):
+    """The commit from which a version of a job was saved."""
+
+    version: int
+    commit: str
+
+
+def is_same_definition(one: JobSpec, other: JobSpec) -> bool:
+    """Whether two definitions differ at most in `paused`."""
+    return msgspec.structs.replace(one, paused=other.paused) == other

@@ -24,6 +24,7 @@ from croncord.errors import (
     FieldError,
     Forbidden,
     Invalid,
+    JobManaged,
     LeaderChanged,
     Malformed,
     NoLeader,
@@ -250,6 +251,12 @@ def error_of(refusal: Refusal) -> CronCordError:
     if refusal.code == "version":
         return VersionChanged(
             refusal.message, hint="Fetch the latest version and apply your change again."
+        )
+    if refusal.code == "managed":
+        return JobManaged(
+            refusal.message,
+            hint="Change the job in the repository, or give a reason to override it: "
+            "`--override REASON`, or `?override=REASON` in the API.",
         )
     kind = _KINDS.get(refusal.code)
     if kind is not None:

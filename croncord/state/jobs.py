@@ -27,6 +27,7 @@ from croncord.state.notifications.alerts import reset_alerts, unknown_channel
 from croncord.state.runs.after_end import update_next_due
 from croncord.state.runs.endings import set_paused, skip_pending, skip_when_paused
 from croncord.state.runs.reconnecting import may_still_run
+from croncord.state.sources.managed_jobs import refuse_managed, track_deletion, track_edit
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.waiting.date_results import forget_results
 from croncord.state.waiting.file_conditions import prune_used_files
@@ -68,6 +69,8 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
     """Of the business calendars from which `next_due` was computed."""
     move: Annotated[JobMove | None, since(4)] = None
     """For an existing job whose times can depend on business days."""
+    override: Annotated[str, since(4)] = ""
+    """The reason for changing a job that a source manages."""
 
     def apply(self, state: ClusterState) -> Outcome:
         """Create or replace a job. Its timing cannot change while a due run is undecided."""
@@ -77,7 +80,8 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
                 "not_found", "the job no longer exists", before="the job was deleted meanwhile"
             )
         retimed = old is None or timing(old.spec) != timing(self.spec)
-        if refusal := _check_names(state, self, old):
+        managed = refuse_managed(state, old, self.spec, self.by, self.override)
+        if refusal := managed or _check_names(state, self, old):
             return refusal
         if self.expect_version is not None:
             version = old.version if old else 0
@@ -114,6 +118,7 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
             job = set_paused(job, self, paused=job.spec.paused, by=self.by)
         state.put_job(job)
         state.put_version(job)
+        track_edit(state, old, job.spec, self, self.override)
         job = update_next_due(state, job, self.at)
         reset_alerts(state, job, old, self.at)
         if old is not None and old.trusted_tags != job.trusted_tags:
@@ -161,6 +166,7 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
             detail = f"schedule {', '.join(self.spec.schedule)}; script {digest}"
             return AuditText("job.create", f"job:{self.spec.name}", detail, self.job_id)
         detail = f"version {outcome.value.version}: {_describe_changes(kept[-1].spec, self.spec) or 'nothing'}"
+        detail = _with_override(detail, self.override)
         return AuditText("job.edit", f"job:{kept[-1].name}", detail, self.job_id)
 
     def events(self, outcome: Outcome) -> Iterable[Event]:
@@ -211,6 +217,7 @@ def _rename_in_dependents(state: ClusterState, old: str, new: str, command: PutJ
         )
         state.put_job(changed)
         state.put_version(changed)
+        track_edit(state, job, changed.spec, command, "an upstream job was renamed")
 
 
 def _is_behind(old: Job, command: PutJob) -> bool:
@@ -329,6 +336,8 @@ class DeleteJob(Command, frozen=True, kw_only=True, tag="DeleteJob"):
     expect_version: int | None = None
     suspends: Annotated[tuple[str, ...], since(4)] = ()
     """IDs of downstream jobs whose dependencies are suspended instead of preventing the deletion."""
+    override: Annotated[str, since(4)] = ""
+    """The reason for deleting a job that a source manages."""
 
     def apply(self, state: ClusterState) -> Outcome:
         """Delete a job and skip its queued runs."""
@@ -337,6 +346,8 @@ class DeleteJob(Command, frozen=True, kw_only=True, tag="DeleteJob"):
             return refuse("not_found", "no such job")
         if self.expect_version is not None and job.version != self.expect_version:
             return refuse("version", f"the job is at version {job.version}")
+        if refusal := refuse_managed(state, job, None, self.by, self.override):
+            return refusal
         suspends = frozenset(self.suspends)
         if jobs := _dependents(state, job, suspends):
             return refuse(
@@ -368,6 +379,7 @@ class DeleteJob(Command, frozen=True, kw_only=True, tag="DeleteJob"):
                     state.close_run(rows[-1])
         _suspend(state, job, suspends)
         state.remove_job(state.jobs[job.id])  # skipping a run can set `next_due`
+        track_deletion(state, job, self, self.override)
         prune_used_files(state)
         forget_results(state, job.id)
         state.addresses.pop(job.id, None)
@@ -376,11 +388,15 @@ class DeleteJob(Command, frozen=True, kw_only=True, tag="DeleteJob"):
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         if not isinstance(outcome.value, Job):
             return job_audit(state, self.job_id, "job.delete")
-        detail = "also kills" if self.kill else ""
+        detail = _with_override("also kills" if self.kill else "", self.override)
         return AuditText("job.delete", f"job:{outcome.value.name}", detail, self.job_id)
 
     def events(self, outcome: Outcome) -> Iterable[Event]:
         return [_event(outcome.value, "deleted")]
+
+
+def _with_override(detail: str, reason: str) -> str:
+    return "; ".join(filter(None, (detail, reason and f"override: {reason}")))
 
 
 def _describe_changes(before: JobSpec, after: JobSpec) -> str:

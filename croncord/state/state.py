@@ -43,7 +43,7 @@ class Refusal(msgspec.Struct, frozen=True):
     """The reason that a command was rejected."""
 
     code: str
-    """not_found, conflict, version, stale_term, behind, invalid, forbidden, malformed."""
+    """not_found, conflict, version, stale_term, behind, invalid, forbidden, malformed, managed."""
     message: str
     field: str = ""
 

@@ -6,15 +6,16 @@ read-only. A token's *scopes* restrict both. `visibility` decides which jobs a c
 """
 
 from collections.abc import Collection
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from types import MappingProxyType
 
 from croncord.domain.auth.credentials import Grant, Role, Scope
 from croncord.domain.model import JobSpec
-from croncord.errors import Forbidden
+from croncord.errors import FieldError, Forbidden, Invalid
 from croncord.service.auth.sessions import Session
 
+OVERRIDE_MAX = 200
 _RANK = MappingProxyType({"viewer": 0, "operator": 1, "admin": 2})
 _SCOPE_ACTIONS = MappingProxyType(
     {
@@ -63,6 +64,16 @@ class Caller:
     grants: tuple[Grant, ...] = ()
     scopes: tuple[Scope, ...] = ()
     session: Session | None = field(default=None, compare=False, repr=False)
+    override: str = field(default="", compare=False)
+    """The reason for which this request may change jobs that a source manages."""
+
+    def overriding(self, reason: str) -> "Caller":
+        """Return the caller with a request's override reason, which may be empty. Raises Invalid."""
+        reason = " ".join(reason.split())
+        if len(reason) > OVERRIDE_MAX or not reason.isprintable():
+            message = f"must be at most {OVERRIDE_MAX} printable characters"
+            raise Invalid([FieldError("override", message)])
+        return replace(self, override=reason)
 
     @cached_property
     def granted_tags(self) -> frozenset[str] | None:

@@ -22,6 +22,7 @@ from croncord.service.state_client import StateClient, error_of, require_replica
 from croncord.state.apply import apply
 from croncord.state.cluster.feature_level import check_level
 from croncord.state.command import Command
+from croncord.state.sources.managed_jobs import MANAGED_JOBS
 from croncord.state.state import ClusterState
 
 V = TypeVar("V")
@@ -117,8 +118,10 @@ class JobDraft:
             job = None if name in self._copied else self._state_client.state.job_named(name)
             self._copied.add(name)
             if job is not None and job.id not in self.state.jobs:
-                # A table hashes its entries, and only `require_change` reads the old script.
-                is_needed = is_reserved_for_admins(self._editor, job)
+                managed = MANAGED_JOBS.of(self._state_client.state)
+                _copy(managed, MANAGED_JOBS.of(self.state), [job.id])
+                # A table hashes its entries, and only these two checks read the old script.
+                is_needed = job.id in managed or is_reserved_for_admins(self._editor, job)
                 spec = job.spec if is_needed else replace(job.spec, script="")
                 self.state.put_job(replace(job, spec=spec, next_due=None, decided_until=None))
                 todo += spec.upstream_jobs

@@ -19,6 +19,7 @@ from croncord.service.state_client import StateClient
 from croncord.state.business_days import JobMove, calendar_revision, can_move
 from croncord.state.command import Command
 from croncord.state.jobs import DeleteJob, PutJob
+from croncord.state.sources.managed_jobs import MANAGED_JOBS
 from croncord.state.state import ClusterState
 
 
@@ -74,6 +75,7 @@ async def save_job(
             foreign_tags=rights.foreign_tags,
             resumes=dependencies.resumed(spec, old),
             keeps_downstream=dependencies.kept_downstream(spec, old),
+            override=_override(store.state, caller, job_id),
         )
 
     with redacted_errors(store.state, caller, job_id, spec):
@@ -100,8 +102,13 @@ async def delete_job(
                 kill=kill,
                 expect_version=expect_version,
                 suspends=suspended_by_deletion(store.state, caller, job_id),
+                override=_override(store.state, caller, job_id),
             )
         )
+
+
+def _override(state: ClusterState, caller: Caller, job_id: str) -> str:
+    return caller.override if job_id in MANAGED_JOBS.of(state) else ""
 
 
 def _allowed(

@@ -1,0 +1,117 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""The jobs that sources manage: protection from edits, drift, and the commits of their versions."""
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from croncord.domain.model import Job, JobSpec
+from croncord.domain.source_model import (
+    SOURCE_ACTOR,
+    ManagedJob,
+    Override,
+    VersionCommit,
+    is_same_definition,
+)
+from croncord.state.command import Command, Part
+from croncord.state.state import ClusterState, FeatureTable, Outcome, refuse
+from croncord.state.tables.job_versions import VERSIONS_KEPT
+
+MANAGED_JOBS = FeatureTable("managed_jobs", ManagedJob)
+"""By job ID. The record of a job that was deleted with an override remains, as drift."""
+VERSION_COMMITS = FeatureTable("version_commits", tuple[VersionCommit, ...])
+"""By job ID, oldest first. Outlasts the source."""
+
+
+class RecordChange(Part, frozen=True, kw_only=True):
+    """A record that a sync writes, or removes if `record` is None."""
+
+    job_id: str
+    expect_version: int
+    """Of the job before the sync; 0 if it did not exist."""
+    record: ManagedJob | None
+
+
+def records_of(state: ClusterState, source: str) -> dict[str, ManagedJob]:
+    """Return a source's records by job ID, including those of jobs deleted with an override."""
+    return {key: it for key, it in MANAGED_JOBS.of(state).items() if it.source == source}
+
+
+def repository_spec(state: ClusterState, job_id: str) -> JobSpec:
+    """Return a managed job's definition as its source last read it, except for `paused`."""
+    return MANAGED_JOBS.of(state)[job_id].definition or state.jobs[job_id].spec
+
+
+def check_records(
+    state: ClusterState, source: str, changes: Iterable[RecordChange]
+) -> Outcome | None:
+    """Reject records that were planned from an earlier state. Call before the jobs change."""
+    for change in changes:
+        job, record = state.jobs.get(change.job_id), MANAGED_JOBS.of(state).get(change.job_id)
+        is_taken = record is not None and record.source != source
+        if is_taken or (job.version if job else 0) != change.expect_version:
+            return refuse("version", "a job was changed during the sync")
+    return None
+
+
+def write_records(state: ClusterState, changes: Iterable[RecordChange]) -> None:
+    """Store the records of a sync, and the commit of its versions. Call after the jobs changed."""
+    records, commits = MANAGED_JOBS.of(state), VERSION_COMMITS.of(state)
+    for change in changes:
+        job, record = state.jobs.get(change.job_id), change.record
+        if record is None or (job is None and record.definition is None):
+            records.pop(change.job_id, None)
+            continue
+        records[change.job_id] = record
+        if job is not None and job.version > change.expect_version:
+            versions = range(change.expect_version + 1, job.version + 1)[-VERSIONS_KEPT:]
+            new = (VersionCommit(version=it, commit=record.commit) for it in versions)
+            commits[job.id] = (*commits.get(job.id, ()), *new)[-VERSIONS_KEPT:]
+
+
+def release_jobs(state: ClusterState, source: str) -> None:
+    """Make the jobs of a deleted source unmanaged."""
+    for job_id in records_of(state, source):
+        del MANAGED_JOBS.of(state)[job_id]
+
+
+def refuse_managed(
+    state: ClusterState, job: Job | None, spec: JobSpec | None, by: str, override: str
+) -> Outcome | None:
+    """Reject an edit of a managed job, or without `spec` its deletion, unless it is overridden."""
+    record = MANAGED_JOBS.of(state).get(job.id) if job else None
+    if job is None or record is None or override or by == SOURCE_ACTOR + record.source:
+        return None
+    if record.is_orphaned if spec is None else is_same_definition(job.spec, spec):
+        return None
+    return refuse(
+        "managed", f"job {job.name!r} is managed by source {record.source}, in file {record.file}"
+    )
+
+
+def track_edit(
+    state: ClusterState, old: Job | None, spec: JobSpec, command: Command, reason: str
+) -> None:
+    """Start, continue or end the drift of a job whose definition was replaced by `spec`."""
+    records = MANAGED_JOBS.of(state)
+    record = records.get(old.id) if old else None
+    if old is None or record is None or is_same_definition(old.spec, spec):
+        return
+    if record.definition is not None and is_same_definition(record.definition, spec):
+        records[old.id] = replace(record, definition=None, override=None)
+    else:
+        records[old.id] = _drifted(record, old, command, reason)
+
+
+def track_deletion(state: ClusterState, job: Job, command: Command, reason: str) -> None:
+    """Forget a deleted job, or record the deletion as drift if the repository still has the job."""
+    VERSION_COMMITS.of(state).pop(job.id, None)
+    records = MANAGED_JOBS.of(state)
+    record = records.pop(job.id, None)
+    if record is not None and reason and not record.is_orphaned:
+        records[job.id] = _drifted(record, job, command, reason)
+
+
+def _drifted(record: ManagedJob, old: Job, command: Command, reason: str) -> ManagedJob:
+    override = Override(at=command.at, by=command.by, reason=reason)
+    return replace(record, definition=record.definition or old.spec, override=override)
