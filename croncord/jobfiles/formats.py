@@ -1,6 +1,7 @@
 """Format detection for imported text, and parsing of TOML, JSON and YAML job files."""
 
 import json
+import posixpath
 import re
 import tomllib
 from collections import Counter
@@ -8,10 +9,13 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final, Literal
 
 from croncord.errors import ConfigError
+from croncord.jobfiles.lines import Lines, json_lines, toml_lines
 from croncord.jobfiles.yaml_reader import parse_yaml
 from croncord.text.parsing import exact_number
 
 TextKind = Literal["crontab", "system-crontab", "cronicle", "dkron", "systemd", "toml", "json"]
+
+FORMATS: Final = {".toml": "TOML", ".json": "JSON", ".yaml": "YAML", ".yml": "YAML"}
 
 _YAML: Final = re.compile(r"(?:---[^\S\n]*+\n)?\s*+(?:#.*+\n\s*+)*+(?:jobs:\s*\n|-?\s*+name:\s)")
 _TOML: Final = re.compile(r"^[^\S\n]*+(?:\[\[jobs\]\]|script(?:_file)?\s*=\s*['\"])", re.MULTILINE)
@@ -51,23 +55,31 @@ def _kind_of_json(text: str) -> TextKind:
     return "dkron" if "executor" in first or "executor_config" in first else "json"
 
 
+def format_of(file: str) -> str:
+    """Return TOML, JSON or YAML by the suffix of a file name; empty for any other suffix."""
+    return FORMATS.get(posixpath.splitext(file)[1].lower(), "")
+
+
 def parse(text: str, kind: str) -> Any:
     """Parse TOML, JSON or YAML. Raises ValueError with the location of the error."""
+    return _joined([value for value, _ in parse_documents(text, kind)])
+
+
+def parse_documents(text: str, kind: str) -> list[tuple[Any, Lines]]:
+    """Like `parse`, but return each document with its line numbers. Only YAML has several."""
     try:
         if kind == "YAML":
-            return _joined(parse_yaml(text))
+            return parse_yaml(text)
         if kind == "TOML":
-            return tomllib.loads(text, parse_float=exact_number)
-        return json.loads(
-            text,
-            object_pairs_hook=_reject_duplicate_keys,
-            parse_float=exact_number,
-            parse_constant=_no_number,
-        )
+            lines = toml_lines(text)
+            return [(tomllib.loads(text, parse_float=exact_number), lines)]
+        lines = json_lines(text)
+        value = json.loads(text, object_pairs_hook=_reject_duplicate_keys, parse_float=exact_number)
     except RecursionError:
         raise ValueError("the data is nested too deeply") from None
     except OverflowError:
         raise ValueError("an escape sequence refers to an invalid Unicode character") from None
+    return [(value, lines)]
 
 
 def _joined(documents: Sequence[Any]) -> Any:
@@ -84,7 +96,7 @@ def _joined(documents: Sequence[Any]) -> Any:
 def jobs_in(value: Any, name: str) -> Sequence[Mapping[str, Any]]:
     """Return the jobs in a parsed file, which may define one or many. Raises ConfigError."""
     is_one = isinstance(value, dict) and (
-        "name" in value or ("script" in value and "jobs" not in value)
+        "name" in value or (("script" in value or "script_file" in value) and "jobs" not in value)
     )
     jobs = [value] if is_one else value
     if isinstance(jobs, dict) and "jobs" in jobs:
@@ -110,7 +122,3 @@ def _reject_duplicate_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
         place = f" in {fields['name']!r}" if "name" in fields else ""
         raise ValueError(f"duplicate key {twice!r}{place}")
     return fields
-
-
-def _no_number(text: str) -> Any:
-    raise ValueError(f"{text} is not a valid JSON number")

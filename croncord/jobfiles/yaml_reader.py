@@ -4,7 +4,7 @@ PyYAML implements YAML 1.1, where the key `on` is a boolean, `022` is 18 and `22
 number. Only its parser is therefore used, and every scalar except true, false, null and plain
 decimal numbers is a string. Duplicate keys and tags are rejected.
 
-PyYAML is optional (`pip install 'croncord[yaml]'`). Nothing else needs it, and nodes never do.
+PyYAML is optional (`pip install 'croncord[yaml]'`). Nodes need it only for git sources.
 """
 
 import re
@@ -12,6 +12,7 @@ import sys
 from typing import Any, Final
 
 from croncord.errors import ConfigError
+from croncord.jobfiles.lines import Lines
 from croncord.text.parsing import exact_number
 
 VALUES_MAX: Final = 1_000_000
@@ -35,8 +36,8 @@ class _WithPlus(int):
         return f"{int(self):+}"
 
 
-def parse_yaml(text: str) -> list[Any]:
-    """Parse the documents of a YAML file.
+def parse_yaml(text: str) -> list[tuple[Any, Lines]]:
+    """Parse the documents of a YAML file. Aliases share their values.
 
     Raises ValueError with the location of the error, or ConfigError if PyYAML is not installed.
     """
@@ -53,11 +54,12 @@ def parse_yaml(text: str) -> list[Any]:
             raise ValueError(
                 f"the file has more than {VALUES_MAX:,} values after expanding aliases"
             )
-        return [_value(root) for root in roots]
+        return [_value(root, {}) for root in roots]
     except yaml.MarkedYAMLError as error:
         raise ValueError(_format_error(error, text)) from None
-    except yaml.YAMLError as error:
-        raise ValueError(" ".join(str(error).split())) from None
+    except yaml.reader.ReaderError as error:
+        line = text.count("\n", 0, error.position) + 1
+        raise ValueError(f"line {line}: {str(error).splitlines()[0]}") from None
 
 
 def _format_error(error: Any, text: str) -> str:
@@ -80,19 +82,25 @@ def _size(node: Any, known: dict[int, int]) -> int:
     return known[id(node)]
 
 
-def _value(node: Any) -> Any:
+def _value(node: Any, known: dict[int, tuple[Any, Lines]]) -> tuple[Any, Lines]:
+    if id(node) in known:
+        return known[id(node)]
+    lines = Lines(node.start_mark.line + 1)
     if node.tag not in _TAGS:
-        raise ValueError(
-            f"line {node.start_mark.line + 1}: tags such as {node.tag!r} are not supported"
-        )
+        raise ValueError(f"line {lines.line}: tags such as {node.tag!r} are not supported")
+    value: Any
     if node.id == "sequence":
-        return [_value(item) for item in node.value]
-    if node.id == "mapping":
-        return _mapping(node)
-    return node.value if node.style else _plain(node.value)
+        items = [_value(item, known) for item in node.value]
+        value, lines.items = [it for it, _ in items], [it for _, it in items]
+    elif node.id == "mapping":
+        value = _mapping(node, lines, known)
+    else:
+        value = node.value if node.style else _plain(node.value)
+    known[id(node)] = value, lines
+    return value, lines
 
 
-def _mapping(node: Any) -> dict[str, Any]:
+def _mapping(node: Any, lines: Lines, known: dict[int, tuple[Any, Lines]]) -> dict[str, Any]:
     made: dict[str, Any] = {}
     for key, value in node.value:
         line = key.start_mark.line + 1
@@ -100,7 +108,8 @@ def _mapping(node: Any) -> dict[str, Any]:
             raise ValueError(f"line {line}: a key must be a string")
         if key.value in made:
             raise ValueError(f"line {line}: duplicate key {key.value!r}")
-        made[key.value] = _value(value)
+        made[key.value], inner = _value(value, known)
+        lines.keys[key.value] = Lines(line, inner.keys, inner.items)
     return made
 
 

@@ -111,7 +111,7 @@ def job_schema() -> Schema:
 def file_schema() -> Schema:
     """Return the schema of a `job apply` file: one job, a list of them, or `jobs`.
 
-    In a file, `script_file` may replace `script`.
+    In a file, `script_file` may replace `script`, and `renamed_from` renames a job.
     """
     job = job_schema()
     defs = job.pop("$defs")
@@ -119,6 +119,10 @@ def file_schema() -> Schema:
     job["properties"]["script_file"] = {
         "type": "string",
         "description": "Path of the script, relative to this job file",
+    }
+    job["properties"]["renamed_from"] = {
+        "type": "string",
+        "description": "The previous name of the job, which keeps its ID and run history",
     }
     job["required"] = [name for name in job["required"] if name != "script"]
     job["oneOf"] = [{"required": ["script"]}, {"required": ["script_file"]}]

@@ -175,7 +175,7 @@ def test_a_job_file_may_be_saved_by_any_program(tmp_path, name, saved):
 @pytest.mark.parametrize(
     ("name", "text", "said"),
     [
-        ("a.json", '{"name": "a", "tags": [], "tags": []}', "duplicate key 'tags' in 'a'"),
+        ("a.json", '{"name": "a", "tags": [], "tags": []}', "duplicate key 'tags'"),
         ("a.json", f'{{"version": 1, "jobs": [{AS_JSON}]}}', "unknown top-level key 'version'"),
         ("a.json", '{"name": "a",\n "nice": NaN}', "NaN is not a valid JSON number"),
         ("a.json", '{"name": "a",\n "nice" 1}', "line 2 column 9"),

@@ -1,0 +1,297 @@
+"""The reader of job files: definitions with their locations, and all errors with file and line.
+
+It does no I/O of its own and compiles no patterns, so a node can run it in a thread.
+"""
+
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from croncord.domain.jobs.validation import composed, read_job_without_patterns, tidy_script
+from croncord.domain.model import JobSpec
+from croncord.errors import ConfigError, Invalid
+from croncord.jobfiles.formats import format_of, jobs_in, parse_documents
+from croncord.jobfiles.lines import Lines
+from croncord.operations.job_plans import DesiredJobs, Location, Plan, PlanError
+from croncord.text.files import decode_text, normalize_newlines, pasted_text_hint
+
+ERRORS_MAX: Final = 1000
+
+_VALUE_SIZE: Final = 16
+"""What each value counts toward the size limit, in addition to its text."""
+_PATH_MAX: Final = 4096
+_MESSAGE_MAX: Final = 2000
+_LINE: Final = re.compile(r"^line (\d+):? |\(at line (\d+), column \d+\)$|: line (\d+) column \d+ ")
+_LFS_POINTER: Final = "version https://git-lfs.github.com/spec/"
+_CONFLICT_MARKERS: Final = ("\n<<<<<<< ", "\n=======\n", "\n>>>>>>> ")
+
+
+class FileError(Exception):
+    """A file cannot be used. The message continues a sentence that begins with its name."""
+
+    def __init__(self, message: str, *, line: int = 0, hint: str = "") -> None:
+        super().__init__(message)
+        self.message, self.line, self.hint = message, line, hint
+
+
+@dataclass(frozen=True)
+class Definition:
+    """A valid job in a file. The patterns of its parameters are not checked yet."""
+
+    spec: JobSpec
+    renamed_from: str
+    file: str
+    lines: Lines
+
+    @property
+    def location(self) -> Location:
+        return Location(file=self.file, line=self.lines.line)
+
+    @property
+    def fields(self) -> dict[str, Any]:
+        """The job as an entry of `DesiredJobs.jobs`."""
+        fields: dict[str, Any] = msgspec.json.decode(msgspec.json.encode(self.spec))
+        return fields | ({"renamed_from": self.renamed_from} if self.renamed_from else {})
+
+
+@dataclass(frozen=True)
+class JobFiles:
+    """The contents of job files. If there are errors, jobs are missing: apply none of them."""
+
+    definitions: list[Definition] = field(default_factory=list)
+    errors: list[PlanError] = field(default_factory=list)
+    scripts: set[str] = field(default_factory=set)
+    """The paths that `script_file` fields refer to."""
+
+    def desired(self) -> DesiredJobs:
+        return DesiredJobs(
+            jobs=tuple(it.fields for it in self.definitions),
+            locations=tuple(it.location for it in self.definitions),
+        )
+
+    def located(self, plan: Plan) -> Plan:
+        """Move each error of a plan from the first line of its job to the line of its field."""
+        by_name = {composed(it.spec.name): it for it in self.definitions}
+        errors = [
+            replace(error, file=job.file, line=job.lines.of(error.field))
+            if (job := by_name.get(composed(error.job)))
+            else error
+            for error in plan.errors
+        ]
+        return replace(plan, errors=errors)
+
+
+def read_files(
+    files: Sequence[str],
+    read: Callable[[str], bytes],
+    script_path: Callable[[str, str], str],
+    *,
+    size_max: int,
+) -> JobFiles:
+    """Read the jobs in `files`.
+
+    `script_path` takes a job file and its `script_file`, and returns a path for `read`. Both raise
+    FileError. `size_max` limits all jobs together, counting each use of a script or YAML alias.
+    """
+    return _Reader(read, script_path, size_max).read(files)
+
+
+def file_error(file: str, error: FileError, *, job: str = "", field: str = "") -> PlanError:
+    return PlanError(
+        job=job,
+        file=file,
+        line=error.line,
+        field=field,
+        message=error.message[:_MESSAGE_MAX],
+        hint=error.hint,
+        status=Invalid.status,
+    )
+
+
+class _Entry(NamedTuple):
+    file: str
+    fields: Mapping[str, Any]
+    lines: Lines
+
+    @property
+    def name(self) -> str:
+        name = self.fields.get("name")
+        return name[:128] if isinstance(name, str) else ""
+
+    @property
+    def looks_like_job(self) -> bool:
+        return "name" in self.fields and ("script" in self.fields or "script_file" in self.fields)
+
+
+class _Reader:
+    def __init__(
+        self, read: Callable[[str], bytes], script_path: Callable[[str, str], str], size_max: int
+    ) -> None:
+        self._read = read
+        self._script_path = script_path
+        self._size_max = size_max
+        self._size = 0
+        self._scripts: dict[str, str | FileError] = {}
+        self._by_name: dict[str, _Entry] = {}
+        self._result = JobFiles()
+
+    def read(self, files: Sequence[str]) -> JobFiles:
+        doubtful: dict[str, list[_Entry] | FileError] = {}
+        for file in files:
+            try:
+                entries = list(_entries(file, self._read(file)))
+            except FileError as error:
+                doubtful[file] = error
+                continue
+            if not any(it.looks_like_job for it in entries):
+                doubtful[file] = entries
+            elif not all(map(self._add, entries)):
+                return self._result
+        # Only now is it known which JSON and YAML files are scripts.
+        for file, content in doubtful.items():
+            if file in self._result.scripts:
+                continue
+            if isinstance(content, FileError):
+                self._result.errors.append(file_error(file, content))
+            elif not all(map(self._add, content)):
+                return self._result
+        self._result.errors.sort(key=lambda it: (it.file, it.line))
+        return self._result
+
+    def _add(self, entry: _Entry) -> bool:
+        """Record a job or its errors. Returns False if a limit ends the reading."""
+        errors = len(self._result.errors)
+        if errors >= ERRORS_MAX:
+            self._reject(entry, "", f"reading stopped here, after {errors:,} errors")
+            return False
+        fields = self._with_script(entry)
+        self._size += _size_of(fields)
+        if self._size > self._size_max:
+            message = f"the jobs are larger than {self._size_max // 2**20:,} MiB in total, counting each use of a script file or YAML alias"
+            self._reject(entry, "", message, "Install large scripts on the nodes instead.")
+            return False
+        renamed_from = fields.pop("renamed_from", "")
+        if not isinstance(renamed_from, str):
+            self._reject(entry, "renamed_from", "must be the previous name of the job, as text")
+        first = self._by_name.setdefault(composed(entry.name), entry)
+        if entry.name and first is not entry:
+            message = f"is defined twice; the other job is at {first.file}:{first.lines.of('name')}"
+            self._reject(entry, "name", message, "Rename or remove one of them.")
+        try:
+            spec = read_job_without_patterns(fields)
+        except Invalid as invalid:
+            for error in invalid.errors:
+                self._reject(entry, error.field, error.message)
+            return True
+        if len(self._result.errors) == errors:
+            self._result.definitions.append(Definition(spec, renamed_from, entry.file, entry.lines))
+        return True
+
+    def _reject(self, entry: _Entry, field: str, message: str, hint: str = "") -> None:
+        error = FileError(message, line=entry.lines.of(field), hint=hint)
+        self._result.errors.append(file_error(entry.file, error, job=entry.name, field=field))
+
+    def _with_script(self, entry: _Entry) -> dict[str, Any]:
+        """Replace `script_file`. After an error, a placeholder lets the other fields be checked."""
+        fields = dict(entry.fields)
+        if "script_file" not in fields:
+            return fields
+        value = fields.pop("script_file")
+        path = "" if value is None or isinstance(value, list | dict) else str(value)
+        if "script" in fields:
+            self._reject(
+                entry, "script_file", "cannot be combined with script; use only one of them"
+            )
+        elif not 0 < len(path) <= _PATH_MAX or "\0" in path:
+            self._reject(entry, "script_file", "must be the path of a file, such as backup.sh")
+        elif isinstance(script := self._script(entry.file, path), FileError):
+            place = f"{path}, line {script.line}," if script.line else path
+            self._reject(entry, "script_file", f"{place} {script.message}", script.hint)
+        else:
+            fields["script"] = script
+        entry.lines.keys.setdefault("script", Lines(entry.lines.of("script_file")))
+        return {"script": ":"} | fields
+
+    def _script(self, file: str, script_file: str) -> str | FileError:
+        try:
+            path = self._script_path(file, script_file)
+        except FileError as error:
+            return error
+        if path not in self._scripts:
+            self._result.scripts.add(path)
+            try:
+                self._scripts[path] = tidy_script(_text(self._read(path)))
+            except FileError as error:
+                self._scripts[path] = error
+        return self._scripts[path]
+
+
+def _entries(file: str, data: bytes) -> Iterator[_Entry]:
+    text, kind = normalize_newlines(_text(data)), format_of(file) or "TOML"
+    try:
+        documents = [it for it in parse_documents(text, kind) if it[0] is not None]
+    except ConfigError as error:
+        raise FileError(error.message, hint=error.hint) from None
+    except ValueError as error:
+        line, cause = _split_line(str(error))
+        if cause.endswith("(at end of document)"):
+            line = text.rstrip().count("\n") + 1
+        hint = pasted_text_hint(text, f"line {line}")
+        if not hint and re.search(
+            r"script_file.*\\", "".join(text.split("\n")[line - 1 : line])[:_PATH_MAX]
+        ):
+            hint = "Write the path with forward slashes."
+        raise FileError(f"is not valid {kind}: {cause}", line=line, hint=hint) from None
+    for value, lines in documents or [(None, Lines(1))]:
+        try:
+            jobs = jobs_in(value, "")
+        except ConfigError as error:
+            line = next((it.line for key, it in lines.keys.items() if key != "jobs"), lines.line)
+            raise FileError(error.message.lstrip(": "), line=line, hint=error.hint) from None
+        items = [lines] if jobs and jobs[0] is value else lines.keys.get("jobs", lines).items
+        for index, fields in enumerate(jobs):
+            yield _Entry(file, fields, items[index] if index < len(items) else lines)
+
+
+def _split_line(message: str) -> tuple[int, str]:
+    """Return the line that an error names, or 0, and the error without a leading line number."""
+    found = _LINE.search(message)
+    if not found:
+        return 0, message
+    return int(found[1] or found[2] or found[3]), message[found.end() :] if found[1] else message
+
+
+def _text(data: bytes) -> str:
+    try:
+        text = decode_text(data, "")
+    except Invalid as error:
+        line, cause = _split_line(error.errors[0].message)
+        raise FileError(cause, line=line, hint=error.hint) from None
+    if text.startswith(_LFS_POINTER):
+        hint = "Store the file in git itself: remove its LFS rule from .gitattributes, and add it again."
+        raise FileError("is a Git LFS pointer instead of the file's contents", line=1, hint=hint)
+    start, middle, end = _CONFLICT_MARKERS
+    before, _, rest = f"\n{normalize_newlines(text)}".partition(start)
+    if end in "\n" + rest.partition(middle)[2]:
+        hint = "Resolve the conflict, and remove the lines with <<<<<<<, ======= and >>>>>>>."
+        raise FileError("has an unresolved merge conflict", line=before.count("\n") + 1, hint=hint)
+    return text
+
+
+def _size_of(fields: dict[str, Any]) -> int:
+    size = 0
+    pending: list[object] = [fields]
+    while pending:
+        value = pending.pop()
+        size += _VALUE_SIZE
+        if isinstance(value, str):
+            size += len(value)
+        elif isinstance(value, dict):
+            pending += (*value, *value.values())
+        elif isinstance(value, list):
+            pending += value
+    return size
