@@ -88,7 +88,12 @@ def likely_renames(
     defined = {change.name for change in changes if change.spec}
     absent = {_work(job): name for name, job in current.items() if name not in defined}
     new = (change.spec for change in changes if change.spec and change.kind == "create")
-    return {spec.name: old for spec in new if (old := absent.get(_work(_fields(spec))))}
+    return {spec.name: old for spec in new if (old := absent.get(work_of(spec)))}
+
+
+def work_of(spec: JobSpec) -> bytes:
+    """Return a key that jobs share if they run the same script in the same way."""
+    return _work(_fields(spec))
 
 
 def _work(job: Mapping[str, Any]) -> bytes:
@@ -105,6 +110,14 @@ def _change(spec: JobSpec, job: dict[str, Any] | None) -> JobChange:
     differences = tuple(_differences(_leaves(listed_fields(job)), _leaves(_fields(spec))))
     kind: ChangeKind = "update" if differences else "unchanged"
     return JobChange(kind, spec.name, spec, job["version"], differences)
+
+
+def spec_differences(before: JobSpec | None, after: JobSpec) -> Iterator[Difference]:
+    """Yield the changed fields. A new job is compared with the defaults."""
+    old = _fields(before or JobSpec(name=after.name, script=""))
+    if before is None:
+        old["script"] = None
+    return _differences(_leaves(old), _leaves(_fields(after)))
 
 
 def _differences(before: dict[str, Any], after: dict[str, Any]) -> Iterator[Difference]:

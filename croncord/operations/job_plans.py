@@ -1,9 +1,15 @@
 """Planning a change to many jobs, and applying all of it or nothing."""
 
-from typing import Any, Literal
+from typing import Any, Final, Literal
+
+import msgspec
 
 from croncord.domain.model import Value
-from croncord.operations import Input, Json, Time, View
+from croncord.operations import Input, Json, Operation, Time, View
+
+BODY_BYTES_MAX: Final = 32 * 2**20
+JOBS_MAX: Final = 10_000
+"""The maximum number of definitions in one request."""
 
 
 class Location(Value, frozen=True, kw_only=True):
@@ -11,6 +17,10 @@ class Location(Value, frozen=True, kw_only=True):
 
     file: str = ""
     line: int = 0
+
+    @property
+    def text(self) -> str:
+        return f"{self.file}:{self.line}" if self.line else self.file
 
 
 class DesiredJobs(Value, frozen=True, kw_only=True):
@@ -28,8 +38,9 @@ class DesiredJobs(Value, frozen=True, kw_only=True):
     """Names of jobs that `prune` must not delete."""
     keep_paused: bool = False
     """An existing job stays paused if its definition omits `paused`."""
-    versions: dict[str, int] = {}
-    """The expected current version by job name; 0 for a job that must not exist."""
+    versions: dict[str, int] = msgspec.field(default_factory=dict)
+    """The expected current version by job name; 0 for a job that must not exist. It is ignored
+    for a job that is already as desired, so that a request can be repeated."""
     source: str = ""
     """For a plan only: check the jobs as the next commit of this source."""
 
@@ -38,6 +49,8 @@ class PlanRequest(Input, frozen=True, kw_only=True):
     body: DesiredJobs
     override: str = ""
     """The reason for changing jobs that a source manages."""
+    brief: bool = False
+    """Omit script diffs and scheduled runs."""
 
 
 class FieldDifference(View, frozen=True, kw_only=True):
@@ -99,5 +112,28 @@ class Plan(View, frozen=True, kw_only=True):
     can_apply: bool
     applied: bool
     items: list[PlannedChange]
+    """The jobs without errors: definitions in the order of the request, then deletions."""
     errors: list[PlanError]
     notes: list[str]
+
+
+_LIMITS: Final = f"at most {JOBS_MAX:,} jobs and {BODY_BYTES_MAX // 2**20} MiB"
+
+PLAN_JOBS = Operation(
+    "POST /api/v1/jobs:plan",
+    PlanRequest,
+    Plan,
+    f"Compare job definitions ({_LIMITS}) with the cluster, and check the changes without saving "
+    "them. Requires the operator role, and for a token with scopes `plan` or `edit`",
+    body_bytes_max=BODY_BYTES_MAX,
+    is_idempotent=True,
+)
+APPLY_JOBS = Operation(
+    "POST /api/v1/jobs:apply",
+    PlanRequest,
+    Plan,
+    f"Make the cluster match job definitions ({_LIMITS}). Either all changes take effect or none",
+    role="operator",
+    body_bytes_max=BODY_BYTES_MAX,
+    is_idempotent=True,
+)

@@ -37,6 +37,7 @@ from croncord.service.jobs.why import WhyService
 from croncord.service.live_pages import LivePages
 from croncord.service.metrics.service import MetricsService
 from croncord.service.patterns import PatternChecker
+from croncord.service.plans.service import PlanService
 from croncord.service.runs.approvals import ApprovalService
 from croncord.service.runs.failure_actions import FailureActions
 from croncord.service.runs.failures import FailureService
@@ -149,6 +150,7 @@ class Services:
             vault=vault,
         )
         self.bulk_edit = BulkEditService(state_client, self.jobs)
+        self.plans = PlanService(state_client, patterns)
         self.tags = TagService(state_client, self.cluster.failing_jobs)
         self.trials = JobTestService(state_client, self.runs, patterns)
         self.why = WhyService(state_client, ledger, node_reports)

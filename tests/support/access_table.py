@@ -147,9 +147,15 @@ ROWS = (
         "POST /api/v1/jobs:try",
     ),
     Row(
-        "Import or bulk edit jobs (each job requires permission to create or edit it)",
+        "Plan changes to jobs",
+        "– ✓ ✓ – ✓ ✓ – – ✓ ✓",
+        "POST /api/v1/jobs:plan",
+    ),
+    Row(
+        "Apply, import or bulk edit jobs (each job requires permission to create or edit it)",
         "– ✓ ✓ – ✓ ✓ – – ✓ ✓",
         """
+        POST /api/v1/jobs:apply
         POST /api/v1/jobs:import
         POST /api/v1/jobs:edit
         """,

@@ -15,7 +15,7 @@ from croncord.cli.calling import connected, print_done, print_reply
 from croncord.cli.output import Column, echo, note, print_json, print_table
 from croncord.cli.parser import Nouns, add_noun, add_verb, duration
 from croncord.client.http import Client
-from croncord.domain.auth.credentials import Scope
+from croncord.domain.auth.credentials import OPERATOR_SCOPES, Scope
 from croncord.errors import Conflict, NotFound
 from croncord.operations import auth as ops
 
@@ -71,7 +71,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
 
 async def create_token(client: Client, args: argparse.Namespace) -> None:
     """Print a new token, and nothing else, to standard output."""
-    otherwise = "operator" if {"run", "approve", "edit"} & {*args.scopes} else "viewer"
+    otherwise = "operator" if OPERATOR_SCOPES & {*args.scopes} else "viewer"
     body: dict[str, Any] = {"name": args.name, **permission_fields(args, otherwise)}
     if args.scopes:
         body["scopes"] = args.scopes

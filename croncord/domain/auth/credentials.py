@@ -19,8 +19,10 @@ ANY_USER: Final = "*"
 """In `run_as`: every user, including root and the daemon's user."""
 Role = Literal["viewer", "operator", "admin"]
 JobRole = Literal["viewer", "operator"]
-Scope = Literal["read", "run", "approve", "edit", "admin"]
-"""`run`, `approve` and `edit` include `read`; `admin` includes everything."""
+Scope = Literal["read", "plan", "run", "approve", "edit", "admin"]
+"""Every scope includes `read`, `edit` includes `plan`, and `admin` includes everything."""
+OPERATOR_SCOPES: Final[frozenset[Scope]] = frozenset({"plan", "run", "approve", "edit"})
+"""The scopes that need the operator role."""
 Tags = Annotated[tuple[Label, ...], msgspec.Meta(max_length=50)]
 SystemUser = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
 SystemUsers = Annotated[tuple[SystemUser, ...], msgspec.Meta(max_length=50)]
@@ -67,7 +69,8 @@ class Grant(Value, frozen=True, kw_only=True):
 
 
 Grants = Annotated[tuple[Grant, ...], msgspec.Meta(max_length=50)]
-Scopes = Annotated[tuple[Scope, ...], msgspec.Meta(max_length=4)]
+Scopes = Annotated[tuple[Scope, ...], msgspec.Meta(max_length=6)]
+"""Nodes below feature level 4 accept four entries, so a token must not store duplicates."""
 
 
 class Token(Value, frozen=True, kw_only=True):
@@ -83,7 +86,7 @@ class Token(Value, frozen=True, kw_only=True):
     expires_at: datetime | None = None
     grants: Grants = ()
     """If not empty, only these give access to jobs. Otherwise the role applies to all jobs."""
-    scopes: Annotated[Scopes, since(4, "approve")] = ()
+    scopes: Annotated[Scopes, since(4, "approve", "plan")] = ()
     """Empty means everything that the role allows."""
     prefix: str = ""
     """The first characters of the key, for identification."""

@@ -20,16 +20,18 @@ _RANK = MappingProxyType({"viewer": 0, "operator": 1, "admin": 2})
 _SCOPE_ACTIONS = MappingProxyType(
     {
         "read": frozenset({"read"}),
+        "plan": frozenset({"read", "plan"}),
         "run": frozenset({"read", "run"}),
         "approve": frozenset({"read", "approve"}),
-        "edit": frozenset({"read", "edit"}),
-        "admin": frozenset({"read", "run", "approve", "edit", "admin"}),
+        "edit": frozenset({"read", "plan", "edit"}),
+        "admin": frozenset({"read", "plan", "run", "approve", "edit", "admin"}),
     }
 )
 """The actions that each scope allows."""
 _REQUIRED_ROLE: MappingProxyType[Scope, Role] = MappingProxyType(
     {
         "read": "viewer",
+        "plan": "operator",
         "run": "operator",
         "approve": "operator",
         "edit": "operator",
@@ -37,7 +39,7 @@ _REQUIRED_ROLE: MappingProxyType[Scope, Role] = MappingProxyType(
     }
 )
 """The minimum role for each action."""
-_OPERATOR_SCOPES: tuple[Scope, ...] = ("run", "approve", "edit")
+_CHANGING_SCOPES: tuple[Scope, ...] = ("run", "approve", "edit")
 _ACTS: MappingProxyType[Role, Scope] = MappingProxyType(
     {"viewer": "read", "operator": "edit", "admin": "admin"}
 )
@@ -142,6 +144,10 @@ class Caller:
                 f"{', '.join(allowed)}.",
             )
 
+    def for_dry_run(self) -> "Caller":
+        """Return the caller whose edits a dry run checks: the scope `plan` counts as `edit`."""
+        return replace(self, scopes=(*self.scopes, "edit")) if "plan" in self.scopes else self
+
     def may_define(self, spec: JobSpec) -> bool:
         """Whether the caller may define this job, including its Unix user and target nodes."""
         return self.may_job("edit", spec.tags) and (
@@ -182,7 +188,7 @@ class Caller:
         This is the HTTP layer's coarse check; the service checks the exact permission.
         """
         if role == "operator":
-            if not (self.may(role) or any(map(self.may_some_job, _OPERATOR_SCOPES))):
+            if not (self.may(role) or any(map(self.may_some_job, _CHANGING_SCOPES))):
                 raise self._forbidden(role, "edit")
         else:
             self.require(role)

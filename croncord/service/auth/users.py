@@ -8,7 +8,16 @@ from itertools import chain, count
 import msgspec
 
 from croncord.config.security_policy import SecurityPolicy
-from croncord.domain.auth.credentials import Grant, Grants, Role, Scope, Scopes, Token, User
+from croncord.domain.auth.credentials import (
+    OPERATOR_SCOPES,
+    Grant,
+    Grants,
+    Role,
+    Scope,
+    Scopes,
+    Token,
+    User,
+)
 from croncord.domain.fields import read_fields
 from croncord.domain.jobs.schedule_preview import iso_or_none
 from croncord.domain.jobs.validation import look_alike_errors, name_errors
@@ -53,9 +62,7 @@ class UserService:
             raise Invalid(errors)
         _reject_empty_tags(fields, wanted.grants)
         grants = wanted.grants or ()
-        default_role: Role = (
-            "operator" if {"run", "approve", "edit"} & {*wanted.scopes} else "viewer"
-        )
+        default_role: Role = "operator" if OPERATOR_SCOPES & {*wanted.scopes} else "viewer"
         role = role_with(wanted.role, wanted.grants, otherwise=default_role)
         _check_scopes(role, grants, wanted.scopes)
         secret, token_id = new_secret(), secrets.token_hex(6)
@@ -73,7 +80,7 @@ class UserService:
                 created_by=caller.name,
                 expires_at=wanted.expires_at,
                 grants=grants,
-                scopes=wanted.scopes,
+                scopes=tuple(dict.fromkeys(wanted.scopes)),
                 prefix=_prefix(secret),
             )
             return PutToken(at=at, by=caller.name, token=token)
@@ -306,9 +313,7 @@ def _check_scopes(role: Role, grants: Grants, scopes: Scopes) -> None:
     is_operator = role != "viewer" or any(grant.role == "operator" for grant in grants)
     has: dict[Scope, bool] = {
         "read": True,
-        "run": is_operator,
-        "approve": is_operator,
-        "edit": is_operator,
+        **dict.fromkeys(OPERATOR_SCOPES, is_operator),
         "admin": role == "admin",
     }
     unusable = [scope for scope in scopes if not has[scope]]

@@ -95,7 +95,7 @@ class JobCheck:
         caller.require("viewer")
         async with self._change_slots.hold(caller.name):
             await self._state_client.read()
-            return await self._changes(caller, check.body)
+            return await self._changes(caller.for_dry_run(), check.body)
 
     async def _changes(self, caller: Caller, changes: JobChanges) -> ChangesReport:
         draft = JobDraft(self._state_client, self._patterns, caller)
@@ -147,6 +147,7 @@ class JobCheck:
         field are still reported.
         """
         caller.require("viewer")
+        caller = caller.for_dry_run()
         fields, state = definition.body, await self._state_client.read()
         name = fields.get("name")
         taken = state.job_named(name) if isinstance(name, str) else None

@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 from msgspec.structs import replace
 
 from croncord.domain.auth.credentials import ANY_USER
+from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.jobs.validation import composed
 from croncord.domain.model import Job, JobSpec
 from croncord.errors import Forbidden
@@ -51,7 +52,7 @@ class JobDraft:
         self._copy_jobs([ref, composed(ref), *([by_id.name] if by_id else [])])
         return find_job(self.state, self._caller, ref, missing_ok=True)
 
-    async def save(self, spec: JobSpec, old: Job | None) -> None:
+    async def save(self, spec: JobSpec, old: Job | None, new_id: str = "") -> None:
         """Create a job, or replace one that `find` returned. Raises what saving would raise."""
         if not self.is_complete:
             spec = replace(spec, secrets=(), notify=replace(spec.notify, channels=()))
@@ -63,7 +64,7 @@ class JobDraft:
         _copy(real.calendars, self.state.calendars, spec.calendar_names)
         _copy(real.secrets, self.state.secrets, spec.secrets)
         _copy(real.channels, self.state.channels, spec.notify.channels)
-        job_id, version = (old.id, old.version) if old else (secrets.token_hex(8), 0)
+        job_id, version = (old.id, old.version) if old else (new_id or secrets.token_hex(8), 0)
         with self._skipped_refusals():
             await save_job(
                 self,
@@ -83,6 +84,17 @@ class JobDraft:
         with self._skipped_refusals():
             job = find_job(self.state, self._editor, ref, "edit")
             await delete_job(self, self._editor, job.id)
+
+    def put_placeholder(self, job_id: str, name: str) -> None:
+        """Give the name to a job without dependencies that the caller can see, unless it is taken."""
+        old = self.find(job_id)
+        self._copy_jobs([name])
+        if self.state.job_named(name) not in (None, old):
+            return
+        tags = old.spec.tags if old else tuple(self._caller.granted_tags or ())
+        spec = JobSpec(name=name, script="", tags=tags)
+        job = Timetable.rescheduled(spec, None, {}, self._state_client.now(), job_id).job
+        self.state.put_job(job)
 
     async def propose(self, build: Callable[[datetime], Command]) -> Any:
         """Apply a command to the draft; see `JobStore`."""

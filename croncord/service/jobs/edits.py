@@ -1,6 +1,5 @@
 """Diffs of a job edit: fields, script lines and the next day's scheduled times."""
 
-import difflib
 from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
 from itertools import islice, takewhile
@@ -13,6 +12,7 @@ from croncord.domain.model import Job, JobSpec
 from croncord.operations import Json
 from croncord.operations.jobs import FieldChange, JobVersion, TickChanges
 from croncord.service.jobs.views import job_definition, spec_json
+from croncord.text.diff import unified_diff
 
 _DAY = timedelta(days=1)
 _TICKS_MAX = 2000
@@ -72,7 +72,5 @@ def _diff(before: Json, after: Json) -> list[FieldChange]:
 
 
 def _lines(before: str, after: str) -> list[str]:
-    diff = difflib.unified_diff(
-        before.splitlines(), after.splitlines(), "before", "after", lineterm=""
-    )
+    diff = unified_diff(before.splitlines(), after.splitlines())
     return list(islice(diff, _LINES_MAX))

@@ -45,6 +45,8 @@ WORKS = {
     ("POST", "/api/v1/jobs"): ({"json": JOB}, 201),
     ("POST", "/api/v1/jobs:validate"): ({"json": JOB}, 200),
     ("POST", "/api/v1/jobs:check"): ({"json": {"save": [JOB]}}, 200),
+    ("POST", "/api/v1/jobs:plan"): ({"json": {"jobs": [JOB]}}, 200),
+    ("POST", "/api/v1/jobs:apply"): ({"json": {}}, 200),
     ("POST", "/api/v1/jobs:edit"): (
         {"json": {"jobs": [{"job": "backup"}], "changes": {"retries": 1}}},
         200,

@@ -1,0 +1,102 @@
+"""Second phase of a plan: try the steps on a draft of the state, in an order that can be saved."""
+
+from collections.abc import Mapping, Sequence
+
+from msgspec.structs import replace
+
+from croncord.clock.pacing import paced
+from croncord.domain.jobs.dependency_order import upstream_first
+from croncord.domain.model import Job, JobSpec
+from croncord.errors import FieldError, Invalid, VersionChanged
+from croncord.service.jobs.check import REJECTIONS, field_errors
+from croncord.service.jobs.dry_run import JobDraft
+from croncord.service.plans.comparison import Comparison, Step
+
+
+class StepCheck:
+    """Records in each step why saving would reject it.
+
+    A placeholder takes the place of a rejected job, so that other steps do not fail because of it.
+    """
+
+    def __init__(
+        self, comparison: Comparison, draft: JobDraft, versions: Mapping[str, int]
+    ) -> None:
+        self._comparison = comparison
+        self._draft = draft
+        self._versions = versions
+        self._steps = {step.name: step for step in comparison.steps if step.name}
+        self._new_names = {it.renamed_from: it.name for it in comparison.steps if it.renamed_from}
+
+    async def run(self) -> list[Step]:
+        """Return the steps that need a command, in the order of saving."""
+        needed = []
+        async for step in paced(self._in_saving_order()):
+            self._draft.find(step.job_id)  # warnings look up upstream jobs in the draft
+            self._check_upstream_names(step)
+            if step.change in ("create", "update", "delete") and not step.errors:
+                try:
+                    if await self._try(step):
+                        needed.append(step)
+                except REJECTIONS as error:
+                    tags = step.spec.tags if step.spec else ()
+                    field = field_errors(error, self._comparison.caller, tags)[0].field
+                    step.reject(error, field if step.spec else "")
+            if step.errors:
+                self._draft.put_placeholder(step.job_id, step.name)
+        return needed
+
+    def _in_saving_order(self) -> list[Step]:
+        """Upstream jobs are saved first. Deletions follow, downstream jobs first."""
+        names = upstream_first(self._steps, self._upstream)
+        steps = [self._steps[name] for name in names if name in self._steps]
+        deletions = [step for step in reversed(steps) if step.change == "delete"]
+        return [step for step in steps if step.change != "delete"] + deletions
+
+    def _upstream(self, name: str) -> Sequence[str]:
+        step, job = self._steps.get(name), self._comparison.state.job_named(name)
+        spec = step.spec if step and step.spec else job and job.spec
+        return [self._new_names.get(it, it) for it in spec.upstream_jobs] if spec else ()
+
+    def _check_upstream_names(self, step: Step) -> None:
+        if step.spec is None:
+            return
+        for name in dict.fromkeys(step.spec.upstream_jobs):
+            if new_name := self._new_names.get(name):
+                field = "wait_for" if name in step.spec.awaited_jobs else "after"
+                message = f"job {name!r} is renamed to {new_name!r}"
+                step.reject(Invalid([FieldError(field, message)], hint="Use the new name."))
+
+    async def _try(self, step: Step) -> bool:
+        """Apply the step to the draft, and return whether it changes anything there."""
+        self._check_version(step)
+        if step.spec is None:
+            await self._draft.delete(step.job_id)
+            return True
+        for upstream in map(self._steps.get, step.spec.upstream_jobs):
+            if upstream and upstream is not step and not self._draft.find(upstream.name):
+                # Only in a cycle, which is reported when that job is saved.
+                self._draft.put_placeholder(upstream.job_id, upstream.name)
+        old = self._draft.find(step.job_id)
+        if old and _follows_rename(step, step.spec, old):
+            return False
+        await self._draft.save(step.spec, old, step.job_id)
+        return True
+
+    def _check_version(self, step: Step) -> None:
+        version = step.old.version if step.old else 0
+        expected = self._versions.get(step.name, self._versions.get(step.renamed_from, version))
+        if expected != version:
+            now = f"is at version {version}" if version else "does not exist"
+            then = f"is based on version {expected}" if expected else "creates it"
+            raise VersionChanged(
+                f"the job {now}, but your change {then}", hint="Review a new plan, then apply it."
+            )
+
+
+def _follows_rename(step: Step, spec: JobSpec, drafted: Job) -> bool:
+    """Whether renaming upstream jobs has already made all the changes of this step."""
+    old = step.old
+    if old is None or drafted.spec.upstream_jobs == old.spec.upstream_jobs:
+        return False
+    return replace(drafted.spec, script=old.spec.script) == spec

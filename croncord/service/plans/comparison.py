@@ -1,0 +1,188 @@
+"""First phase of a plan: parse the desired jobs and match them with the existing ones."""
+
+import secrets
+from dataclasses import dataclass, field
+from typing import Final, Literal
+
+from msgspec.structs import replace
+
+from croncord.clock.pacing import paced
+from croncord.domain.fields import write_fields
+from croncord.domain.jobs.validation import composed, read_job_fields
+from croncord.domain.model import Job, JobSpec
+from croncord.errors import Conflict, CronCordError, FieldError, Invalid
+from croncord.operations import Json
+from croncord.operations.job_plans import DesiredJobs, Location, PlanError
+from croncord.service.auth.rbac import Caller
+from croncord.service.auth.redaction import redact_job, with_hidden_upstream
+from croncord.service.auth.visibility import sees
+from croncord.service.lookup import normalize_names, seen_jobs
+from croncord.service.patterns import PatternChecker
+from croncord.state.sources.managed_jobs import MANAGED_JOBS
+from croncord.state.state import ClusterState
+
+_NAME_MAX: Final = 128
+
+
+@dataclass(eq=False)
+class Step:
+    """The planned change to one job."""
+
+    name: str
+    change: Literal["create", "update", "delete", "orphan", "unchanged"]
+    old: Job | None = None
+    """The existing job, which has another name if it is renamed."""
+    spec: JobSpec | None = None
+    """The desired definition; None if it is invalid or the job has none."""
+    location: Location = field(default_factory=Location)
+    errors: list[PlanError] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+    keeps_paused: bool = False
+    """The job stays paused or active, even if that changes before the commit."""
+    new_id: str = field(default_factory=lambda: secrets.token_hex(8))
+
+    @property
+    def job_id(self) -> str:
+        return self.old.id if self.old else self.new_id
+
+    @property
+    def renamed_from(self) -> str:
+        return self.old.name if self.old and self.old.name != self.name else ""
+
+    def reject(self, error: CronCordError, field_name: str = "") -> None:
+        """Record an error. An `Invalid` names its own fields."""
+        found = (
+            error.errors if isinstance(error, Invalid) else [FieldError(field_name, error.message)]
+        )
+        self.errors += [
+            PlanError.of(
+                self.location,
+                job=self.name,
+                field=it.field,
+                message=it.message,
+                hint=error.hint,
+                status=error.status,
+            )
+            for it in found
+        ]
+
+
+class Comparison:
+    """The steps from the jobs that a caller sees to the desired jobs. Permissions are not checked."""
+
+    def __init__(self, state: ClusterState, patterns: PatternChecker, caller: Caller) -> None:
+        self.state = state
+        self.caller = caller
+        self.steps: list[Step] = []
+        """One for each definition, in their order, and then the deletions."""
+        self.notes: list[str] = []
+        self._patterns = patterns
+        self._defined: dict[str, Step] = {}
+        self._renamed: dict[str, Step] = {}
+        """By the value of `renamed_from`."""
+
+    async def add(self, desired: DesiredJobs) -> None:
+        locations = desired.locations or [Location()] * len(desired.jobs)
+        async for fields, location in paced(zip(desired.jobs, locations, strict=True)):
+            self.steps.append(self._match(fields.get("name"), location))
+        async for step, fields in paced(zip(self.steps, desired.jobs, strict=True)):
+            if fields.get("renamed_from") not in (None, ""):
+                self._rename(step, fields["renamed_from"])
+            await self._parse(step, fields, keep_paused=desired.keep_paused)
+        await self._add_deletions(desired)
+
+    def mentions(self, job: Job) -> bool:
+        """Whether a definition, even an invalid one, has the job's name or is renamed from it."""
+        return job.name in self._defined or job.name in self._renamed
+
+    def visible_spec(self, job: Job) -> JobSpec:
+        return redact_job(self.state, self.caller, job).spec
+
+    def is_unchanged(self, spec: JobSpec, old: Job) -> bool:
+        visible = self.visible_spec(old)
+        if spec == visible or with_hidden_upstream(self.state, self.caller, spec, old) == old.spec:
+            return True
+        try:  # an earlier release may have stored the job in another notation
+            return spec == read_job_fields(write_fields(visible))
+        except Invalid:
+            return False
+
+    def _find(self, name: str) -> tuple[str, Job | None]:
+        """Return the name as it is or would be stored, and the visible job of that name."""
+        for job in map(self.state.job_named, (name, composed(name))):
+            if job is not None and sees(self.caller, job):
+                return job.name, job
+        return composed(name)[:_NAME_MAX], None
+
+    def _match(self, given: object, location: Location) -> Step:
+        name, old = self._find(given if isinstance(given, str) else "")
+        step = Step(name, "update" if old else "create", old, location=location)
+        if name and (first := self._defined.setdefault(name, step)) is not step:
+            also = f", also in {first.location.text}" if first.location.file else ""
+            step.reject(_invalid("name", f"{name} is defined twice{also}", "Remove or rename one."))
+        return step
+
+    def _rename(self, step: Step, given: object) -> None:
+        def reject(message: str, hint: str) -> None:
+            step.reject(_invalid("renamed_from", message, hint))
+
+        if not isinstance(given, str):
+            reject("must be a string", "Set it to the job's previous name.")
+            return
+        name, former = self._find(given)
+        first = self._renamed.setdefault(name, step)
+        if name == step.name:
+            reject("is the job's own name", "Set it to the job's previous name, or remove it.")
+        elif first.name != step.name:
+            message = f"both {first.name!r} and {step.name!r} are renamed from {name!r}"
+            reject(message, "Remove renamed_from from one of them.")
+        elif name in self._defined:
+            hint = "Remove that definition. To reuse the name, first apply the rename and remove renamed_from."
+            reject(f"job {name!r} is still defined", hint)
+        elif former and step.old:
+            message = f"cannot rename {name!r} to {step.name!r}, because both jobs exist"
+            hint = "Delete one of the two jobs, or remove renamed_from."
+            step.reject(Conflict(message, hint=hint), "renamed_from")
+        elif former:
+            step.old, step.change = former, "update"
+        elif step.old is None:
+            step.warnings.append(f"There is no job {name!r} to rename, so this is a new job.")
+
+    async def _parse(self, step: Step, fields: Json, *, keep_paused: bool) -> None:
+        old = step.old
+        fields = {name: value for name, value in fields.items() if name != "renamed_from"}
+        try:
+            spec = await self._patterns.read_job(self.caller, fields, old.spec if old else None)
+        except Invalid as error:
+            step.reject(error)
+            return
+        if old and keep_paused and "paused" not in fields:
+            step.keeps_paused = True
+            spec = replace(spec, paused=old.spec.paused)
+        step.spec = normalize_names(spec, old)
+        if old and self.is_unchanged(step.spec, old):
+            step.change = "unchanged"
+
+    async def _add_deletions(self, desired: DesiredJobs) -> None:
+        deleted: dict[str, Job] = {}
+        async for name, job in paced(map(self._find, dict.fromkeys(desired.delete))):
+            if step := self._defined.get(name) or self._renamed.get(name):
+                message = f"job {name!r} is both defined and deleted"
+                step.reject(_invalid("name", message, "Remove it from `delete` or from `jobs`."))
+            elif job is not None:
+                deleted[name] = job
+        # A definition without a name could be that of any job.
+        if desired.prune and all(step.name for step in self.steps):
+            kept = {name async for name, _ in paced(map(self._find, desired.keep))}
+            async for job in paced(seen_jobs(self.state, self.caller)):
+                if job.name not in kept and self._is_prunable(job):
+                    deleted[job.name] = job
+        self.steps += [Step(name, "delete", deleted[name]) async for name in paced(sorted(deleted))]
+
+    def _is_prunable(self, job: Job) -> bool:
+        is_managed = job.id in MANAGED_JOBS.of(self.state)
+        return not (is_managed or self.mentions(job)) and self.caller.may_job("edit", job.spec.tags)
+
+
+def _invalid(field_name: str, message: str, hint: str) -> Invalid:
+    return Invalid([FieldError(field_name, message)], hint=hint)

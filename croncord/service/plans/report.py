@@ -1,0 +1,109 @@
+"""Last phase of a plan: describe the checked steps."""
+
+from typing import Final
+
+from croncord.clock.pacing import paced
+from croncord.domain.model import JobSpec, join_names
+from croncord.jobfiles.plan import spec_differences, work_of
+from croncord.operations.job_plans import FieldDifference, Plan, PlannedChange
+from croncord.service.auth.visibility import sees
+from croncord.service.jobs.warnings import JobWarnings
+from croncord.service.lookup import seen_jobs
+from croncord.service.plans.comparison import Comparison, Step
+from croncord.service.plans.run_changes import RunForecast
+from croncord.text.diff import unified_diff
+
+_DIFF_CHARACTERS_PER_JOB: Final = 64_000
+_DIFF_CHARACTERS_PER_PLAN: Final = 4_000_000
+
+
+class PlanReport:
+    """Builds the `Plan` of a comparison. Without a forecast, script diffs are omitted too."""
+
+    def __init__(
+        self, comparison: Comparison, warnings: JobWarnings, forecast: RunForecast | None
+    ) -> None:
+        self._comparison = comparison
+        self._warnings = warnings
+        self._forecast = forecast
+        self._diff_characters_left = _DIFF_CHARACTERS_PER_PLAN
+
+    async def build(self) -> Plan:
+        steps = self._comparison.steps
+        await self._warn_of_likely_renames()
+        errors = [error for step in steps for error in step.errors]
+        items = [await self._item(step) async for step in paced(steps) if not step.errors]
+        notes = self._comparison.notes
+        return Plan(can_apply=not errors, applied=False, items=items, errors=errors, notes=notes)
+
+    async def _item(self, step: Step) -> PlannedChange:
+        old, spec = step.old, step.spec
+        differences, script_diff, runs = [], "", None
+        if spec and step.change in ("create", "update"):
+            before = self._comparison.visible_spec(old) if old else None
+            differences = [FieldDifference.of(it) for it in spec_differences(before, spec)]
+            script_diff = self._script_diff(before, spec) if self._forecast else ""
+        if self._forecast and step.change in ("create", "update", "delete"):
+            runs = await self._forecast.changes(old, spec)
+        warnings = await self._warnings.of(spec, old) if spec else []
+        return PlannedChange.of(
+            step.location,
+            job=step.name,
+            change=step.change,
+            renamed_from=step.renamed_from,
+            version=old.version if old else 0,
+            differences=differences,
+            script_diff=script_diff,
+            runs=runs,
+            warnings=step.warnings + warnings + self._rename_warnings(step),
+        )
+
+    def _script_diff(self, before: JobSpec | None, after: JobSpec) -> str:
+        if before and before.script == after.script:
+            return ""
+        left = min(_DIFF_CHARACTERS_PER_JOB, self._diff_characters_left)
+        lines = []
+        for line in unified_diff(*_lines(before.script if before else "", after.script)):
+            left -= len(line) + 1
+            if left < 0:
+                lines.append("\\ The rest of this diff is omitted, because it is too long")
+                break
+            lines.append(line)
+        diff = "".join(f"{line}\n" for line in lines)
+        self._diff_characters_left -= len(diff)
+        return diff
+
+    def _rename_warnings(self, step: Step) -> list[str]:
+        comparison = self._comparison
+        others = sorted(
+            job.name
+            for job in comparison.state.downstream_jobs(step.renamed_from)
+            if sees(comparison.caller, job) and not comparison.mentions(job)
+        )
+        return (
+            [f"The rename also updates the dependencies of {join_names(others)}."] if others else []
+        )
+
+    async def _warn_of_likely_renames(self) -> None:
+        comparison = self._comparison
+        new = [(it, it.spec) for it in comparison.steps if it.spec and it.change == "create"]
+        scripts = {spec.script for _, spec in new}
+        absent = {
+            work_of(job.spec): job.name
+            async for job in paced(seen_jobs(comparison.state, comparison.caller) if new else ())
+            if job.spec.script in scripts and not comparison.mentions(job)
+        }
+        async for step, spec in paced(new if absent else ()):
+            if name := absent.pop(work_of(spec), None):
+                step.warnings.append(
+                    f"Job {name!r} runs the same script. If you renamed it, set renamed_from to "
+                    f"{name!r} to keep its ID and run history."
+                )
+
+
+def _lines(before: str, after: str) -> tuple[list[str], list[str]]:
+    """Split two scripts. A missing final newline is marked only if the other script has one."""
+    old, new = (it.removesuffix("\n").split("\n") if it else [] for it in (before, after))
+    if old and before.endswith("\n") != after.endswith("\n"):
+        (new if before.endswith("\n") else old)[-1] += "\n\\ No newline at end of file"
+    return old, new

@@ -1,0 +1,144 @@
+"""Planning a change to many jobs, and applying it as one change."""
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from croncord.errors import (
+    Conflict,
+    CronCordError,
+    FieldError,
+    Forbidden,
+    Invalid,
+    TooLarge,
+    VersionChanged,
+)
+from croncord.operations import job_plans as ops
+from croncord.service.auth.rbac import Caller
+from croncord.service.concurrency_limit import Slots
+from croncord.service.implements import implements
+from croncord.service.jobs.dry_run import JobDraft
+from croncord.service.jobs.saving import delete_job, save_job
+from croncord.service.jobs.warnings import JobWarnings
+from croncord.service.patterns import PatternChecker
+from croncord.service.plans.checking import StepCheck
+from croncord.service.plans.comparison import Comparison, Step
+from croncord.service.plans.report import PlanReport
+from croncord.service.plans.run_changes import RunForecast
+from croncord.service.state_client import StateClient
+
+_ERRORS_SHOWN_MAX: Final = 20
+
+Rules = Callable[[Comparison], Awaitable[None]]
+"""Adds, alters or rejects steps before they are checked."""
+
+
+class Planned(NamedTuple):
+    plan: ops.Plan
+    steps: Sequence[Step]
+    """All steps, including unchanged and rejected jobs."""
+    changes: Sequence[Step]
+    """What to commit, in order; empty if the plan has errors."""
+
+
+class PlanService:
+    def __init__(self, state_client: StateClient, patterns: PatternChecker) -> None:
+        self._state_client = state_client
+        self._patterns = patterns
+        self._slots = Slots("job plans", 2)
+
+    @implements(ops.PLAN_JOBS)
+    async def plan(self, caller: Caller, request: ops.PlanRequest) -> ops.Plan:
+        caller.require_some_job("plan")
+        caller = caller.for_dry_run().overriding(request.override)
+        planned = await self.prepare(caller, request.body, brief=request.brief)
+        return planned.plan
+
+    @implements(ops.APPLY_JOBS)
+    async def apply(self, caller: Caller, request: ops.PlanRequest) -> ops.Plan:
+        caller.require_some_job("edit")
+        caller = caller.overriding(request.override)
+        if request.body.source:
+            raise Invalid(
+                [FieldError("source", "is allowed only in a plan")],
+                hint="Apply the jobs of a source with `croncord source sync`.",
+            )
+        planned = await self.prepare(caller, request.body, brief=request.brief)
+        if planned.plan.errors:
+            raise _refusal(planned.plan.errors)
+        await self.commit(caller, planned.changes)
+        return replace(planned.plan, applied=True)
+
+    async def commit(self, caller: Caller, changes: Sequence[Step]) -> None:
+        """Commit the changes of a plan."""
+        client = self._state_client
+        for it in changes:
+            if it.spec is None:
+                await delete_job(client, caller, it.job_id)
+            else:
+                version = None if it.old else 0
+                await save_job(
+                    client,
+                    self._patterns,
+                    caller,
+                    it.job_id,
+                    it.spec,
+                    expect_version=version,
+                    cluster=client,
+                )
+
+    async def prepare(
+        self,
+        caller: Caller,
+        desired: ops.DesiredJobs,
+        *,
+        brief: bool = False,
+        rules: Rules | None = None,
+    ) -> Planned:
+        """Plan and check the edits of a caller. `brief` omits script diffs and scheduled runs."""
+        caller.require_some_job("edit")
+        _check_counts(desired)
+        client = self._state_client
+        async with self._slots.hold(caller.name):
+            state = await client.read()
+            comparison = Comparison(state, self._patterns, caller)
+            await comparison.add(desired)
+            if rules is not None:
+                await rules(comparison)
+            draft = JobDraft(client, self._patterns, caller)
+            changes = await StepCheck(comparison, draft, desired.versions).run()
+            now = client.now()
+            warnings = JobWarnings(state, caller, now, client.node_reports(), draft=draft.state)
+            forecast = None if brief else RunForecast(state.calendars, now, len(changes))
+            plan = await PlanReport(comparison, warnings, forecast).build()
+        return Planned(plan, comparison.steps, changes if plan.can_apply else [])
+
+
+def _check_counts(desired: ops.DesiredJobs) -> None:
+    count = len(desired.jobs)
+    if count > ops.JOBS_MAX:
+        raise TooLarge(
+            f"{count:,} jobs are defined; the limit for one change is {ops.JOBS_MAX:,}",
+            hint="Split the jobs into several directories or requests.",
+        )
+    if len(desired.locations) not in (0, count):
+        raise Invalid([FieldError("locations", "must be empty, or have one entry for each job")])
+
+
+def _refusal(errors: Sequence[ops.PlanError]) -> CronCordError:
+    """Combine the errors into one. It has their status if they all share one, and otherwise 422."""
+    shown = errors[:_ERRORS_SHOWN_MAX]
+    hints = ["No job was changed.", *dict.fromkeys(it.hint for it in shown if it.hint)]
+    if len(errors) > len(shown):
+        hints.append(f"Run `croncord job plan` to see all {len(errors):,} errors.")
+    invalid = Invalid([FieldError(_subject(it), it.message) for it in shown], hint=" ".join(hints))
+    for kind in (Forbidden, Conflict, VersionChanged):
+        if all(it.status == kind.status for it in errors):
+            return kind(invalid.message, hint=invalid.hint)
+    return invalid
+
+
+def _subject(error: ops.PlanError) -> str:
+    where = ops.Location(file=error.file, line=error.line).text
+    return ": ".join(filter(None, (where, error.job, error.field)))
