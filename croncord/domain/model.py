@@ -7,7 +7,7 @@ millisecond resolution.
 """
 
 import hashlib
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from datetime import date, datetime
 from typing import Annotated, Final, Literal
 
@@ -343,6 +343,16 @@ class JobSpec(Value, frozen=True, kw_only=True):
         if self.for_each.from_job not in old:
             return self
         return msgspec.structs.replace(self, for_each=ForEach(from_job=new))
+
+    def with_upstream_renamed(self, names: Mapping[str, str]) -> "JobSpec":
+        """Return the definition with new names, given by the old ones, for its upstream jobs."""
+        replace, source = msgspec.structs.replace, self.for_each.from_job
+        return replace(
+            self,
+            after=tuple(replace(it, job=names.get(it.job, it.job)) for it in self.after),
+            wait_for=tuple(replace(it, job=names.get(it.job, it.job)) for it in self.wait_for),
+            for_each=ForEach(from_job=names[source]) if source in names else self.for_each,
+        )
 
     def default_parameter_values(self) -> dict[str, str]:
         """Return the default parameter values, except those of secret and file parameters."""

@@ -29,17 +29,19 @@ class RecordChange(Part, frozen=True, kw_only=True):
     job_id: str
     expect_version: int
     """Of the job before the sync; 0 if it did not exist."""
+    expect_paused: bool = False
+    """Pausing creates no version, and a sync must not undo it."""
     record: ManagedJob | None
+
+    @classmethod
+    def of(cls, job_id: str, job: Job | None, record: ManagedJob | None) -> "RecordChange":
+        version, paused = (job.version, job.spec.paused) if job else (0, False)
+        return cls(job_id=job_id, expect_version=version, expect_paused=paused, record=record)
 
 
 def records_of(state: ClusterState, source: str) -> dict[str, ManagedJob]:
     """Return a source's records by job ID, including those of jobs deleted with an override."""
     return {key: it for key, it in MANAGED_JOBS.of(state).items() if it.source == source}
-
-
-def repository_spec(state: ClusterState, job_id: str) -> JobSpec:
-    """Return a managed job's definition as its source last read it, except for `paused`."""
-    return MANAGED_JOBS.of(state)[job_id].definition or state.jobs[job_id].spec
 
 
 def check_records(
@@ -49,12 +51,12 @@ def check_records(
     for change in changes:
         job, record = state.jobs.get(change.job_id), MANAGED_JOBS.of(state).get(change.job_id)
         is_taken = record is not None and record.source != source
-        if is_taken or (job.version if job else 0) != change.expect_version:
+        if is_taken or change != RecordChange.of(change.job_id, job, change.record):
             return refuse("version", "a job was changed during the sync")
     return None
 
 
-def write_records(state: ClusterState, changes: Iterable[RecordChange]) -> None:
+def write_records(state: ClusterState, commit: str, changes: Iterable[RecordChange]) -> None:
     """Store the records of a sync, and the commit of its versions. Call after the jobs changed."""
     records, commits = MANAGED_JOBS.of(state), VERSION_COMMITS.of(state)
     for change in changes:
@@ -62,10 +64,12 @@ def write_records(state: ClusterState, changes: Iterable[RecordChange]) -> None:
         if record is None or (job is None and record.definition is None):
             records.pop(change.job_id, None)
             continue
+        if job and record.definition and is_same_definition(job.spec, record.definition):
+            record = replace(record, definition=None, override=None)  # through an upstream rename
         records[change.job_id] = record
         if job is not None and job.version > change.expect_version:
             versions = range(change.expect_version + 1, job.version + 1)[-VERSIONS_KEPT:]
-            new = (VersionCommit(version=it, commit=record.commit) for it in versions)
+            new = (VersionCommit(version=it, commit=commit) for it in versions)
             commits[job.id] = (*commits.get(job.id, ()), *new)[-VERSIONS_KEPT:]
 
 
