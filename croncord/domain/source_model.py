@@ -134,6 +134,10 @@ class VersionCommit(Value, frozen=True, kw_only=True):
     commit: str
 
 
+def managed_message(job: str, source: str, file: str) -> str:
+    return f"job {job!r} is managed by source {source}, in file {file}"
+
+
 def is_same_definition(one: JobSpec, other: JobSpec) -> bool:
     """Whether two definitions differ at most in `paused`."""
     return msgspec.structs.replace(one, paused=other.paused) == other

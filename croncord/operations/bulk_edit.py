@@ -6,7 +6,7 @@ import msgspec
 
 from croncord.domain.model import Label, Name, Seconds, Value
 from croncord.operations import Input, Operation, View
-from croncord.operations.jobs import FieldChange
+from croncord.operations.jobs import FieldChange, OverrideReason
 
 JOBS_MAX: Final = 1000
 
@@ -49,6 +49,7 @@ class BulkEditBody(Value, frozen=True, kw_only=True):
 
 class BulkEdit(Input, frozen=True, kw_only=True):
     body: BulkEditBody
+    override: OverrideReason = ""
 
 
 class EditedJob(View, frozen=True, kw_only=True):

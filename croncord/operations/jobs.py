@@ -10,6 +10,9 @@ from croncord.operations.job_definition import JobDefinition
 from croncord.operations.runs import RunView, RunWithOutcome, WaitSeconds
 
 JobName = Annotated[str, msgspec.Meta(title="NAME", description="job name")]
+OverrideReason = Annotated[
+    str, msgspec.Meta(description="The reason for changing a job that a git source manages.")
+]
 
 
 class RunBody(Value, frozen=True, kw_only=True):
@@ -58,6 +61,8 @@ class JobsQuery(ReadInput, frozen=True, kw_only=True):
     """Jobs in any of these states."""
     node: tuple[str, ...] = ()
     """Jobs that may run on each of these nodes."""
+    source: tuple[str, ...] = ()
+    """Jobs that any of these git sources manages."""
     paused: bool | None = None
     scripts: bool = False
     """Include each job's `script`. A page then ends early if its scripts exceed 2 MiB."""
@@ -95,11 +100,15 @@ class JobFields(Input, frozen=True, kw_only=True):
     body: Json
 
 
-class JobUpdate(JobRef, frozen=True, kw_only=True):
+class JobEdit(JobRef, frozen=True, kw_only=True):
+    override: OverrideReason = ""
+
+
+class JobUpdate(JobEdit, frozen=True, kw_only=True):
     body: Json
 
 
-class JobDeletion(JobRef, frozen=True, kw_only=True):
+class JobDeletion(JobEdit, frozen=True, kw_only=True):
     kill: bool = False
     """Also kill the running runs."""
 
@@ -109,12 +118,13 @@ class JobStart(JobRef, frozen=True, kw_only=True):
     """Respond when the run has finished, after this many seconds at most."""
 
 
-class VersionRef(JobRef, frozen=True, kw_only=True):
+class VersionRef(JobEdit, frozen=True, kw_only=True):
     version: str
 
 
 class ChangesCheck(Input, frozen=True, kw_only=True):
     body: JobChanges
+    override: OverrideReason = ""
 
 
 class LastRun(View, frozen=True, kw_only=True):
@@ -148,6 +158,41 @@ class PlacementView(View, frozen=True, kw_only=True):
     text: str
 
 
+class FieldChange(View, frozen=True, kw_only=True):
+    """The change to one field between two versions of a job.
+
+    For the script, `lines` contains a unified diff instead of `before` and `after`.
+    """
+
+    field: str
+    before: Any
+    after: Any
+    lines: list[str] | None
+
+
+class OverrideView(View, frozen=True, kw_only=True):
+    """The latest change to a managed job that did not come from its source."""
+
+    at: Time
+    by: str
+    reason: str
+
+
+class ManagedBy(View, frozen=True, kw_only=True):
+    """The git source of a job, and the commit that last changed the job.
+
+    `state` is `synced`, `drifted` or `orphaned`. `diff` leads from the repository's definition to
+    the job's, and is empty in lists.
+    """
+
+    source: str
+    file: str
+    commit: str
+    state: str
+    override: OverrideView | None
+    diff: list[FieldChange]
+
+
 class JobAnswer(JobDefinition, frozen=True, kw_only=True):
     """A job's definition and status."""
 
@@ -167,6 +212,8 @@ class JobAnswer(JobDefinition, frozen=True, kw_only=True):
     script_bytes: int
     placement: PlacementView | None
     """Null in lists."""
+    managed_by: ManagedBy | None = None
+    """Omitted if no source manages the job."""
 
 
 class JobPage(View, frozen=True, kw_only=True):
@@ -201,18 +248,6 @@ class TagPage(View, frozen=True, kw_only=True):
     total: int
 
 
-class FieldChange(View, frozen=True, kw_only=True):
-    """The change to one field between two versions of a job.
-
-    For the script, `lines` contains a unified diff instead of `before` and `after`.
-    """
-
-    field: str
-    before: Any
-    after: Any
-    lines: list[str] | None
-
-
 class JobVersion(View, frozen=True, kw_only=True):
     """A saved version of a job definition."""
 
@@ -223,6 +258,8 @@ class JobVersion(View, frozen=True, kw_only=True):
     """Names of the fields that differ from the previous version."""
     diff: list[FieldChange]
     definition: JobDefinition
+    commit: str | None = None
+    """Set if a git source saved this version."""
 
 
 class JobVersions(View, frozen=True, kw_only=True):
@@ -420,7 +457,7 @@ DELETE_JOB = Operation(
 )
 PUT_SCRIPT = Operation(
     "PUT /api/v1/jobs/{job}/script",
-    JobRef,
+    JobEdit,
     JobAnswer,
     "Replace a job's script with the request body (at most 1 MiB). Supports `If-Match`",
     role="operator",

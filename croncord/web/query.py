@@ -27,12 +27,13 @@ _NAMES = {
     "status": "state",
     "node": "node",
     "paused": "paused",
+    "source": "source",
 }
 
 
 _RESERVED_NAMES = frozenset({"new", "preview", "check", "bulk", "import"})
 _BOOLEANS = dict.fromkeys(("yes", "true", "1"), True) | dict.fromkeys(("no", "false", "0"), False)
-JOB_FILTERS = ("tag", "-tag", "owner", "state", "node", "paused")
+JOB_FILTERS = ("tag", "-tag", "owner", "state", "node", "paused", "source")
 RUN_FILTERS = ("tag", "state", "reason", "node", "trigger")
 NODE_FILTERS = ("state", "role")
 """The query parameters that may be repeated in the URLs of these three lists."""
@@ -61,6 +62,7 @@ class JobSearch(NamedTuple):
             owner=tuple(self.values("owner")),
             state=tuple(self.values("state")),
             node=tuple(self.values("node")),
+            source=tuple(self.values("source")),
             paused=next(iter(answers), None),
             sort=sort,
             limit=limit,

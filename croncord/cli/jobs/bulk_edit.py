@@ -43,10 +43,10 @@ async def edit_jobs(client: Client, args: argparse.Namespace) -> int:
         else:
             item.detail = "; ".join(describe_changes(_as_json(before), _as_json(after)))
             specs.append(after)
-    take_verdicts(items, await check_changes(client, specs))
+    take_verdicts(items, await check_changes(client, specs, override=args.override))
 
     async def perform(item: Item) -> str:
-        update = ops.JobUpdate(job=item.job["id"], body=patches[item.name])
+        update = ops.JobUpdate(job=item.job["id"], body=patches[item.name], override=args.override)
         await client.call(ops.PATCH_JOB, update, if_match=item.job["version"])
         return "updated"
 

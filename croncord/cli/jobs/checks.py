@@ -28,6 +28,7 @@ async def check_changes(
     *,
     delete: Iterable[str] = (),
     unchanged: Iterable[str] = (),
+    override: str = "",
 ) -> dict[str, Verdict]:
     """Return the results by job name; empty, with a note, if the node cannot check."""
     # Scripts were validated when they were read, and could make the request too large. The node
@@ -35,7 +36,9 @@ async def check_changes(
     jobs = [write_fields(it) | ({} if it.approver == "admin" else {"script": ":"}) for it in save]
     body = ops.JobChanges(save=tuple(jobs), delete=tuple(delete), unchanged=tuple(unchanged))
     try:
-        report = (await client.call(ops.CHECK_JOBS, ops.ChangesCheck(body=body))).value
+        report = (
+            await client.call(ops.CHECK_JOBS, ops.ChangesCheck(body=body, override=override))
+        ).value
     except (NotFound, TooLarge) as error:
         cause = "the node runs an older release" if isinstance(error, NotFound) else error.message
         note(f"note: the jobs were not checked against the cluster: {cause}")

@@ -11,6 +11,7 @@ from croncord.cli.calling import connected, print_reply
 from croncord.cli.jobs import apply, edit, lifecycle, tags, versions
 from croncord.cli.jobs import run as job_run
 from croncord.cli.jobs.checks import get_job, note_warnings, print_with_warnings, warnings_of
+from croncord.cli.jobs.managed import source_cell, source_facts
 from croncord.cli.jobs.options import add_field_options, fields_of
 from croncord.cli.output import (
     Column,
@@ -62,6 +63,12 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
         action="append",
         metavar="NAME",
         help="only jobs that can run on this node; repeat to require several nodes",
+    )
+    listing.add_argument(
+        "--source",
+        action="append",
+        metavar="NAME",
+        help="only jobs that this git source manages; repeat to list several sources",
     )
     listing.add_argument(
         "--sort",
@@ -119,9 +126,10 @@ async def list_jobs(client: Client, args: argparse.Namespace) -> None:
         tag=tuple(args.tag or ()),
         state=tuple(args.state or ()),
         node=tuple(args.node or ()),
+        source=tuple(args.source or ()),
         sort=args.sort or "name",
     )
-    is_filtered = any((query.q, query.tag, query.state, query.node, args.sort))
+    is_filtered = any((query.q, query.tag, query.state, query.node, query.source, args.sort))
     now = datetime.now(UTC)
     columns: list[Column[ops.JobAnswer]] = [
         Column("NAME", lambda j: fmt.cell(j.name)),
@@ -134,6 +142,8 @@ async def list_jobs(client: Client, args: argparse.Namespace) -> None:
     ]
     empty = "No jobs match." if is_filtered else "There are no jobs yet."
     reply = await client.call_all(ops.LIST_JOBS, query, at_most=args.limit)
+    if any(job.managed_by for job in reply.value):
+        columns.append(Column("SOURCE", source_cell))
     print_reply(args, reply, lambda jobs: print_table(columns, jobs, empty))
 
 
@@ -164,6 +174,9 @@ async def show_job(client: Client, args: argparse.Namespace) -> None:
     else:
         echo(_summary(job, datetime.now(UTC)))
         print_fields(_facts(job, datetime.now(UTC)))
+        if job.managed_by and job.managed_by.diff:
+            echo("\nDifferences between the repository (-) and the cluster (+):")
+            versions.print_diff(job.managed_by.diff)
         note_warnings(warnings)
 
 
@@ -229,6 +242,7 @@ def _facts(job: ops.JobAnswer, now: datetime) -> list[tuple[str, str]]:
         ),
         ("version", f"{job.version}, by {fmt.cell(job.updated_by)}"),
         ("updated", fmt.absolute(job.updated_at, now)),
+        *source_facts(job, now),
     ]
 
 

@@ -21,6 +21,7 @@ from croncord.cli.jobs.changes import (
     list_changes,
 )
 from croncord.cli.jobs.checks import get_job, note_warnings, print_with_warnings, warnings_of
+from croncord.cli.jobs.managed import add_override_option
 from croncord.cli.jobs.options import add_field_options, fields_of
 from croncord.cli.output import ask, can_ask, echo, note
 from croncord.cli.parser import Verbs, add_verb
@@ -28,7 +29,8 @@ from croncord.client.http import Client
 from croncord.client.typed import Reply
 from croncord.domain.fields import write_compatible, write_fields
 from croncord.domain.jobs.validation import READ_ONLY, read_job
-from croncord.errors import ConfigError, CronCordError
+from croncord.domain.source_model import managed_message
+from croncord.errors import ConfigError, CronCordError, JobManaged
 from croncord.jobfiles import toml_writer
 from croncord.jobfiles.formats import parse
 from croncord.operations import jobs as ops
@@ -99,6 +101,7 @@ def add_verb_edit(verbs: Verbs[Any]) -> None:
         metavar="NEW",
         help="rename the job; it keeps its run history, webhooks and downstream jobs",
     )
+    add_override_option(edit)
     add_field_options(edit, new=False)
     add_list_options(edit)
 
@@ -117,10 +120,10 @@ async def edit_job(client: Client, args: argparse.Namespace) -> int:
     if fields:
         # The new lists were computed from this version, so a concurrent edit must not be overwritten.
         version = job.value.version if changes else None
-        update = ops.JobUpdate(job=args.jobs[0], body=fields)
+        update = ops.JobUpdate(job=args.jobs[0], body=fields, override=args.override)
         changed = await client.call(ops.PATCH_JOB, update, if_match=version)
     else:
-        changed = await _edit_in_editor(client, job)
+        changed = await _edit_in_editor(client, job, args.override)
     if changed is None:
         note("Nothing was changed.")
         return 0
@@ -159,10 +162,15 @@ async def print_saved(
 
 
 async def _edit_in_editor(
-    client: Client, reply: Reply[ops.JobAnswer]
+    client: Client, reply: Reply[ops.JobAnswer], override: str
 ) -> Reply[ops.JobAnswer] | None:
     """Open the editor until the job is accepted or the user quits. None if nothing changed."""
     job = reply.value
+    if job.managed_by and not override:  # before the user has typed anything
+        raise JobManaged(
+            managed_message(job.name, job.managed_by.source, job.managed_by.file),
+            hint="Change the job in the repository, or add `--override REASON`.",
+        )
     editable = {k: v for k, v in reply.json.items() if k not in READ_ONLY}
     draft = Draft(_HEADER + toml_writer.table(write_fields(read_job(editable))), suffix=".toml")
     while True:
@@ -170,7 +178,9 @@ async def _edit_in_editor(
             text = draft.edit()
             # Address the job by ID, so that its name can change too.
             changed = text and await client.call(
-                ops.PUT_JOB, ops.JobUpdate(job=job.id, body=_read(text)), if_match=job.version
+                ops.PUT_JOB,
+                ops.JobUpdate(job=job.id, body=_read(text), override=override),
+                if_match=job.version,
             )
         except CronCordError as e:
             if not can_ask():

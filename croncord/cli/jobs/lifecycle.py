@@ -8,6 +8,7 @@ from croncord.cli.calling import connected, print_done
 from croncord.cli.jobs.bulk import Item, add_bulk_options, is_bulk, run_bulk, take_verdicts
 from croncord.cli.jobs.checks import check_changes
 from croncord.cli.jobs.edit import print_saved
+from croncord.cli.jobs.managed import add_override_option
 from croncord.cli.jobs.selection import selected_jobs
 from croncord.cli.parser import Verbs, add_verb
 from croncord.client.http import Client
@@ -24,6 +25,7 @@ def add_verbs(verbs: Verbs[Any]) -> None:
         example="croncord job delete backup --kill\ncroncord job delete --with-tag old --dry-run",
     )
     add_bulk_options(delete)
+    add_override_option(delete)
     delete.add_argument("--kill", action="store_true", help="also kill the jobs' active runs")
     for name, about in (
         ("pause", "their scheduled runs are skipped until you resume them"),
@@ -58,12 +60,14 @@ async def delete_jobs(client: Client, args: argparse.Namespace) -> int:
     """Delete the selected jobs, downstream jobs first."""
     if not is_bulk(args):
         name = args.jobs[0]
-        await client.call(ops.DELETE_JOB, ops.JobDeletion(job=name, kill=args.kill))
+        await client.call(
+            ops.DELETE_JOB, ops.JobDeletion(job=name, kill=args.kill, override=args.override)
+        )
         print_done(args, f"Deleted {fmt.cell(name)}.", job=name, state="deleted")
         return 0
 
     async def perform(item: Item) -> str:
-        deletion = ops.JobDeletion(job=item.job["id"], kill=args.kill)
+        deletion = ops.JobDeletion(job=item.job["id"], kill=args.kill, override=args.override)
         await client.call(ops.DELETE_JOB, deletion, if_match=item.job["version"])
         return "deleted"
 
@@ -73,5 +77,6 @@ async def delete_jobs(client: Client, args: argparse.Namespace) -> int:
     for item in items:
         if active := item.job["running"]:
             item.detail = f"{'kills' if args.kill else 'has'} {fmt.plural(active, 'active run')}"
-    take_verdicts(items, await check_changes(client, (), delete=[item.name for item in items]))
+    names = [item.name for item in items]
+    take_verdicts(items, await check_changes(client, (), delete=names, override=args.override))
     return await run_bulk(args, items, perform, confirm="always")

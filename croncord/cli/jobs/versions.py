@@ -7,6 +7,7 @@ from typing import Any
 from croncord.cli import format as fmt
 from croncord.cli.calling import connected
 from croncord.cli.jobs.edit import print_saved
+from croncord.cli.jobs.managed import add_override_option
 from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import Verbs, add_verb, at_least_one
 from croncord.client.http import Client
@@ -39,6 +40,7 @@ def add_verbs_versions_and_restore(verbs: Verbs[Any]) -> None:
     )
     restore.add_argument("job", metavar="NAME", help="job name")
     restore.add_argument("version", type=at_least_one, metavar="VERSION", help="version to restore")
+    add_override_option(restore)
 
 
 async def show_versions(client: Client, args: argparse.Namespace) -> None:
@@ -61,18 +63,26 @@ async def show_versions(client: Client, args: argparse.Namespace) -> None:
         columns: list[Column[ops.JobVersion]] = [
             Column("VERSION", lambda v: str(v.version), align="right"),
             Column("SAVED", lambda v: fmt.relative(v.updated_at, now)),
-            Column("BY", lambda v: fmt.cell(v.updated_by)),
+            Column("BY", _author),
             Column("CHANGED FIELDS", lambda v: fmt.cell(v.changed), wraps=True),
         ]
         print_table(columns, items, "No versions are stored.")
 
 
+def _author(version: ops.JobVersion) -> str:
+    commit = f", commit {version.commit[:12]}" if version.commit else ""
+    return fmt.cell(version.updated_by + commit)
+
+
 def _print_changes(version: ops.JobVersion, *, is_oldest: bool) -> None:
-    by = fmt.cell(version.updated_by)
-    echo(f"Version {version.version}, saved {version.updated_at} by {by}.")
+    echo(f"Version {version.version}, saved {version.updated_at} by {_author(version)}.")
     if not version.diff:
         echo("This is the oldest stored version." if is_oldest else "Nothing was changed.")
-    for change in version.diff:
+    print_diff(version.diff)
+
+
+def print_diff(diff: list[ops.FieldChange]) -> None:
+    for change in diff:
         echo()
         echo(f"{change.field}:")
         if change.lines is not None:
@@ -85,6 +95,7 @@ def _print_changes(version: ops.JobVersion, *, is_oldest: bool) -> None:
 
 async def restore_version(client: Client, args: argparse.Namespace) -> None:
     job = await client.call(
-        ops.RESTORE_VERSION, ops.VersionRef(job=args.job, version=str(args.version))
+        ops.RESTORE_VERSION,
+        ops.VersionRef(job=args.job, version=str(args.version), override=args.override),
     )
     await print_saved(client, job, f"Restored version {args.version} of", as_json=args.json)

@@ -57,6 +57,7 @@ READ_ONLY = frozenset(
         "script_sha256",
         "script_bytes",
         "placement",
+        "managed_by",
         "warnings",
     }
 )

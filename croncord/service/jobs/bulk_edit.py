@@ -49,7 +49,7 @@ class BulkEditService:
     @implements(ops.EDIT_JOBS)
     async def edit(self, caller: Caller, request: ops.BulkEdit) -> ops.BulkEditReport:
         caller.require_some_job("edit")
-        body = request.body
+        caller, body = caller.overriding(request.override), request.body
         if errors := list(change_errors(body.changes)):
             raise Invalid([FieldError(f"changes.{it.field}", it.message) for it in errors])
         state = await self._state_client.read()
@@ -63,7 +63,8 @@ class BulkEditService:
 
     async def _check(self, caller: Caller, edits: Sequence[_Edit]) -> list[ops.EditedJob]:
         async def check(changes: JobChanges) -> list[CheckedChange]:
-            return (await self._jobs.checks.changes(caller, ChangesCheck(body=changes))).items
+            request = ChangesCheck(body=changes, override=caller.override)
+            return (await self._jobs.checks.changes(caller, request)).items
 
         edited = [merge_patch(spec_json(it.spec), it.patch) async for it in paced(edits)]
         after = await check(JobChanges(save=tuple(edited)))

@@ -9,7 +9,15 @@ from croncord.domain.jobs.parameters import preset_values
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import TIMING_FIELDS, Job, JobSpec
-from croncord.errors import Conflict, CronCordError, FieldError, Forbidden, Invalid, NotFound
+from croncord.errors import (
+    Conflict,
+    CronCordError,
+    FieldError,
+    Forbidden,
+    Invalid,
+    JobManaged,
+    NotFound,
+)
 from croncord.operations import Json
 from croncord.operations import jobs as ops
 from croncord.operations.jobs import ChangesReport, CheckedChange, JobChanges
@@ -95,7 +103,7 @@ class JobCheck:
         caller.require("viewer")
         async with self._change_slots.hold(caller.name):
             await self._state_client.read()
-            return await self._changes(caller.for_dry_run(), check.body)
+            return await self._changes(caller.for_dry_run().overriding(check.override), check.body)
 
     async def _changes(self, caller: Caller, changes: JobChanges) -> ChangesReport:
         draft = JobDraft(self._state_client, self._patterns, caller)
@@ -119,7 +127,7 @@ class JobCheck:
             try:
                 await change
             except REJECTIONS as error:
-                message, status = error.message, error.status
+                message, status = _check_message(error), error.status
             items.append(CheckedChange(job=name, error=message, status=status, warnings=[]))
 
         async for fields in paced(changes.save):
@@ -251,10 +259,17 @@ class JobCheck:
         )
 
 
+def _check_message(error: CronCordError) -> str:
+    step = "; change it there, or give an override reason" if isinstance(error, JobManaged) else ""
+    return error.message + step
+
+
 def field_errors(error: CronCordError, caller: Caller, tags: Sequence[str]) -> list[FieldError]:
     """Map an error from saving a job with these tags to the field that has to change."""
     if isinstance(error, Invalid):
         return list(error.errors)
+    if isinstance(error, JobManaged):
+        return [FieldError("override", _check_message(error))]
     if isinstance(error, UserForbidden):
         field = "user"
     elif isinstance(error, AdminsOnly):

@@ -46,19 +46,33 @@ def _ticks(timetable: Timetable, now: datetime) -> list[datetime]:
     return list(islice(ticks, _TICKS_MAX))
 
 
-def version_views(kept: Sequence[Job]) -> list[JobVersion]:
+def version_views(kept: Sequence[Job], commits: Mapping[int, str]) -> list[JobVersion]:
     """Return job versions, newest first, each with its diff from the previous version."""
     versions = []
     before: Json | None = None
     for job in kept:
-        complete = write_fields(job.spec) | spec_json(job.spec)  # which omits unset newer fields
+        complete = _all_fields(job.spec)
         diff = [] if before is None else _diff(before, complete)
         changed = [change.field for change in diff]
         versions.append(
-            JobVersion.of(job, changed=changed, diff=diff, definition=job_definition(job.spec))
+            JobVersion.of(
+                job,
+                changed=changed,
+                diff=diff,
+                definition=job_definition(job.spec),
+                commit=commits.get(job.version),
+            )
         )
         before = complete
     return versions[::-1]
+
+
+def field_changes(before: JobSpec, after: JobSpec) -> list[FieldChange]:
+    return _diff(_all_fields(before), _all_fields(after))
+
+
+def _all_fields(spec: JobSpec) -> Json:
+    return write_fields(spec) | spec_json(spec)  # which omits unset newer fields
 
 
 def _diff(before: Json, after: Json) -> list[FieldChange]:

@@ -61,6 +61,7 @@ from croncord.service.jobs.views import (
 from croncord.service.lookup import find_job, job_ids_with_tags, jobs_of
 from croncord.service.paging import page, page_in_order
 from croncord.service.patterns import PatternChecker
+from croncord.service.plans.managed_views import job_ids_of_sources, managed_by
 from croncord.service.runs.input_files import Files, InputFileService
 from croncord.service.runs.parameters import run_values
 from croncord.service.runs.request import RepeatedRuns, RunRequest
@@ -69,6 +70,7 @@ from croncord.service.state_client import StateClient, retry_on_leader_change
 from croncord.state.auth.accounts import find_account
 from croncord.state.jobs import PauseJob
 from croncord.state.runs.manual import TriggerRun
+from croncord.state.sources.managed_jobs import VERSION_COMMITS
 from croncord.state.state import ClusterState
 from croncord.state.tables.job_versions import VERSIONS_KEPT
 
@@ -162,6 +164,8 @@ class JobService:
             raise Invalid([FieldError("node", f"node {unknown[0][:128]!r} not found")])
         nodes = [cluster_state.nodes[name] for name in values_of(query.node)]
         job_ids = job_ids_with_tags(cluster_state, caller, values_of(query.tag))
+        if sources := values_of(query.source):
+            job_ids = job_ids_of_sources(cluster_state, sources, job_ids)
         wanted = JobFilter(
             query.q.lower().split(),
             nodes,
@@ -227,7 +231,9 @@ class JobService:
         definition = self._listed.of(redact_job(state, caller, job))
         if script:
             definition = msgspec.structs.replace(definition, script=job.spec.script)
-        return job_view(job, definition, state, next_run=self._open_ticks.next(state, job))
+        next_run = self._open_ticks.next(state, job)
+        managed = managed_by(state, caller, job, with_diff=False)
+        return job_view(job, definition, state, next_run=next_run, managed_by=managed)
 
     async def get(self, caller: Caller, ref: str, *, stale: bool = False) -> JobAnswer:
         """Return a job by name or id."""
@@ -237,9 +243,11 @@ class JobService:
     @implements(ops.LIST_VERSIONS)
     async def versions(self, caller: Caller, ref: ops.JobRef) -> ops.JobVersions:
         state = await self._state_client.read()
-        kept = state.versions.get(find_job(state, caller, ref.job).id, ())
+        job_id = find_job(state, caller, ref.job).id
+        kept = state.versions.get(job_id, ())
+        commits = {it.version: it.commit for it in VERSION_COMMITS.of(state).get(job_id, ())}
         return ops.JobVersions(
-            items=version_views([redact_job(state, caller, job) for job in kept])
+            items=version_views([redact_job(state, caller, job) for job in kept], commits)
         )
 
     def preview(
@@ -512,7 +520,8 @@ class JobService:
     def _shown(self, caller: Caller, job: Job, state: ClusterState) -> JobAnswer:
         next_run, where = self._open_ticks.next(state, job), placement(state, job.spec, job)
         definition = job_definition(redact_job(state, caller, job).spec)
-        return job_view(job, definition, state, next_run=next_run, where=where)
+        managed = managed_by(state, caller, job, with_diff=True)
+        return job_view(job, definition, state, next_run=next_run, managed_by=managed, where=where)
 
 
 def _within_script_limit(jobs: Sequence[Job]) -> int:

@@ -16,7 +16,7 @@ from croncord.domain.runs.outcome import describe_states, group_outcome
 from croncord.domain.runs.record import Run
 from croncord.operations import Json
 from croncord.operations.job_definition import JobDefinition
-from croncord.operations.jobs import JobAnswer, LastRun, PlacementView
+from croncord.operations.jobs import JobAnswer, LastRun, ManagedBy, PlacementView
 from croncord.service.jobs.next_allowed_time import next_manual_run
 from croncord.state.state import ClusterState
 
@@ -113,6 +113,7 @@ def job_view(
     state: ClusterState,
     *,
     next_run: datetime | None,
+    managed_by: ManagedBy | None,
     where: PlacementView | None = None,
 ) -> JobAnswer:
     """Add the job's status to its definition."""
@@ -133,4 +134,5 @@ def job_view(
         script_sha256=script_sha256(job.spec.script),
         script_bytes=len(job.spec.script.encode()),
         placement=where,
+        managed_by=managed_by,
     )

@@ -5,6 +5,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from croncord.domain.source_model import Source
 from croncord.errors import (
     Conflict,
     CronCordError,
@@ -26,6 +27,7 @@ from croncord.service.plans.checking import StepCheck
 from croncord.service.plans.comparison import Comparison, Step
 from croncord.service.plans.report import PlanReport
 from croncord.service.plans.run_changes import RunForecast
+from croncord.service.plans.source_rules import SourcePlan, SourceRules, SyncOptions, find_plannable
 from croncord.service.state_client import StateClient
 
 _ERRORS_SHOWN_MAX: Final = 20
@@ -51,6 +53,12 @@ class PlanService:
     @implements(ops.PLAN_JOBS)
     async def plan(self, caller: Caller, request: ops.PlanRequest) -> ops.Plan:
         caller.require_some_job("plan")
+        if request.body.source:
+            source = find_plannable(await self._state_client.read(), caller, request.body.source)
+            as_commit = await self.prepare_source(
+                source, "", request.body, SyncOptions(manual=True), brief=request.brief
+            )
+            return as_commit.plan
         caller = caller.for_dry_run().overriding(request.override)
         planned = await self.prepare(caller, request.body, brief=request.brief)
         return planned.plan
@@ -87,6 +95,23 @@ class PlanService:
                     expect_version=version,
                     cluster=client,
                 )
+
+    async def prepare_source(
+        self,
+        source: Source,
+        commit: str,
+        desired: ops.DesiredJobs,
+        options: SyncOptions,
+        *,
+        brief: bool = False,
+    ) -> SourcePlan:
+        """Plan the `jobs` and `locations` of a commit with the source's grants and settings."""
+        _check_counts(desired)
+        rules = SourceRules(await self._state_client.read(), source, commit, options)
+        planned = await self.prepare(
+            rules.caller, await rules.read(desired), brief=brief, rules=rules.apply
+        )
+        return SourcePlan(planned.plan, planned.changes, rules.records, rules.held)
 
     async def prepare(
         self,

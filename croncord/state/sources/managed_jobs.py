@@ -12,6 +12,7 @@ from croncord.domain.source_model import (
     Override,
     VersionCommit,
     is_same_definition,
+    managed_message,
 )
 from croncord.state.command import Command, Part
 from croncord.state.state import ClusterState, FeatureTable, Outcome, refuse
@@ -88,9 +89,7 @@ def refuse_managed(
         return None
     if record.is_orphaned if spec is None else is_same_definition(job.spec, spec):
         return None
-    return refuse(
-        "managed", f"job {job.name!r} is managed by source {record.source}, in file {record.file}"
-    )
+    return refuse("managed", managed_message(job.name, record.source, record.file))
 
 
 def track_edit(

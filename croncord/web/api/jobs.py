@@ -11,6 +11,7 @@ from croncord.domain.model import SCRIPT_BYTES_MAX
 from croncord.errors import Malformed, NotFound, VersionChanged
 from croncord.operations import jobs as ops
 from croncord.operations.timeline import PREVIEW_SCHEDULE, PreviewQuery
+from croncord.service import Caller
 from croncord.service.runs.views import with_outcome
 from croncord.web.api.body import read_bytes
 from croncord.web.api.endpoint import Call, handles, json_response, no_content
@@ -50,7 +51,7 @@ async def get(call: Call[ops.JobQuery]) -> web.Response:
 async def replace(call: Call[ops.JobUpdate]) -> web.Response:
     ref, fields, version = call.input.job, call.input.body, await _version_to_change(call)
     try:
-        job = await call.services.jobs.replace(call.caller, ref, fields, if_match=version)
+        job = await call.services.jobs.replace(_editor(call), ref, fields, if_match=version)
     except VersionChanged:
         if version != 0:
             raise
@@ -62,20 +63,20 @@ async def replace(call: Call[ops.JobUpdate]) -> web.Response:
 @handles(ops.PATCH_JOB)
 async def patch(call: Call[ops.JobUpdate]) -> web.Response:
     ref, fields, version = call.input.job, call.input.body, await _version_to_change(call)
-    return _job(await call.services.jobs.patch(call.caller, ref, fields, if_match=version))
+    return _job(await call.services.jobs.patch(_editor(call), ref, fields, if_match=version))
 
 
 @handles(ops.PUT_SCRIPT)
-async def set_script(call: Call[ops.JobRef]) -> web.Response:
+async def set_script(call: Call[ops.JobEdit]) -> web.Response:
     data = await read_bytes(call.request, at_most=SCRIPT_BYTES_MAX, what="the script")
     ref, version = call.input.job, await _version_to_change(call)
-    return _job(await call.services.jobs.set_script(call.caller, ref, data, if_match=version))
+    return _job(await call.services.jobs.set_script(_editor(call), ref, data, if_match=version))
 
 
 @handles(ops.DELETE_JOB)
 async def delete(call: Call[ops.JobDeletion]) -> web.Response:
     ref, version = call.input.job, await _version_to_change(call)
-    await call.services.jobs.delete(call.caller, ref, kill=call.input.kill, if_match=version)
+    await call.services.jobs.delete(_editor(call), ref, kill=call.input.kill, if_match=version)
     return no_content()
 
 
@@ -126,7 +127,7 @@ async def restore(call: Call[ops.VersionRef]) -> web.Response:
             f"{text[:64]!r} is not a valid version number", hint="Check the job's version history."
         )
     ref, version = call.input.job, await _version_to_change(call)
-    return _job(await call.services.jobs.restore(call.caller, ref, int(text), if_match=version))
+    return _job(await call.services.jobs.restore(_editor(call), ref, int(text), if_match=version))
 
 
 @handles(PREVIEW_SCHEDULE)
@@ -144,6 +145,10 @@ async def preview(call: Call[PreviewQuery]) -> web.Response:
         business=business,
     )
     return json_response(times)
+
+
+def _editor(call: Call[Any]) -> Caller:
+    return call.caller.overriding(call.input.override)
 
 
 async def _version_to_change(call: Call[Any]) -> int | None:

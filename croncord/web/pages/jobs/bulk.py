@@ -32,6 +32,7 @@ class Action(NamedTuple):
     warning: str
     do: Callable[[JobService, Caller, JobAnswer], Awaitable[object]]
     is_danger: bool = False
+    is_edit: bool = False
 
 
 async def _spread(jobs: JobService, caller: Caller, job: JobAnswer) -> object:
@@ -66,6 +67,7 @@ ACTIONS: Final[Mapping[str, Action]] = {
         " Runs in progress continue.",
         lambda jobs, caller, job: jobs.delete(caller, job.id),
         is_danger=True,
+        is_edit=True,
     ),
     "spread": Action(
         "Spread",
@@ -73,6 +75,7 @@ ACTIONS: Final[Mapping[str, Action]] = {
         "The minute field of each schedule changes to H, a fixed minute derived from the job ID,"
         " so the jobs start at different times. Hours and days do not change.",
         _spread,
+        is_edit=True,
     ),
 }
 
@@ -114,6 +117,7 @@ class BulkPages:
         if not jobs:
             return await self._frame.page(request, "bulk_reselect.html", {"back": selection.back})
         confirmed = str(post.get("confirmed", "")).replace(",", "").strip()
+        override = str(post.get("override", ""))
         is_confirmed = confirmed == (str(len(jobs)) if action.is_danger else "yes")
         context = {
             "action": action,
@@ -121,6 +125,7 @@ class BulkPages:
             "jobs": jobs,
             "named": jobs[:_NAMED],
             "total": total,
+            "override": override,
             "selection": selection,
             "back": selection.back,
             "limit": JOBS_MAX,
@@ -130,7 +135,7 @@ class BulkPages:
         if not is_confirmed:
             status = 422 if context["wrong"] else 200
             return await self._frame.page(request, "bulk.html", context, status=status)
-        outcomes = await self._do(caller, action, jobs)
+        outcomes = await self._do(caller.overriding(override), action, jobs)
         self._frame.services.timeline.forget_plan()
         refused = [outcome for outcome in outcomes if outcome.refusal]
         context |= {"done": len(outcomes) - len(refused), "refused": refused}

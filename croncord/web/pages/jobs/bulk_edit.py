@@ -50,7 +50,9 @@ class BulkEditPages:
         caller.require_some_job("edit")
         post = await form_of(request)
         selection, step = Selection.of(post), post.get("step")
-        typed = {name: str(post.get(name, "")).strip() for name in (*_FIELDS, "remove_owner")}
+        typed = {
+            name: str(post.get(name, "")).strip() for name in (*_FIELDS, "remove_owner", "override")
+        }
         context: dict[str, Any] = {"selection": selection, "back": selection.back, "typed": typed}
         jobs: Sequence[JobAnswer] = ()
         error = None
@@ -69,7 +71,7 @@ class BulkEditPages:
             error = caught
         errors: dict[str, list[str]] = {}
         for it in error.errors if isinstance(error, Invalid) else ():
-            errors.setdefault(it.field if it.field in _FIELDS else "", []).append(it.message)
+            errors.setdefault(it.field if it.field in typed else "", []).append(it.message)
         suggestions = await self._suggestions(caller, jobs)
         context |= {"jobs": jobs, "error": error, "errors": errors, "suggestions": suggestions}
         status = error.status if error else 200
@@ -85,7 +87,8 @@ class BulkEditPages:
     ) -> web.Response:
         changes = _changes(context["typed"])
         edit = ops.BulkEdit(
-            body=ops.BulkEditBody(jobs=(*targets,), changes=changes, dry_run=dry_run)
+            body=ops.BulkEditBody(jobs=(*targets,), changes=changes, dry_run=dry_run),
+            override=context["typed"]["override"],
         )
         items = (await self._services.bulk_edit.edit(auth.caller(request), edit)).items
         if not dry_run:

@@ -19,6 +19,7 @@ from croncord.service.runs.views import run_view
 from croncord.web import auth, charts, format  # noqa: A004  # the module's name says it best
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, Slot, see_other
+from croncord.web.pages.jobs.diff import comparison_of
 from croncord.web.pages.jobs.durations import durations
 from croncord.web.pages.jobs.history import history
 from croncord.web.pages.jobs.node_grid import node_grid
@@ -82,6 +83,7 @@ class JobPage:
         failure = self._latest_failure(caller, job.id)
         context = {
             "job": job,
+            "drift": job.managed_by and comparison_of(job.managed_by.diff),
             "failure": failure,
             "failure_lines": excerpt_lines(failure.excerpt) if failure else [],
             "run_group": self._latest_group(job.id, newest.items),
@@ -154,9 +156,8 @@ class JobPage:
         """Delete the job, and kill its running runs if the form asks for that."""
         post = await form_of(request)
         ref = request.match_info["job"]
-        await self._frame.services.jobs.delete(
-            auth.caller(request), ref, kill=bool(post.get("kill"))
-        )
+        caller = auth.caller(request).overriding(str(post.get("override", "")))
+        await self._frame.services.jobs.delete(caller, ref, kill=bool(post.get("kill")))
         return see_other("/jobs", f"Job {ref} deleted. Its run history is kept.")
 
 

@@ -1,14 +1,17 @@
 """Compares two job definitions: changed fields and a script diff. Pure functions."""
 
 import difflib
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, Literal, NamedTuple
 
 from croncord.domain.fields import write_fields
 from croncord.domain.jobs.field_text import wait_condition_text
 from croncord.domain.model import JobSpec
+from croncord.operations.jobs import FieldChange
+from croncord.state.audit import shorten
 
 LINES_MAX: Final = 600
+_SUMMARY_LINES_MAX: Final = 100
 _CONTEXT: Final = 3
 
 
@@ -50,11 +53,23 @@ def compare(before: Mapping[str, Any], after: Mapping[str, Any]) -> Comparison:
     return Comparison(changes, script_lines(str(before["script"]), str(after["script"])))
 
 
+def comparison_of(diff: Sequence[FieldChange]) -> Comparison:
+    """Convert a diff in API format. It shares a page with the job, so a long one is cut."""
+    before = {it.field: it.before for it in diff} | {"script": ""}
+    after = {it.field: it.after for it in diff} | {"script": ""}
+    lines = [shorten(line) for it in diff for line in it.lines or ()]
+    return Comparison(compare(before, after).changes, _diff_lines(lines, _SUMMARY_LINES_MAX))
+
+
 def script_lines(before: str, after: str) -> list[DiffLine]:
     """Return the changed lines with three lines of context; empty if there are none."""
-    found: list[DiffLine] = []
     diff = difflib.unified_diff(before.splitlines(), after.splitlines(), n=_CONTEXT, lineterm="")
-    for line in list(diff)[2:]:
+    return _diff_lines(list(diff), LINES_MAX)
+
+
+def _diff_lines(unified: Sequence[str], limit: int) -> list[DiffLine]:
+    found: list[DiffLine] = []
+    for line in unified[2:]:
         if line.startswith("@@"):
             found.append(DiffLine("gap", line))
         else:
@@ -62,7 +77,7 @@ def script_lines(before: str, after: str) -> list[DiffLine]:
                 "add" if line[0] == "+" else "del" if line[0] == "-" else "same"
             )
             found.append(DiffLine(kind, line[1:]))
-        if len(found) >= LINES_MAX:
+        if len(found) >= limit:
             found.append(DiffLine("gap", "more lines differ"))
             break
     return found

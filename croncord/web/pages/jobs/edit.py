@@ -20,7 +20,7 @@ from croncord.errors import (
     TooLarge,
     VersionChanged,
 )
-from croncord.operations.jobs import JobAnswer, JobFields, JobQuery, JobRef, Report
+from croncord.operations.jobs import JobAnswer, JobFields, JobQuery, JobRef, ManagedBy, Report
 from croncord.operations.runs import RunView
 from croncord.operations.timeline import TimelineQuery
 from croncord.schedule import as_typed, zone_names
@@ -28,6 +28,8 @@ from croncord.schedule.english import to_cron
 from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.check import field_errors
 from croncord.service.jobs.views import spec_json
+from croncord.service.lookup import find_job
+from croncord.service.plans.managed_views import managed_by
 from croncord.web import auth
 from croncord.web.app_keys import is_refresh
 from croncord.web.format import count, instant, sentence
@@ -177,6 +179,7 @@ class JobEditor:
         """Save the form, merged with the changes that were saved since it was opened."""
         caller, ref = auth.caller(request), request.match_info["job"]
         typed = await read_form(request)
+        caller = _overriding(caller, typed)
         try:
             current = await self._frame.services.jobs.get(caller, typed.get("job_id") or ref)
             if conflict := await self._merge(caller, typed, current):
@@ -194,6 +197,7 @@ class JobEditor:
         caller, ref = auth.caller(request), request.match_info["job"]
         caller.require_some_job("edit")
         typed = await read_form(request)
+        caller = _overriding(caller, typed)
         try:
             job = await self._frame.services.jobs.get(caller, typed.get("job_id") or ref)
             if conflict := await self._merge(caller, typed, job):
@@ -246,8 +250,8 @@ class JobEditor:
 
     async def check(self, request: web.Request) -> web.Response:
         """Validate the form without saving. Without JavaScript, show the form again."""
-        caller = auth.caller(request)
         typed = await read_form(request)
+        caller = _overriding(auth.caller(request), typed)
         if request.headers.get("X-Croncord-Live") == "summaries":
             return web.json_response(form_sections.summaries(typed))
         ref = request.query.get("job", "")
@@ -363,6 +367,9 @@ class JobEditor:
             "typed": typed,
             "ref": ref,
             "errors": errors,
+            "managed_by": self._managed_by(auth.caller(request), typed.get("job_id") or ref)
+            if ref
+            else None,
             "trouble": form_error,
             "verdict": verdict,
             "trial": trial,
@@ -383,6 +390,11 @@ class JobEditor:
         return await self._frame.page(
             request, "edit.html", context, status=form_error.status if form_error else 200
         )
+
+    def _managed_by(self, caller: Caller, ref: str) -> ManagedBy | None:
+        state = self._frame.services.replica.state
+        job = find_job(state, caller, ref, missing_ok=True)
+        return job and managed_by(state, caller, job, with_diff=False)
 
     def _channels(self, caller: Caller) -> list[str]:
         state = self._frame.services.replica.state
@@ -465,6 +477,15 @@ async def read_form(request: web.Request) -> Typed:
         else:
             load_script_file(typed, upload.data, upload.filename)
     return typed
+
+
+def _overriding(caller: Caller, typed: Typed) -> Caller:
+    """Return the caller with the form's override reason. An invalid one becomes a form error."""
+    try:
+        return caller.overriding(typed.get("override"))
+    except Invalid as error:
+        typed.problems.extend(error.errors)
+        return caller
 
 
 def _next_page(typed: Typed, job_page: str) -> str:

@@ -54,7 +54,7 @@ _HIDDEN = (
     "next",  # the page to show after a new job is saved
     "draft",  # the key of a prefilled form's draft in the browser
 )
-NAMES = frozenset(field.name for field in FIELDS).union(_HIDDEN)
+NAMES = frozenset(field.name for field in FIELDS).union(_HIDDEN, ["override"])
 _FIRST = (
     "",
     "name",

@@ -47,9 +47,10 @@ class VersionPage:
     async def restore(self, request: web.Request) -> web.Response:
         """Save the old definition as the newest version."""
         number = int(request.match_info["version"])
-        seen = str((await form_of(request)).get("if_match", ""))
+        post = await form_of(request)
+        seen = str(post.get("if_match", ""))
         job = await self._frame.services.jobs.restore(
-            auth.caller(request),
+            auth.caller(request).overriding(str(post.get("override", ""))),
             request.match_info["job"],
             number,
             if_match=int(seen) if seen.isdecimal() else None,
