@@ -12,6 +12,7 @@ from croncord.domain.model import Job, JobSpec
 from croncord.errors import FieldError, Invalid
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees, sees_all, sees_tags
+from croncord.state.sources.table import SOURCES
 from croncord.state.state import ClusterState
 
 
@@ -73,9 +74,10 @@ class DependencyRights:
 
     @cached_property
     def _teams(self) -> list[Caller]:
-        """One caller for each set of grants that a user or token has."""
+        """One caller for each set of grants that a user, token or source has."""
         grants = {user.grants for user in self._cluster.users.values()}
         grants |= {token.grants for token in self._cluster.tokens.values()}
+        grants |= {(source.spec.grant,) for source in SOURCES.of(self._cluster).values()}
         return [Caller("", "viewer", "", grants=each) for each in grants if each]
 
 

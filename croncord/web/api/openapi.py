@@ -65,7 +65,7 @@ def describe(operations: Collection[AnyOperation]) -> Json:
         "description": "A job's definition and status. Job lists omit `script`, unless you set `scripts=true`.",
         "type": "object",
         "properties": fields | facts,
-        "required": ["name", *facts],
+        "required": ["name", *(it for it in facts if it != "managed_by")],
     }
     components[CHANGE] = {
         "title": CHANGE,
