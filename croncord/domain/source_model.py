@@ -13,6 +13,13 @@ SOURCE_ACTOR: Final = "source:"
 """With a source's name: the actor of its changes, and the name of its encrypted credential."""
 CredentialKind = Literal["password", "ssh_key"]
 ManagedState = Literal["synced", "drifted", "orphaned"]
+SourceState = Literal[
+    "synced", "pending", "behind", "pinned", "drifted", "held", "failed", "unreachable"
+]
+
+
+def short_commit(commit: str) -> str:
+    return commit[:10]
 
 
 class SourceSpec(Value, frozen=True, kw_only=True):
@@ -88,6 +95,11 @@ class Source(Value, frozen=True, kw_only=True):
     fetch_error: str = ""
     alert: str = ""
     """The notified problem, until its recovery is notified."""
+
+    @property
+    def stamp(self) -> str:
+        """Identifies this revision, also among earlier sources of the same name."""
+        return f"{self.id}/{self.revision}"
 
     @property
     def actor(self) -> str:

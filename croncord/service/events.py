@@ -22,8 +22,9 @@ _PUBLIC_KINDS = frozenset({"node", "calendar", "cluster"})
 class EventFeed:
     """Converts committed commands to events, once for all listeners.
 
-    Events are `{index, kind: job|run|acknowledgment|node|calendar|cluster, ...}` with IDs, names and
-    states, in commit order. `progress` events are not replicated and arrive about once a second.
+    Events are `{index, kind: job|run|acknowledgment|node|calendar|source|cluster, ...}` with IDs,
+    names and states, in commit order. `progress` events are not replicated and arrive about once a
+    second.
     """
 
     def __init__(self, replica: Replica) -> None:

@@ -14,8 +14,10 @@ from croncord.domain.notifications.model import (
     HEARTBEAT_SEAL,
     SMTP_SEAL,
 )
+from croncord.domain.source_model import SOURCE_ACTOR
 from croncord.domain.workers import WORKER_KEY_SEAL, seal_name
 from croncord.state.command import AuditText, Command
+from croncord.state.sources.table import SOURCES
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.tables.notify_tables import NOTIFY_KEY
 
@@ -37,6 +39,9 @@ def sealed_values(state: ClusterState) -> Iterator[SealedValue]:
     for calendar in state.calendars.values():
         if (source := calendar.source) is not None:
             yield SealedValue(f"{CALENDAR_SEAL}{calendar.spec.name}", source.sealed, source.key_id)
+    for git_source in SOURCES.of(state).values():
+        if (credential := git_source.credential) is not None:
+            yield SealedValue(git_source.actor, credential.sealed, credential.key_id)
     rule = state.notify_rule
     for name, part in ((SMTP_SEAL, rule.smtp), (HEARTBEAT_SEAL, rule.heartbeat)):
         if part.sealed:
@@ -87,6 +92,11 @@ def put_sealed(state: ClusterState, value: SealedValue) -> None:
         assert calendar.source is not None  # the ciphertext was found there
         source = msgspec.structs.replace(calendar.source, **fields)
         state.calendars[calendar.spec.name] = msgspec.structs.replace(calendar, source=source)
+    elif name.startswith(SOURCE_ACTOR):
+        old = SOURCES.of(state)[name.removeprefix(SOURCE_ACTOR)]
+        assert old.credential is not None  # the ciphertext was found there
+        credential = msgspec.structs.replace(old.credential, **fields)
+        SOURCES.of(state)[old.name] = msgspec.structs.replace(old, credential=credential)
     elif name.startswith(WORKER_KEY_SEAL):
         worker = state.workers[name.removeprefix(WORKER_KEY_SEAL).rpartition(":")[0]]
         keys = {

@@ -41,6 +41,8 @@ Kind = Literal[
     "on_time",
     "clock",
     "calendar",
+    "source_failure",
+    "source_recovery",
     "report",
     "test",
 ]
@@ -221,13 +223,17 @@ class Notice(_Value, frozen=True, kw_only=True):
     kind: Annotated[
         Kind,
         feature_level.since(2, "unusual", "success", "approval", "clock", "calendar", "report"),
-        feature_level.since(4, "delayed", "on_time", "warning"),
+        feature_level.since(
+            4, "delayed", "on_time", "warning", "source_failure", "source_recovery"
+        ),
     ]
     at: _Moment
     job_id: str = ""
     job: str = ""
     calendar: Annotated[str, feature_level.since(2)] = ""
     """For `calendar`: the calendar's name."""
+    git_source: Annotated[str, feature_level.since(4)] = ""
+    """For `source_failure` and `source_recovery`: the source's name."""
     run_id: str = ""
     state: str = ""
     reason: str = ""

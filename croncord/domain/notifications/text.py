@@ -69,6 +69,9 @@ def headline(notice: Notice) -> str:
             if notice.detail
             else "can be fetched from its URL again"
         ),
+        "source_failure": f"the git source {notice.git_source} cannot be synced",
+        "source_recovery": f"the git source {notice.git_source} "
+        + ("was deleted" if notice.reason == "deleted" else "recovered"),
         "report": notice.detail.partition("\n")[0],
         "test": "this is a test notification",
     }
@@ -113,9 +116,11 @@ def output(notice: Notice) -> str:
 
 
 def link_to(url: str, notice: Notice) -> str:
-    """Return the URL of the run's page, or else the job's; empty if there is none."""
+    """Return the URL of the run's page, or else the job's or source's; empty if there is none."""
     if not url:
         return ""
+    if notice.git_source and notice.reason != "deleted":
+        return f"{url.rstrip('/')}/sources/{notice.git_source}"
     has_no_record_yet = notice.state == "running" and not notice.node  # an external run
     if notice.run_id and not has_no_record_yet:
         return f"{url.rstrip('/')}/runs/{notice.run_id}"

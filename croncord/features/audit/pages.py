@@ -21,6 +21,7 @@ NOUNS = (
     "job",
     "run",
     "calendar",
+    "source",
     "secret",
     "user",
     "token",

@@ -5,15 +5,12 @@ from typing import Annotated, Literal
 import msgspec
 
 from croncord.domain.model import Value
-from croncord.domain.source_model import SourceSpec
+from croncord.domain.source_model import ManagedState, SourceSpec, SourceState
 from croncord.operations import NO_CONTENT, Input, Operation, ReadInput, Time, View
 from croncord.operations.job_plans import Plan
 
 SourceName = Annotated[str, msgspec.Meta(title="NAME", description="source name")]
 CommitId = Annotated[str, msgspec.Meta(max_length=64)]
-SourceState = Literal[
-    "synced", "pending", "behind", "pinned", "drifted", "held", "failed", "unreachable"
-]
 
 
 class SourceBody(SourceSpec, frozen=True, kw_only=True):
@@ -100,7 +97,7 @@ class SourceJob(View, frozen=True, kw_only=True):
     name: str
     file: str
     commit: str
-    state: Literal["synced", "drifted", "orphaned"]
+    state: ManagedState
 
 
 class SourceView(SourceSummary, frozen=True, kw_only=True):

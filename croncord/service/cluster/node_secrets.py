@@ -95,7 +95,7 @@ def _next_steps(known: KnownClusterSecret, secrets: set[str], token_id: str) -> 
         steps += [
             "Rotate the cluster secret on the members; see docs/security.md.",
             "If the cluster has automatic TLS and the node was a member, replace the CA.",
-            "Replace the URLs and passwords of notification channels and calendars.",
+            "Replace the URLs and passwords of notification channels, calendars and git sources.",
             "Check the audit log for users, API tokens and nodes that you did not add.",
         ]
     if secrets:

@@ -18,6 +18,7 @@ from croncord.service.cluster.service import ClusterService
 from croncord.service.lookup import open_runs_of
 from croncord.service.metrics.jobs import JobMetrics
 from croncord.service.metrics.runs import RunTally
+from croncord.service.source_status import source_metrics, source_statuses
 from croncord.service.state_client import StateClient
 
 
@@ -45,6 +46,7 @@ class MetricsService:
         found += _node_metrics(self._cluster.node_views())
         await checkpoint()
         found += _health(self._cluster.health(caller))
+        found += source_metrics(await source_statuses(self._state_client.state, caller))
         return found + [it async for it in self._jobs.families(self._state_client.state, caller)]
 
     def _raft(self) -> Iterator[Family]:

@@ -26,6 +26,7 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.filters import values_of
 from croncord.service.jobs.attention import FAILURE_WINDOW
 from croncord.service.lookup import job_ids_with_tags, open_runs_of
+from croncord.service.source_status import source_statuses
 from croncord.state.state import ClusterState
 from croncord.web import auth
 from croncord.web.charts import Quorum, stacks
@@ -53,7 +54,7 @@ class Failures(NamedTuple):
 
 
 class Overview:
-    """Handler for `GET /`. `?tag=` narrows everything but the status of the cluster."""
+    """Handler for `GET /`. `?tag=` narrows everything but the status of the cluster and sources."""
 
     def __init__(self, frame: Frame) -> None:
         self._frame = frame
@@ -106,7 +107,9 @@ class Overview:
         groups = await services.failures.grouped(caller, current, FailuresQuery(limit=_GROUPS))
         failing = {it.job.id for it in current}
         others = [it for job_id, it in failed.items() if job_id not in failing]
+        sources = await source_statuses(state, caller)
         return {
+            "sources": [it for it in sources.values() if it.is_failing],
             "rows": await attention(services, caller, groups.items),
             "causes": groups.total,
             "failing": len(failing),

@@ -11,6 +11,7 @@ from croncord.domain.model import Job
 from croncord.domain.notifications.model import Kind, Notice, Watch
 from croncord.domain.notifications.routing import kinds_of
 from croncord.state.calendars import ALERT_AFTER_FAILURES
+from croncord.state.sources.table import SOURCES
 from croncord.state.state import ClusterState
 
 _FAILED: Final = ("CronCordJobFailed", "critical")
@@ -25,6 +26,7 @@ _NAME_AND_SEVERITY: Final[dict[Kind, tuple[str, str]]] = {
     "no_quorum": ("CronCordNoQuorum", "critical"),
     "delayed": ("CronCordRunsDelayed", "warning"),
     "calendar": ("CronCordCalendarUnavailable", "warning"),
+    "source_failure": ("CronCordSourceFailed", "warning"),
     "clock": ("CronCordClockSetBack", "warning"),
     "test": ("CronCordTest", "info"),
 }
@@ -55,6 +57,7 @@ def labels_of(state: ClusterState, notice: Notice) -> Labels:
         "run": notice.run_id if notice.kind == "approval" else "",
         "node": "" if notice.job_id else notice.node,
         "calendar": notice.calendar,
+        "source": notice.git_source,
     }
     return frozenset((name, value) for name, value in labels.items() if value)
 
@@ -101,3 +104,6 @@ def cluster_alerts(state: ClusterState, now: datetime) -> Iterator[Notice]:
     for name, calendar in state.calendars.items():
         if calendar.source is not None and calendar.source.failures >= ALERT_AFTER_FAILURES:
             yield Notice(kind="calendar", at=now, calendar=name, detail=calendar.source.error)
+    for name, source in SOURCES.of(state).items():
+        if source.alert:
+            yield Notice(kind="source_failure", at=now, git_source=name, detail=source.alert)

@@ -15,7 +15,7 @@ from croncord.features.notifications.channels.chats import (
 )
 from croncord.features.notifications.channels.webhook import Answer, Receipt, post_json
 
-_ENDS: Final = frozenset({"recovery", "success", "quorum", "on_time", "test"})
+_ENDS: Final = frozenset({"recovery", "success", "quorum", "on_time", "source_recovery", "test"})
 _URGENT: Final = frozenset({"failure", "lost", "no_quorum"})
 _NOT_SENT: Final = "not sent: warnings and notifications about unusual runs do not open incidents"
 
@@ -89,6 +89,8 @@ def incident(outbound: OutboundNotification) -> str:
         "on_time": "delay",
         "clock": f"clock/{notice.node}",
         "calendar": f"calendar/{notice.calendar}",
+        "source_failure": f"source/{notice.git_source}",
+        "source_recovery": f"source/{notice.git_source}",
         "approval": f"approval/{notice.run_id}",
         "test": f"test/{outbound.id}",
     }
