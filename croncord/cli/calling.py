@@ -13,12 +13,12 @@ from croncord.cli.format import cell
 from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import Handler, Verbs, add_verb
 from croncord.client.connection import find_connection
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.client.typed import I, Reply, T
 from croncord.domain.fields import field_types
 from croncord.operations import NO_CONTENT, Operation
 
-Call = Callable[[Client, argparse.Namespace], Awaitable[int | None]]
+Call = Callable[[Transport, argparse.Namespace], Awaitable[int | None]]
 """A command that needs the cluster. It returns the exit status, or None for 0."""
 
 
@@ -33,7 +33,7 @@ def connected(call: Call) -> Handler:
 
 async def _run(call: Call, args: argparse.Namespace) -> int:
     connection = find_connection(args.url, args.token, os.environ, args.ca)
-    async with Client(connection) as client:
+    async with Transport(connection) as client:
         try:
             return await call(client, args) or 0
         finally:
@@ -82,7 +82,7 @@ def add_operation(
     output: Any = operation.output
     is_list = output is not NO_CONTENT and "items" in field_types(output)
 
-    async def call(client: Client, args: argparse.Namespace) -> None:
+    async def call(client: Transport, args: argparse.Namespace) -> None:
         fields = _options_for(operation.input, args)
         if "body" in types:
             fields["body"] = _options_for(operation.body, args)

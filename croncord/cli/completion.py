@@ -68,13 +68,13 @@ def _job_names(prefix: str, parsed_args: argparse.Namespace, **_: object) -> dic
     """Return names with descriptions; none on errors, which would garble the prompt."""
     import asyncio  # noqa: PLC0415
 
-    from croncord.client.http import Client  # noqa: PLC0415
+    from croncord.client.http import Transport  # noqa: PLC0415
     from croncord.operations.jobs import LIST_JOBS, JobsQuery  # noqa: PLC0415
 
     async def fetch() -> dict[str, str]:
         url, token, ca = (getattr(parsed_args, it, None) for it in ("url", "token", "ca"))
         connection = find_connection(url, token, os.environ, ca)
-        async with asyncio.timeout(_WAIT_SECONDS), Client(connection) as client:
+        async with asyncio.timeout(_WAIT_SECONDS), Transport(connection) as client:
             jobs = (await client.call_all(LIST_JOBS, JobsQuery(q=prefix))).value
         return {job.name: printable(job.description.partition("\n")[0]) for job in jobs}
 

@@ -8,7 +8,7 @@ from croncord.cli import format as fmt
 from croncord.cli.calling import add_operation, connected, print_reply
 from croncord.cli.output import Column, echo, note, print_table
 from croncord.cli.parser import Nouns, SingleValue, Verbs, add_noun, add_verb
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.errors import NotFound
 from croncord.operations import Operation
 from croncord.operations import failures as ops
@@ -72,7 +72,9 @@ def _add_change(
     return verb
 
 
-async def _change(operation: _Change, done: str, client: Client, args: argparse.Namespace) -> int:
+async def _change(
+    operation: _Change, done: str, client: Transport, args: argparse.Namespace
+) -> int:
     """Return the exit status 1 unless the change succeeded for every selected failure."""
     body = {"group": args.group or "", "job": args.job or "", "tags": args.tag or []}
     if "acknowledged" in args:

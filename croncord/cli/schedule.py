@@ -15,7 +15,7 @@ from croncord.schedule import POLICIES, after_end_seconds, instant_in
 from croncord.schedule.english import reject_english
 
 if TYPE_CHECKING:
-    from croncord.client.http import Client
+    from croncord.client.http import Transport
 
 _MOST = 1000
 
@@ -97,7 +97,7 @@ def _preview(args: argparse.Namespace) -> int:
     return 0
 
 
-async def _preview_online(after: datetime, client: "Client", args: argparse.Namespace) -> None:
+async def _preview_online(after: datetime, client: "Transport", args: argparse.Namespace) -> None:
     query = PreviewQuery(
         expr=args.expr,
         tz=args.tz,

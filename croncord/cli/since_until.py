@@ -4,7 +4,7 @@ import argparse
 from datetime import UTC, datetime
 
 from croncord.cli.parser import SingleValue
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.errors import Invalid, NotFound
 from croncord.operations.jobs import GET_JOB, JobQuery
@@ -46,7 +46,7 @@ def add_since_and_until(parser: argparse.ArgumentParser, *, of_runs: bool = True
     )
 
 
-async def since_and_until(client: Client, args: argparse.Namespace) -> dict[str, str | None]:
+async def since_and_until(client: Transport, args: argparse.Namespace) -> dict[str, str | None]:
     """Return the given bounds as UTC query parameters."""
     given = {name: text for name in NAMES if (text := getattr(args, name))}
     now = datetime.now(UTC)
@@ -59,7 +59,7 @@ async def since_and_until(client: Client, args: argparse.Namespace) -> dict[str,
     }
 
 
-async def _zone_of(client: Client, job: str) -> str | None:
+async def _zone_of(client: Transport, job: str) -> str | None:
     """Return the job's time zone; None if the job no longer exists."""
     try:
         return (await client.call(GET_JOB, JobQuery(job=job))).value.timezone

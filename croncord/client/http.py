@@ -49,7 +49,7 @@ class ResponseLost(Exception):
     """The connection was lost after the request was sent."""
 
 
-class Client:
+class Transport:
     """An API client that uses any responding node. Use it as an async context manager.
 
     Every method raises the CronCordError in the response, Unreachable if no node accepts a

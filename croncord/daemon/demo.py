@@ -17,7 +17,7 @@ from yarl import URL
 
 from croncord.cli.parser import Nouns, at_least_one
 from croncord.client.connection import Connection
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.daemon import demo_data
 from croncord.daemon.bootstrap import admin_token
 from croncord.errors import CronCordError, NotReady
@@ -111,9 +111,9 @@ class _DemoCluster:
         self._common += ["--bootstrap-token-file", str(directory / "token")]
         self._processes: list[asyncio.subprocess.Process] = []
 
-    def _client(self) -> Client:
+    def _client(self) -> Transport:
         urls = tuple(URL(url) for url in self._urls)
-        return Client(Connection(urls=urls, token=self._token))
+        return Transport(Connection(urls=urls, token=self._token))
 
     async def start(self, ended: asyncio.Event) -> None:
         _say(f"Starting {len(self._arguments)} nodes in {self._directory} …")
@@ -141,7 +141,7 @@ class _DemoCluster:
                     hint=f"End of their daemon logs: {self._log_tails()}",
                 ) from None
 
-    async def _is_ready(self, client: Client) -> bool:
+    async def _is_ready(self, client: Transport) -> bool:
         dead = [process for process in self._processes if process.returncode is not None]
         if dead:
             raise NotReady("a demo node exited during startup", hint=self._log_tails())
@@ -161,7 +161,7 @@ class _DemoCluster:
         _say("Creating sample jobs and running their last week …")
         local_token = admin_token(self._directory / "n1")
         local = Connection(urls=(URL(self._urls[0]),), token=local_token)
-        async with self._client() as client, Client(local) as requester:
+        async with self._client() as client, Transport(local) as requester:
             filling = asyncio.create_task(demo_data.fill(client, requester, self._directory))
             stopping = asyncio.create_task(ended.wait())
             await asyncio.wait((filling, stopping), return_when=asyncio.FIRST_COMPLETED)

@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 from importlib import resources
 from pathlib import Path
 
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.features.backfills import operations as backfills
 from croncord.features.calendars.operations import PUT_CALENDAR, CalendarDefinition
 from croncord.operations import Json, jobs
@@ -36,7 +36,7 @@ def sample_jobs(directory: Path) -> dict[str, Json]:
     return found
 
 
-async def fill(client: Client, requester: Client, directory: Path) -> None:
+async def fill(client: Transport, requester: Transport, directory: Path) -> None:
     """Create the samples and run their last week, with failures on the last day.
 
     `requester` starts the run that needs approval, because users cannot approve their own runs.
@@ -64,7 +64,9 @@ async def fill(client: Client, requester: Client, directory: Path) -> None:
     await requester.call(jobs.RUN_JOB, jobs.JobStart(job="refund-order"), body=refund)
 
 
-async def _backfill(client: Client, names: Sequence[str], since: datetime, until: datetime) -> None:
+async def _backfill(
+    client: Transport, names: Sequence[str], since: datetime, until: datetime
+) -> None:
     """Backfill the jobs and their downstream jobs, and wait for the runs to finish."""
     body = backfills.BackfillBody(since=since, until=until, max_parallel=3, fire_dependents=True)
     for name in names:

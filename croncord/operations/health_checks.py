@@ -14,7 +14,7 @@ from typing import Literal
 import msgspec
 
 from croncord.domain.health import NAMES_SHOWN, Health, HealthCheck, Verdict, named
-from croncord.operations.cluster import ClusterFacts, Elsewhere
+from croncord.operations.cluster import ClusterFacts, ClusterView, Elsewhere
 from croncord.operations.nodes import NodeView
 from croncord.text.format import plural
 
@@ -26,6 +26,11 @@ DISK_LIMIT_PERCENT = 95
 LAG_ENTRIES = 1000
 LAG_WARNING_SECONDS = 10
 LAG_LIMIT_SECONDS = 60
+
+
+def health_of(cluster: ClusterView) -> Health:
+    """Return the health that the node reported, or compute it for an older release."""
+    return cluster.health if cluster.health.checks else judge(cluster)
 
 
 def judge(cluster: ClusterFacts) -> Health:

@@ -7,7 +7,7 @@ from fleet import TOKEN, Fleet, wait_for
 from yarl import URL
 
 from croncord.client.connection import Connection
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.daemon import demo_data
 from croncord.daemon.bootstrap import admin_token
 
@@ -17,8 +17,8 @@ pytestmark = pytest.mark.cluster
 async def fill(node, directory):
     urls = (URL(node.url),)
     async with (
-        Client(Connection(urls=urls, token=TOKEN)) as client,
-        Client(Connection(urls=urls, token=admin_token(node.data_dir))) as requester,
+        Transport(Connection(urls=urls, token=TOKEN)) as client,
+        Transport(Connection(urls=urls, token=admin_token(node.data_dir))) as requester,
     ):
         await demo_data.fill(client, requester, directory)
 

@@ -23,7 +23,7 @@ from tuned_nodes import STEADY, tuned
 from yarl import URL
 
 from croncord.client.connection import find_connection
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.errors import OutcomeUnknown, Unreachable
 from croncord.features.notifications.channels.webhook import DeliveryError, post_json
 from croncord.net import http_client
@@ -215,7 +215,7 @@ async def test_proxy_failures_name_the_proxy_but_no_secret(
     monkeypatch.setenv(variable, value.format(address=proxy.address, closed=closed))
     with pytest.raises(DeliveryError, match=cause) as notification:
         await post_json(f"{url}/secret-path", {})
-    async with Client(find_connection(url, TOKEN, os.environ)) as client:
+    async with Transport(find_connection(url, TOKEN, os.environ)) as client:
         with pytest.raises(Unreachable, match=cause) as cli:
             await client.call(Operation("GET /secret-path", Input, dict, ""), Input())
         may_have_arrived = scheme == "http" and cause.startswith("HTTP 5")

@@ -2,14 +2,16 @@
 
 from croncord.cli import format as fmt
 from croncord.cli.output import note
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.client.typed import I
 from croncord.errors import NotFound
 from croncord.operations import Operation
 from croncord.operations.auth import LIST_CREDENTIALS, CreatorQuery
 
 
-async def remove_creator(client: Client, removal: Operation[I, None], ref: I, creator: str) -> None:
+async def remove_creator(
+    client: Transport, removal: Operation[I, None], ref: I, creator: str
+) -> None:
     """Read the list before the removal, because the caller may be revoking their own token."""
     try:
         created = await client.call(LIST_CREDENTIALS, CreatorQuery(created_by=creator))

@@ -14,7 +14,7 @@ from croncord.cli.auth.permissions import (
 from croncord.cli.calling import connected, print_done, print_reply
 from croncord.cli.output import Column, echo, note, print_json, print_table
 from croncord.cli.parser import Nouns, add_noun, add_verb, duration
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.domain.auth.credentials import OPERATOR_SCOPES, Scope
 from croncord.errors import Conflict, NotFound
 from croncord.operations import auth as ops
@@ -69,7 +69,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
     revoke.add_argument("token_ref", metavar="NAME|ID", help="token name or ID")
 
 
-async def create_token(client: Client, args: argparse.Namespace) -> None:
+async def create_token(client: Transport, args: argparse.Namespace) -> None:
     """Print a new token, and nothing else, to standard output."""
     otherwise = "operator" if OPERATOR_SCOPES & {*args.scopes} else "viewer"
     body: dict[str, Any] = {"name": args.name, **permission_fields(args, otherwise)}
@@ -80,7 +80,7 @@ async def create_token(client: Client, args: argparse.Namespace) -> None:
     print_reply(args, await client.call(ops.CREATE_TOKEN, ops.Creation(body=body)), _print_token)
 
 
-async def rotate_token(client: Client, args: argparse.Namespace) -> None:
+async def rotate_token(client: Transport, args: argparse.Namespace) -> None:
     """Print a token's new value, and nothing else, to standard output."""
     token = await _find(client, args.token_ref)
     print_reply(args, await client.call(ops.ROTATE_TOKEN, ops.TokenRef(id=token.id)), _print_token)
@@ -93,7 +93,7 @@ def _print_token(issued: ops.TokenAnswer) -> None:
     )
 
 
-async def list_tokens(client: Client, args: argparse.Namespace) -> None:
+async def list_tokens(client: Transport, args: argparse.Namespace) -> None:
     tokens = await client.call_all(ops.LIST_TOKENS, ops.PageQuery())
     if args.json:
         print_json({"items": tokens.json, "next_cursor": None, "total": len(tokens.json)})
@@ -116,13 +116,13 @@ async def list_tokens(client: Client, args: argparse.Namespace) -> None:
     print_table(columns, tokens.value, "There are no tokens.")
 
 
-async def revoke_token(client: Client, args: argparse.Namespace) -> None:
+async def revoke_token(client: Transport, args: argparse.Namespace) -> None:
     token = await _find(client, args.token_ref)
     await remove_creator(client, ops.REVOKE_TOKEN, ops.TokenRef(id=token.id), f"token:{token.name}")
     print_done(args, f"Revoked {fmt.cell(token.name)}.", id=token.id, state="revoked")
 
 
-async def _find(client: Client, ref: str) -> ops.TokenAnswer:
+async def _find(client: Transport, ref: str) -> ops.TokenAnswer:
     tokens = (await client.call_all(ops.LIST_TOKENS, ops.PageQuery())).value
     found = [token for token in tokens if ref in (token.id, token.name)]
     if not found:

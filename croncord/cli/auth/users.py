@@ -18,7 +18,7 @@ from croncord.cli.auth.permissions import (
 from croncord.cli.calling import add_operation, connected, print_done, print_reply
 from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import Nouns, add_noun, add_verb
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.errors import FieldError, Invalid
 from croncord.operations import auth as ops
 
@@ -86,7 +86,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
     remove.add_argument("name", metavar="NAME", help="username")
 
 
-async def add_user(client: Client, args: argparse.Namespace) -> None:
+async def add_user(client: Transport, args: argparse.Namespace) -> None:
     body = {"name": args.name, "password": read_password(), **permission_fields(args)}
     reply = await client.call(ops.CREATE_USER, ops.Creation(body=body))
     print_reply(args, reply, partial(_print_saved, "Added"))
@@ -96,7 +96,7 @@ def _print_saved(verb: str, user: ops.UserAnswer) -> None:
     echo(f"{verb} {fmt.cell(user.name)}, role {ops.permissions_text(user)}.")
 
 
-async def edit_user(client: Client, args: argparse.Namespace) -> None:
+async def edit_user(client: Transport, args: argparse.Namespace) -> None:
     body = permission_fields(args)
     users = await client.call_all(ops.LIST_USERS, ops.PageQuery())
     known = [user for user in users.value if user.name == args.name]
@@ -115,7 +115,7 @@ async def edit_user(client: Client, args: argparse.Namespace) -> None:
     print_reply(args, reply, partial(_print_saved, "Updated"))
 
 
-async def change_password(client: Client, args: argparse.Namespace) -> None:
+async def change_password(client: Transport, args: argparse.Namespace) -> None:
     """Change the user's own password. Without a terminal, read old and new from two lines."""
     if sys.stdin.isatty():
         current = getpass.getpass("Current password: ")
@@ -142,7 +142,7 @@ def read_password() -> str:
     return password
 
 
-async def list_users(client: Client, args: argparse.Namespace) -> None:
+async def list_users(client: Transport, args: argparse.Namespace) -> None:
     users = await client.call_all(ops.LIST_USERS, ops.PageQuery())
     if args.json:
         print_json({"items": users.json, "next_cursor": None, "total": len(users.json)})
@@ -162,6 +162,6 @@ async def list_users(client: Client, args: argparse.Namespace) -> None:
     )
 
 
-async def remove_user(client: Client, args: argparse.Namespace) -> None:
+async def remove_user(client: Transport, args: argparse.Namespace) -> None:
     await remove_creator(client, ops.REMOVE_USER, ops.UserRef(name=args.name), f"user:{args.name}")
     print_done(args, f"Removed {fmt.cell(args.name)}.", name=args.name, state="removed")

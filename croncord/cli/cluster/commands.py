@@ -7,7 +7,7 @@ from typing import Any
 
 from croncord.cli import format as fmt
 from croncord.cli.calling import add_operation, connected, print_reply
-from croncord.cli.cluster.health import health_of, print_checks, print_health_summary
+from croncord.cli.cluster.health import print_checks, print_health_summary
 from croncord.cli.cluster.init_tls import add_init_tls
 from croncord.cli.cluster.join_tokens import add_join_tokens
 from croncord.cli.cluster.node_trust import add_require_node_keys
@@ -20,7 +20,7 @@ from croncord.cli.parser import (
     add_verb,
     whole_number,
 )
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.client.typed import T
 from croncord.domain.health import named
 from croncord.errors import FieldError, Invalid, NoLeader
@@ -40,7 +40,7 @@ from croncord.operations.cluster import (
     LabelLimitsChange,
     LevelView,
 )
-from croncord.operations.health_checks import counted, has_leader, voters_in
+from croncord.operations.health_checks import counted, has_leader, health_of, voters_in
 
 _NODES_MAX = 30
 
@@ -64,7 +64,7 @@ def add_label_limit(verbs: Verbs[Any]) -> None:
     verb.add_argument("--remove", action="store_true", help="remove the label's limit")
 
 
-async def label_limit(client: Client, args: argparse.Namespace) -> None:
+async def label_limit(client: Transport, args: argparse.Namespace) -> None:
     """Change the given label's limit, if any, then print all limits."""
     reply = await client.call(GET_LABEL_LIMITS, ReadInput())
     if args.label is not None:
@@ -165,7 +165,7 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
     return verbs
 
 
-async def show_status(client: Client, args: argparse.Namespace) -> int:
+async def show_status(client: Transport, args: argparse.Namespace) -> int:
     reply = await client.call(GET_CLUSTER, ReadInput())
     cluster, health = reply.value, health_of(reply.value)
     if args.json:

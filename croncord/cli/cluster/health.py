@@ -7,17 +7,10 @@ from typing import Final
 from croncord.cli import format as fmt
 from croncord.cli.output import echo, paint
 from croncord.domain.health import Health, HealthCheck
-from croncord.operations.cluster import ClusterView
-from croncord.operations.health_checks import judge
 
 _MARKS: Final = {"ok": ("ok  ", "green"), "warning": ("warn", "yellow"), "bad": ("BAD ", "red")}
 
 _SIMILAR_SHOWN: Final = 3
-
-
-def health_of(cluster: ClusterView) -> Health:
-    """Return the health that the node reported, or compute it for an older release."""
-    return cluster.health if cluster.health.checks else judge(cluster)
 
 
 def print_health_summary(health: Health) -> None:

@@ -8,7 +8,7 @@ from croncord.cli import format as fmt
 from croncord.cli.calling import add_operation, connected, print_reply
 from croncord.cli.output import Column, echo, note, print_json, print_table
 from croncord.cli.parser import Verbs, add_verb, at_least_one, duration, entries, option_type
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.domain.node_model import NodeRole
 from croncord.errors import Conflict, FieldError, Invalid
 from croncord.operations.join_tokens import (
@@ -137,7 +137,7 @@ def _add_create(verbs: Verbs[Any]) -> None:
     )
 
 
-async def create_join_token(client: Client, args: argparse.Namespace) -> None:
+async def create_join_token(client: Transport, args: argparse.Namespace) -> None:
     """Print the command or settings for the new node, and nothing else, to standard output."""
     if args.ephemeral == 0:
         raise Invalid([FieldError("ephemeral", "must be at least 1 second")])
@@ -214,7 +214,7 @@ def _ephemeral(token: JoinTokenView) -> str:
     return fmt.span(token.ephemeral_seconds) if token.ephemeral_seconds else "-"
 
 
-async def revoke_join_token(client: Client, args: argparse.Namespace) -> None:
+async def revoke_join_token(client: Transport, args: argparse.Namespace) -> None:
     # If the user passed a whole token, send only its ID, because URLs appear in logs.
     token_id = args.id.removeprefix("join_").partition(".")[0]
     await client.call(REVOKE_JOIN_TOKEN, JoinTokenRef(id=token_id))

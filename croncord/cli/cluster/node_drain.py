@@ -10,8 +10,8 @@ from croncord.cli.calling import connected
 from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import Verbs, add_verb, option_type
 from croncord.cli.progress import Progress, Steps
-from croncord.cli.runs.wait import OUTAGE_SECONDS
-from croncord.client.http import Client
+from croncord.client.http import Transport
+from croncord.client.waiting import OUTAGE_SECONDS
 from croncord.domain.health import named
 from croncord.errors import FieldError, Invalid, NotFound
 from croncord.operations.health_checks import voters_in
@@ -81,7 +81,7 @@ def label_selector(args: argparse.Namespace) -> str:
     return ", ".join(args.label or ())
 
 
-async def change_draining(client: Client, args: argparse.Namespace) -> None:
+async def change_draining(client: Transport, args: argparse.Namespace) -> None:
     if (args.node is None) == (args.label is None):
         raise Invalid([FieldError("node", "specify either a node name or --label")])
     if args.label is not None:
@@ -96,7 +96,7 @@ async def change_draining(client: Client, args: argparse.Namespace) -> None:
         print_json(reply.json)
 
 
-async def _change_labelled(client: Client, args: argparse.Namespace) -> None:
+async def _change_labelled(client: Transport, args: argparse.Namespace) -> None:
     labels = label_selector(args)
     found = (await client.call(LIST_NODES, NodesQuery(label=labels))).value.items
     if not found:
@@ -129,7 +129,7 @@ async def _change_labelled(client: Client, args: argparse.Namespace) -> None:
         print_json([node for node in nodes if node["name"] in names])
 
 
-async def _warn_of_quorum_loss(client: Client, names: set[str]) -> None:
+async def _warn_of_quorum_loss(client: Transport, names: set[str]) -> None:
     """Warn if the cluster would lose its quorum while all of these nodes are down."""
     voters = voters_in((await client.call(LIST_NODES, NodesQuery())).value.items)
     here = sum(node.name in names for node in voters)
@@ -141,7 +141,7 @@ async def _warn_of_quorum_loss(client: Client, names: set[str]) -> None:
         )
 
 
-async def _wait_until_idle(client: Client, names: set[str]) -> None:
+async def _wait_until_idle(client: Transport, names: set[str]) -> None:
     """Wait for two consecutive polls without active runs, since a new run may be in flight."""
     idle_polls, is_announced = 0, False
     with Progress("Waiting") as progress:

@@ -9,7 +9,7 @@ from croncord.cli.calling import add_operation, connected, print_reply
 from croncord.cli.cluster.join_tokens import tags
 from croncord.cli.output import ask, can_ask, echo, note
 from croncord.cli.parser import Verbs, add_verb
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.errors import Conflict
 from croncord.operations.cluster import (
     REQUIRE_NODE_KEYS,
@@ -82,7 +82,7 @@ def add_require_node_keys(verbs: Verbs[Any]) -> None:
     )
 
 
-async def accept_labels(client: Client, args: argparse.Namespace) -> int:
+async def accept_labels(client: Transport, args: argparse.Namespace) -> int:
     """Show the current and the requested labels, and accept exactly those that were shown."""
     node = (await client.call(GET_NODE, NodeQuery(name=args.node))).value
     name, requested = fmt.cell(node.name), node.requested_labels
@@ -103,7 +103,7 @@ async def accept_labels(client: Client, args: argparse.Namespace) -> int:
     return 0
 
 
-async def reserve_node(client: Client, args: argparse.Namespace) -> None:
+async def reserve_node(client: Transport, args: argparse.Namespace) -> None:
     body = Reservation(only_for=tuple(args.only_for or ()))
     reply = await client.call(RESERVE_NODE, NodeReservation(name=args.node, body=body))
     print_reply(args, reply, _print_reservation)
@@ -141,7 +141,7 @@ def print_secrets(report: NodeSecretsView) -> None:
         echo(f"  {number}. {fmt.cell(step)}")
 
 
-async def require_node_keys(client: Client, args: argparse.Namespace) -> None:
+async def require_node_keys(client: Transport, args: argparse.Namespace) -> None:
     given = NodeKeyPolicyChange(body=NodeKeyPolicy(required=not args.off))
     print_reply(args, await client.call(REQUIRE_NODE_KEYS, given), _print_policy)
 

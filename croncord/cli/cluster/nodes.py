@@ -12,7 +12,7 @@ from croncord.cli.cluster.node_drain import add_drain, add_label_option, label_s
 from croncord.cli.cluster.node_trust import add_node_trust, print_secrets
 from croncord.cli.output import Column, echo, print_fields, print_json, print_table, state_colour
 from croncord.cli.parser import Nouns, SingleValue, add_noun, add_verb, duration
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.errors import CronCordError, NotFound
 from croncord.operations import ReadInput
 from croncord.operations.cluster import GET_CLUSTER
@@ -123,7 +123,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
     leave.add_argument("--force", action="store_true", help=_FORCE)
 
 
-async def list_nodes(client: Client, args: argparse.Namespace) -> None:
+async def list_nodes(client: Transport, args: argparse.Namespace) -> None:
     query = NodesQuery(
         state=tuple(args.state or ()),
         role=tuple(args.role or ()),
@@ -213,7 +213,7 @@ def _print_node(node: NodeView) -> None:
     )
 
 
-async def set_log_level(client: Client, args: argparse.Namespace) -> None:
+async def set_log_level(client: Transport, args: argparse.Namespace) -> None:
     name = args.node or await _connected_node(client)
     body = WantedLogLevel(level=args.level, for_seconds=args.for_seconds)
     print_reply(
@@ -231,11 +231,11 @@ def _print_log_level(node: NodeView) -> None:
     echo(f"The log level of {fmt.cell(node.name)} is {level}{end}.")
 
 
-async def _connected_node(client: Client) -> str:
+async def _connected_node(client: Transport) -> str:
     return (await client.call(GET_CLUSTER, ReadInput(stale="allow"))).value.node
 
 
-async def leave_cluster(client: Client, args: argparse.Namespace) -> None:
+async def leave_cluster(client: Transport, args: argparse.Namespace) -> None:
     """Remove the connected node from the cluster. Its process then exits."""
     name = await _connected_node(client)
     await client.call(REMOVE_NODE, NodeRemoval(name=name, force=args.force))
@@ -245,7 +245,7 @@ async def leave_cluster(client: Client, args: argparse.Namespace) -> None:
         echo(f"{fmt.cell(name)} has left the cluster; its process will exit.")
 
 
-async def remove_node(client: Client, args: argparse.Namespace) -> None:
+async def remove_node(client: Transport, args: argparse.Namespace) -> None:
     """Remove a node, and print the secrets that it has received."""
     report = None
     with contextlib.suppress(

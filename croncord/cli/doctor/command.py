@@ -10,24 +10,25 @@ from typing import Any, Final
 import msgspec
 from yarl import URL
 
-from croncord.cli.cluster.health import health_of, print_checks
+from croncord.cli.cluster.health import print_checks
 from croncord.cli.doctor.grants import grant_checks
 from croncord.cli.doctor.workers import worker_checks
 from croncord.cli.output import echo, print_json
 from croncord.cli.own_service import own_service
 from croncord.cli.parser import Nouns, add_verb
 from croncord.client.connection import Connection, find_connection, is_this_machine, local_data_dir
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.config.last_failure import last_failure
 from croncord.domain.health import HealthCheck
 from croncord.errors import CronCordError
 from croncord.net.proxies import Proxy, bypass_hint
 from croncord.operations import ReadInput
 from croncord.operations.cluster import GET_CLUSTER
+from croncord.operations.health_checks import health_of
 from croncord.text.os_errors import os_error_text
 
 _CONNECT_SECONDS: Final = 3
-Check = Callable[[Client], Awaitable[list[HealthCheck]]]
+Check = Callable[[Transport], Awaitable[list[HealthCheck]]]
 
 
 def add_parser(nouns: Nouns[Any]) -> argparse.ArgumentParser:
@@ -63,7 +64,7 @@ async def _checks(
         found = _with_local_failure(found, data_dir) or [*found, *_stopped_node_checks(data_dir)]
     if len(closed) == len(connection.urls):
         return found
-    async with Client(connection) as client:
+    async with Transport(connection) as client:
         try:
             cluster = (await client.call(GET_CLUSTER, ReadInput())).value
             return [

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.domain.auth.credentials import ANY_USER, Grant
 from croncord.domain.health import HealthCheck
 from croncord.errors import CronCordError
@@ -10,7 +10,7 @@ from croncord.operations.auth import LIST_TOKENS, LIST_USERS, PageQuery
 from croncord.operations.nodes import LIST_NODES, NodesQuery, NodeView
 
 
-async def grant_checks(client: Client) -> list[HealthCheck]:
+async def grant_checks(client: Transport) -> list[HealthCheck]:
     """Check the Unix users that operator grants allow, if the token may list users and tokens."""
     try:
         users = (await client.call_all(LIST_USERS, PageQuery())).value

@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.domain.health import HealthCheck, named
 from croncord.errors import CronCordError
 from croncord.operations import ReadInput
@@ -17,7 +17,7 @@ from croncord.operations.nodes import NodeView
 _KEYS: Final = "worker keys"
 
 
-async def worker_checks(client: Client, cluster: ClusterView) -> list[HealthCheck]:
+async def worker_checks(client: Transport, cluster: ClusterView) -> list[HealthCheck]:
     """Check the workers in a `GET /cluster` response; empty for an older release."""
     try:
         policy = (await client.call(GET_NODE_KEYS, ReadInput(stale="allow"))).value

@@ -23,7 +23,7 @@ from croncord.cli.jobs.files import names_left_out, read_jobs
 from croncord.cli.jobs.selection import add_selection, listed_jobs, selected_jobs
 from croncord.cli.output import ask, can_ask, echo, note, paint, print_bytes, print_json
 from croncord.cli.parser import SingleValue, Verbs, add_verb, existing_path
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.domain.fields import write_compatible
 from croncord.domain.jobs.schema import file_schema, job_schema
 from croncord.errors import Forbidden
@@ -99,7 +99,7 @@ def show_schema(args: argparse.Namespace) -> int:
     return 0
 
 
-async def export_jobs(client: Client, args: argparse.Namespace) -> None:
+async def export_jobs(client: Transport, args: argparse.Namespace) -> None:
     """Print job definitions in the format that `apply` reads."""
     if args.jobs or args.with_tag:
         jobs = await selected_jobs(client, args, scripts=True)
@@ -108,7 +108,7 @@ async def export_jobs(client: Client, args: argparse.Namespace) -> None:
     print_bytes(write_jobs(jobs, as_json=args.json).encode())
 
 
-async def apply_jobs(client: Client, args: argparse.Namespace) -> int:
+async def apply_jobs(client: Transport, args: argparse.Namespace) -> int:
     """Print the diff between the files and the cluster, and apply it unless `--dry-run`."""
     files = read_jobs(args.file)
     if files.left_out:
@@ -148,7 +148,7 @@ async def apply_jobs(client: Client, args: argparse.Namespace) -> int:
 
 
 async def _verdicts(
-    client: Client,
+    client: Transport,
     changes: Sequence[JobChange],
     ordered: Sequence[JobChange],
     current: Mapping[str, dict[str, Any]],
@@ -177,7 +177,7 @@ async def _verdicts(
 
 
 async def _save(
-    client: Client,
+    client: Transport,
     changes: Sequence[JobChange],
     ordered: Sequence[JobChange],
     verdicts: dict[str, Verdict],
@@ -235,7 +235,7 @@ def _confirm_deletion(jobs: int) -> bool:
     return not jobs or not can_ask() or ask(f"Delete {fmt.plural(jobs, 'job')}?")
 
 
-def _step(client: Client, change: JobChange) -> Callable[[], Awaitable[object]]:
+def _step(client: Transport, change: JobChange) -> Callable[[], Awaitable[object]]:
     if change.spec is None:
         return lambda: client.call(
             ops.DELETE_JOB, ops.JobDeletion(job=change.name), if_match=change.version
@@ -251,7 +251,7 @@ def _count(changes: Sequence[JobChange]) -> str:
     return ", ".join([*parts, f"{same} unchanged"]) + "."
 
 
-async def print_change(client: Client, change: JobChange) -> None:
+async def print_change(client: Transport, change: JobChange) -> None:
     """Print a job's diff, field by field; nothing if it is unchanged."""
     if change.kind == "unchanged":
         return

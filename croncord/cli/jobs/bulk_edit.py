@@ -10,7 +10,7 @@ from croncord.cli.jobs.changes import apply_list_changes, describe_changes, list
 from croncord.cli.jobs.checks import check_changes
 from croncord.cli.jobs.options import fields_of
 from croncord.cli.jobs.selection import Job, selected_jobs
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.domain.fields import merge_patch, write_fields
 from croncord.domain.jobs.validation import read_job_without_patterns
 from croncord.domain.model import JobSpec
@@ -18,7 +18,7 @@ from croncord.errors import ConfigError, Invalid
 from croncord.operations import jobs as ops
 
 
-async def edit_jobs(client: Client, args: argparse.Namespace) -> int:
+async def edit_jobs(client: Transport, args: argparse.Namespace) -> int:
     """Check the change against every selected job, and then save the jobs that it affects."""
     fields, changes = fields_of(args), list_changes(args)
     items = [Item(job) for job in await selected_jobs(client, args, scripts=True)]

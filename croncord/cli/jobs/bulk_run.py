@@ -8,16 +8,16 @@ from croncord.cli.jobs.bulk import Item, run_bulk
 from croncord.cli.jobs.selection import listed_jobs, selected_jobs
 from croncord.cli.progress import Steps
 from croncord.cli.runs.start import start
-from croncord.cli.runs.wait import wait_for_all_nodes
 from croncord.cli.runs.workflows import wait_for_workflow
-from croncord.client.http import Client
+from croncord.client.http import Transport
+from croncord.client.waiting import wait_for_all_nodes
 from croncord.domain.jobs.dependency_order import upstream_first
 from croncord.errors import ConfigError
 from croncord.operations import Json
 from croncord.operations import jobs as ops
 
 
-async def run_jobs(client: Client, args: argparse.Namespace, request: Json) -> int:
+async def run_jobs(client: Transport, args: argparse.Namespace, request: Json) -> int:
     """Start all selected jobs, and then wait for them if the options say so."""
     jobs = await selected_jobs(client, args)
     if args.follow:
@@ -48,7 +48,7 @@ async def run_jobs(client: Client, args: argparse.Namespace, request: Json) -> i
     return await run_bulk(args, items, perform, confirm="on a terminal", afterward=wait)
 
 
-async def _leave_downstream_jobs(client: Client, items: Sequence[Item]) -> set[str]:
+async def _leave_downstream_jobs(client: Transport, items: Sequence[Item]) -> set[str]:
     """Leave jobs to their selected upstream jobs, so that none runs twice. Return the latter."""
     steps = [item for item in items if item.job["after"]]
     if not steps:
@@ -64,7 +64,7 @@ async def _leave_downstream_jobs(client: Client, items: Sequence[Item]) -> set[s
     return found
 
 
-async def _wait(client: Client, items: Sequence[Item], workflows: set[str]) -> None:
+async def _wait(client: Transport, items: Sequence[Item], workflows: set[str]) -> None:
     """Wait for each run, and for the whole workflow of the jobs in `workflows`."""
     started = {item.run: item for item in items if item.run}
     with Steps("waiting for", len(started)) as progress:

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from croncord.cli import format as fmt
 from croncord.cli.output import note, paint, print_json
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.client.typed import Reply
 from croncord.domain.fields import write_fields
 from croncord.domain.model import JobSpec
@@ -23,7 +23,7 @@ class Verdict(NamedTuple):
 
 
 async def check_changes(
-    client: Client,
+    client: Transport,
     save: Iterable[JobSpec],
     *,
     delete: Iterable[str] = (),
@@ -50,7 +50,7 @@ async def check_changes(
     }
 
 
-async def warnings_of(client: Client, job_id: str) -> list[str]:
+async def warnings_of(client: Transport, job_id: str) -> list[str]:
     """Ignore errors: older nodes have no warnings, and a saved change must not look failed."""
     try:
         return (await client.call(ops.LIST_JOB_WARNINGS, ops.JobQuery(job=job_id))).value.warnings
@@ -63,7 +63,7 @@ def print_with_warnings(reply: Reply[object], warnings: list[str]) -> None:
     print_json(reply.json | ({"warnings": warnings} if warnings else {}))
 
 
-async def get_job(client: Client, ref: str) -> Reply[ops.JobAnswer]:
+async def get_job(client: Transport, ref: str) -> Reply[ops.JobAnswer]:
     return await client.call(ops.GET_JOB, ops.JobQuery(job=ref))
 
 

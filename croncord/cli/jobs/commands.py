@@ -23,7 +23,7 @@ from croncord.cli.output import (
 )
 from croncord.cli.parser import Nouns, Verbs, add_noun, add_verb, at_least_one
 from croncord.cli.runs.commands import add_run_filters, find_runs, print_runs
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.domain.jobs.field_table import unusual
 from croncord.operations import jobs as ops
 from croncord.operations.job_definition import JobNotify, JobParameter, JobTarget
@@ -120,7 +120,7 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
     return verbs
 
 
-async def list_jobs(client: Client, args: argparse.Namespace) -> None:
+async def list_jobs(client: Transport, args: argparse.Namespace) -> None:
     query = ops.JobsQuery(
         q=" ".join(args.q),
         tag=tuple(args.tag or ()),
@@ -162,7 +162,7 @@ def _last_run(job: ops.JobAnswer, now: datetime) -> str:
     return f"{run.summary or run.state.replace('_', ' ')} {when}"
 
 
-async def show_job(client: Client, args: argparse.Namespace) -> None:
+async def show_job(client: Transport, args: argparse.Namespace) -> None:
     reply = await get_job(client, args.job)
     job = reply.value
     if args.script and not args.json:
@@ -275,13 +275,13 @@ def _describe_target(target: JobTarget) -> str:
     return f"every matching node: {among}" if target.every_node else f"{among}, {target.strategy}"
 
 
-async def create_job(client: Client, args: argparse.Namespace) -> None:
+async def create_job(client: Transport, args: argparse.Namespace) -> None:
     fields = {"name": args.name, **fields_of(args)}
     job = await client.call(ops.CREATE_JOB, ops.JobFields(body=fields))
     await edit.print_saved(client, job, "Created", as_json=args.json)
 
 
-async def show_history(client: Client, args: argparse.Namespace) -> None:
+async def show_history(client: Transport, args: argparse.Namespace) -> None:
     """Print the runs of a job. A deleted job can be specified by ID."""
     runs = await find_runs(client, args)
     print_runs(runs, as_json=args.json, of_one_job=True)

@@ -25,7 +25,7 @@ from croncord.cli.jobs.managed import add_override_option
 from croncord.cli.jobs.options import add_field_options, fields_of
 from croncord.cli.output import ask, can_ask, echo, note
 from croncord.cli.parser import Verbs, add_verb
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.client.typed import Reply
 from croncord.domain.fields import write_compatible, write_fields
 from croncord.domain.jobs.validation import READ_ONLY, read_job
@@ -106,7 +106,7 @@ def add_verb_edit(verbs: Verbs[Any]) -> None:
     add_list_options(edit)
 
 
-async def edit_job(client: Client, args: argparse.Namespace) -> int:
+async def edit_job(client: Transport, args: argparse.Namespace) -> int:
     """Change a job. Variables and labels given as options are added, lists are replaced."""
     if is_bulk(args):
         return await edit_jobs(client, args)
@@ -135,7 +135,7 @@ async def edit_job(client: Client, args: argparse.Namespace) -> int:
 
 
 async def print_saved(
-    client: Client, reply: Reply[ops.JobAnswer], done: str, *, as_json: bool
+    client: Transport, reply: Reply[ops.JobAnswer], done: str, *, as_json: bool
 ) -> None:
     """Print that a job was saved, when it runs next, and its warnings."""
     job = reply.value
@@ -162,7 +162,7 @@ async def print_saved(
 
 
 async def _edit_in_editor(
-    client: Client, reply: Reply[ops.JobAnswer], override: str
+    client: Transport, reply: Reply[ops.JobAnswer], override: str
 ) -> Reply[ops.JobAnswer] | None:
     """Open the editor until the job is accepted or the user quits. None if nothing changed."""
     job = reply.value

@@ -11,7 +11,7 @@ from croncord.cli.jobs.edit import print_saved
 from croncord.cli.jobs.managed import add_override_option
 from croncord.cli.jobs.selection import selected_jobs
 from croncord.cli.parser import Verbs, add_verb
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.jobfiles.plan import JobChange, in_saving_order
 from croncord.operations import jobs as ops
 
@@ -39,7 +39,7 @@ def add_verbs(verbs: Verbs[Any]) -> None:
         )
 
 
-async def pause_or_resume(client: Client, args: argparse.Namespace) -> int:
+async def pause_or_resume(client: Transport, args: argparse.Namespace) -> int:
     pauses = args.verb == "pause"
     operation, done = (ops.PAUSE_JOB, "paused") if pauses else (ops.RESUME_JOB, "resumed")
     if not is_bulk(args):
@@ -56,7 +56,7 @@ async def pause_or_resume(client: Client, args: argparse.Namespace) -> int:
     return await run_bulk(args, items, perform, confirm="never")
 
 
-async def delete_jobs(client: Client, args: argparse.Namespace) -> int:
+async def delete_jobs(client: Transport, args: argparse.Namespace) -> int:
     """Delete the selected jobs, downstream jobs first."""
     if not is_bulk(args):
         name = args.jobs[0]

@@ -20,9 +20,14 @@ from croncord.cli.parser import Verbs, add_verb, moment, pair
 from croncord.cli.runs.commands import failed_members, summary
 from croncord.cli.runs.logs import follow_run
 from croncord.cli.runs.start import start
-from croncord.cli.runs.wait import outcome_of, wait_for_all_nodes, wait_until_ended, with_wait_begun
 from croncord.cli.runs.workflows import report_workflow
-from croncord.client.http import Client
+from croncord.client.http import Transport
+from croncord.client.waiting import (
+    outcome_of,
+    wait_for_all_nodes,
+    wait_until_ended,
+    with_wait_begun,
+)
 from croncord.domain.fields import write_compatible
 from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import ConfigError
@@ -52,7 +57,7 @@ def add_verb_why(verbs: Verbs[Any]) -> None:
     )
 
 
-async def show_why(client: Client, args: argparse.Namespace) -> None:
+async def show_why(client: Transport, args: argparse.Namespace) -> None:
     """Print the timeline of a scheduled run, the job's current status and its next run."""
     reply = await client.call(ops.EXPLAIN_JOB, ops.WhyQuery(job=args.job, at=args.at))
     explanation = reply.value
@@ -154,7 +159,7 @@ def add_verb_run(verbs: Verbs[Any]) -> None:
     )
 
 
-async def run_job(client: Client, args: argparse.Namespace) -> int:
+async def run_job(client: Transport, args: argparse.Namespace) -> int:
     """Start a run. Return 1 if it was awaited and did not succeed."""
     if is_bulk(args):
         return await run_jobs(client, args, _run_request(args))
@@ -184,7 +189,7 @@ async def run_job(client: Client, args: argparse.Namespace) -> int:
     return 0 if reply.value.outcome.state == RunState.SUCCEEDED else 1
 
 
-async def _follow_all_nodes(client: Client, run: RunView) -> None:
+async def _follow_all_nodes(client: Transport, run: RunView) -> None:
     """Print the logs of a run, and then those of the job's other nodes, one node at a time."""
     await follow_run(client, run.id, run.attempt)
     outcome = await outcome_of(client, (await wait_until_ended(client, run.id)).value)
@@ -232,7 +237,7 @@ def add_verb_try(verbs: Verbs[Any]) -> None:
     )
 
 
-async def try_job(client: Client, args: argparse.Namespace) -> int:
+async def try_job(client: Transport, args: argparse.Namespace) -> int:
     """Start a test run and stream its logs. Return 1 if it did not succeed."""
     definition = ops.JobFields(body=await _test_definition(client, args))
     run = (await client.call(ops.TRY_JOB, definition)).value
@@ -244,7 +249,7 @@ async def try_job(client: Client, args: argparse.Namespace) -> int:
     return 0 if reply.value.state == RunState.SUCCEEDED else 1
 
 
-async def _test_definition(client: Client, args: argparse.Namespace) -> Json:
+async def _test_definition(client: Transport, args: argparse.Namespace) -> Json:
     """Return the job definition for a test run. Raises Invalid and ConfigError."""
     if not is_job_file(args.file):
         job = (await get_job(client, args.job)).json if args.job else {}

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from croncord.cli.jobs.checks import get_job
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.errors import ConfigError, Invalid, NotFound
 from croncord.operations import jobs as ops
 
@@ -35,7 +35,7 @@ def _tag(text: str) -> str:
 
 
 async def selected_jobs(
-    client: Client, args: argparse.Namespace, *, scripts: bool = False
+    client: Transport, args: argparse.Namespace, *, scripts: bool = False
 ) -> list[Job]:
     """Return each selected job once. Raises NotFound for an unknown name or an unused tag."""
     if bool(args.jobs) == bool(args.with_tag):
@@ -54,7 +54,7 @@ async def selected_jobs(
 
 
 async def listed_jobs(
-    client: Client, tags: Sequence[str] = (), *, scripts: bool = False
+    client: Transport, tags: Sequence[str] = (), *, scripts: bool = False
 ) -> list[Job]:
     """Return the jobs that have all the tags, sorted by name."""
     query = ops.JobsQuery(tag=tuple(tags), scripts=scripts)
@@ -67,6 +67,6 @@ async def listed_jobs(
     return await _named_jobs(client, [job["name"] for job in await listed_jobs(client, tags)])
 
 
-async def _named_jobs(client: Client, names: Sequence[str]) -> list[Job]:
+async def _named_jobs(client: Transport, names: Sequence[str]) -> list[Job]:
     jobs = [(await get_job(client, name)).json for name in names]
     return list({job["id"]: job for job in jobs}.values())

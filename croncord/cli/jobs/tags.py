@@ -7,7 +7,7 @@ from croncord.cli import format as fmt
 from croncord.cli.calling import connected, print_reply
 from croncord.cli.output import Column, print_table, state_colour
 from croncord.cli.parser import Verbs, add_verb
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.operations import jobs as ops
 
 
@@ -27,7 +27,7 @@ def add_verb_tags(verbs: Verbs[Any]) -> None:
     )
 
 
-async def list_tags(client: Client, args: argparse.Namespace) -> None:
+async def list_tags(client: Transport, args: argparse.Namespace) -> None:
     columns: list[Column[ops.TagView]] = [
         Column("TAG", lambda it: fmt.cell(it.name)),
         Column("JOBS", lambda it: str(it.jobs)),

@@ -10,7 +10,7 @@ from croncord.cli.jobs.edit import print_saved
 from croncord.cli.jobs.managed import add_override_option
 from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import Verbs, add_verb, at_least_one
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.errors import NotFound
 from croncord.operations import jobs as ops
 
@@ -43,7 +43,7 @@ def add_verbs_versions_and_restore(verbs: Verbs[Any]) -> None:
     add_override_option(restore)
 
 
-async def show_versions(client: Client, args: argparse.Namespace) -> None:
+async def show_versions(client: Transport, args: argparse.Namespace) -> None:
     """Print the stored versions, newest first, or the changes in one version."""
     reply = await client.call(ops.LIST_VERSIONS, ops.JobRef(job=args.job))
     items = reply.value.items
@@ -93,7 +93,7 @@ def print_diff(diff: list[ops.FieldChange]) -> None:
             echo(f"  + {fmt.cell(change.after)}")
 
 
-async def restore_version(client: Client, args: argparse.Namespace) -> None:
+async def restore_version(client: Transport, args: argparse.Namespace) -> None:
     job = await client.call(
         ops.RESTORE_VERSION,
         ops.VersionRef(job=args.job, version=str(args.version), override=args.override),

@@ -7,7 +7,7 @@ from croncord.cli import format as fmt
 from croncord.cli.calling import connected, print_reply
 from croncord.cli.output import ask, can_ask, echo, note
 from croncord.cli.parser import Verbs, add_old_name, add_verb
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.domain.runs.approval_text import input_lines, option_lines
 from croncord.operations.runs import (
     APPROVE_RUN,
@@ -70,7 +70,7 @@ def _print_request(run: RunView) -> None:
     print_inputs(run)
 
 
-async def approve_run(client: Client, args: argparse.Namespace) -> int:
+async def approve_run(client: Transport, args: argparse.Namespace) -> int:
     """Print the inputs of a run and approve it; in a terminal, ask first."""
     if not args.json:
         run = (await client.call(GET_RUN, RunQuery(run=args.run))).value
@@ -84,7 +84,7 @@ async def approve_run(client: Client, args: argparse.Namespace) -> int:
     return 0
 
 
-async def reject_run(client: Client, args: argparse.Namespace) -> None:
+async def reject_run(client: Transport, args: argparse.Namespace) -> None:
     rejection = RunRejection(run=args.run, body=RefuseBody(note=args.note))
     reply = await client.call(REJECT_RUN, rejection)
     print_reply(args, reply, lambda run: _print_decision(run, "rejected"))

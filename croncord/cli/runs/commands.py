@@ -36,10 +36,10 @@ from croncord.cli.runs.reference import (
     find_active_runs,
     with_run,
 )
-from croncord.cli.runs.wait import wait_for_all_nodes, wait_until_ended
 from croncord.cli.since_until import add_since_and_until, since_and_until
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.client.typed import Reply
+from croncord.client.waiting import wait_for_all_nodes, wait_until_ended
 from croncord.domain.runs.lifecycle import OPEN_STATES, Reason, RunState, Trigger, shown_state
 from croncord.domain.runs.outcome import FAILED_STATES
 from croncord.errors import Conflict
@@ -185,11 +185,11 @@ def add_run_filters(parser: argparse.ArgumentParser) -> None:
     )
 
 
-async def list_runs(client: Client, args: argparse.Namespace) -> None:
+async def list_runs(client: Transport, args: argparse.Namespace) -> None:
     print_runs(await find_runs(client, args), as_json=args.json)
 
 
-async def find_runs(client: Client, args: argparse.Namespace) -> Reply[list[Row]]:
+async def find_runs(client: Transport, args: argparse.Namespace) -> Reply[list[Row]]:
     """Return the matching runs, with one row in place of each long series of skipped runs."""
     names = ("job", "tag", "state", "reason", "node", "trigger")
     filters = {name: value for name in names if (value := getattr(args, name, None))}
@@ -244,7 +244,7 @@ def format_exit(run: Row | RunView) -> str:
     return "-" if run.exit_code is None else str(run.exit_code)
 
 
-async def show_run(client: Client, args: argparse.Namespace) -> None:
+async def show_run(client: Transport, args: argparse.Namespace) -> None:
     print_reply(args, await client.call(GET_RUN, RunQuery(run=args.run)), _print_run)
 
 
@@ -366,7 +366,7 @@ def _describe_kill(kill: KillView | None, now: datetime) -> str:
     return f"{text}; pending: the node has not confirmed the kill yet"
 
 
-async def kill_run(client: Client, args: argparse.Namespace) -> int:
+async def kill_run(client: Transport, args: argparse.Namespace) -> int:
     """Request a kill and, with `--wait`, wait for it. Return 1 if processes survived."""
     if args.group:
         return await _kill_group(client, args)
@@ -390,7 +390,7 @@ async def kill_run(client: Client, args: argparse.Namespace) -> int:
     return status
 
 
-async def _kill_group(client: Client, args: argparse.Namespace) -> int:
+async def _kill_group(client: Transport, args: argparse.Namespace) -> int:
     run_id = await find_active_group(client, args.run)
     body = KillBody(grace_seconds=args.grace, group=True)
     reply = await client.call(KILL_RUN, RunKill(run=run_id, body=body))
@@ -403,7 +403,7 @@ async def _kill_group(client: Client, args: argparse.Namespace) -> int:
 
 
 async def _request_kill(
-    client: Client, args: argparse.Namespace, run_id: str
+    client: Transport, args: argparse.Namespace, run_id: str
 ) -> Reply[RunView] | None:
     """Return None if one of `--all` runs has finished since it was listed."""
     try:

@@ -3,7 +3,7 @@
 import argparse
 
 from croncord.cli.parser import SingleValue
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.operations.jobs import GET_JOB, JobQuery
 from croncord.operations.runs import LIST_RUNS, RunsQuery
 
@@ -18,7 +18,7 @@ def add_job_and_tag(parser: argparse.ArgumentParser) -> None:
     )
 
 
-async def require_known_job(client: Client, job: str) -> None:
+async def require_known_job(client: Transport, job: str) -> None:
     """Raise NotFound, with suggestions, unless the job exists or was deleted and still has runs."""
     if not (await client.call(LIST_RUNS, RunsQuery(job=job, limit=1))).json["items"]:
         await client.call(GET_JOB, JobQuery(job=job))

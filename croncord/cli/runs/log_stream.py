@@ -14,11 +14,11 @@ from typing import Any
 
 import msgspec
 
-from croncord.cli.runs.wait import OUTAGE_SECONDS
-from croncord.client.http import PATIENCE_SECONDS, Client
+from croncord.client.http import PATIENCE_SECONDS, Transport
 from croncord.client.problem import error_of
 from croncord.client.sse import Event, read_events
 from croncord.client.typed import path_for
+from croncord.client.waiting import OUTAGE_SECONDS
 from croncord.errors import CronCordError, NoLeader, NotReady, Unreachable
 from croncord.operations.runs import GET_LOG, LogQuery
 
@@ -45,7 +45,7 @@ class Position:
 
 
 async def read_output(
-    client: Client, query: LogQuery, position: Position
+    client: Transport, query: LogQuery, position: Position
 ) -> AsyncGenerator[Piece, None]:
     """Yield the log of one attempt from `position` on, and advance `position`.
 
@@ -75,7 +75,7 @@ async def read_output(
 
 
 async def _events(
-    client: Client, query: LogQuery, position: Position, retry_window: "_RetryWindow"
+    client: Transport, query: LogQuery, position: Position, retry_window: "_RetryWindow"
 ) -> AsyncGenerator[Event, None]:
     headers = {"Accept": "text/event-stream"}
     if position.last_id:

@@ -12,8 +12,8 @@ from croncord.cli.output import note, print_bytes
 from croncord.cli.parser import SingleValue, Verbs, add_old_name, add_verb, whole_number
 from croncord.cli.runs.log_stream import Piece, Position, read_output
 from croncord.cli.runs.reference import add_run_argument, find_run
-from croncord.cli.runs.wait import wait_for_attempt_after
-from croncord.client.http import Client
+from croncord.client.http import Transport
+from croncord.client.waiting import wait_for_attempt_after
 from croncord.operations.runs import GET_RUN, LogQuery, RunQuery
 
 
@@ -46,7 +46,7 @@ def add_verb_log(verbs: Verbs[Any]) -> None:
     add_old_name(verbs, "log", of="logs")
 
 
-async def show_log(client: Client, args: argparse.Namespace) -> None:
+async def show_log(client: Transport, args: argparse.Namespace) -> None:
     args.run = await find_run(client, args.run, "newest" if args.follow else "newest started")
     attempt = args.attempt
     if attempt is None:
@@ -65,14 +65,14 @@ async def show_log(client: Client, args: argparse.Namespace) -> None:
         await _follow_retries(client, query, attempt)
 
 
-async def follow_run(client: Client, run_id: str, attempt: int) -> None:
+async def follow_run(client: Transport, run_id: str, attempt: int) -> None:
     """Stream a run's logs from that attempt on."""
     query = LogQuery(run=run_id, attempt=attempt, follow=True)
     await _copy(client, query, Position())
     await _follow_retries(client, query, attempt)
 
 
-async def _follow_retries(client: Client, query: LogQuery, attempt: int) -> None:
+async def _follow_retries(client: Transport, query: LogQuery, attempt: int) -> None:
     """Stream the logs of all attempts after the given one."""
     while following := await wait_for_attempt_after(client, query.run, attempt):
         attempt = following
@@ -80,7 +80,7 @@ async def _follow_retries(client: Client, query: LogQuery, attempt: int) -> None
         await _copy(client, replace(query, attempt=attempt), Position())
 
 
-async def _copy(client: Client, query: LogQuery, position: Position) -> None:
+async def _copy(client: Transport, query: LogQuery, position: Position) -> None:
     async with aclosing(read_output(client, query, position)) as pieces:
         async for piece in pieces:
             _show(piece)

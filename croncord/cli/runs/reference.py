@@ -11,8 +11,8 @@ from croncord.cli import format as fmt
 from croncord.cli.calling import Call, connected
 from croncord.cli.output import note
 from croncord.cli.parser import Handler
-from croncord.cli.runs.wait import outcome_of
-from croncord.client.http import Client
+from croncord.client.http import Transport
+from croncord.client.waiting import outcome_of
 from croncord.domain.runs.lifecycle import OPEN_STATES, RunState
 from croncord.errors import Conflict, NotFound
 from croncord.operations.jobs import GET_JOB, JobAnswer, JobQuery
@@ -38,14 +38,14 @@ def add_run_argument(parser: argparse.ArgumentParser, which: str = "newest") -> 
 def with_run(call: Call, which: Which = "newest") -> Handler:
     """Like `connected`, but first replaces a job name in `args.run` with a run ID."""
 
-    async def resolved(client: Client, args: argparse.Namespace) -> int | None:
+    async def resolved(client: Transport, args: argparse.Namespace) -> int | None:
         args.run = await find_run(client, args.run, which)
         return await call(client, args)
 
     return connected(resolved)
 
 
-async def find_run(client: Client, ref: str, which: Which) -> str:
+async def find_run(client: Transport, ref: str, which: Which) -> str:
     """Return the run ID that `ref` stands for. For a job, print which run that is."""
     if _RUN_ID.fullmatch(ref):
         return ref
@@ -66,7 +66,7 @@ async def find_run(client: Client, ref: str, which: Which) -> str:
     return run.id
 
 
-async def find_active_runs(client: Client, ref: str, *, several: bool) -> list[str]:
+async def find_active_runs(client: Transport, ref: str, *, several: bool) -> list[str]:
     """Return a run ID, or the active runs of a job, queued ones first so that none takes over."""
     if _RUN_ID.fullmatch(ref):
         return [ref]
@@ -83,7 +83,7 @@ async def find_active_runs(client: Client, ref: str, *, several: bool) -> list[s
     return [run.id for run in sorted(runs, key=lambda run: run.state != RunState.PENDING)]
 
 
-async def find_active_group(client: Client, ref: str) -> str:
+async def find_active_group(client: Transport, ref: str) -> str:
     """Return a run ID, or a run of the job's only active group."""
     if _RUN_ID.fullmatch(ref):
         return ref
@@ -99,7 +99,7 @@ async def find_active_group(client: Client, ref: str) -> str:
     return groups.popitem()[1].id
 
 
-async def _choose(client: Client, job: JobAnswer, which: Which) -> str | None:
+async def _choose(client: Transport, job: JobAnswer, which: Which) -> str | None:
     """Prefer a running run, then a queued one, then the worst node of the last result."""
     last = job.last_run
     if which == "newest finished":
@@ -120,7 +120,7 @@ async def _choose(client: Client, job: JobAnswer, which: Which) -> str | None:
     return worst if started else newest.id
 
 
-async def _job(client: Client, ref: str) -> JobAnswer:
+async def _job(client: Transport, ref: str) -> JobAnswer:
     try:
         return (await client.call(GET_JOB, JobQuery(job=ref))).value
     except NotFound as error:
@@ -130,7 +130,7 @@ async def _job(client: Client, ref: str) -> JobAnswer:
 
 
 async def _runs(
-    client: Client, job: JobAnswer, states: Iterable[RunState], *, at_most: int | None = None
+    client: Transport, job: JobAnswer, states: Iterable[RunState], *, at_most: int | None = None
 ) -> list[RunView]:
     """Return the runs, newest first. Nodes before 0.4 accept only one state per request."""
     found: dict[str, RunView] = {}

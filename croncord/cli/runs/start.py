@@ -4,7 +4,7 @@ from pathlib import Path
 
 import msgspec
 
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.client.typed import I, Reply, T
 from croncord.domain.jobs.parameters import JSON_FIELD
 from croncord.operations import Json, Operation
@@ -12,7 +12,7 @@ from croncord.operations.jobs import GET_JOB, JobQuery
 
 
 async def start(
-    client: Client, operation: Operation[I, T], given: I, body: Json, *, job: str
+    client: Transport, operation: Operation[I, T], given: I, body: Json, *, job: str
 ) -> Reply[T]:
     """Request a run and return it. For a file parameter, the value `@PATH` uploads that file."""
     values: dict[str, str] = body.get("parameters", {})

@@ -5,9 +5,9 @@ from typing import NamedTuple
 
 from croncord.cli import format as fmt
 from croncord.cli.output import Column, echo, note, print_json, print_table, state_colour
-from croncord.cli.runs.wait import watch
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.client.typed import Reply
+from croncord.client.waiting import watch
 from croncord.operations.runs import GET_WORKFLOW, FlowPart, FlowView, RunView, WorkflowQuery
 
 
@@ -17,7 +17,7 @@ class _Row(NamedTuple):
 
 
 async def wait_for_workflow(
-    client: Client, run_id: str, *, note_steps: bool = True
+    client: Transport, run_id: str, *, note_steps: bool = True
 ) -> Reply[FlowView]:
     """Return the workflow of a run once it has finished. Print each step whose state changes."""
     before: dict[str, str] | None = None
@@ -60,7 +60,7 @@ def _outcome_of_older_server(flow: FlowView) -> dict[str, str]:
 
 
 async def report_workflow(
-    client: Client, run_id: str, *, as_json: bool, quiet: bool = False
+    client: Transport, run_id: str, *, as_json: bool, quiet: bool = False
 ) -> int:
     """Wait for the workflow of a run, print its result, and return the exit status.
 

@@ -12,7 +12,7 @@ import tomlkit
 
 from croncord.cli.output import echo, note, print_json
 from croncord.client.connection import find_connection
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.clock import SystemClock
 from croncord.config.file import read_config_file
 from croncord.config.settings import Settings, default_data_dir, load_settings
@@ -244,10 +244,10 @@ class HostSetup:
             command = ["chown", "-hR", "--from=0", owner, f"{self.data_dir}/"]
             subprocess.run(command, check=True)  # noqa: S603
 
-    def local_client(self) -> Client:
+    def local_client(self) -> Transport:
         """Return a client for this host's node, which must be running."""
         environment = {"CRONCORD_DATA_DIR": str(self.data_dir)}
-        return Client(find_connection(None, None, environment))
+        return Transport(find_connection(None, None, environment))
 
     def start(self) -> str:
         """Start the service and return its status once the node is ready; empty without a service."""

@@ -11,7 +11,7 @@ from croncord.cli import format as fmt
 from croncord.cli.output import Column, echo, note, print_json, print_table
 from croncord.cli.parser import Verbs, add_old_name, add_verb, whole_number
 from croncord.cli.runs.reference import add_run_argument, with_run
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.errors import ConfigError, NotFound, Unreachable
 from croncord.features.artifacts.operations import (
     DOWNLOAD_ARTIFACT,
@@ -47,7 +47,7 @@ def add_verbs(verbs: Verbs[Any]) -> None:
     add_old_name(verbs, "files", of="artifacts")
 
 
-async def show_files(client: Client, args: argparse.Namespace) -> None:
+async def show_files(client: Transport, args: argparse.Namespace) -> None:
     reply = await client.call(LIST_ARTIFACTS, FilesQuery(run=args.run, attempt=args.attempt))
     found = reply.value
     wanted = [file for file in found.items if not args.names or file.name in args.names]
@@ -77,7 +77,7 @@ async def show_files(client: Client, args: argparse.Namespace) -> None:
         note(f"not stored: {fmt.cell(left_out.name)}: {left_out.reason}")
 
 
-async def _download(client: Client, args: argparse.Namespace, file: KeptFile) -> None:
+async def _download(client: Transport, args: argparse.Namespace, file: KeptFile) -> None:
     """Download to a temporary file, verify its digest, then replace the destination."""
     destination = path_below(args.to, file.name)
     temporary = destination.with_name(f".croncord-{os.getpid()}")

@@ -11,7 +11,7 @@ from croncord.cli.calling import connected, print_reply
 from croncord.cli.output import Column, note, print_bytes, print_table
 from croncord.cli.parser import Nouns, SingleValue, add_verb, at_least_one
 from croncord.cli.since_until import add_since_and_until, since_and_until
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.client.typed import Reply
 from croncord.features.audit import operations as ops
 from croncord.features.audit.cli_verify import add_verify
@@ -68,7 +68,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
     add_verify(audit.add_subparsers(title="commands", metavar="[COMMAND]", dest="verb"))
 
 
-async def show_audit(client: Client, args: argparse.Namespace) -> None:
+async def show_audit(client: Transport, args: argparse.Namespace) -> None:
     filters = {name: text for name in _FILTERS if (text := getattr(args, name))}
     query = msgspec.convert(filters | await since_and_until(client, args), ops.AuditQuery)
     if args.export:

@@ -12,7 +12,7 @@ from croncord.cli import format as fmt
 from croncord.cli.calling import connected
 from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import SingleValue, Verbs, add_verb
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.client.typed import Reply
 from croncord.domain.audit.entry import AuditEntry
 from croncord.domain.audit.json_format import parse_entry
@@ -76,7 +76,7 @@ def verify(args: argparse.Namespace) -> int:
     return 0 if intact else _ALTERED
 
 
-async def _verify_cluster(client: Client, args: argparse.Namespace) -> int:
+async def _verify_cluster(client: Transport, args: argparse.Namespace) -> int:
     query = ops.VerifyQuery(anchor=tuple(args.anchor))
     async with client.stream(ops.VERIFY_AUDIT, query, quiet_seconds=_ANSWER_SECONDS) as body:
         document = json.loads(b"".join([data async for data in body]))

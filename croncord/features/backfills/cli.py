@@ -11,7 +11,7 @@ from croncord.cli.jobs.checks import get_job
 from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import SingleValue, Verbs, add_verb, at_least_one
 from croncord.cli.since_until import EXAMPLES, past_time
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.domain.fields import utc_milliseconds
 from croncord.errors import FieldError, Invalid
 from croncord.features.backfills import operations as ops
@@ -59,7 +59,7 @@ def add_verbs(verbs: Verbs[Any]) -> None:
     )
 
 
-async def backfill(client: Client, args: argparse.Namespace) -> None:
+async def backfill(client: Transport, args: argparse.Namespace) -> None:
     """Start, cancel or list backfills."""
     if args.cancel:
         request = ops.BackfillCancel(job=args.job, backfill=args.cancel, kill=args.kill)

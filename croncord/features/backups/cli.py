@@ -12,7 +12,7 @@ from croncord.cli.calling import connected
 from croncord.cli.output import echo, note, print_fields, print_json
 from croncord.cli.parser import Verbs, add_verb
 from croncord.cli.progress import Progress
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.domain.backup_format import BackupReader, Header
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.errors import ConfigError, Conflict
@@ -43,7 +43,7 @@ def add_verbs(verbs: Verbs[Any]) -> None:
     verb.add_argument("--force", action="store_true", help="overwrite FILE if it exists")
 
 
-async def take_backup(client: Client, args: argparse.Namespace) -> None:
+async def take_backup(client: Transport, args: argparse.Namespace) -> None:
     """Stream the backup to a temporary file, verify it, then rename it."""
     path: Path = args.file
     reader = BackupReader("the backup received from the node")

@@ -8,7 +8,7 @@ from croncord.cli.calling import add_operation, connected, print_reply
 from croncord.cli.output import Column, echo, note, print_fields, print_table
 from croncord.cli.parser import Nouns, add_noun, add_verb, existing_path
 from croncord.cli.secret_input import read_value
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.errors import FieldError, Invalid
 from croncord.features.calendars import operations as ops
 from croncord.features.calendars.ical_files import BYTES_MAX, calendar_text
@@ -164,14 +164,14 @@ def _print_calendar(calendar: ops.CalendarView) -> None:
         note("Warning: this business calendar has no date in the next twelve months.")
 
 
-async def set_calendar(client: Client, args: argparse.Namespace) -> None:
+async def set_calendar(client: Transport, args: argparse.Namespace) -> None:
     names = ("kind", "description", "dates", "weekdays", "times")
     body = {name: getattr(args, name) for name in names} | {"timezone": args.tz}
     definition = ops.CalendarDefinition(calendar=args.calendar, body=body)
     print_reply(args, await client.call(ops.PUT_CALENDAR, definition), _print_calendar)
 
 
-async def import_file(client: Client, args: argparse.Namespace) -> None:
+async def import_file(client: Transport, args: argparse.Namespace) -> None:
     name = str(args.file)
     text = calendar_text(read_bytes(args.file, at_most=BYTES_MAX), name)
     try:
@@ -181,7 +181,7 @@ async def import_file(client: Client, args: argparse.Namespace) -> None:
         raise Invalid([FieldError(*it) for it in errors], hint=invalid.hint) from None
 
 
-async def follow_url(client: Client, args: argparse.Namespace) -> None:
+async def follow_url(client: Transport, args: argparse.Namespace) -> None:
     url = read_value(args.file, "URL: ").strip()
     if not url:
         raise Invalid([FieldError("address", "is empty")])
@@ -189,7 +189,7 @@ async def follow_url(client: Client, args: argparse.Namespace) -> None:
 
 
 async def _import(
-    client: Client, args: argparse.Namespace, *, text: str = "", url: str = ""
+    client: Transport, args: argparse.Namespace, *, text: str = "", url: str = ""
 ) -> None:
     body = ops.ImportBody(text=text, url=url, kind=args.kind, timezone=args.tz)
     request = ops.CalendarImport(calendar=args.calendar, body=body)

@@ -2,14 +2,14 @@
 
 import argparse
 
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.domain.health import HealthCheck
 from croncord.errors import CronCordError
 from croncord.features.calendars.operations import LIST_CALENDARS
 from croncord.operations import ReadInput
 
 
-async def _calendars(client: Client) -> list[HealthCheck]:
+async def _calendars(client: Transport) -> list[HealthCheck]:
     try:
         calendars = (await client.call(LIST_CALENDARS, ReadInput(stale="allow"))).value.items
     except CronCordError:  # the other checks report a cluster that cannot be read

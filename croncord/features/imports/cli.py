@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from croncord.cli.calling import connected
 from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import Nouns, Verbs, add_noun, add_verb
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.clock import SystemClock
 from croncord.domain.model import Origin
 from croncord.errors import CronCordError
@@ -98,7 +98,9 @@ def _import(args: argparse.Namespace, reader: Reader, differs: str) -> int:
     return connected(lambda client, _: _create(client, items, differs, as_json=args.json))(args)
 
 
-async def _create(client: Client, items: list[ImportedJob], differs: str, *, as_json: bool) -> int:
+async def _create(
+    client: Transport, items: list[ImportedJob], differs: str, *, as_json: bool
+) -> int:
     waits = any(item.waits for item in items)
     await _compare(client, items)
     unmatched = await steps.note_unmatched(client, items)
@@ -119,7 +121,7 @@ async def _create(client: Client, items: list[ImportedJob], differs: str, *, as_
     return 1 if any(item.refusal for item in items) else 0
 
 
-async def _compare(client: Client, items: Sequence[ImportedJob]) -> None:
+async def _compare(client: Transport, items: Sequence[ImportedJob]) -> None:
     """Record the planned change in each item."""
     level = await feature_level(client)
     for item in items:
@@ -128,7 +130,7 @@ async def _compare(client: Client, items: Sequence[ImportedJob]) -> None:
     compare(items, await current_jobs(client))
 
 
-async def _check(client: Client, items: Sequence[ImportedJob]) -> None:
+async def _check(client: Transport, items: Sequence[ImportedJob]) -> None:
     """Record the cluster's rejections and warnings in the items, without saving."""
     drafts = [copy(item) for item in items]
     try:

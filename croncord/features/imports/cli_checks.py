@@ -8,7 +8,7 @@ import msgspec
 from croncord.cli import format as fmt
 from croncord.cli.jobs.checks import Verdict, check_changes
 from croncord.cli.output import echo, note, paint
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.domain.fields import write_fields
 from croncord.domain.model import JobSpec
 from croncord.errors import ConfigError, CronCordError
@@ -20,18 +20,18 @@ from croncord.operations.cluster import GET_CLUSTER
 from croncord.operations.nodes import LIST_NODES, NodesQuery
 
 
-async def feature_level(client: Client) -> int:
+async def feature_level(client: Transport) -> int:
     """Return the cluster feature level. The first release does not report one."""
     return (await client.call(GET_CLUSTER, ReadInput())).value.level.agreed or 1
 
 
-async def current_jobs(client: Client) -> dict[str, Json]:
+async def current_jobs(client: Transport) -> dict[str, Json]:
     """Return the jobs by name, as the node sent them, to compare them with definitions."""
     reply = await client.call_all(job_ops.LIST_JOBS, job_ops.JobsQuery())
     return {job["name"]: job for job in reply.json}
 
 
-async def source_node(client: Client, named: str) -> str:
+async def source_node(client: Transport, named: str) -> str:
     """Return an import's source node: the named node or this host; empty if not a node."""
     answering = (await client.call(GET_CLUSTER, ReadInput())).value.node
     if not named and client.is_local_node:
@@ -45,7 +45,7 @@ async def source_node(client: Client, named: str) -> str:
     return named or next((name for name in nodes if name == socket.gethostname()), "")
 
 
-async def without_node(client: Client, specs: Iterable[JobSpec]) -> list[str]:
+async def without_node(client: Transport, specs: Iterable[JobSpec]) -> list[str]:
     """Return the names of the jobs that no node can run. A failed check is reported, not raised."""
     is_unmatched: dict[bytes, bool] = {}
     names = []
@@ -74,7 +74,7 @@ def print_without_node(names: Sequence[str]) -> None:
         echo(paint(f"No node can run these jobs yet: {', '.join(map(fmt.cell, names))}.", "yellow"))
 
 
-async def record_rejections(client: Client, items: Iterable[ImportedJob | ImportedLine]) -> None:
+async def record_rejections(client: Transport, items: Iterable[ImportedJob | ImportedLine]) -> None:
     """Set the `refusal` of each imported job that the cluster would reject."""
     ordered = [(item, item.spec) for item in in_order(items) if item.spec]
     verdicts = await check_changes(client, [spec for _, spec in ordered])

@@ -10,7 +10,7 @@ from croncord.cli import format as fmt
 from croncord.cli.jobs.batch_save import CHANGED, Step, save_each
 from croncord.cli.output import echo, paint
 from croncord.cli.parser import at_least_one
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.domain.fields import write_compatible
 from croncord.domain.model import JobSpec
 from croncord.features.imports.cli_checks import (
@@ -61,7 +61,7 @@ def add_host_options(verb: argparse.ArgumentParser, sources: str) -> None:
     )
 
 
-async def save(client: Client, items: Sequence[ImportedJob]) -> None:
+async def save(client: Transport, items: Sequence[ImportedJob]) -> None:
     """Save the changed jobs and record rejections in the items."""
     by_name = {item.spec.name: item for item in in_order(items) if item.spec is not None}
     steps: list[Step] = [
@@ -73,7 +73,9 @@ async def save(client: Client, items: Sequence[ImportedJob]) -> None:
         by_name[name].refusal = error.message
 
 
-async def put_job(client: Client, spec: JobSpec, version: int | None, kept: Sequence[str]) -> None:
+async def put_job(
+    client: Transport, spec: JobSpec, version: int | None, kept: Sequence[str]
+) -> None:
     """Save a job. A `kept` script is fetched first, because `spec` has only its digest."""
     fields = write_compatible(spec)
     if "script" in kept:
@@ -83,7 +85,7 @@ async def put_job(client: Client, spec: JobSpec, version: int | None, kept: Sequ
     await client.call(job_ops.PUT_JOB, update, if_match=version)
 
 
-async def note_unmatched(client: Client, items: Sequence[ImportedJob]) -> list[str]:
+async def note_unmatched(client: Transport, items: Sequence[ImportedJob]) -> list[str]:
     """Add a warning to each job that no node can run, and return their names."""
     names = await without_node(client, (item.spec for item in items if item.spec))
     for item in items:

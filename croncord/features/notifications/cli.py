@@ -9,7 +9,7 @@ from croncord.cli.calling import add_operation, connected, print_reply
 from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import Nouns, SingleValue, Verbs, add_noun, add_verb, at_least_one, entries
 from croncord.cli.secret_input import read_value
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.domain.notifications.channel_kinds import KINDS
 from croncord.domain.notifications.model import ChannelKind
 from croncord.errors import CronCordError, FieldError, Invalid
@@ -131,7 +131,7 @@ def _add_channels(verbs: Verbs[Any]) -> None:
     test.add_argument("name", metavar="NAME", help="channel name")
 
 
-async def list_notifications(client: Client, args: argparse.Namespace) -> None:
+async def list_notifications(client: Transport, args: argparse.Namespace) -> None:
     query = ops.NotificationQuery(
         job=args.job or "", state=tuple(args.state or ()), limit=args.limit
     )
@@ -161,7 +161,7 @@ def _last_response(notification: ops.NotificationView) -> str:
     return (error or attempts[-1].answer or "delivered") if attempts else ""
 
 
-async def list_channels(client: Client, args: argparse.Namespace) -> None:
+async def list_channels(client: Transport, args: argparse.Namespace) -> None:
     reply = await client.call(ops.LIST_CHANNELS, ReadInput())
     if args.json:
         print_json(reply.json)
@@ -183,7 +183,7 @@ async def list_channels(client: Client, args: argparse.Namespace) -> None:
     warn_of_unreported_failures(reply)
 
 
-async def set_channel(client: Client, args: argparse.Namespace) -> None:
+async def set_channel(client: Transport, args: argparse.Namespace) -> None:
     kind = KINDS[args.kind]
     if args.file and "url" not in (*kind.needs, *kind.takes):
         raise Invalid([FieldError("file", f"is not supported for {args.kind} channels")])
@@ -217,7 +217,7 @@ async def set_channel(client: Client, args: argparse.Namespace) -> None:
     warn_of_unreported_failures(await client.call(ops.LIST_CHANNELS, ReadInput()))
 
 
-async def test_channel(client: Client, args: argparse.Namespace) -> None:
+async def test_channel(client: Transport, args: argparse.Namespace) -> None:
     reply = await client.call(ops.TEST_CHANNEL, ops.ChannelRef(channel=args.name))
     print_reply(args, reply, _print_test_result)
 

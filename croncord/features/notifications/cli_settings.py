@@ -8,7 +8,7 @@ from croncord.cli.calling import connected
 from croncord.cli.output import Column, print_json, print_table
 from croncord.cli.parser import Verbs, add_verb, at_least_one, duration, entries
 from croncord.cli.secret_input import read_value
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.domain.notifications.model import DEFAULT_SMTP_PORTS, JOB_KINDS, WEEKDAYS, ReportPlan
 from croncord.errors import FieldError, Invalid
 from croncord.features.notifications import operations as ops
@@ -140,7 +140,7 @@ def _add_oauth_options(verb: argparse.ArgumentParser) -> None:
     verb.add_argument("--no-smtp-oauth", action="store_true", help="turn off OAuth for SMTP")
 
 
-async def settings(client: Client, args: argparse.Namespace) -> None:
+async def settings(client: Transport, args: argparse.Namespace) -> None:
     """Apply the given changes, if any, then print the settings."""
     reply = await client.call(ops.GET_SETTINGS, ReadInput())
     if changes := _changes(args):

@@ -3,7 +3,7 @@
 import argparse
 
 from croncord.cli.output import note
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.client.typed import Reply
 from croncord.domain.health import HealthCheck
 from croncord.errors import CronCordError
@@ -33,7 +33,7 @@ def warn_of_unreported_failures(channels: Reply[ops.ChannelList]) -> None:
         note(f"Warning: {check.message}. {check.advice}")
 
 
-async def _alerts(client: Client) -> list[HealthCheck]:
+async def _alerts(client: Transport) -> list[HealthCheck]:
     """Check that failures are reported, if the token may list channels."""
     try:
         check = _failures_check(await client.call(ops.LIST_CHANNELS, ReadInput(stale="allow")))

@@ -11,7 +11,7 @@ from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import SingleValue, Verbs, add_verb, at_least_one
 from croncord.cli.runs.job_filter import add_job_and_tag, require_known_job
 from croncord.cli.since_until import add_since_and_until, since_and_until
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.features.search.operations import SEARCH_LOGS, Found, Hit, SearchQuery
 from croncord.operations import Json
 
@@ -52,7 +52,7 @@ def add_verbs(verbs: Verbs[Any]) -> None:
     )
 
 
-async def search_output(client: Client, args: argparse.Namespace) -> int:
+async def search_output(client: Transport, args: argparse.Namespace) -> int:
     """Print matching lines. As with grep, the exit status is 1 if there are none."""
     names = ("job", "tag", "run", "node", "stream", "regex", "ignore_case")
     filters = {name: value for name in names if (value := getattr(args, name))}

@@ -9,7 +9,7 @@ from croncord.cli.calling import add_operation, connected, print_reply
 from croncord.cli.output import Column, echo, print_table
 from croncord.cli.parser import Nouns, add_noun, add_verb, entries
 from croncord.cli.secret_input import read_value
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.features.secrets import operations as ops
 from croncord.operations import Input
 
@@ -80,7 +80,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
     )
 
 
-async def set_secret(client: Client, args: argparse.Namespace) -> None:
+async def set_secret(client: Transport, args: argparse.Namespace) -> None:
     body: dict[str, Any] = {"value": read_value(args.file)}
     body |= {"tags": args.tags} if args.tags else {}
     body |= {"all_jobs": True} if args.all_jobs else {}
@@ -93,7 +93,7 @@ def _print_saved(secret: ops.SecretView) -> None:
     echo(f"Saved secret {fmt.cell(secret.name)}. It is available to {jobs}.")
 
 
-async def list_secrets(client: Client, args: argparse.Namespace) -> None:
+async def list_secrets(client: Transport, args: argparse.Namespace) -> None:
     print_reply(args, await client.call(ops.LIST_SECRETS, Input()), _print_list)
 
 
@@ -115,7 +115,7 @@ def _print_list(secrets: ops.SecretList) -> None:
     print_table(columns, secrets.items, "There are no secrets.")
 
 
-async def reseal(client: Client, args: argparse.Namespace) -> int:
+async def reseal(client: Transport, args: argparse.Namespace) -> int:
     """Re-encrypt all secrets. Return 1 if a secret or worker key could not be decrypted."""
     reply = await client.call(ops.RESEAL_SECRETS, Input(), body={})
     print_reply(args, reply, _print_report)

@@ -8,7 +8,7 @@ from croncord.cli import format as fmt
 from croncord.cli.calling import connected, print_done
 from croncord.cli.output import Column, echo, note, print_json, print_table
 from croncord.cli.parser import Nouns, add_noun, add_old_name, add_verb
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.errors import NotFound
 from croncord.features.webhooks import operations as ops
 
@@ -83,7 +83,7 @@ def add_parser(nouns: Nouns[Any]) -> None:
     add_old_name(verbs, "withdraw", of="revoke")
 
 
-async def create_webhook(client: Client, args: argparse.Namespace) -> None:
+async def create_webhook(client: Transport, args: argparse.Namespace) -> None:
     """Print a new URL and, below it, its shared secret if it has one."""
     purpose = "report" if args.report else "start"
     options = {
@@ -113,7 +113,7 @@ async def create_webhook(client: Client, args: argparse.Namespace) -> None:
     )
 
 
-async def list_webhooks(client: Client, args: argparse.Namespace) -> None:
+async def list_webhooks(client: Transport, args: argparse.Namespace) -> None:
     """List a job's webhooks and ping URLs. The secret URLs themselves are not available."""
     reply = await client.call(ops.LIST_WEBHOOKS, ops.JobWebhooks(job=args.job))
     if args.json:
@@ -157,7 +157,7 @@ def _options(webhook: ops.JobAddressView) -> str:
     return "; ".join(options)
 
 
-async def revoke_webhook(client: Client, args: argparse.Namespace) -> None:
+async def revoke_webhook(client: Transport, args: argparse.Namespace) -> None:
     items = (await client.call(ops.LIST_WEBHOOKS, ops.JobWebhooks(job=args.job))).value.items
     found = next((it for it in items if args.webhook in (it.name, it.id)), None)
     if found is None:

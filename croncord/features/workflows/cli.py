@@ -10,7 +10,7 @@ from croncord.cli.parser import Verbs, add_old_name, add_verb, pair
 from croncord.cli.runs.reference import add_run_argument, with_run
 from croncord.cli.runs.start import start
 from croncord.cli.runs.workflows import describe_result, print_steps, report_workflow
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.client.typed import Reply
 from croncord.features.workflows.operations import CONTINUE_WORKFLOW
 from croncord.operations import Json
@@ -81,7 +81,7 @@ def add_wait_option(parser: argparse.ArgumentParser) -> None:
     )
 
 
-async def show_flow(client: Client, args: argparse.Namespace) -> int:
+async def show_flow(client: Transport, args: argparse.Namespace) -> int:
     """Print the steps of a workflow; with `--wait`, once it has finished."""
     if args.wait:
         return await report_workflow(client, args.run, as_json=args.json)
@@ -93,7 +93,7 @@ async def show_flow(client: Client, args: argparse.Namespace) -> int:
 
 
 async def report_retry(
-    client: Client, args: argparse.Namespace, reply: Reply[RunView], message: str
+    client: Transport, args: argparse.Namespace, reply: Reply[RunView], message: str
 ) -> int:
     """Print a new run of a workflow step, or with `--wait` the result of its workflow."""
     if args.wait:
@@ -103,7 +103,7 @@ async def report_retry(
     return 0
 
 
-async def rerun(client: Client, args: argparse.Namespace) -> int:
+async def rerun(client: Transport, args: argparse.Namespace) -> int:
     """Run a run's job again with the same inputs."""
     reply = await client.call(RERUN, RunRef(run=args.run))
     run = reply.value
@@ -111,7 +111,7 @@ async def rerun(client: Client, args: argparse.Namespace) -> int:
     return await report_retry(client, args, reply, message)
 
 
-async def continue_flow(client: Client, args: argparse.Namespace) -> int:
+async def continue_flow(client: Transport, args: argparse.Namespace) -> int:
     """Retry a workflow from the given run's step."""
     body: Json = {"parameters": dict(args.param)}
     if args.env is not None:

@@ -15,7 +15,7 @@ from yarl import URL
 
 from croncord import errors
 from croncord.client.connection import Connection, find_connection
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.client.typed import path_for
 from croncord.client.wire import target
 from croncord.operations import Input, Operation
@@ -79,7 +79,7 @@ def short_pause(monkeypatch):
 
 
 def client_of(*urls, token=TOKEN, patience_seconds=HANG_SECONDS):
-    return Client(Connection(urls=urls, token=token), patience_seconds=patience_seconds)
+    return Transport(Connection(urls=urls, token=token), patience_seconds=patience_seconds)
 
 
 async def send(client, method, **options):
@@ -276,7 +276,7 @@ async def https(tmp_path, authority):
 
 async def ask(url, tls=None):
     connection = Connection(urls=(URL(url),), token=TOKEN, tls=tls)
-    async with Client(connection) as client:
+    async with Transport(connection) as client:
         return await send(client, "GET")
 
 

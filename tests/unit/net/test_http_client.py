@@ -16,7 +16,7 @@ from certificates import STRANGER, expired, plain_authority, write_files
 from notice_servers import http_sink
 
 from croncord.client.connection import find_connection
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.errors import Unreachable
 from croncord.features.notifications.channels.command import run_command
 from croncord.features.notifications.channels.webhook import DeliveryError
@@ -104,7 +104,7 @@ async def test_a_proxy_that_never_responds_is_named(monkeypatch):
     monkeypatch.setenv("https_proxy", f"127.0.0.1:{proxy.sockets[0].getsockname()[1]}")
     with pytest.raises(CallError, match=r"did not respond .* through the proxy .* NO_PROXY"):
         await get(url, seconds=0.05)
-    async with Client(find_connection(url, "t", os.environ)) as client:
+    async with Transport(find_connection(url, "t", os.environ)) as client:
         with pytest.raises(Unreachable, match=r"through the proxy .* NO_PROXY"):
             await client.call(Operation("POST /", Input, dict, ""), Input())
     proxy.close()
@@ -164,5 +164,5 @@ async def test_a_notification_command_gets_proxy_and_ca_but_cannot_show_the_pass
 async def test_the_cli_does_not_load_the_system_cas_a_second_time(tmp_path, monkeypatch):
     monkeypatch.delattr(ssl.SSLContext, "load_default_certs")
     environment = {"CRONCORD_DATA_DIR": str(tmp_path)}
-    async with Client(find_connection("https://n1.test", "t", environment)):
+    async with Transport(find_connection("https://n1.test", "t", environment)):
         pass

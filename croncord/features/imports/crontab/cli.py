@@ -13,7 +13,7 @@ from croncord.cli.jobs.apply import print_change
 from croncord.cli.jobs.batch_save import Step, save_each
 from croncord.cli.output import ask, can_ask, echo, note, print_json
 from croncord.cli.parser import Nouns, add_noun, add_verb
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.clock import SystemClock
 from croncord.errors import ConfigError, CronCordError
 from croncord.features.imports.cli_checks import (
@@ -126,7 +126,7 @@ def _import(args: argparse.Namespace) -> int:
     return connected(lambda client, _: _sync(client, found, zone, args))(args)
 
 
-async def _sync(client: Client, found: Found, zone: str, args: argparse.Namespace) -> int:
+async def _sync(client: Transport, found: Found, zone: str, args: argparse.Namespace) -> int:
     stale: list[Stale] = []
     unmatched: list[str] = []
     try:
@@ -168,7 +168,7 @@ async def _sync(client: Client, found: Found, zone: str, args: argparse.Namespac
 
 
 async def _compare(
-    client: Client, found: Found, items: Sequence[ImportedLine], home: ImportOrigin
+    client: Transport, found: Found, items: Sequence[ImportedLine], home: ImportOrigin
 ) -> list[Stale]:
     """Record the planned change in each item, and return the jobs whose lines are gone."""
     if await feature_level(client) == 1:
@@ -178,7 +178,7 @@ async def _compare(
     return compare(found.crontabs, items, home, await current_jobs(client), found.folders)
 
 
-async def _note_unmatched(client: Client, items: Sequence[ImportedLine]) -> list[str]:
+async def _note_unmatched(client: Transport, items: Sequence[ImportedLine]) -> list[str]:
     """Add a warning to each job that no node can run, and return their names."""
     names = await without_node(client, (item.spec for item in items if item.spec))
     for item in items:
@@ -187,7 +187,7 @@ async def _note_unmatched(client: Client, items: Sequence[ImportedLine]) -> list
     return names
 
 
-async def _save(client: Client, items: Sequence[ImportedLine], gone: Sequence[Stale]) -> None:
+async def _save(client: Transport, items: Sequence[ImportedLine], gone: Sequence[Stale]) -> None:
     """Apply the planned changes and delete the `gone` jobs. Record rejections in the items."""
     by_name = {
         item.spec.name: item
@@ -203,14 +203,14 @@ async def _save(client: Client, items: Sequence[ImportedLine], gone: Sequence[St
             raise error
 
 
-async def _put(client: Client, item: ImportedLine) -> None:
+async def _put(client: Transport, item: ImportedLine) -> None:
     spec, change = item.spec, item.change
     assert spec is not None
     assert change is not None
     await put_job(client, spec, change.version, item.kept)
 
 
-async def _delete(client: Client, job: Stale) -> None:
+async def _delete(client: Transport, job: Stale) -> None:
     await client.call(job_ops.DELETE_JOB, job_ops.JobDeletion(job=job.name), if_match=job.version)
 
 

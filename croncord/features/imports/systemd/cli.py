@@ -9,7 +9,7 @@ from croncord.cli import format as fmt
 from croncord.cli.calling import connected
 from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import Verbs, add_verb
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.clock import SystemClock
 from croncord.domain.fields import write_fields
 from croncord.errors import ConfigError, CronCordError
@@ -86,7 +86,7 @@ def _import(args: argparse.Namespace) -> int:
     return connected(lambda client, _: _sync(client, zone, args))(args)
 
 
-async def _sync(client: Client, zone: str, args: argparse.Namespace) -> int:
+async def _sync(client: Transport, zone: str, args: argparse.Namespace) -> int:
     unmatched: list[str] = []
     try:
         current = await current_jobs(client)

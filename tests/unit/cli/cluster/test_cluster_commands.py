@@ -8,8 +8,8 @@ from cluster_status import cluster_status, health_from
 from many_nodes import crowd_of_nodes
 
 from croncord.cli.cluster.commands import describe_level, describe_quorum
-from croncord.cli.cluster.health import health_of
 from croncord.domain.feature_level import LEVEL
+from croncord.operations.health_checks import health_of
 from croncord.service import Caller
 from croncord.state.cluster.nodes import PutNode
 

@@ -7,7 +7,7 @@ import pytest
 from waiting import eventually
 
 from croncord.cli.jobs import bulk
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.errors import OutcomeUnknown
 from croncord.operations.jobs import PAUSE_JOB
 
@@ -96,14 +96,14 @@ def test_a_limited_token_selects_only_its_jobs_and_each_denial_is_reported(cronc
 
 
 def test_an_outage_reports_how_far_the_action_got(results, node, monkeypatch):
-    call = Client.call
+    call = Transport.call
 
     async def failing(self, operation, *args, **kwargs):
         if operation is PAUSE_JOB and node.job("a").paused:
             raise OutcomeUnknown("no response")
         return await call(self, operation, *args, **kwargs)
 
-    monkeypatch.setattr(Client, "call", failing)
+    monkeypatch.setattr(Transport, "call", failing)
     expected = {"a": "paused", "b": "unknown", "c": "planned"}
     assert results("pause a b c") == (OutcomeUnknown.exit_code, expected)
 

@@ -15,7 +15,7 @@ from croncord.state.runs.results import ConcludeRuns, Conclusion
 
 @pytest.fixture(autouse=True)
 def short_pauses(monkeypatch):
-    monkeypatch.setattr("croncord.cli.runs.wait._FIRST_PAUSE_SECONDS", 0.01)
+    monkeypatch.setattr("croncord.client.waiting._FIRST_PAUSE_SECONDS", 0.01)
 
 
 async def play(office, *failing, skipping=""):

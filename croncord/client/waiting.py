@@ -7,7 +7,7 @@ from datetime import datetime, timedelta
 
 import msgspec
 
-from croncord.client.http import Client
+from croncord.client.http import Transport
 from croncord.client.typed import I, Reply, T
 from croncord.domain.runs.lifecycle import OPEN_STATES, RunState
 from croncord.domain.runs.outcome import describe_states, worst_state
@@ -31,7 +31,7 @@ _LONGEST_PAUSE_SECONDS = 2.0
 
 
 async def watch(
-    client: Client, operation: Operation[I, T], given: I
+    client: Transport, operation: Operation[I, T], given: I
 ) -> AsyncGenerator[Reply[T], None]:
     """Poll an operation forever, at growing intervals."""
     pause = _FIRST_PAUSE_SECONDS
@@ -41,7 +41,7 @@ async def watch(
         pause = min(pause * 1.5, _LONGEST_PAUSE_SECONDS)
 
 
-async def wait_until_ended(client: Client, run_id: str) -> Reply[RunWithOutcome]:
+async def wait_until_ended(client: Transport, run_id: str) -> Reply[RunWithOutcome]:
     """Return the run once it is in a final state."""
     async with aclosing(watch(client, GET_RUN, RunQuery(run=run_id))) as replies:
         async for reply in replies:
@@ -50,7 +50,7 @@ async def wait_until_ended(client: Client, run_id: str) -> Reply[RunWithOutcome]
     raise AssertionError("watch never ends")
 
 
-async def with_wait_begun(client: Client, run: RunView) -> RunView:
+async def with_wait_begun(client: Transport, run: RunView) -> RunView:
     """Return a new run after the leader has had time to check its `wait_for` conditions."""
     if not (run.wait and run.wait.is_waiting):
         return run
@@ -59,7 +59,7 @@ async def with_wait_begun(client: Client, run: RunView) -> RunView:
     return (await client.call(GET_RUN, query, retry_unreachable_seconds=OUTAGE_SECONDS)).value
 
 
-async def wait_for_all_nodes(client: Client, run_id: str) -> Reply[RunWithOutcome]:
+async def wait_for_all_nodes(client: Transport, run_id: str) -> Reply[RunWithOutcome]:
     """Wait until the job has finished on all nodes; return the run with the worst result.
 
     Its `outcome` lists the runs of all nodes.
@@ -77,7 +77,7 @@ async def wait_for_all_nodes(client: Client, run_id: str) -> Reply[RunWithOutcom
     raise AssertionError("watch never ends")
 
 
-async def outcome_of(client: Client, run: RunWithOutcome) -> OutcomeView:
+async def outcome_of(client: Transport, run: RunWithOutcome) -> OutcomeView:
     """Return the outcome of a run on all nodes. Servers before 0.4 do not report it."""
     if run.outcome.state:
         return run.outcome
@@ -97,7 +97,7 @@ async def outcome_of(client: Client, run: RunWithOutcome) -> OutcomeView:
     )
 
 
-async def wait_for_attempt_after(client: Client, run_id: str, attempt: int) -> int | None:
+async def wait_for_attempt_after(client: Transport, run_id: str, attempt: int) -> int | None:
     """Wait for the next attempt and return its number; None if the run finishes without one."""
     async with aclosing(watch(client, GET_RUN, RunQuery(run=run_id))) as replies:
         async for reply in replies:
