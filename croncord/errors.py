@@ -2,12 +2,13 @@
 
 - Invalid (422): invalid field values; subclass ScheduleError
 - Malformed (400): the request cannot be parsed
-- Unauthenticated (401), Forbidden (403), NotFound (404), TooLarge (413)
+- Unauthenticated (401), Forbidden (403), TooLarge (413)
+- NotFound (404); subclass Unsupported
 - Conflict (409): name in use or wrong state; subclasses VersionChanged (412) and JobManaged
 - NoLeader (503): no quorum, so changes are impossible
 - NotReady (503): this node is catching up, or is still deciding which runs were due
 - OutcomeUnknown (504): not confirmed; a retry with the same idempotency key is safe
-- Unreachable: no node responded (CLI)
+- Unreachable: no node responded (clients)
 - StoreError (500): disk failure or corrupt data
 - ConfigError: invalid settings; subclasses StartBlocked, NodeRemoved and DuplicateMember
 
@@ -100,6 +101,10 @@ class NotFound(CronCordError):
     status = 404
     title = "Not found"
     exit_code = 5
+
+
+class Unsupported(NotFound):
+    """The node's release does not have this API operation. Only clients raise it."""
 
 
 class Conflict(CronCordError):

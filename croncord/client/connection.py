@@ -30,9 +30,9 @@ class Connection:
     """The nodes to try in order, with their tokens, CAs and proxies."""
 
     urls: tuple[URL, ...]
-    token: str
+    token: str = field(repr=False)
     """Sent to every URL; empty if none was given."""
-    local_token: str = ""
+    local_token: str = field(default="", repr=False)
     """The local node's admin token. Used if `token` is empty, and never sent to another host."""
     tls: ssl.SSLContext | None = None
     """None to trust the system's CAs."""

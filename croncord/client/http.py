@@ -1,18 +1,21 @@
-"""The CLI's HTTP client, with failover between nodes and retries during elections.
+"""The HTTP transport of the CLI and the Python client, with failover and retries.
 
-It tries the next node after a connection failure or a 503, which means that nothing was done. A
-request whose response was lost is retried only if it is idempotent.
+It tries the next node after a connection failure or a node's 503: then nothing was done. A
+request whose response was lost is retried only if it is idempotent. The idempotency key that
+every change carries is not enough for that: nodes ignore it for some operations, older releases for
+more, and a node checks a request against the current state before it looks up the key.
 """
 
 import asyncio
 import ssl
 import time
+import uuid
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self
+from typing import Any, NamedTuple, Self
 
 import aiohttp
 from yarl import URL
@@ -20,10 +23,10 @@ from yarl import URL
 from croncord import __version__
 from croncord.client.connection import Connection, is_this_machine
 from croncord.client.problem import error_of, is_problem
-from croncord.client.typed import I, Listing, Reply, T, path_for, query_for
+from croncord.client.typed import I, Listing, Reply, T, body_for, path_for, query_for
 from croncord.client.wire import Answer, Request, target
 from croncord.domain.fields import field_types
-from croncord.errors import CronCordError, NotReady, OutcomeUnknown, Unreachable
+from croncord.errors import CronCordError, NotFound, NotReady, OutcomeUnknown, Unreachable
 from croncord.net.http_client import ProxyError, client_session, proxy_refusal
 from croncord.net.proxies import bypass_hint
 from croncord.operations import Operation
@@ -49,6 +52,15 @@ class ResponseLost(Exception):
     """The connection was lost after the request was sent."""
 
 
+class _Failure(NamedTuple):
+    """The failure of one request to one node."""
+
+    error: CronCordError
+    may_be_applied: bool = False
+    is_temporary: bool = False
+    """Whether the same node may succeed after an election."""
+
+
 class Transport:
     """An API client that uses any responding node. Use it as an async context manager.
 
@@ -63,6 +75,7 @@ class Transport:
         self._urls = list(connection.urls)
         self._patience_seconds = patience_seconds
         self._session: aiohttp.ClientSession | None = None
+        self._was_stale = False
         self.stale: tuple[str, str] | None = None
         """The node and the age in seconds, if a response was a stale read."""
 
@@ -74,6 +87,8 @@ class Transport:
             headers={"User-Agent": f"croncord/{__version__}"},
             decompress=True,
         )
+        # aiohttp would repeat a PUT or DELETE by itself, and hide that a response was lost.
+        self._session._retry_connection = False  # noqa: SLF001
         return self
 
     async def __aexit__(
@@ -100,16 +115,19 @@ class Transport:
 
         `is_idempotent` says that this request is safe to repeat although the operation is not.
         """
-        is_replacement = operation.method in ("GET", "PUT", "PATCH") and if_match is None
+        is_replacement = operation.method in ("GET", "PUT", "PATCH")
         request = replace(
             _request(operation, given, body),
             form=form,
             if_match=if_match,
             repeatable=is_replacement or operation.is_idempotent or is_idempotent,
         )
-        return Reply(
-            (await self._call(request, retry_unreachable_seconds)).json(), operation.output
-        )
+        if form is None and hasattr(operation.body, "idempotency_key"):
+            # Every release recognizes the key in such a body.
+            fields = {"idempotency_key": uuid.uuid4().hex} | (request.body or {})
+            request = replace(request, body=fields, repeatable=True)
+        answer = await self._call(_with_new_key(request), retry_unreachable_seconds)
+        return Reply(answer.body if operation.output is bytes else answer.json(), operation.output)
 
     async def call_pages(
         self, operation: Operation[I, T], given: I, *, at_most: int | None = None
@@ -190,38 +208,51 @@ class Transport:
 
     async def _call(self, request: Request, retry_unreachable_seconds: float = 0) -> Answer:
         begun = time.monotonic()
+        may_be_applied = False
         while True:
             failures: list[CronCordError] = []
             retry_window = retry_unreachable_seconds
             for url in tuple(self._urls):
-                try:
-                    answer = await self._once(url, request)
-                except ResponseLost as e:
-                    if not request.repeatable:
-                        raise _unknown(url) from e
-                    failures.append(Unreachable(f"{url}: the connection was lost"))
-                    retry_window = max(retry_unreachable_seconds, self._patience_seconds)
-                    continue
-                except (aiohttp.ClientError, TimeoutError, OSError) as e:
-                    failures.append(self._unreachable(url, e))
-                    continue
-                if answer.status < 300:
-                    self._prefer(url)
-                    self._remember_staleness(answer)
-                    return answer
-                problem = self._error_of(url, request, answer.status, answer.body)
-                if isinstance(problem, Unreachable):
-                    failures.append(problem)
-                    continue
-                if answer.status != NotReady.status and not (
-                    request.repeatable and isinstance(problem, OutcomeUnknown)
-                ):
-                    raise problem
-                failures.append(problem)
-                retry_window = max(retry_unreachable_seconds, self._patience_seconds)
+                result = await self._attempt(url, request, is_polling=retry_unreachable_seconds > 0)
+                if isinstance(result, Answer):
+                    return result
+                may_be_applied |= result.may_be_applied and request.method != "GET"
+                if result.is_temporary:
+                    retry_window = max(retry_window, self._patience_seconds)
+                elif not isinstance(result.error, Unreachable):
+                    raise _unconfirmed(result.error) if may_be_applied else result.error
+                if not may_be_applied:
+                    request = _with_new_key(request)  # the old key would replay a stored refusal
+                failures.append(result.error)
             if time.monotonic() - begun + _PAUSE_SECONDS > retry_window:
-                raise _summary(failures)
+                raise _unconfirmed(_summary(failures)) if may_be_applied else _summary(failures)
             await asyncio.sleep(_PAUSE_SECONDS)
+
+    async def _attempt(self, url: URL, request: Request, *, is_polling: bool) -> Answer | _Failure:
+        try:
+            answer = await self._once(url, request)
+        except ResponseLost:
+            lost = (
+                Unreachable(f"{url}: the connection was lost")
+                if request.repeatable
+                else _unknown(url)
+            )
+            return _Failure(lost, may_be_applied=True, is_temporary=request.repeatable)
+        except (aiohttp.ClientError, TimeoutError, OSError) as e:
+            return _Failure(self._unreachable(url, e))
+        if answer.status < 300:
+            self._prefer(url)
+            self._remember_staleness(answer)
+            return answer
+        error = self._error_of(url, request, answer.status, answer.body)
+        # A proxy may respond with a server error after it has forwarded the request.
+        may_be_forwarded = answer.status >= 500 and not is_problem(answer.body)
+        if isinstance(error, Unreachable):
+            return _Failure(error, may_be_applied=may_be_forwarded)
+        if isinstance(error, OutcomeUnknown) or (may_be_forwarded and isinstance(error, NotReady)):
+            return _Failure(error, may_be_applied=True, is_temporary=request.repeatable)
+        is_behind = is_polling and answer.is_stale and isinstance(error, NotFound)
+        return _Failure(error, is_temporary=is_behind or answer.status == NotReady.status)
 
     async def _once(self, url: URL, request: Request) -> Answer:
         data, headers = request.content()
@@ -231,6 +262,7 @@ class Transport:
                 target(url, request.path, request.query),
                 data=data,
                 headers={**self._headers(url), **headers},
+                timeout=_timeout(ANSWER_SECONDS + request.wait_seconds),
                 allow_redirects=False,
             ) as response:
                 return Answer(url, response.status, response.headers, await response.read())
@@ -243,7 +275,7 @@ class Transport:
         """Return the error of a response. Without TLS, a proxy may have sent it instead of the node."""
         proxy = self._connection.proxy_for(url) if url.scheme == "http" else None
         if not proxy or not (status in (401, 403) or status >= 500) or is_problem(body):
-            return error_of(status, body, str(url))
+            return error_of(status, body, str(url), f"{request.method} {request.path}")
         message = proxy_refusal(proxy, url, status)
         if status < 500 or request.repeatable or request.method == "GET":
             return Unreachable(message, hint=_CHECK_PROXY)
@@ -263,6 +295,11 @@ class Transport:
         return Unreachable(message)
 
     @property
+    def urls(self) -> tuple[URL, ...]:
+        """The nodes in the order in which the next request tries them."""
+        return tuple(self._urls)
+
+    @property
     def is_local_node(self) -> bool:
         """Whether the node that responded last is on this host."""
         return is_this_machine(self._urls[0])
@@ -280,7 +317,13 @@ class Transport:
         self._urls.remove(url)
         self._urls.insert(0, url)
 
+    def avoid_stale_node(self) -> None:
+        """Try the other nodes first if the last response was stale: its node may be partitioned."""
+        if self._was_stale:
+            self._urls.append(self._urls.pop(0))
+
     def _remember_staleness(self, answer: Answer) -> None:
+        self._was_stale = answer.is_stale
         age = answer.headers.get("Croncord-Stale")
         if age is not None:
             self.stale = (answer.headers.get("Croncord-Node", str(answer.url)), age)
@@ -291,7 +334,14 @@ def _request(operation: Operation[I, Any], given: I, body: Any = None) -> Reques
         method=operation.method,
         path=path_for(operation, given),
         query=query_for(operation, given),
-        body=getattr(given, "body", body),
+        body=body_for(getattr(given, "body", body)),
+        wait_seconds=getattr(given, "wait", 0),
+    )
+
+
+def _with_new_key(request: Request) -> Request:
+    return (
+        request if request.method == "GET" else replace(request, idempotency_key=uuid.uuid4().hex)
     )
 
 
@@ -324,6 +374,16 @@ def _untrusted(url: URL, error: Exception) -> Unreachable:
 def _unknown(url: URL) -> OutcomeUnknown:
     return OutcomeUnknown(
         f"{url} closed the connection before responding; the change may or may not have been applied",
+        hint=_CHECK_BEFORE_RETRY,
+    )
+
+
+def _unconfirmed(last: CronCordError) -> OutcomeUnknown:
+    """Return the error after a lost response. The first request may be why its retry was refused."""
+    if isinstance(last, OutcomeUnknown):
+        return last
+    return OutcomeUnknown(
+        f"the change may or may not have been applied: it was not confirmed, and retrying failed: {last.message}",
         hint=_CHECK_BEFORE_RETRY,
     )
 

@@ -8,6 +8,7 @@ from croncord import errors
 from croncord.client.wire import SEVERAL
 from croncord.errors import CronCordError, FieldError, Invalid
 
+_NO_ENDPOINT = "no page or endpoint exists at this URL"
 _NO_ENDPOINT_BEFORE_0_4 = "there is nothing at this address"
 _BY_STATUS: dict[int, type[CronCordError]] = {
     400: errors.Malformed,
@@ -17,12 +18,13 @@ _BY_STATUS: dict[int, type[CronCordError]] = {
     409: errors.Conflict,
     412: errors.VersionChanged,
     413: errors.TooLarge,
+    502: errors.OutcomeUnknown,
     503: errors.NotReady,
     504: errors.OutcomeUnknown,
 }
 
 
-def error_of(status: int, body: bytes, url: str) -> CronCordError:
+def error_of(status: int, body: bytes, url: str, route: str = "this request") -> CronCordError:
     problem = _problem(body)
     if problem is None:
         return _foreign(status, url)
@@ -34,8 +36,11 @@ def error_of(status: int, body: bytes, url: str) -> CronCordError:
         return errors.NoLeader(detail, hint=hint)
     if status == errors.Unauthenticated.status:
         hint = hint or "Pass an API token with --token, CRONCORD_TOKEN or CRONCORD_TOKEN_FILE."
-    if detail == _NO_ENDPOINT_BEFORE_0_4:
-        hint = hint or "The node runs an older release. Upgrade it, or pass --url of a newer node."
+    if status == 405 or detail in (_NO_ENDPOINT, _NO_ENDPOINT_BEFORE_0_4):
+        return errors.Unsupported(
+            f"{url} does not support {route}",
+            hint="The node runs an older release. Upgrade it, or use the URL of a newer node.",
+        )
     return _BY_STATUS.get(status, CronCordError)(detail, hint=hint)
 
 

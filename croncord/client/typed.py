@@ -14,7 +14,7 @@ import msgspec.inspect as schema
 
 from croncord.client.wire import Query
 from croncord.domain.jobs.schedule_preview import iso_utc
-from croncord.errors import ConfigError
+from croncord.errors import ConfigError, FieldError, Invalid
 from croncord.operations import Input, Operation
 
 I = TypeVar("I", bound=Input)  # noqa: E741
@@ -23,6 +23,7 @@ T_co = TypeVar("T_co", covariant=True)
 
 _EMPTY: dict[type[schema.Type], Any] = {
     schema.StrType: "",
+    schema.LiteralType: "",  # any real choice could report a success that never happened
     schema.IntType: 0,
     schema.FloatType: 0.0,
     schema.BoolType: False,
@@ -30,6 +31,7 @@ _EMPTY: dict[type[schema.Type], Any] = {
     schema.VarTupleType: [],
     schema.DictType: {},
     schema.StructType: {},
+    schema.TypedDictType: {},
 }
 _SCALARS: dict[type[schema.Type], type | tuple[type, ...]] = {
     schema.StrType: str,
@@ -65,7 +67,7 @@ class Reply(Generic[T_co]):
         except msgspec.ValidationError as error:
             raise ConfigError(
                 f"the node sent a response that this release cannot read: {error}",
-                hint="Use the CLI of the cluster's release, or add --json.",
+                hint="Install the cluster's release. In the CLI, you can also add --json.",
             ) from None
 
 
@@ -87,7 +89,9 @@ def convert_leniently(data: Any, kind: schema.Type, path: str = "$") -> Any:
             data = (kind.extra or {}).get("if_missing", data)
         return convert_leniently(data, kind.type, path)
     if data is msgspec.UNSET:
-        data = kind.values[0] if isinstance(kind, schema.LiteralType) else _EMPTY.get(type(kind))
+        if isinstance(kind, schema.UnionType) and not kind.includes_none:
+            return convert_leniently(data, kind.types[0], path)
+        data = _EMPTY.get(type(kind))
     if not isinstance(kind, schema.UnionType):
         return _convert_value(data, kind, path)
     for member in kind.types[1:]:
@@ -121,7 +125,23 @@ def _convert_value(data: Any, kind: schema.Type, path: str) -> Any:
 
 def path_for(operation: Operation[I, Any], given: I) -> str:
     parts = {name: quote(str(getattr(given, name)), safe="") for name in operation.path_parameters}
+    if empty := [name for name, part in parts.items() if not part]:
+        raise Invalid([FieldError(name, "must not be empty") for name in empty])
     return operation.path.format_map(parts)
+
+
+def body_for(body: Any) -> Any:
+    """Return a body without the fields that have their defaults, which older nodes may not know."""
+    if not isinstance(body, msgspec.Struct):
+        return body
+    return {
+        field.encode_name: value
+        for field in msgspec.structs.fields(body)
+        if (value := getattr(body, field.name))
+        != (
+            field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
+        )
+    }
 
 
 def query_for(operation: Operation[I, Any], given: I) -> Query:

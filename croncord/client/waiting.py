@@ -25,6 +25,7 @@ from croncord.operations.runs import (
 
 OUTAGE_SECONDS = 60
 """How long to keep waiting while no node responds."""
+_KNOWN_STATES = frozenset(RunState)
 _FIRST_CHECK_SECONDS = 0.75
 _FIRST_PAUSE_SECONDS = 0.2
 _LONGEST_PAUSE_SECONDS = 2.0
@@ -37,15 +38,21 @@ async def watch(
     pause = _FIRST_PAUSE_SECONDS
     while True:
         yield await client.call(operation, given, retry_unreachable_seconds=OUTAGE_SECONDS)
+        client.avoid_stale_node()
         await asyncio.sleep(pause)
         pause = min(pause * 1.5, _LONGEST_PAUSE_SECONDS)
+
+
+def _has_ended(run: RunView) -> bool:
+    """Whether the run is in a final state. For the state of a newer release, its end time decides."""
+    return run.state not in OPEN_STATES if run.state in _KNOWN_STATES else bool(run.finished_at)
 
 
 async def wait_until_ended(client: Transport, run_id: str) -> Reply[RunWithOutcome]:
     """Return the run once it is in a final state."""
     async with aclosing(watch(client, GET_RUN, RunQuery(run=run_id))) as replies:
         async for reply in replies:
-            if reply.value.state not in OPEN_STATES:
+            if _has_ended(reply.value):
                 return reply
     raise AssertionError("watch never ends")
 
@@ -66,12 +73,15 @@ async def wait_for_all_nodes(client: Transport, run_id: str) -> Reply[RunWithOut
     """
     async with aclosing(watch(client, GET_RUN, RunQuery(run=run_id))) as replies:
         async for reply in replies:
-            if reply.value.state in OPEN_STATES:
+            if not _has_ended(reply.value):
                 continue
             outcome = await outcome_of(client, reply.value)
             if outcome.state in OPEN_STATES:
                 continue
-            worst = reply if outcome.run == run_id else await wait_until_ended(client, outcome.run)
+            is_worst = outcome.run in (run_id, "")
+            worst = reply if is_worst else await wait_until_ended(client, outcome.run)
+            if worst.value.outcome.state not in ("", outcome.state):
+                continue  # it changed between the two requests
             sent = reply.json.get("outcome") or msgspec.to_builtins(outcome)
             return Reply(worst.json | {"outcome": sent}, RunWithOutcome)
     raise AssertionError("watch never ends")
@@ -79,7 +89,7 @@ async def wait_for_all_nodes(client: Transport, run_id: str) -> Reply[RunWithOut
 
 async def outcome_of(client: Transport, run: RunWithOutcome) -> OutcomeView:
     """Return the outcome of a run on all nodes. Servers before 0.4 do not report it."""
-    if run.outcome.state:
+    if run.outcome.state or run.state not in _KNOWN_STATES:
         return run.outcome
     runs: list[RunView] = [run]
     if run.shard_count > 1:
@@ -89,9 +99,10 @@ async def outcome_of(client: Transport, run: RunWithOutcome) -> OutcomeView:
         runs = [it for it in listed if it.decided_at == run.decided_at] or runs
     states = [RunState(it.state) for it in runs]
     state = worst_state(states)
+    lacks_records = state is RunState.SUCCEEDED and len(runs) < run.shard_count
     return OutcomeView(
-        state=state,
-        summary=describe_states(states),
+        state="incomplete" if lacks_records else state.value,
+        summary=describe_states(states, run.shard_count),
         run=runs[states.index(state)].id,
         runs=[NodeRun.of(it, node=it.node or it.target) for it in runs],
     )
@@ -103,6 +114,6 @@ async def wait_for_attempt_after(client: Transport, run_id: str, attempt: int) -
         async for reply in replies:
             if reply.value.attempt > attempt:
                 return attempt + 1
-            if reply.value.state not in OPEN_STATES:
+            if _has_ended(reply.value):
                 return None
     raise AssertionError("watch never ends")

@@ -1,7 +1,8 @@
-"""The CLI's HTTP request and response types, and URL building."""
+"""HTTP request and response types, and URL building."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from io import BytesIO
 from pathlib import Path
 from typing import IO, Any
 from urllib.parse import urlencode
@@ -31,12 +32,20 @@ class Request:
     form: Mapping[str, str | Path] | None = None
     """Form fields and files, sent instead of `body`."""
     if_match: int | None = None
+    """The required version of the job; 0 if the job must not exist."""
+    idempotency_key: str = ""
+    wait_seconds: int = 0
+    """How long the node is asked to delay its response."""
     repeatable: bool = False
     """Whether the request is idempotent."""
 
-    def content(self) -> tuple[bytes | aiohttp.FormData | None, dict[str, str]]:
+    def content(self) -> tuple[IO[bytes] | aiohttp.FormData | None, dict[str, str]]:
         """Return the body and its headers. Raises ConfigError for an unreadable file."""
-        headers = {} if self.if_match is None else {"If-Match": f'"{self.if_match}"'}
+        headers = {"Idempotency-Key": self.idempotency_key} if self.idempotency_key else {}
+        if self.if_match == 0:
+            headers["If-None-Match"] = "*"
+        elif self.if_match is not None:
+            headers["If-Match"] = f'"{self.if_match}"'
         if self.form is not None:
             form = aiohttp.FormData(quote_fields=False)
             for name, value in self.form.items():
@@ -47,7 +56,10 @@ class Request:
             return form, headers
         if self.body is None:
             return None, headers
-        return msgspec.json.encode(self.body), {**headers, "Content-Type": "application/json"}
+        if isinstance(self.body, bytes):
+            return BytesIO(self.body), headers  # aiohttp warns about large plain bytes
+        headers["Content-Type"] = "application/json"
+        return BytesIO(msgspec.json.encode(self.body)), headers
 
 
 def _opened(path: Path) -> IO[bytes]:
@@ -65,6 +77,11 @@ class Answer:
     status: int
     headers: Mapping[str, str]
     body: bytes
+
+    @property
+    def is_stale(self) -> bool:
+        """Whether the node responded from its own copy, without the confirmation of a quorum."""
+        return "Croncord-Stale" in self.headers
 
     def json(self) -> Any:
         """Decode the body; None if it is empty. Raises ConfigError if it is not JSON."""

@@ -1,7 +1,6 @@
 """`croncord job backfill`: run a job for past scheduled times."""
 
 import argparse
-import uuid
 from datetime import UTC, datetime
 from typing import Any
 
@@ -82,12 +81,9 @@ async def backfill(client: Transport, args: argparse.Namespace) -> None:
             until=utc_milliseconds(past_instant(args.until, zone, now, field="until")),
             max_parallel=args.max_parallel,
             fire_dependents=args.dependents,
-            idempotency_key=uuid.uuid4().hex,
         )
         start = ops.BackfillStart(job=args.job, body=body)
-        print_reply(
-            args, await client.call(ops.START_BACKFILL, start, is_idempotent=True), _print_started
-        )
+        print_reply(args, await client.call(ops.START_BACKFILL, start), _print_started)
     else:
         reply = await client.call(ops.LIST_BACKFILLS, ops.BackfillQuery(job=args.job))
         if args.json:
