@@ -23,12 +23,12 @@ class AuditWriter:
         self._prefix = _INFO_PRIORITY if is_journal(2, os.environ) else ""
 
     def __call__(self, _index: int, _command: Command, outcome: Outcome) -> None:
-        """Store the entry. Entries of commands replayed after a restart are not printed again."""
-        entry = outcome.audit_entry
-        if entry is None:
+        """Store the entries. Those of commands replayed after a restart are not printed again."""
+        entries = outcome.audit_entries
+        if not entries:
             return
-        is_printed = self._prints and not self._audit.has(entry)
-        self._audit.put([entry])
-        if is_printed:
+        printed = [it for it in entries if self._prints and not self._audit.has(it)]
+        self._audit.put(entries)
+        for entry in printed:
             line = json.dumps({"logger": "croncord.audit", "node": self._node, **entry_json(entry)})
             sys.stderr.write(f"{self._prefix}{line}\n")

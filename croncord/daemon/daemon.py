@@ -90,6 +90,7 @@ from croncord.scheduler.file_watches import follow_watches
 from croncord.scheduler.level_keeper import LevelKeeper
 from croncord.service import Services
 from croncord.service.cluster.worker_sessions import WorkerSessions
+from croncord.service.plans.staging import StagingCleaner
 from croncord.state.cluster.worker_orders import members_of
 from croncord.tls.node_certificate import NodeTls
 from croncord.web.api.metrics import MEASURES
@@ -396,6 +397,7 @@ class Daemon(BackgroundTasks):
         self._in_background("dispatcher", self._dispatcher.run())
         levels = LevelKeeper(name=settings.name, replica=replica, clock=clock, boot=boot_id())
         self._in_background("level", levels.run())
+        self._in_background("staged parts", StagingCleaner(replica, clock).run())
         reporter = Reporter(
             name=settings.name,
             replica=replica,

@@ -11,6 +11,11 @@ BODY_BYTES_MAX: Final = 32 * 2**20
 JOBS_MAX: Final = 10_000
 """The maximum number of definitions in one request."""
 
+CHANGES_MAX: Final = 2000
+"""The maximum number of jobs that one atomic change creates, updates or deletes."""
+CHANGE_BYTES_MAX: Final = 16 * 2**20
+"""The maximum total size of the definitions that it saves."""
+
 
 class Location(Value, frozen=True, kw_only=True):
     """Where a job is defined. Line 0 means unknown."""

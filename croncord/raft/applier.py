@@ -14,7 +14,7 @@ import msgspec
 from croncord.domain.feature_level import LEVEL
 from croncord.errors import CronCordError, OutcomeUnknown
 from croncord.state.apply import apply
-from croncord.state.audit import audit_entry, chained
+from croncord.state.audit import audit_entries, chained
 from croncord.state.command import Command
 from croncord.state.commands import decode_command
 from croncord.state.envelope import unseal
@@ -110,7 +110,7 @@ class Applier:
                 "and a fixed version will continue from this entry.",
             ) from error
         self._check_level(index)
-        audited = self._with_audit_entry(index, command, outcome)
+        audited = self._with_audit_entries(index, command, outcome)
         self._requests.remember(request_id, encode_outcome(outcome))
         self.advance(index)
         if index % DIGEST_EVERY == 0:
@@ -120,15 +120,16 @@ class Applier:
         if future is not None and not future.done():
             future.set_result(outcome)
 
-    def _with_audit_entry(self, index: int, command: Command, outcome: Outcome) -> Outcome:
+    def _with_audit_entries(self, index: int, command: Command, outcome: Outcome) -> Outcome:
         try:
-            entry = audit_entry(self.state, index, command, outcome)
+            entries = audit_entries(self.state, index, command, outcome)
         except Exception:  # noqa: BLE001 - every node fails alike, so the chains stay equal
             _log.exception("could not create the audit entry of Raft entry %d", index)
             return outcome
-        if entry is None:
+        if not entries:
             return outcome
-        return msgspec.structs.replace(outcome, audit_entry=chained(self.state, entry))
+        linked = tuple(chained(self.state, entry) for entry in entries)
+        return msgspec.structs.replace(outcome, audit_entries=linked)
 
     def _check_level(self, index: int) -> None:
         if self.state.level > LEVEL:

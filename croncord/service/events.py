@@ -94,6 +94,8 @@ def sees_event(state: ClusterState, caller: Caller, event: Event) -> bool:
 
 def _events(state: ClusterState, command: Command, outcome: Outcome) -> Iterable[Event]:
     yield from command.events(outcome)
+    for step in outcome.steps:
+        yield from step.events
     runs = {run.id: run for run in outcome.rows}
     for run_id in command.affected_run_ids():
         run = runs.get(run_id) or state.open_runs.get(run_id)

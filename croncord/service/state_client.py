@@ -51,6 +51,10 @@ _FRESH: Final = timedelta(seconds=0.05)
 """A change this soon after a read in the same request needs no second read barrier."""
 
 
+class SchedulerBehind(NotReady):
+    """A command's scheduled times are outdated, and the proposer chose not to wait and retry."""
+
+
 class ReadNote:
     """Records whether a request was served from possibly stale local state."""
 
@@ -146,7 +150,11 @@ class StateClient:
         return self.state
 
     async def propose(
-        self, build: Callable[[datetime], Command], *, draws_secret: bool = False
+        self,
+        build: Callable[[datetime], Command],
+        *,
+        draws_secret: bool = False,
+        waits_for_scheduler: bool = True,
     ) -> Any:
         """Propose the command that `build` returns for the current time and return its result.
 
@@ -186,6 +194,8 @@ class StateClient:
             refusal = outcome.refusal
             if refusal is None:
                 return outcome.value
+            if refusal.code == "behind" and not waits_for_scheduler:
+                raise SchedulerBehind(refusal.message)
             if refusal.code != "behind" or self.clock.monotonic() >= give_up_at:
                 raise error_of(refusal)
             await self.clock.sleep(_RETRY_SECONDS)

@@ -29,6 +29,11 @@ def apply(state: ClusterState, command: Command) -> Outcome:
             outcome = replace(outcome, rows=(*outcome.rows, *rows))
     for flow_id in {row.flow_id for row in outcome.rows}:
         evict_finished(state, flow_id)
+    return as_worded(state, outcome)
+
+
+def as_worded(state: ClusterState, outcome: Outcome) -> Outcome:
+    """Return the outcome with the rejection message of the cluster's feature level."""
     if outcome.refusal is None or not outcome.old_message:
         return outcome
     message = reworded(state.level, outcome.refusal.message, before=outcome.old_message)

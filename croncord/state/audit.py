@@ -4,6 +4,8 @@
 import re
 from typing import Final
 
+from msgspec.structs import replace
+
 from croncord.domain.audit.entry import ADMIN_TOKEN_ACTOR, AuditEntry
 from croncord.domain.audit.hash_chain import append
 from croncord.domain.auth.credentials import Token, User
@@ -42,8 +44,23 @@ def audit_entry(
 ) -> AuditEntry | None:
     """Return the audit entry for a just-applied command, or None for an internal command."""
     text = command.audit(state, outcome)
-    if text is None:
-        return None
+    return None if text is None else _entry(state, index, command, outcome, text)
+
+
+def audit_entries(
+    state: ClusterState, index: int, command: Command, outcome: Outcome
+) -> list[AuditEntry]:
+    """Return the command's own entry, if it has one, and an entry for each of its steps."""
+    own = audit_entry(state, index, command, outcome)
+    entries = [own] if own else []
+    for number, step in enumerate(outcome.steps, 1):
+        entries.append(replace(_entry(state, index, command, outcome, step.audit), step=number))
+    return entries
+
+
+def _entry(
+    state: ClusterState, index: int, command: Command, outcome: Outcome, text: AuditText
+) -> AuditEntry:
     names_node = command.admin_token_of and command.by == ADMIN_TOKEN_ACTOR
     token = f"admin token of {command.admin_token_of}" if names_node else ""
     detail = "; ".join(filter(None, (token, text.detail)))

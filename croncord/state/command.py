@@ -7,6 +7,7 @@ from typing import Annotated, ClassVar
 
 import msgspec
 
+from croncord.domain.audit.entry import AuditText as AuditText  # noqa: PLC0414 - for commands
 from croncord.domain.feature_level import since
 from croncord.domain.model import Instant
 from croncord.domain.runs.record import Run
@@ -14,17 +15,6 @@ from croncord.state.state import ClusterState, Outcome
 
 Event = dict[str, object]
 """See `croncord.service.events`."""
-
-
-class AuditText(msgspec.Struct, frozen=True):
-    """The command-specific fields of an audit entry."""
-
-    action: str
-    subject: str = ""
-    detail: str = ""
-    job_id: str = ""
-    by: str = ""
-    """Overrides the actor when the command's `by` cannot carry it."""
 
 
 class Command(

@@ -2,6 +2,7 @@
 """Saving, pausing and deleting jobs."""
 
 from collections.abc import Collection, Iterable
+from datetime import datetime
 from typing import Annotated
 
 import msgspec
@@ -71,18 +72,25 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
     """For an existing job whose times can depend on business days."""
     override: Annotated[str, since(4)] = ""
     """The reason for changing a job that a source manages."""
+    keeps_paused: Annotated[bool, since(4)] = False
+    """Ignore `spec.paused` for an existing job."""
 
     def apply(self, state: ClusterState) -> Outcome:
         """Create or replace a job. Its timing cannot change while a due run is undecided."""
+        return self.check(state) or self.check_times(state) or self.store(state)
+
+    def check(self, state: ClusterState) -> Outcome | None:
+        """Reject an invalid change. This also runs on a `DraftState`, which has few tables."""
         old = state.jobs.get(self.job_id)
         if old is None and self.must_exist:
             return refuse(
                 "not_found", "the job no longer exists", before="the job was deleted meanwhile"
             )
-        retimed = old is None or timing(old.spec) != timing(self.spec)
         managed = refuse_managed(state, old, self.spec, self.by, self.override)
-        if refusal := managed or _check_names(state, self, old):
-            return refusal
+        return managed or _check_names(state, self, old) or self.check_version(state)
+
+    def check_version(self, state: ClusterState) -> Outcome | None:
+        old = state.jobs.get(self.job_id)
         if self.expect_version is not None:
             version = old.version if old else 0
             if version != self.expect_version:
@@ -91,13 +99,22 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
                     f"the job is at version {version}, but your change is based on version {self.expect_version}",
                     before=f"the job is at version {version}, the change was made to {self.expect_version}",
                 )
-        if retimed and (refusal := self._check_times(state, old)):
-            return refusal
+        return None
+
+    def is_retiming(self, old: Job | None) -> bool:
+        return old is None or timing(old.spec) != timing(self.spec)
+
+    def store(self, state: ClusterState) -> Outcome:
+        """Make the checked change. This must not reject it: a batch would be half applied."""
+        old = state.jobs.get(self.job_id)
+        retimed, spec = self.is_retiming(old), self.spec
+        if old is not None and self.keeps_paused:
+            spec = msgspec.structs.replace(spec, paused=old.spec.paused)
         moved = self.move.moved if self.move else None
         job = Job(
             id=self.job_id,
             version=old.version + 1 if old else 1,
-            spec=self.spec,
+            spec=spec,
             created_at=old.created_at if old else self.at,
             updated_at=self.at,
             updated_by=self.by,
@@ -128,12 +145,12 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
         if self.keeps_downstream is not None:
             downstream = {each.id for each in state.downstream_jobs(job.name)}
             _suspend(state, job, downstream.difference(self.keeps_downstream))
-        rows = skip_when_paused(state, job, self) + self._restart_wait(state, old)
+        rows = skip_when_paused(state, job, self) + self._restart_wait(state, old, spec)
         return Outcome(job, rows=tuple(rows))
 
-    def _restart_wait(self, state: ClusterState, old: Job | None) -> list[Run]:
+    def _restart_wait(self, state: ClusterState, old: Job | None, spec: JobSpec) -> list[Run]:
         """Replace the waiting run of an `@after-end` job. Its delay has already passed."""
-        if old is None or old.spec == self.spec:
+        if old is None or old.spec == spec:
             return []
         waiting = [it for it in state.runs_of_job(old.id) if is_replaced_by_edit(it, old.spec)]
         rows = skip_pending(state, waiting, Reason.REPLACED, self, "the job was edited")
@@ -141,8 +158,11 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
             update_next_due(state, state.jobs[old.id].with_last_end(None), self.at)
         return rows
 
-    def _check_times(self, state: ClusterState, old: Job | None) -> Outcome | None:
+    def check_times(self, state: ClusterState) -> Outcome | None:
         """Reject a `next_due` that was computed from an earlier state."""
+        old = state.jobs.get(self.job_id)
+        if not self.is_retiming(old):
+            return None
         if old is not None and _is_behind(old, self):
             return refuse(
                 "behind",
@@ -165,7 +185,7 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
             digest = script_digest(self.spec.script)
             detail = f"schedule {', '.join(self.spec.schedule)}; script {digest}"
             return AuditText("job.create", f"job:{self.spec.name}", detail, self.job_id)
-        detail = f"version {outcome.value.version}: {_describe_changes(kept[-1].spec, self.spec) or 'nothing'}"
+        detail = f"version {outcome.value.version}: {_describe_changes(kept[-1].spec, outcome.value.spec) or 'nothing'}"
         detail = _with_override(detail, self.override)
         return AuditText("job.edit", f"job:{kept[-1].name}", detail, self.job_id)
 
@@ -220,9 +240,14 @@ def _rename_in_dependents(state: ClusterState, old: str, new: str, command: PutJ
         track_edit(state, job, changed.spec, command, "an upstream job was renamed")
 
 
+def is_due(job: Job, at: datetime) -> bool:
+    """Whether the scheduler has yet to process a run that was due by that time."""
+    return job.next_due is not None and job.next_due <= at
+
+
 def _is_behind(old: Job, command: PutJob) -> bool:
     """Check whether a due time is undecided, or one decided early would become due again."""
-    if old.next_due is not None and old.next_due <= command.at:
+    if is_due(old, command.at):
         return True
     decided, due = old.decided_until, command.next_due
     if decided is None:
@@ -340,12 +365,21 @@ class DeleteJob(Command, frozen=True, kw_only=True, tag="DeleteJob"):
     """The reason for deleting a job that a source manages."""
 
     def apply(self, state: ClusterState) -> Outcome:
-        """Delete a job and skip its queued runs."""
+        return self.check(state) or self.check_times(state) or self.store(state)
+
+    def check_version(self, state: ClusterState) -> Outcome | None:
         job = state.jobs.get(self.job_id)
         if job is None:
             return refuse("not_found", "no such job")
         if self.expect_version is not None and job.version != self.expect_version:
             return refuse("version", f"the job is at version {job.version}")
+        return None
+
+    def check(self, state: ClusterState) -> Outcome | None:
+        """See `PutJob.check`."""
+        if refusal := self.check_version(state):
+            return refusal
+        job = state.jobs[self.job_id]
         if refusal := refuse_managed(state, job, None, self.by, self.override):
             return refusal
         suspends = frozenset(self.suspends)
@@ -355,12 +389,20 @@ class DeleteJob(Command, frozen=True, kw_only=True, tag="DeleteJob"):
                 f"{jobs}; edit or delete the downstream jobs first",
                 before=f"{jobs}; change or delete them first",
             )
-        if job.next_due is not None and job.next_due <= self.at:
+        return None
+
+    def check_times(self, state: ClusterState) -> Outcome | None:
+        if is_due(state.jobs[self.job_id], self.at):
             return refuse(
                 "behind",
                 "the job cannot be changed while the scheduler is processing a run that is due; try again in a moment",
                 before="ticks that were due are still being decided; try again",
             )
+        return None
+
+    def store(self, state: ClusterState) -> Outcome:
+        """See `PutJob.store`."""
+        job = state.jobs[self.job_id]
         rows = skip_pending(state, state.runs_of_job(job.id), Reason.DELETED, self)
         if self.kill:
             kill = Kill(
@@ -377,7 +419,7 @@ class DeleteJob(Command, frozen=True, kw_only=True, tag="DeleteJob"):
                 if may_still_run(state, run.id) is not None:
                     rows.append(msgspec.structs.replace(run, kill=kill))
                     state.close_run(rows[-1])
-        _suspend(state, job, suspends)
+        _suspend(state, job, frozenset(self.suspends))
         state.remove_job(state.jobs[job.id])  # skipping a run can set `next_due`
         track_deletion(state, job, self, self.override)
         prune_used_files(state)
@@ -402,16 +444,16 @@ def _with_override(detail: str, reason: str) -> str:
 def _describe_changes(before: JobSpec, after: JobSpec) -> str:
     """Describe the changed fields, with values if not sensitive and digests for scripts."""
     parts = []
-    for field in msgspec.structs.fields(JobSpec):
-        old, new = getattr(before, field.name), getattr(after, field.name)
+    for field in JobSpec.__struct_fields__:
+        old, new = getattr(before, field), getattr(after, field)
         if old == new:
             continue
-        if field.name == "script":
+        if field == "script":
             old, new = (script_digest(text) for text in (old, new))
-        elif field.name not in _AUDITED_VALUES:
-            parts.append(field.name)
+        elif field not in _AUDITED_VALUES:
+            parts.append(field)
             continue
-        parts.append(f"{field.name} {_describe_value(old)} → {_describe_value(new)}")
+        parts.append(f"{field} {_describe_value(old)} → {_describe_value(new)}")
     return "; ".join(parts)
 
 

@@ -15,7 +15,7 @@ from typing import Any, Generic, TypeVar
 import msgspec
 from sortedcontainers import SortedDict, SortedList
 
-from croncord.domain.audit.entry import AuditEntry
+from croncord.domain.audit.entry import AuditEntry, AuditText
 from croncord.domain.audit.hash_chain import ChainHead
 from croncord.domain.auth.credentials import Account, JobAddress, Link, Secret, Token, User
 from croncord.domain.calendar_model import Calendar
@@ -43,9 +43,16 @@ class Refusal(msgspec.Struct, frozen=True):
     """The reason that a command was rejected."""
 
     code: str
-    """not_found, conflict, version, stale_term, behind, invalid, forbidden, malformed, managed."""
+    """not_found, conflict, version, stale_term, behind, busy, invalid, forbidden, malformed, managed."""
     message: str
     field: str = ""
+
+
+class StepReport(msgspec.Struct, frozen=True):
+    """The audit text and the change events of one job in a batch."""
+
+    audit: AuditText
+    events: tuple[dict[str, object], ...]
 
 
 class Outcome(msgspec.Struct, frozen=True):
@@ -55,8 +62,9 @@ class Outcome(msgspec.Struct, frozen=True):
     refusal: Refusal | None = None
     rows: tuple[Run, ...] = ()
     old_message: str = ""
-    audit_entry: AuditEntry | None = None
-    """Set for the replica's listeners, if the command has an entry."""
+    steps: tuple[StepReport, ...] = ()
+    audit_entries: tuple[AuditEntry, ...] = ()
+    """Set for the replica's listeners."""
 
 
 def refuse(code: str, message: str, field: str = "", *, before: str = "") -> Outcome:

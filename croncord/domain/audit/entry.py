@@ -12,6 +12,17 @@ ADMIN_TOKEN_ACTOR: Final = "token:admin"  # noqa: S105  # a name
 """The actor's name for the local admin token of any node."""
 
 
+class AuditText(msgspec.Struct, frozen=True):
+    """The command-specific fields of an audit entry."""
+
+    action: str
+    subject: str = ""
+    detail: str = ""
+    job_id: str = ""
+    by: str = ""
+    """Overrides the actor when the command's `by` cannot carry it."""
+
+
 class ChainLink(msgspec.Struct, frozen=True, kw_only=True):
     """An entry's place in the hash chain."""
 
@@ -46,6 +57,8 @@ class AuditEntry(msgspec.Struct, frozen=True, kw_only=True):
     """The reason for a rejection; empty on success."""
     chain: ChainLink | msgspec.UnsetType = msgspec.UNSET
     """Unset below feature level 4, so that the stored bytes equal those of older releases."""
+    step: int | msgspec.UnsetType = msgspec.UNSET
+    """Numbers the further entries of a command that changes many jobs. Only for storage."""
 
 
 class AuditFilter(msgspec.Struct, frozen=True, kw_only=True):

@@ -1,6 +1,6 @@
 """On-disk audit log of this node; implements the `AuditStore` port.
 
-Table `entry`: time in milliseconds (8 bytes), index (8 bytes) -> entry.
+Table `entry`: time in milliseconds (8 bytes), index (8 bytes), step if any (8 bytes) -> entry.
 
 Keys sort by command time, so a page is a reverse range scan. The volume is thousands of entries a
 day, not millions, so filters are checked entry by entry for a limited number of steps, and the
@@ -33,8 +33,8 @@ _SWEEP_SECONDS: Final = 6 * 3600.0
 _SWEPT_AT_ONCE: Final = 1000
 
 _TABLE = "entry"
-_KEY_BYTES = 16
-_AFTER_ALL = b"\xff" * (_KEY_BYTES + 1)
+_KEY_BYTES = (16, 24)
+_AFTER_ALL = b"\xff" * (max(_KEY_BYTES) + 1)
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(AuditEntry)
 _log = logging.getLogger(__name__)
@@ -183,7 +183,8 @@ def _unpack(value: bytes) -> AuditEntry | None:
 
 
 def _key(entry: AuditEntry) -> bytes:
-    return pack_number(max(0, milliseconds(entry.at))) + pack_number(max(0, entry.index))
+    numbers = (milliseconds(entry.at), entry.index, *([entry.step] if entry.step else []))
+    return b"".join(pack_number(max(0, it)) for it in numbers)
 
 
 def _bound(instant: datetime) -> bytes:
@@ -196,7 +197,7 @@ def _key_of(cursor: str) -> bytes:
         key = bytes.fromhex(cursor)
     except ValueError:
         key = b""
-    if len(key) != _KEY_BYTES:
+    if len(key) not in _KEY_BYTES:
         raise Invalid(
             [FieldError("cursor", "must be a cursor from a previous page of the audit log")]
         )

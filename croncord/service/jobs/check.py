@@ -118,9 +118,7 @@ class JobCheck:
 
         async def keep(name: str) -> None:
             if job := draft.find(name):
-                stored = self._state_client.state.jobs.get(job.id, job)  # the draft omits scripts
-                spec = redact_job(draft.state, caller, job).spec
-                accepted[len(items)] = replace(spec, script=stored.spec.script), job
+                accepted[len(items)] = redact_job(draft.state, caller, job).spec, job
 
         async def attempt(name: str, change: Awaitable[None]) -> None:
             message, status = None, None

@@ -78,6 +78,7 @@ def test_an_entry_says_when_who_from_where_what_and_how_it_went():
         "detail": "",
         "outcome": "",
         "chain": msgspec.UNSET,
+        "step": msgspec.UNSET,
     }
 
 

@@ -199,6 +199,6 @@ async def test_an_entry_is_printed_as_one_line_unless_it_is_stored_already(door,
     (stored,) = entries(door, "job")
     writer = AuditWriter(door.office.audit, "n1", prints=True)
     for entry in (stored, replace(stored, index=999, detail="two\nlines")):
-        writer(entry.index, None, Outcome(audit_entry=entry))
+        writer(entry.index, None, Outcome(audit_entries=(entry,)))
     (line,) = map(json.loads, capsys.readouterr().err.splitlines())
     assert (line["logger"], line["node"], line["detail"]) == ("croncord.audit", "n1", "two\nlines")

@@ -172,7 +172,9 @@ async def test_an_acknowledged_failure_stays_failing_and_can_be_restored(visitor
     office, audited = visitor.office, []
     await fail(office, "crm")
     await visitor.sign_in()
-    office.replica.subscribe(lambda _index, _command, outcome: audited.append(outcome.audit_entry))
+    office.replica.subscribe(
+        lambda _index, _command, outcome: audited.extend(outcome.audit_entries)
+    )
     await visitor.post(*await form(visitor, "acknowledge"))
     page = await visitor.text("/")
     assert "<h1>1 job is still failing</h1>" in page

@@ -1,0 +1,1 @@
+"""Changing many jobs in one command."""
