@@ -11,6 +11,7 @@ croncord_release: ""          # roll back to this release, which must still be i
 croncord_keep_releases: 3     # number of releases to retain on a host, including the current one
 croncord_python: python3      # 3.11 or newer, with the venv module
 croncord_venv_package: python3-venv  # installed on Debian-based systems if the venv module is missing
+croncord_install_git: false   # install git and ssh on members; git sources need them
 
 # true: hold the cluster feature level, so that you can roll back an upgrade. false: release the hold.
 croncord_hold_level: ""

@@ -60,8 +60,8 @@
       {{ ['--no-index', '--find-links', croncord_install_dir ~ '/wheels/house'] if croncord_wheelhouse
          else ['--index-url', croncord_index_url] if croncord_index_url else [] }}
     croncord_pip_what: >-
-      {{ croncord_install_dir ~ '/wheels/' ~ (croncord_wheel | basename) if croncord_wheel
-         else 'croncord==' ~ croncord_version }}
+      {{ croncord_install_dir ~ '/wheels/' ~ (croncord_wheel | basename) ~ '[yaml]' if croncord_wheel
+         else 'croncord[yaml]==' ~ croncord_version }}
 
 - name: Check that the croncord command runs
   ansible.builtin.command:

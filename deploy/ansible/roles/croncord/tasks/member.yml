@@ -1,4 +1,10 @@
 ---
+- name: Install git and ssh for git sources
+  ansible.builtin.package:
+    name: [git, "{{ 'openssh-client' if ansible_facts.os_family == 'Debian' else 'openssh-clients' }}"]
+    state: present
+  when: croncord_install_git | bool
+
 - name: Set up the cluster secret and the first admin token
   ansible.builtin.include_tasks: secrets.yml
 
