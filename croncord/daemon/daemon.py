@@ -52,6 +52,7 @@ from croncord.daemon.watchdog import STUCK_SECONDS, Watchdog
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, NoLeader
 from croncord.features import feature_modules
 from croncord.features.audit.verification import AuditVerifier
+from croncord.features.sources.git_programs import ProgramCheck
 from croncord.features.sso.oidc import OidcProvider
 from croncord.features.web import ENDPOINTS, PAGE_MODULES
 from croncord.logs.age_clock import AgeClock
@@ -360,6 +361,7 @@ class Daemon(BackgroundTasks):
         )
         self._in_background("files", files.run())
         self._in_background("watches", follow_watches(replica, settings.name, clock, files.receive))
+        programs = ProgramCheck(replica)
         probe = VitalsProbe(
             name=settings.name,
             version=__version__,
@@ -370,7 +372,12 @@ class Daemon(BackgroundTasks):
             script_seconds=runner.script_seconds,
             awaited_files=files.statuses,
             clock_offset_ms=clock_watch.ahead_of_leader_ms,
-            checks=lambda: (*disk_check.look(), *outputs.health.checks(), *identity.checks()),
+            checks=lambda: (
+                *disk_check.look(),
+                *outputs.health.checks(),
+                *identity.checks(),
+                *programs.checks(),
+            ),
             counts=lambda: replica.status().counts,
             certificate_end=lambda: self._tls.expires_at if self._tls else None,
         )

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from croncord.features.sources.git_errors import GitError, UnexplainedGitError
 from croncord.features.sources.git_processes import CommandFailed, GitProcesses, Pipes
 from croncord.features.sources.git_remote import Remote, checked_commit, checked_remote
-from croncord.features.sources.git_transport import Transport
+from croncord.features.sources.git_transport import GitTransport
 from croncord.jobfiles.reader import FileError
 
 __all__ = ["Commit", "CommitFiles", "GitCache", "GitError", "Limits", "Remote"]
@@ -147,7 +147,7 @@ class GitCache:
     async def _open(
         self, directory: Path, remote: Remote, commit: str, cleanup: ExitStack
     ) -> CommitFiles:
-        limits, transport = self._limits, Transport(remote, cleanup)
+        limits, transport = self._limits, GitTransport(remote, cleanup)
         try:
             async with asyncio.timeout(limits.seconds):
                 environment = transport.environment() | {"GIT_DIR": str(directory)}

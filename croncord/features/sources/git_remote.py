@@ -72,8 +72,12 @@ def checked_remote(remote: Remote) -> Remote:
     )
 
 
+def contains_password(url: str) -> bool:
+    return bool(_WITH_PASSWORD.match(url))
+
+
 def parse_repository(url: str) -> Address:
-    if _WITH_PASSWORD.match(url):
+    if contains_password(url):
         raise _invalid(
             "repository",
             "must not contain a password or token",

@@ -59,7 +59,7 @@ _SSH_OPTIONS: Final = {
 }
 
 
-class Transport:
+class GitTransport:
     """The settings for fetching the remote `origin`. They are valid until `cleanup` closes."""
 
     def __init__(self, remote: Remote, cleanup: ExitStack) -> None:
