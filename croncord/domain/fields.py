@@ -171,7 +171,9 @@ def _value_errors(
             yield from wrong_fields(plain, value, f"{path}.")
         else:
             yield FieldError(path, _object_wanted(plain))
-    elif kind is dict and isinstance(value, Mapping):
+    elif kind in (dict, tuple) and (message := _too_many_entries(annotation, value)):
+        yield FieldError(path, message)
+    elif kind is dict and arguments != (str, Any) and isinstance(value, Mapping):
         for key, item in value.items():
             entry = f"{path}.{str(key)[:64]}"
             yield from _leaf(arguments[0], key, entry)
@@ -183,6 +185,17 @@ def _value_errors(
         yield from [_item_error(*invalid, path)] if invalid else _leaf(annotation, value, path)
     else:
         yield from _leaf(annotation, value, path, from_text=from_text)
+
+
+def _too_many_entries(annotation: Any, value: object) -> str:
+    """Check the length first, because checking millions of entries would block the event loop."""
+    if not isinstance(value, dict | list | tuple):
+        return ""
+    info = _info(annotation)
+    limit = getattr(info.type if isinstance(info, inspect.Metadata) else info, "max_length", None)
+    if limit is None or len(value) <= limit:
+        return ""
+    return f"has {len(value)} entries; at most {limit} are allowed"
 
 
 def _item_error(item: object, error: FieldError, path: str) -> FieldError:
@@ -237,8 +250,6 @@ def _error_message(info: inspect.Type, value: object, annotation: Any) -> str:
         return _number_error(info)
     if isinstance(info, inspect.LiteralType):
         return f"{str(value)[:64]!r} is not one of {', '.join(_choices(annotation))}"
-    if isinstance(info, inspect.VarTupleType) and isinstance(value, list | tuple):
-        return f"has {len(value)} entries; at most {info.max_length} are allowed"
     if isinstance(info, inspect.VarTupleType) and isinstance(value, str):
         return f'must be a list, such as ["{value[:64]}"]'
     return _TYPE_MESSAGES.get(type(info), "has the wrong type")

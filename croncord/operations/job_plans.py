@@ -1,6 +1,6 @@
 """Planning a change to many jobs, and applying all of it or nothing."""
 
-from typing import Any, Final, Literal
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
@@ -10,6 +10,8 @@ from croncord.operations import Input, Json, Operation, Time, View
 BODY_BYTES_MAX: Final = 32 * 2**20
 JOBS_MAX: Final = 10_000
 """The maximum number of definitions in one request."""
+_PER_DEFINITION: Final = msgspec.Meta(max_length=JOBS_MAX)
+_PER_NAME: Final = msgspec.Meta(max_length=2 * JOBS_MAX)
 
 CHANGES_MAX: Final = 2000
 """The maximum number of jobs that one atomic change creates, updates or deletes."""
@@ -20,7 +22,7 @@ CHANGE_BYTES_MAX: Final = 16 * 2**20
 class Location(Value, frozen=True, kw_only=True):
     """Where a job is defined. Line 0 means unknown."""
 
-    file: str = ""
+    file: Annotated[str, msgspec.Meta(max_length=4096)] = ""
     line: int = 0
 
     @property
@@ -31,19 +33,19 @@ class Location(Value, frozen=True, kw_only=True):
 class DesiredJobs(Value, frozen=True, kw_only=True):
     """The jobs that should exist. A JSON job file without `script_file` is a valid body."""
 
-    jobs: tuple[Json, ...] = ()
+    jobs: Annotated[tuple[Json, ...], _PER_DEFINITION] = ()
     """Complete definitions in any order. One may have `renamed_from`."""
-    locations: tuple[Location, ...] = ()
+    locations: Annotated[tuple[Location, ...], _PER_DEFINITION] = ()
     """Empty, or one for each of `jobs`."""
-    delete: tuple[str, ...] = ()
+    delete: Annotated[tuple[str, ...], _PER_NAME] = ()
     """Names of jobs to delete if they exist."""
     prune: bool = False
     """Delete all other jobs that the caller may edit and that no source manages."""
-    keep: tuple[str, ...] = ()
+    keep: Annotated[tuple[str, ...], _PER_NAME] = ()
     """Names of jobs that `prune` must not delete."""
     keep_paused: bool = False
     """An existing job stays paused if its definition omits `paused`."""
-    versions: dict[str, int] = msgspec.field(default_factory=dict)
+    versions: Annotated[dict[str, int], _PER_NAME] = msgspec.field(default_factory=dict)
     """The expected current version by job name; 0 for a job that must not exist. It is ignored
     for a job that is already as desired, so that a request can be repeated."""
     source: str = ""
@@ -79,14 +81,17 @@ class PlanError(View, frozen=True, kw_only=True):
 
 
 class RunTimes(View, frozen=True, kw_only=True):
-    """A number of scheduled runs, and the first few of their times."""
+    """A number of scheduled runs, and the first five times. A new job with `H` has no times yet."""
 
     count: int
     first: list[Time]
 
 
 class RunChanges(View, frozen=True, kw_only=True):
-    """The scheduled runs that a change adds and removes, from now to `until`."""
+    """The scheduled runs that a change adds and removes, from now to `until`.
+
+    That is seven days, or less for a job that runs very often or in a very large plan.
+    """
 
     until: Time
     gained: RunTimes
@@ -108,6 +113,7 @@ class PlannedChange(View, frozen=True, kw_only=True):
     script_diff: str
     """In unified format."""
     runs: RunChanges | None
+    """None if the runs stay the same or, as with `@after-end`, cannot be predicted."""
     warnings: list[str]
 
 

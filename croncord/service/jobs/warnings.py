@@ -83,7 +83,7 @@ class JobWarnings:
         found += endless_wait_warnings(spec)
         if meaning_of(spec.exit_codes, 0)[0] is RunState.FAILED:
             found.append("Exit code 0 counts as a failure, because exit_codes.success lacks it.")
-        found += self._dependencies(spec, old)
+        found += self._dependencies(spec, old, invalid_fields)
         if spec.awaited_jobs and not invalid_fields:
             found += await self._awaited_dates(spec, old)
         if old is not None:
@@ -191,7 +191,9 @@ class JobWarnings:
                     "to another team. To authorize it again, remove it, save the job and add it back."
                 )
 
-    def _dependencies(self, spec: JobSpec, old: Job | None) -> Iterator[str]:
+    def _dependencies(
+        self, spec: JobSpec, old: Job | None, invalid_fields: Collection[str]
+    ) -> Iterator[str]:
         if spec.after and spec.schedule != _MANUAL:
             yield (
                 "This job runs both on its schedule and after its upstream jobs. Scheduled runs do "
@@ -205,7 +207,7 @@ class JobWarnings:
                 known.append(name)
             elif old is None or name not in old.rights.suspended:
                 yield f"Upstream job {name!r} does not exist yet."
-        is_join = spec.after_mode == "all" and len(known) > 1
+        is_join = spec.after_mode == "all" and len(known) > 1 and "after" not in invalid_fields
         if is_join and not frozenset.intersection(*map(self._first_steps, known)):
             yield (
                 f"This job would never start: it waits for all of {', '.join(known)} to finish in "

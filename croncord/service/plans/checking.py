@@ -7,7 +7,8 @@ from msgspec.structs import replace
 from croncord.clock.pacing import paced
 from croncord.domain.jobs.dependency_order import upstream_first
 from croncord.domain.model import Job, JobSpec
-from croncord.errors import FieldError, Invalid, VersionChanged
+from croncord.errors import Conflict, CronCordError, FieldError, Invalid, VersionChanged
+from croncord.operations.job_plans import PlanError
 from croncord.service.jobs.check import REJECTIONS, field_errors
 from croncord.service.jobs.dry_run import JobDraft
 from croncord.service.plans.comparison import Comparison, Step
@@ -26,6 +27,7 @@ class StepCheck:
         self._draft = draft
         self._versions = versions
         self._steps = {step.name: step for step in comparison.steps if step.name}
+        self._steps |= {step.name: step for step in comparison.steps if not step.errors}
         self._new_names = {it.renamed_from: it.name for it in comparison.steps if it.renamed_from}
 
     async def run(self) -> list[Step]:
@@ -39,12 +41,32 @@ class StepCheck:
                     if await self._try(step):
                         needed.append(step)
                 except REJECTIONS as error:
-                    tags = step.spec.tags if step.spec else ()
-                    field = field_errors(error, self._comparison.caller, tags)[0].field
-                    step.reject(error, field if step.spec else "")
+                    self._reject(step, error)
+                    await self._find_further_errors(step)
             if step.errors:
                 self._draft.put_placeholder(step.job_id, step.name)
         return needed
+
+    def _reject(self, step: Step, error: CronCordError) -> None:
+        if step.spec is None or isinstance(error, Conflict):
+            step.reject(error)
+        else:
+            step.reject(
+                error, field_errors(error, self._comparison.caller, step.spec.tags)[0].field
+            )
+
+    async def _find_further_errors(self, step: Step) -> None:
+        """Saving stops at the first bad reference, so try again without that one."""
+        spec = step.spec
+        while spec and (spec := _without_reference(spec, step.errors[-1])):
+            try:
+                await self._draft.save(spec, self._draft.find(step.job_id), step.job_id)
+            except Invalid as error:
+                step.reject(error)
+            except REJECTIONS:
+                return  # possibly caused by the removed reference
+            else:
+                return
 
     def _in_saving_order(self) -> list[Step]:
         """Upstream jobs are saved first. Deletions follow, downstream jobs first."""
@@ -92,6 +114,20 @@ class StepCheck:
             raise VersionChanged(
                 f"the job {now}, but your change {then}", hint="Review a new plan, then apply it."
             )
+
+
+def _without_reference(spec: JobSpec, error: PlanError) -> JobSpec | None:
+    """Remove the secret, calendar or channel that an error names; None for other errors."""
+    if error.field not in ("secrets", "calendars", "business_days.calendars", "notify.channels"):
+        return None
+    parent, _, field = error.field.rpartition(".")
+    holder = getattr(spec, parent) if parent else spec
+    names = getattr(holder, field)
+    rest = tuple(name for name in names if repr(name) not in error.message)
+    if rest == names:
+        return None
+    shortened = replace(holder, **{field: rest})
+    return replace(spec, **{parent: shortened}) if parent else shortened
 
 
 def _follows_rename(step: Step, spec: JobSpec, drafted: Job) -> bool:

@@ -13,6 +13,7 @@ from croncord.service.plans.comparison import Comparison, Step
 from croncord.service.plans.run_changes import RunForecast
 from croncord.text.diff import unified_diff
 
+_ERRORS_MAX: Final = 10_000
 _DIFF_CHARACTERS_PER_JOB: Final = 64_000
 _DIFF_CHARACTERS_PER_PLAN: Final = 4_000_000
 
@@ -32,11 +33,16 @@ class PlanReport:
         steps = self._comparison.steps
         await self._warn_of_likely_renames()
         errors = [error for step in steps for error in step.errors]
-        items = [await self._item(step) async for step in paced(steps) if not step.errors]
+        # Placeholders of rejected jobs would cause false warnings about workflows.
+        ignored = ("after",) if errors else ()
+        items = [await self._item(step, ignored) async for step in paced(steps) if not step.errors]
         notes = self._comparison.notes
+        if len(errors) > _ERRORS_MAX:
+            notes.append(f"Only the first {_ERRORS_MAX:,} of {len(errors):,} errors are shown.")
+            del errors[_ERRORS_MAX:]
         return Plan(can_apply=not errors, applied=False, items=items, errors=errors, notes=notes)
 
-    async def _item(self, step: Step) -> PlannedChange:
+    async def _item(self, step: Step, ignored_fields: tuple[str, ...]) -> PlannedChange:
         old, spec = step.old, step.spec
         differences, script_diff, runs = [], "", None
         if spec and step.change in ("create", "update"):
@@ -45,7 +51,7 @@ class PlanReport:
             script_diff = self._script_diff(before, spec) if self._forecast else ""
         if self._forecast and step.change in ("create", "update", "delete"):
             runs = await self._forecast.changes(old, spec)
-        warnings = await self._warnings.of(spec, old) if spec else []
+        warnings = await self._warnings.of(spec, old, ignored_fields) if spec else []
         return PlannedChange.of(
             step.location,
             job=step.name,

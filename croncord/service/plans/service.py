@@ -72,6 +72,8 @@ class PlanService:
                 [FieldError("source", "is allowed only in a plan")],
                 hint="Apply the jobs of a source with `croncord source sync`.",
             )
+        # Without a quorum, outdated jobs could look unchanged.
+        await self._state_client.replica.barrier()
         planned = await self.prepare(caller, request.body, brief=request.brief)
         if planned.plan.errors:
             raise _refusal(planned.plan.errors)
@@ -128,6 +130,8 @@ class PlanService:
         async with self._slots.hold(caller.name):
             state = await client.read()
             comparison = Comparison(state, self._patterns, caller)
+            if client.leader() is None:
+                comparison.notes.append("The cluster has no leader, so this plan may be outdated.")
             await comparison.add(desired)
             if rules is not None:
                 await rules(comparison)
