@@ -7,6 +7,7 @@ import msgspec
 from croncord.domain.model import Value
 from croncord.operations import Input, Json, Operation, Time, View
 
+MARKDOWN: Final = "text/markdown"
 BODY_BYTES_MAX: Final = 32 * 2**20
 JOBS_MAX: Final = 10_000
 """The maximum number of definitions in one request."""
@@ -136,6 +137,7 @@ PLAN_JOBS = Operation(
     Plan,
     f"Compare job definitions ({_LIMITS}) with the cluster, and check the changes without saving "
     "them. Requires the operator role, and for a token with scopes `plan` or `edit`",
+    media=(MARKDOWN,),
     body_bytes_max=BODY_BYTES_MAX,
     is_idempotent=True,
 )

@@ -56,7 +56,7 @@ class StepCheck:
             )
 
     async def _find_further_errors(self, step: Step) -> None:
-        """Saving stops at the first bad reference, so try again without that one."""
+        """Try again without a bad reference, because saving reports only the first one."""
         spec = step.spec
         while spec and (spec := _without_reference(spec, step.errors[-1])):
             try:

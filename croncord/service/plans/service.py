@@ -50,7 +50,6 @@ class PlanService:
         self._patterns = patterns
         self._slots = Slots("job plans", 2)
 
-    @implements(ops.PLAN_JOBS)
     async def plan(self, caller: Caller, request: ops.PlanRequest) -> ops.Plan:
         caller.require_some_job("plan")
         if request.body.source:

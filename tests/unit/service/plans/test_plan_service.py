@@ -224,6 +224,7 @@ async def test_exported_jobs_are_unchanged(office, caller):
         script="true\r\r\n",
         after=["hidden", "first"],
         wait_for=[{"job": "hidden"}],
+        after_mode="all",
         for_each={"from": "hidden"},
         start_at="2027-01-01T00:00:00.123456+02:00",
     )
