@@ -129,7 +129,10 @@ class Plan(View, frozen=True, kw_only=True):
     notes: list[str]
 
 
-_LIMITS: Final = f"at most {JOBS_MAX:,} jobs and {BODY_BYTES_MAX // 2**20} MiB"
+_LIMITS: Final = (
+    f"at most {JOBS_MAX:,} jobs and {BODY_BYTES_MAX // 2**20} MiB, of which {CHANGES_MAX:,} jobs "
+    f"and {CHANGE_BYTES_MAX // 2**20} MiB may change"
+)
 
 PLAN_JOBS = Operation(
     "POST /api/v1/jobs:plan",

@@ -2,7 +2,7 @@
 
 from croncord.domain.fields import read_fields
 from croncord.domain.model import SavedView
-from croncord.errors import FieldError, Invalid, NotFound
+from croncord.errors import FieldError, Forbidden, Invalid, NotFound
 from croncord.features.saved_views import operations as ops
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
@@ -26,7 +26,7 @@ class SavedViewService:
 
     @implements(ops.PUT_VIEW)
     async def put(self, caller: Caller, request: ops.ViewDefinition) -> ops.SavedViewAnswer:
-        caller.require("viewer")
+        _require_change(caller)
         view = _validated(request, request.body.query)
         if view.name != view.name.strip():
             raise Invalid([FieldError("name", "must not start or end with a space")])
@@ -35,10 +35,19 @@ class SavedViewService:
 
     @implements(ops.DELETE_VIEW)
     async def delete(self, caller: Caller, ref: ops.ViewRef) -> None:
-        caller.require("viewer")
+        _require_change(caller)
         view = _validated(ref)
         await self._state_client.propose(
             lambda at: DeleteView(at=at, by=caller.name, listing=view.listing, name=view.name)
+        )
+
+
+def _require_change(caller: Caller) -> None:
+    caller.require("viewer")
+    if caller.scopes == ("plan",):  # unreviewed code in a pull request can use such a token
+        raise Forbidden(
+            f"{caller.name} has only the plan scope, so it cannot change saved views",
+            hint="Use a token with the read scope.",
         )
 
 

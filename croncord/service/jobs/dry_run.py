@@ -81,7 +81,7 @@ class JobDraft:
     def put_placeholder(self, job_id: str, name: str) -> None:
         """Give the name to a job without dependencies that the caller can see, unless it is taken."""
         old = self.find(job_id)
-        self._copy_jobs([name])
+        self.state.copy_jobs([name])
         if self.state.job_named(name) not in (None, old):
             return
         tags = old.spec.tags if old else tuple(self._caller.granted_tags or ())

@@ -135,4 +135,4 @@ def _follows_rename(step: Step, spec: JobSpec, drafted: Job) -> bool:
     old = step.old
     if old is None or drafted.spec.upstream_jobs == old.spec.upstream_jobs:
         return False
-    return replace(drafted.spec, script=old.spec.script) == spec
+    return drafted.spec == spec

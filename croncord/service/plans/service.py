@@ -1,7 +1,7 @@
 """Planning a change to many jobs, and applying it as one change."""
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -20,15 +20,24 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.concurrency_limit import Slots
 from croncord.service.implements import implements
 from croncord.service.jobs.dry_run import JobDraft
-from croncord.service.jobs.saving import delete_job, save_job
 from croncord.service.jobs.warnings import JobWarnings
 from croncord.service.patterns import PatternChecker
 from croncord.service.plans.checking import StepCheck
+from croncord.service.plans.commit import (
+    BuildCommand,
+    Change,
+    Delete,
+    Save,
+    commit_changes,
+    require_within_limits,
+)
 from croncord.service.plans.comparison import Comparison, Step
 from croncord.service.plans.report import PlanReport
 from croncord.service.plans.run_changes import RunForecast
 from croncord.service.plans.source_rules import SourcePlan, SourceRules, SyncOptions, find_plannable
 from croncord.service.state_client import StateClient
+from croncord.state.cluster.feature_level import check_level
+from croncord.state.plans.batch import ApplyJobs, JobBatch
 
 _ERRORS_SHOWN_MAX: Final = 20
 
@@ -73,29 +82,23 @@ class PlanService:
             )
         # Without a quorum, outdated jobs could look unchanged.
         await self._state_client.replica.barrier()
+        check_level(
+            self._state_client.state, ApplyJobs(at=self._state_client.now(), batch=JobBatch())
+        )
         planned = await self.prepare(caller, request.body, brief=request.brief)
         if planned.plan.errors:
             raise _refusal(planned.plan.errors)
-        await self.commit(caller, planned.changes)
+        if planned.changes:
+            await self.commit(caller, planned.changes)
         return replace(planned.plan, applied=True)
 
-    async def commit(self, caller: Caller, changes: Sequence[Step]) -> None:
-        """Commit the changes of a plan."""
-        client = self._state_client
-        for it in changes:
-            if it.spec is None:
-                await delete_job(client, caller, it.job_id)
-            else:
-                version = None if it.old else 0
-                await save_job(
-                    client,
-                    self._patterns,
-                    caller,
-                    it.job_id,
-                    it.spec,
-                    expect_version=version,
-                    cluster=client,
-                )
+    async def commit(
+        self, caller: Caller, changes: Sequence[Step], *, build: BuildCommand | None = None
+    ) -> Any:
+        """Commit the changes of a plan as one command; see `commit_changes`."""
+        return await commit_changes(
+            self._state_client, self._patterns, caller, [*map(_change, changes)], build=build
+        )
 
     async def prepare_source(
         self,
@@ -140,7 +143,19 @@ class PlanService:
             warnings = JobWarnings(state, caller, now, client.node_reports(), draft=draft.state)
             forecast = None if brief else RunForecast(state.calendars, now, len(changes))
             plan = await PlanReport(comparison, warnings, forecast).build()
+        try:
+            require_within_limits([*map(_change, changes)])
+        except TooLarge as error:
+            too_large = ops.PlanError.of(error, job="", file="", line=0, field="jobs")
+            plan = replace(plan, can_apply=False, errors=[too_large, *plan.errors])
         return Planned(plan, comparison.steps, changes if plan.can_apply else [])
+
+
+def _change(step: Step) -> Change:
+    version = step.old.version if step.old else 0
+    if step.spec is None:
+        return Delete(step.job_id, version)
+    return Save(step.job_id, step.spec, version, keeps_paused=step.keeps_paused)
 
 
 def _check_counts(desired: ops.DesiredJobs) -> None:
@@ -161,7 +176,7 @@ def _refusal(errors: Sequence[ops.PlanError]) -> CronCordError:
     if len(errors) > len(shown):
         hints.append(f"Run `croncord job plan` to see all {len(errors):,} errors.")
     invalid = Invalid([FieldError(_subject(it), it.message) for it in shown], hint=" ".join(hints))
-    for kind in (Forbidden, Conflict, VersionChanged):
+    for kind in (Forbidden, Conflict, VersionChanged, TooLarge):
         if all(it.status == kind.status for it in errors):
             return kind(invalid.message, hint=invalid.hint)
     return invalid

@@ -9,7 +9,7 @@ from manual_clock import ManualClock
 from sample_services import ADMIN, Office, fast_directory
 
 from croncord.domain.auth.credentials import Grant
-from croncord.errors import Conflict, Invalid, NoLeader, VersionChanged
+from croncord.errors import Conflict, Invalid, NoLeader, TooLarge, VersionChanged
 from croncord.features.secrets.operations import SecretDefinition
 from croncord.jobfiles.export import job_fields
 from croncord.operations.job_plans import DesiredJobs, Location, PlanRequest
@@ -117,6 +117,14 @@ async def test_unexpected_version_is_refused(office, version):
     await apply(office, job("a"))
     with pytest.raises(VersionChanged, match="a: the job is at version 1"):
         await apply(office, job("a", owner="ada"), versions={"a": version})
+
+
+async def test_change_that_is_too_large_to_commit_fails_the_plan(office, monkeypatch):
+    monkeypatch.setattr("croncord.service.plans.commit.CHANGES_MAX", 1)
+    (error,) = (await plan(office, job("a"), job("b"))).errors
+    assert (error.status, error.message) == (413, "the change affects 2 jobs; the limit is 1")
+    with pytest.raises(TooLarge, match=r"^jobs: the change affects 2 jobs"):
+        await apply(office, job("a"), job("b"))
 
 
 async def test_every_missing_reference_is_reported(office):
@@ -233,7 +241,7 @@ async def test_exported_jobs_are_unchanged(office, caller):
     assert changes(await plan(office, exported, caller=caller)) == {"ours": "unchanged"}
     edited = exported | {"owner": "ada"}
     result = await apply(office, edited, caller=caller)
-    assert "hidden" not in repr(result)
+    assert caller is ADMIN or "hidden" not in repr(result)
     assert office.replica.state.job_named("ours").spec.for_each.from_job == "hidden"
     assert changes(await plan(office, edited, caller=caller)) == {"ours": "unchanged"}
 

@@ -23,6 +23,7 @@ async def test_admin_with_plan_scope_changes_nothing(door, operation):
     before = door.office.replica.state.digest()
     response = await door.ask(operation.method, path, role="plan", **sent)
     is_allowed = operation is PLAN_JOBS or answer("operator, scope read", operation.route) == "done"
+    is_allowed &= "/views/" not in operation.path
     assert response.status == (status if is_allowed else 403)
     assert door.office.replica.state.digest() == before
 
