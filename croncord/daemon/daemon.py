@@ -54,7 +54,7 @@ from croncord.features import feature_modules
 from croncord.features.audit.verification import AuditVerifier
 from croncord.features.sources.git_programs import ProgramCheck
 from croncord.features.sso.oidc import OidcProvider
-from croncord.features.web import ENDPOINTS, PAGE_MODULES
+from croncord.features.web import ENDPOINTS, PAGE_MODULES, PROTOCOL_ROUTES
 from croncord.logs.age_clock import AgeClock
 from croncord.logs.history.audit_log import AuditLog
 from croncord.logs.history.audit_sync import AuditSync
@@ -479,7 +479,7 @@ class Daemon(BackgroundTasks):
                 status=partial(self._services.cluster.peer_status, settings.raft_address),
                 workers=WorkerEndpoint(self._workers),
             ),
-            extra_routes=[join_route(), cluster_id_route()],
+            extra_routes=[*PROTOCOL_ROUTES, join_route(), cluster_id_route()],
             error_page=render_error,
         )
         app[MEASURES] = self._measures

@@ -26,6 +26,7 @@ FEATURES: Final = (
     "sso",
     "backups",
     "drills",
+    "mcp",
 )
 
 

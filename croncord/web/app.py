@@ -44,7 +44,7 @@ def create_app(
     """Build the application.
 
     `allowed_hosts` are host names, without port, that this node accepts in addition to the members'
-    names. `extra_routes` are the UI pages, and `error_page` renders errors as HTML. Handlers get
+    names. `extra_routes` are outside the API, and `error_page` renders errors as HTML. Handlers get
     the caller from `croncord.web.auth.caller(request)`.
     """
     requests = RequestTally()

@@ -76,4 +76,5 @@ def is_refresh(request: web.Request) -> bool:
 
 def is_api(path: str) -> bool:
     """Return whether the path is for programs, which expect errors as JSON."""
-    return path.startswith(("/api/", "/internal/")) or path in {"/healthz", "/readyz", "/metrics"}
+    others = {"/healthz", "/readyz", "/metrics", "/mcp"}
+    return path.startswith(("/api/", "/internal/")) or path in others

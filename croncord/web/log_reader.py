@@ -35,7 +35,7 @@ class Output:
         self._services = services
         self._caller = caller
         self.key, self._holders, self.run = found
-        self._stream = stream
+        self.stream = stream
 
     @classmethod
     async def find(
@@ -73,7 +73,7 @@ class Output:
 
     async def size(self) -> int:
         """Return the current size of the selected stream in bytes."""
-        if self._stream is None and self.is_complete:
+        if self.stream is None and self.is_complete:
             return self.run.log.bytes
         total = 0
         async with aclosing(self.chunks()) as chunks:
@@ -151,7 +151,7 @@ class Output:
         self, offset: int, *, system: bool, follow: bool = False
     ) -> AsyncGenerator[LogChunk, None]:
         source = self._services.logs.read(
-            self.key, holders=self._holders, offset=offset, stream=self._stream, follow=follow
+            self.key, holders=self._holders, offset=offset, stream=self.stream, follow=follow
         )
         try:
             async for chunk in source:

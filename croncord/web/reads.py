@@ -4,6 +4,8 @@ Changes, pings, webhooks, health checks and requests from other nodes are never 
 """
 
 import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from typing import Final
 
 from aiohttp import web
@@ -33,9 +35,15 @@ class Overloaded(NotReady):
 
 @web.middleware
 async def limit_reads(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Run a read within the node's read budget. Raises Overloaded if it waits too long."""
     if request.method not in auth.SAFE_METHODS or is_public(request.path):
         return await handler(request)
+    async with read_budget(request):
+        return await handler(request)
+
+
+@asynccontextmanager
+async def read_budget(request: web.Request) -> AsyncIterator[None]:
+    """Run a read within the node's read budget. Raises Overloaded if it waits too long."""
     budget = request.app[READS]
     if request.path not in _ADMITTED_AT_ONCE:
         seconds = REFRESH_WAIT_SECONDS if is_refresh(request) else WAIT_SECONDS
@@ -52,4 +60,4 @@ async def limit_reads(request: web.Request, handler: Handler) -> web.StreamRespo
             raise ConnectionResetError
         auth.confirm(request)
     with budget.charged():
-        return await handler(request)
+        yield

@@ -7,6 +7,7 @@ from urllib.parse import quote
 
 from aiohttp import web
 
+from croncord.domain.jobs.schedule_preview import Preview
 from croncord.domain.model import SCRIPT_BYTES_MAX
 from croncord.errors import Malformed, NotFound, VersionChanged
 from croncord.operations import jobs as ops
@@ -132,10 +133,14 @@ async def restore(call: Call[ops.VersionRef]) -> web.Response:
 
 @handles(PREVIEW_SCHEDULE)
 async def preview(call: Call[PreviewQuery]) -> web.Response:
-    query, jobs = call.input, call.services.jobs
+    return json_response(await preview_of(call, call.input))
+
+
+async def preview_of(call: Call[Any], query: PreviewQuery) -> Preview:
+    jobs = call.services.jobs
     business = await jobs.business_days(call.caller, query)
     # The first lookup of a time zone's distant years is slow.
-    times = await asyncio.to_thread(
+    return await asyncio.to_thread(
         jobs.preview,
         query.expr,
         query.tz,
@@ -144,7 +149,6 @@ async def preview(call: Call[PreviewQuery]) -> web.Response:
         dst=query.dst,
         business=business,
     )
-    return json_response(times)
 
 
 def _editor(call: Call[Any]) -> Caller:

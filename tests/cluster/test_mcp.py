@@ -1,0 +1,342 @@
+"""The MCP server of real nodes, through the official SDK's client and as raw messages."""
+
+import asyncio
+import json
+import os
+import subprocess
+import sys
+from contextlib import asynccontextmanager
+
+import aiohttp
+import httpx2
+import mcp
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import TestServer
+from fleet import TOKEN, free_ports, wait_for
+from jsonschema import Draft202012Validator
+from mcp.client.streamable_http import streamable_http_client
+
+from croncord.features.mcp.protocol import CAPABILITIES_KEY, VERSION_KEY
+
+pytestmark = pytest.mark.cluster
+
+READ = {
+    "cluster_status",
+    "list_jobs",
+    "get_job",
+    "why",
+    "list_runs",
+    "get_run",
+    "read_output",
+    "search_output",
+    "preview_schedule",
+}
+RUN = {"run_job", "kill_run", "pause_job", "resume_job"}
+BRIDGE = ["-m", "croncord", "mcp"]
+
+
+@pytest.fixture(scope="module")
+def node(fleet):
+    return fleet.followers()[0]
+
+
+@pytest.fixture(scope="module")
+def failed(node):
+    """A run of team-b that failed twice."""
+    node.change(
+        "PUT", "/api/v1/secrets/DB_PASSWORD", {"value": "correct-horse", "tags": ["team-b"]}
+    )
+    script = 'echo "try $CRONCORD_ATTEMPT $DB_PASSWORD"; echo "disk full" >&2; exit 3'
+    retries = {"count": 1, "delay_seconds": 1}
+    return finished(
+        node, "payroll", script, tags=["team-b"], secrets=["DB_PASSWORD"], retries=retries
+    )
+
+
+def finished(node, name, script, **fields):
+    node.post("/api/v1/jobs", {"name": name, "script": script, **fields})
+    return node.fleet.wait_run(node.post(f"/api/v1/jobs/{name}/run")["id"])
+
+
+def token(node, name, **fields):
+    return node.post("/api/v1/tokens", {"name": name, **fields})["token"]
+
+
+@asynccontextmanager
+async def over_http(url, token=TOKEN, mode="auto"):
+    headers = {"Authorization": f"Bearer {token}"}
+    async with (
+        httpx2.AsyncClient(headers=headers, trust_env=False, timeout=60) as http,
+        mcp.Client(streamable_http_client(f"{url}/mcp", http_client=http), mode=mode) as client,
+    ):
+        yield client
+
+
+def over_stdio(url, mode="auto"):
+    env = {**os.environ, "CRONCORD_URL": url, "CRONCORD_TOKEN": TOKEN}
+    return mcp.Client(
+        mcp.StdioServerParameters(command=sys.executable, args=BRIDGE, env=env), mode=mode
+    )
+
+
+async def call(client, tool, *, fails=False, **arguments):
+    result = await client.call_tool(tool, arguments)
+    assert result.is_error == fails, result.content
+    return json.loads(result.content[0].text)
+
+
+def rpc(method, number=1, **params):
+    return {"jsonrpc": "2.0", "id": number, "method": method, "params": params}
+
+
+def bridge(url, *messages, **env):
+    env = {**os.environ, "CRONCORD_URL": url, "CRONCORD_TOKEN": TOKEN, **env}
+    lines = "\n".join(map(json.dumps, messages))
+    done = subprocess.run(
+        [sys.executable, *BRIDGE], input=lines, env=env, capture_output=True, text=True, check=False
+    )
+    return done, {it["id"]: it for it in map(json.loads, done.stdout.splitlines())}
+
+
+@pytest.mark.parametrize("connect", [over_http, over_stdio])
+@pytest.mark.parametrize(("mode", "version"), [("auto", "2026-07-28"), ("legacy", "2025-11-25")])
+async def test_client_finds_why_a_script_failed(node, failed, connect, mode, version):
+    async with connect(node.url, mode=mode) as client:
+        assert client.protocol_version == version
+        tools = (await client.list_tools()).tools
+        assert {it.name for it in tools} == READ | RUN | {"plan_jobs"}
+        for tool in tools:
+            Draft202012Validator.check_schema(tool.input_schema)
+            assert tool.annotations.read_only_hint == (tool.name not in RUN)
+        assert (await call(client, "cluster_status"))["troubled_jobs"][0]["job"] == "payroll"
+        assert "exit 3" in (await call(client, "get_job", job="payroll"))["script"]
+        assert (await call(client, "why", job="payroll"))["summary"]
+        (run,) = (await call(client, "list_runs", state=["failed"], since="2020-01-01T00:00:00Z"))[
+            "runs"
+        ]
+        details = await call(client, "get_run", run=run["id"])
+        assert (details["exit_code"], details["attempt"]) == (3, 2)
+        assert "correct-horse" not in str(details)
+        errors = await call(client, "read_output", run=run["id"], stream="stderr")
+        assert errors["untrusted_output"] == "disk full\n"
+        first = await call(client, "read_output", run=run["id"], stream="stdout", attempt=1)
+        assert first["untrusted_output"] == "try 1 ***\n"
+        preview = await call(
+            client, "preview_schedule", expr="@daily", after="2027-01-01T12:00:00Z"
+        )
+        assert preview["times"][0].startswith("2027-01-02T00:00")
+
+
+@pytest.mark.parametrize(
+    ("role", "scope", "more"),
+    [
+        ("viewer", "read", set()),
+        ("admin", "read", set()),
+        ("operator", "run", RUN),
+        ("operator", "plan", {"plan_jobs"}),
+    ],
+)
+async def test_tools_follow_the_token(node, failed, role, scope, more):
+    async with over_http(node.url, token(node, role + scope, role=role, scopes=[scope])) as client:
+        assert {it.name for it in (await client.list_tools()).tools} == READ | more
+        if scope != "run":
+            assert (
+                "run scope" in (await call(client, "pause_job", job="payroll", fails=True))["error"]
+            )
+
+
+async def test_team_sees_nothing_of_another(node, failed):
+    finished(node, "shop", "echo disk fine", tags=["team-a"])
+    grants = [{"role": "operator", "tags": ["team-a"], "run_as": ["*"]}]
+    async with over_http(node.url, token(node, "team-a", grants=grants)) as client:
+        seen = [await call(client, it) for it in ("cluster_status", "list_jobs", "list_runs")]
+        seen.append(await call(client, "search_output", q="disk"))
+        assert (
+            seen[0]["jobs"]
+            == seen[1]["total"]
+            == len(seen[2]["runs"])
+            == seen[3]["runs_searched"]
+            == 1
+        )
+        for hidden in ("payroll", "team-b", "disk full", failed["id"], failed["job_id"]):
+            assert hidden not in str(seen)
+
+        async def answers(job, run):
+            calls = [
+                (it, {"job": job})
+                for it in ("get_job", "why", "list_runs", "pause_job", "resume_job")
+            ]
+            calls += [(it, {"run": run}) for it in ("get_run", "read_output", "kill_run")]
+            downstream = {
+                "name": "x",
+                "script": "true",
+                "tags": ["team-a"],
+                "after": [{"job": job}],
+            }
+            calls += [
+                ("run_job", {"job": job, "key": "k"}),
+                ("search_output", {"q": "disk", "job": job}),
+                ("search_output", {"q": "disk", "run": run}),
+                ("plan_jobs", {"delete": [job]}),
+                ("plan_jobs", {"jobs": [downstream]}),
+            ]
+            texts = [(await client.call_tool(*it)).content[0].text for it in calls]
+            return [it.replace(job, "JOB").replace(run, "RUN") for it in texts]
+
+        unknown = failed["id"][:-6] + "000000"
+        assert await answers("payroll", failed["id"]) == await answers("payrolx", unknown)
+        plan = await call(
+            client, "plan_jobs", jobs=[{"name": "payroll", "script": "true", "tags": ["team-a"]}]
+        )
+        assert not plan["can_apply"]
+        assert not any(it in str(plan) for it in ("team-b", "disk full", failed["job_id"]))
+
+
+async def test_plan_of_an_edit_saves_nothing(node, failed):
+    async with over_http(node.url) as client:
+        job = await call(client, "get_job", job="payroll")
+        plan = await call(
+            client, "plan_jobs", jobs=[job["definition"] | {"script": job["script"], "nice": 5}]
+        )
+    assert plan["items"][0]["differences"] == [{"field": "nice", "before": 0, "after": 5}]
+    assert node.get("/api/v1/jobs/payroll")["version"] == 1
+
+
+async def test_run_starts_once_and_waits_for_approval(fleet, node):
+    parameters = [{"name": "REGION"}, {"name": "PIN", "kind": "secret"}]
+    node.post(
+        "/api/v1/jobs",
+        {"name": "deploy", "script": "true", "approver": "operator", "parameters": parameters},
+    )
+    secret = token(node, "assistant", role="operator", scopes=["run"])
+    async with (
+        over_http(node.url, secret) as client,
+        over_http(fleet.leader().url, secret) as other,
+    ):
+        assert "key" in (await call(client, "run_job", job="deploy", fails=True))["error"]
+        start = {"job": "deploy", "key": "k"}
+        for field, name in (("environment", "A"), ("parameters", "PATH"), ("parameters", "PIN")):
+            refusal = await call(
+                client, "run_job", fails=True, **start, **{field: {name: "12345678"}}
+            )
+            assert refusal["error"].startswith(field)
+        runs = await asyncio.gather(
+            *(call(it, "run_job", **start, parameters={"REGION": "eu"}) for it in (client, other))
+        )
+        (run,) = node.get("/api/v1/runs?job=deploy")["items"]
+        assert [it["id"] for it in runs] == [run["id"]] * 2
+        assert (run["state"], run["approval"]["by"], run["environment"]["REGION"]) == (
+            "pending",
+            "",
+            "eu",
+        )
+        await call(client, "kill_run", run=run["id"])
+        assert (await call(client, "get_run", run=run["id"], wait=15))["state"] == "skipped"
+        assert (await call(client, "pause_job", job="deploy"))["paused"]
+        assert not (await call(client, "resume_job", job="deploy"))["paused"]
+    wait_for(
+        lambda: sum(it["by"] == "token:assistant" for it in node.get("/api/v1/audit")["items"]) >= 4
+    )
+
+
+async def test_long_output_and_scripts_are_paged(node):
+    script = "seq -f '€€€€%g' 30000\n#" + "x" * 9000 + "\n"
+    environment = {f"V{n}": "v" * 4500 for n in range(3)}
+    run = finished(node, "long", script, environment=environment)["id"]
+    expected = "".join(f"€€€€{n}\n" for n in range(1, 30001))
+    async with over_http(node.url) as client:
+        tail = await call(client, "read_output", run=run)
+        assert 16381 <= len(tail["untrusted_output"].encode()) <= 16384
+        before = await call(client, "read_output", run=run, offset=tail["previous_offset"])
+        assert expected.endswith(before["untrusted_output"] + tail["untrusted_output"])
+        text, page = "", {"next_offset": 0}
+        while "next_offset" in page:
+            page = await call(client, "read_output", run=run, offset=page["next_offset"])
+            text += page["untrusted_output"]
+        assert text == expected
+        (match,) = (await call(client, "search_output", q="€25000"))["matches"]
+        page = await call(client, "read_output", run=run, offset=match["offset"], limit=18)
+        assert page["untrusted_output"] == "€€€€25000\n"
+        job = await call(client, "get_job", job="long")
+        rest = await call(client, "get_job", job="long", script_offset=job["next_script_offset"])
+        assert job["script"] + rest["script"] == script
+        assert job["definition"]["environment"]["V0"].endswith("(500 more characters)")
+
+
+def test_bad_messages_get_json_rpc_errors(node):
+    meta = {VERSION_KEY: "2026-07-28", CAPABILITIES_KEY: {}}
+
+    def error(body, method=None):
+        headers = {"Content-Type": "application/json"}
+        if method:
+            headers |= {
+                "MCP-Protocol-Version": "2026-07-28",
+                "Mcp-Method": method,
+                "Mcp-Name": "why",
+            }
+        answer = node.call("POST", "/mcp", body, **headers)
+        return answer.status, json.loads(answer.body)["error"]["code"]
+
+    for body in (b"{", b'"\xff"', b"[" * 100_000):
+        assert error(body) == (400, -32700)
+    for body in ([rpc("ping")], {"id": 1}, rpc("ping", None), rpc("ping", True)):
+        assert error(body) == (400, -32600)
+    assert error(rpc("nope")) == (200, -32601)
+    assert error(rpc("nope", _meta=meta), "nope") == (404, -32601)
+    assert error(rpc("tools/call", name="nope")) == (200, -32602)
+    assert error(rpc("tools/call", name="why", arguments=[])) == (200, -32602)
+    assert error(rpc("tools/list"), "tools/list") == (400, -32602)
+    assert error(rpc("tools/list", _meta=meta), "ping") == (400, -32020)
+    assert error(rpc("tools/call", name="run_job", _meta=meta), "tools/call") == (400, -32020)
+    assert error(rpc("tools/list", _meta=meta | {VERSION_KEY: "2099-01-01"})) == (400, -32022)
+
+
+async def test_only_same_origin_posts_with_a_token_are_served(node):
+    assert node.call("GET", "/mcp").status == 405
+    assert node.call("POST", "/mcp", rpc("ping"), Origin="http://localhost:1").status == 403
+    user = {"name": "ada", "password": "long enough"}
+    node.post("/api/v1/users", user)
+    async with aiohttp.ClientSession(node.url, cookie_jar=aiohttp.CookieJar(unsafe=True)) as http:
+        assert (await http.post("/mcp", json=rpc("ping"))).status == 401
+        page = await (await http.post("/login", data=user)).text()
+        csrf = page.split('name="csrf_token" value="')[1].split('"')[0]
+        answer = await http.post("/mcp", json=rpc("ping"), headers={"X-CSRF-Token": csrf})
+        assert (answer.status, (await answer.json())["detail"]) == (
+            401,
+            "MCP requires an API token",
+        )
+
+
+def test_bridge_fails_over_with_concurrent_and_large_messages(node):
+    calls = [rpc("tools/call", n, name="list_jobs") for n in range(40)]
+    large = [rpc("ping", "large", pad="x" * 2**20), rpc("ping", "huge", pad="x" * 2**21)]
+    done, answers = bridge(f"http://127.0.0.1:{free_ports(1)[0]},{node.url}", [], *large, *calls)
+    assert (done.returncode, done.stderr) == (0, "")
+    assert not any(answers[n]["result"]["isError"] for n in range(40))
+    assert answers["large"]["result"] == {}
+    assert answers["huge"]["error"]["code"] == answers[None]["error"]["code"] == -32600
+
+
+async def test_bridge_skips_nodes_without_mcp(node):
+    async with TestServer(web.Application()) as server:
+        old = str(server.make_url(""))
+        _, alone = await asyncio.to_thread(bridge, old, rpc("ping"))
+        _, mixed = await asyncio.to_thread(bridge, f"{old},{node.url}", rpc("ping"))
+    assert "Upgrade the cluster" in alone[1]["error"]["message"]
+    assert mixed[1]["result"] == {}
+
+
+def test_bridge_answers_when_the_cluster_is_down():
+    _, answers = bridge(
+        f"http://127.0.0.1:{free_ports(1)[0]}", rpc("tools/list"), rpc("tools/call", 2, name="why")
+    )
+    assert "cannot reach any node" in answers[1]["error"]["message"]
+    assert answers[2]["result"]["isError"]
+
+
+def test_bridge_never_uses_the_admin_token(node, tmp_path):
+    (tmp_path / "admin.token").write_text(TOKEN)
+    done, _ = bridge(node.url, rpc("ping"), CRONCORD_TOKEN="", CRONCORD_DATA_DIR=str(tmp_path))
+    assert (done.returncode, done.stdout) == (2, "")
+    assert "requires an API token" in done.stderr
