@@ -190,7 +190,7 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
         return AuditText("job.edit", f"job:{kept[-1].name}", detail, self.job_id)
 
     def events(self, outcome: Outcome) -> Iterable[Event]:
-        return [_event(outcome.value, "saved")]
+        return [job_event(outcome.value, "saved")]
 
 
 def _rights(old: Job | None, command: PutJob) -> JobRights:
@@ -350,7 +350,7 @@ class PauseJob(Command, frozen=True, kw_only=True, tag="PauseJob"):
         return job_audit(state, self.job_id, "job.pause" if self.paused else "job.resume")
 
     def events(self, outcome: Outcome) -> Iterable[Event]:
-        return [_event(outcome.value, "saved")]
+        return [job_event(outcome.value, "saved")]
 
 
 class DeleteJob(Command, frozen=True, kw_only=True, tag="DeleteJob"):
@@ -434,7 +434,7 @@ class DeleteJob(Command, frozen=True, kw_only=True, tag="DeleteJob"):
         return AuditText("job.delete", f"job:{outcome.value.name}", detail, self.job_id)
 
     def events(self, outcome: Outcome) -> Iterable[Event]:
-        return [_event(outcome.value, "deleted")]
+        return [job_event(outcome.value, "deleted")]
 
 
 def _with_override(detail: str, reason: str) -> str:
@@ -463,6 +463,6 @@ def _describe_value(value: object) -> str:
     return "(none)" if value is None or value == "" else shorten(str(value))
 
 
-def _event(job: Job, change: str) -> Event:
+def job_event(job: Job, change: str) -> Event:
     tags = list(job.spec.tags)
     return {"kind": "job", "id": job.id, "name": job.name, "change": change, "tags": tags}

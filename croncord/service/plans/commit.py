@@ -136,11 +136,17 @@ class _Attempt:
                 return await cluster.propose(command, waits_for_scheduler=False)
             except (Conflict, Invalid):
                 if not sees_all(self._caller):
-                    # The message can name hidden jobs. The checks raise it without them.
-                    self._draft = self._new_draft()
-                    async for change in paced(changes):
-                        await self._step(change)
+                    await self._check_again(changes)
                 raise
+
+    async def _check_again(self, changes: Sequence[Change]) -> None:
+        """Raise if jobs caused the command's rejection, whose message can name hidden ones."""
+        self._require_current()
+        known, self._draft = self._draft.state.originals, self._new_draft()
+        async for change in paced(changes):
+            await self._step(change)
+        if known.keys() != self._draft.state.originals.keys():
+            raise _OutdatedError
 
     async def _step(self, change: Change) -> Step:
         """Check a change on top of the earlier ones, and return its command."""

@@ -10,10 +10,11 @@ from collections.abc import Sequence
 import msgspec
 from msgspec.structs import replace
 
+from croncord.domain.model import Job
 from croncord.domain.runs.record import Run
 from croncord.state.business_days import OUTDATED
 from croncord.state.command import AuditText, Command, Part
-from croncord.state.jobs import DeleteJob, PutJob
+from croncord.state.jobs import DeleteJob, PutJob, job_event
 from croncord.state.plans.draft import DraftState, Step
 from croncord.state.plans.new_times import NewTimes
 from croncord.state.plans.staging import STAGED, discard
@@ -67,10 +68,26 @@ def apply_batch(state: ClusterState, command: Command, batch: JobBatch) -> Outco
     for step in steps:
         saved = "updated" if step.job_id in state.jobs else "created"
         counts["deleted" if isinstance(step, DeleteJob) else saved] += 1
+        followers = _following_rename(state, step)
         outcome = step.store(state)
         rows += outcome.rows
         reports.append(StepReport(step.audit(state, outcome), tuple(step.events(outcome))))
+        reports += (_rename_report(state.jobs[it.id]) for it in followers)
     return Outcome(dict(counts), rows=tuple(rows), steps=tuple(reports))
+
+
+def _following_rename(state: ClusterState, step: Step) -> list[Job]:
+    """Return the jobs that get a new version because the step renames their upstream job."""
+    old = state.jobs.get(step.job_id)
+    if old is None or isinstance(step, DeleteJob) or old.name == step.spec.name:
+        return []
+    return state.downstream_jobs(old.name, with_suspended=True)
+
+
+def _rename_report(job: Job) -> StepReport:
+    detail = f"version {job.version}: an upstream job was renamed"
+    text = AuditText("job.edit", f"job:{job.name}", detail, job.id)
+    return StepReport(text, (job_event(job, "saved"),))
 
 
 def _decoded(state: ClusterState, batch: JobBatch) -> list[Step] | Outcome:

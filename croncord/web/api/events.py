@@ -11,14 +11,15 @@ import msgspec
 from aiohttp import web
 
 from croncord.operations import Input
+from croncord.operations.job_plans import CHANGES_MAX
 from croncord.operations.runs import STREAM_EVENTS
 from croncord.service import Caller, Services
 from croncord.service.events import Event as Change
 from croncord.web.api.endpoint import Call, handles
 from croncord.web.stream import Event, send_events
 
-WAITING_MAX = 1000
-"""Number of queued events at which a slow client is disconnected."""
+WAITING_MAX = 1000 + 2 * CHANGES_MAX
+"""Number of queued events at which a slow client is disconnected. One change to many jobs fits."""
 
 
 @handles(STREAM_EVENTS)
