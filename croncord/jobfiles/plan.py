@@ -81,16 +81,6 @@ def in_saving_order(
     return [*(it for it in ordered if it.spec), *(it for it in reversed(ordered) if not it.spec)]
 
 
-def likely_renames(
-    changes: Sequence[JobChange], current: Mapping[str, dict[str, Any]]
-) -> dict[str, str]:
-    """Map each new name to an existing job that does the same work but is not in the files."""
-    defined = {change.name for change in changes if change.spec}
-    absent = {_work(job): name for name, job in current.items() if name not in defined}
-    new = (change.spec for change in changes if change.spec and change.kind == "create")
-    return {spec.name: old for spec in new if (old := absent.get(work_of(spec)))}
-
-
 def work_of(spec: JobSpec) -> bytes:
     """Return a key that jobs share if they run the same script in the same way."""
     return _work(_fields(spec))

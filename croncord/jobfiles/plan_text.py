@@ -27,8 +27,12 @@ def place(of: PlanError | PlannedChange) -> str:
     return f"{of.file}:{of.line}" if of.line else of.file
 
 
+def error_subject(error: PlanError) -> str:
+    return ": ".join(filter(None, (place(error), error.job, error.field)))
+
+
 def error_text(error: PlanError) -> str:
-    return ": ".join(filter(None, (place(error), error.job, error.field, error.message)))
+    return ": ".join(filter(None, (error_subject(error), error.message)))
 
 
 def field_changes(item: PlannedChange) -> list[FieldDifference]:
@@ -41,7 +45,9 @@ def value_text(value: object) -> str:
 
 
 def script_lines(item: PlannedChange) -> list[str]:
-    return item.script_diff.removesuffix("\n").split("\n") if item.script_diff else []
+    """Return the lines of the script's diff, without the header."""
+    lines = item.script_diff.removesuffix("\n").split("\n") if item.script_diff else []
+    return lines[2:] if item.script_diff.startswith("--- ") else lines
 
 
 def run_lines(item: PlannedChange) -> Iterator[str]:

@@ -10,6 +10,7 @@ from croncord.jobfiles.formats import format_of
 from croncord.jobfiles.reader import FileError, JobFiles, file_error, read_files
 
 SIZE_MAX: Final = 64 * 2**20
+FILE_BYTES_MAX: Final = 16 * 2**20
 
 _ABSOLUTE: Final = re.compile(r"/|[A-Za-z]:/")
 
@@ -27,18 +28,20 @@ def read_tree(
     links and submodules. `read` may raise FileError or TooLarge to reject one file.
     """
     path = posixpath.normpath(path.strip("/"))
-    prefix = "" if path == "." else f"{path}/"
     tree = _Tree({*paths, *links}, set(links), read)
-    inside = sorted(it for it in tree.paths if it == path or it.startswith(prefix))
-    if not inside:
+    if path != "." and not any(f"{it}/".startswith(f"{path}/") for it in tree.paths):
         return JobFiles(errors=[file_error(path, tree.missing(path))])
-    files = [
-        it
-        for it in inside
-        if it == path
-        or ((format_of(it) or it in tree.links) and "/." not in f"/{it.removeprefix(prefix)}")
-    ]
+    files = job_files_in(tree.paths, path, tree.links)
     return read_files(files, tree.read, _script_path, size_max=SIZE_MAX)
+
+
+def job_files_in(paths: Collection[str], path: str, links: Collection[str] = ()) -> list[str]:
+    """Select the job files at `path` that are not hidden, and the links, which could hide some."""
+    if path in paths:
+        return [path]
+    prefix = "" if path == "." else f"{path}/"
+    visible = (it for it in paths if it.startswith(prefix) and "/." not in f"/{it[len(prefix) :]}")
+    return sorted(it for it in visible if format_of(it) or it in links)
 
 
 class _Tree:

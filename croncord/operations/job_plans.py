@@ -51,6 +51,8 @@ class DesiredJobs(Value, frozen=True, kw_only=True):
     for a job that is already as desired, so that a request can be repeated."""
     source: str = ""
     """For a plan only: check the jobs as the next commit of this source."""
+    source_path: str = ""
+    """The path in the repository that the jobs were read from. If set, it must be the source's."""
 
 
 class PlanRequest(Input, frozen=True, kw_only=True):

@@ -45,7 +45,7 @@ def test_the_current_cli_works_with_a_node_of_release_0_3(tmp_path):
         return subprocess.run(command, capture_output=True, text=True, check=False)
 
     with fleet:
-        croncord("job", "apply", "-f", jobs)
+        assert "not atomic" in croncord("job", "apply", "-f", jobs).stderr
         assert node.get("/api/v1/jobs/backup")["timeout_seconds"] == 600
         fleet.wait_run(node.post("/api/v1/jobs/backup/run")["id"])
         assert croncord("run", "logs", "backup").stdout == "done\n"

@@ -1,46 +1,36 @@
 """`croncord job export`, `job apply` and `job schema`: jobs as code."""
 
 import argparse
-import difflib
-import shlex
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
-from pathlib import Path
-from typing import Any
+from collections.abc import Sequence
+from functools import partial
+from typing import Any, Final
 
-import msgspec
+from msgspec.structs import replace
 
 from croncord.cli import format as fmt
-from croncord.cli.auth.permissions import may_edit
 from croncord.cli.calling import connected
 from croncord.cli.jobs.batch_save import BatchSave
-from croncord.cli.jobs.checks import (
-    Verdict,
-    check_changes,
-    get_job,
-    note_warnings,
-)
-from croncord.cli.jobs.files import names_left_out, read_jobs
+from croncord.cli.jobs.files import read_jobs
+from croncord.cli.jobs.local_plan import as_item, compare, jobs_by_name, local_plan
+from croncord.cli.jobs.plan import add_file_options, add_plan_verb, plan_error, plan_request
+from croncord.cli.jobs.plan_output import note_errors, note_remarks, print_plan
 from croncord.cli.jobs.selection import add_selection, listed_jobs, selected_jobs
-from croncord.cli.output import ask, can_ask, echo, note, paint, print_bytes, print_json
-from croncord.cli.parser import SingleValue, Verbs, add_verb, existing_path
+from croncord.cli.output import ask, can_ask, echo, note, print_bytes, print_json
+from croncord.cli.parser import Verbs, add_verb, existing_path
 from croncord.client.http import Transport
 from croncord.domain.fields import write_compatible
 from croncord.domain.jobs.schema import file_schema, job_schema
-from croncord.errors import Forbidden
+from croncord.domain.jobs.validation import composed
+from croncord.errors import Conflict, Forbidden, Invalid, NotFound, TooLarge
 from croncord.jobfiles.export import write_jobs
-from croncord.jobfiles.plan import JobChange, in_saving_order, likely_renames, plan
-from croncord.operations import Input
+from croncord.jobfiles.plan import JobChange, in_saving_order
+from croncord.jobfiles.reader import JobFiles
+from croncord.operations import ReadInput
+from croncord.operations import job_plans as plans
 from croncord.operations import jobs as ops
-from croncord.operations.auth import GET_ME
+from croncord.operations.cluster import GET_CLUSTER
 
-_MARKS = {
-    "create": ("+", "green"),
-    "update": ("~", "yellow"),
-    "delete": ("-", "red"),
-    "unchanged": ("=", "grey"),
-}
-_SCRIPT_LINES_MAX = 40
-_FILES_SHOWN = 8
+_ATOMIC_LEVEL: Final = 4
 
 
 def add_verbs_export_and_apply(verbs: Verbs[Any]) -> None:
@@ -52,6 +42,7 @@ def add_verbs_export_and_apply(verbs: Verbs[Any]) -> None:
         example="croncord job export > jobs.toml\ncroncord job export backup report --json",
     )
     add_selection(export, about="job names; default: all")
+    add_plan_verb(verbs)
     apply = add_verb(
         verbs,
         "apply",
@@ -59,22 +50,11 @@ def add_verbs_export_and_apply(verbs: Verbs[Any]) -> None:
         "create or update jobs from TOML, JSON or YAML files (jobs as code); prints the diff first",
         example="croncord job apply -f jobs.toml --dry-run\ncroncord job apply -f jobs/ --prune",
     )
-    apply.add_argument(
-        "-f",
-        "--file",
-        required=True,
-        action=SingleValue,
-        type=existing_path,
-        metavar="FILE|DIR",
-        help="a job file, or a directory of .toml, .json and .yaml files",
-    )
+    add_file_options(apply, existing_path)
     apply.add_argument(
         "--dry-run",
         action="store_true",
         help="print the diff, errors and warnings without changing anything",
-    )
-    apply.add_argument(
-        "--prune", action="store_true", help="delete jobs that are not defined in the files"
     )
     apply.add_argument("--yes", action="store_true", help="do not ask before deleting")
 
@@ -110,124 +90,66 @@ async def export_jobs(client: Transport, args: argparse.Namespace) -> None:
 
 async def apply_jobs(client: Transport, args: argparse.Namespace) -> int:
     """Print the diff between the files and the cluster, and apply it unless `--dry-run`."""
-    files = read_jobs(args.file)
-    if files.left_out:
-        note(f"Skipped (not .toml, .json or .yaml files): {_names(files.left_out)}")
-    current = {job["name"]: job for job in await listed_jobs(client)}
-    changes = plan(files.jobs, current, prune=args.prune)
-    if any(c.kind == "delete" for c in changes):
-        me = (await client.call(GET_ME, Input())).value
-        changes = list(
-            _without_protected_deletions(
-                changes, files.left_out, lambda name: may_edit(me, current[name])
-            )
-        )
-    if not args.json:
-        for change in changes:
-            await print_change(client, change)
-        echo(_count(changes))
-    ordered = in_saving_order(changes, current)
-    verdicts = await _verdicts(client, changes, ordered, current)
-    for change in changes:
-        note_warnings(verdicts[change.name].warnings, change.name)
-    refused = {name: verdict.error for name, verdict in verdicts.items() if verdict.error}
-    if refused or args.dry_run:
-        _note_rejected(refused)
-        if refused:
-            outcome = "would be" if args.dry_run else "was"
-            count = fmt.plural(len(refused), "rejected change")
-            note(f"Nothing {outcome} changed, because of {count}.")
+    local = read_jobs(args.file, recursive=args.recursive)
+    files, request = local.files, await plan_request(client, local, args)
+    try:
+        plan = (await client.call(plans.PLAN_JOBS, request)).value
+    except (NotFound, Forbidden, TooLarge):
+        plan = await local_plan(client, files, request)
+    if cause := await _why_not_atomic(client, plan):
+        plan = _job_by_job(plan, cause)
+    plan = files.located(plan)
+    if args.json:
+        note_remarks(plan)
+    else:
+        print_plan(plan, brief=True)
+    if plan.errors:
+        count = fmt.plural(len({it.job for it in plan.errors}), "rejected change")
+        note(f"Nothing {'would be' if args.dry_run else 'was'} changed, because of {count}.")
+        if args.json:  # a node's plan omits the rejected jobs
+            shown = {it.job: it for it in plan.items}
+            changes = compare(files, request.body, await jobs_by_name(client))
+            _print_rows([shown.get(it.name) or as_item(it) for it in changes], plan.errors, set())
+        is_forbidden = any(it.status == Forbidden.status for it in plan.errors)
+        return Forbidden.exit_code if is_forbidden else 1
+    if args.dry_run:
         if args.json:
-            print_json([_json(c, verdicts[c.name], done=False) for c in changes])
-        is_forbidden = any(it.status == Forbidden.status for it in verdicts.values())
-        return Forbidden.exit_code if is_forbidden else int(bool(refused))
-    if not (args.yes or _confirm_deletion(sum(c.kind == "delete" for c in changes))):
+            _print_rows(plan.items, [], set())
+        return 0
+    if not (args.yes or _confirm_deletion(sum(it.change == "delete" for it in plan.items))):
         note("Nothing was changed.")
         return 1
-    return await _save(client, changes, ordered, verdicts, as_json=args.json)
+    return await _Saving(client, files, plan, args).run(is_atomic=not cause)
 
 
-async def _verdicts(
-    client: Transport,
-    changes: Sequence[JobChange],
-    ordered: Sequence[JobChange],
-    current: Mapping[str, dict[str, Any]],
-) -> dict[str, Verdict]:
-    """Return the error and the warnings of each change."""
-    checked = await check_changes(
-        client,
-        [change.spec for change in ordered if change.spec],
-        delete=[change.name for change in ordered if not change.spec],
-        unchanged=[change.name for change in changes if change.kind == "unchanged"],
+async def _why_not_atomic(client: Transport, plan: plans.Plan) -> str:
+    changes = sum(it.change != "unchanged" for it in plan.items)
+    if changes > plans.CHANGES_MAX:
+        return f"more than {plans.CHANGES_MAX:,} jobs change"
+    if changes and (await client.call(GET_CLUSTER, ReadInput())).value.level.agreed < _ATOMIC_LEVEL:
+        return f"the cluster has not been upgraded to feature level {_ATOMIC_LEVEL}"
+    return next((it.message for it in plan.errors if _is_over_limit(it)), "")
+
+
+def _is_over_limit(error: plans.PlanError) -> bool:
+    return error.status == TooLarge.status and not error.job
+
+
+def _job_by_job(plan: plans.Plan, cause: str) -> plans.Plan:
+    """Adapt a plan to saving one job at a time, where a rename would outdate other versions."""
+    refusal = Conflict(
+        "a rename needs an atomic change",
+        hint="Rename the job with `croncord job edit OLD --name NEW`, then apply the files.",
     )
-    verdicts = {change.name: checked.get(change.name, Verdict()) for change in changes}
-    for new, old in likely_renames(changes, current).items():
-        effect = (
-            f"deletes {old!r}, and the new job does not inherit its run history or webhooks"
-            if old in verdicts
-            else f"creates a second job, and {old!r} stays as it is, with its schedule"
-        )
-        warning = (
-            f"This looks like a rename of {old!r}, which runs the same script. Applying {effect}. "
-            f"To rename a job, run `{shlex.join(['croncord', 'job', 'edit', old, '--name', new])}` "
-            "before you apply the file."
-        )
-        verdicts[new] = verdicts[new]._replace(warnings=[*verdicts[new].warnings, warning])
-    return verdicts
+    errors = [it for it in plan.errors if not _is_over_limit(it)]
+    errors += [plan_error(refusal, it.job, "renamed_from") for it in plan.items if it.renamed_from]
+    return replace(
+        plan, can_apply=not errors, errors=errors, notes=[*plan.notes, _not_atomic(cause)]
+    )
 
 
-async def _save(
-    client: Transport,
-    changes: Sequence[JobChange],
-    ordered: Sequence[JobChange],
-    verdicts: dict[str, Verdict],
-    *,
-    as_json: bool,
-) -> int:
-    """Apply the checked changes. One can still fail if the cluster changes meanwhile."""
-    saving = BatchSave([(change.name, _step(client, change)) for change in ordered])
-    try:
-        await saving.run("applying")
-    finally:
-        refused = {name: error.message for name, error in saving.refused.items()}
-        _note_rejected(refused)
-        if as_json:
-            done = {*saving.done, *(c.name for c in changes if c.kind == "unchanged")}
-            verdicts |= {name: verdicts[name]._replace(error=it) for name, it in refused.items()}
-            print_json([_json(c, verdicts[c.name], done=c.name in done) for c in changes])
-    if refused:
-        note("Only the rejected changes were not applied.")
-    if ordered and not as_json:
-        echo(f"Applied {len(saving.done)} of {fmt.plural(len(ordered), 'change')}.")
-    return 1 if refused else 0
-
-
-def _note_rejected(refused: Mapping[str, str]) -> None:
-    for name, message in refused.items():
-        note(f"{paint('rejected:', 'red')} {fmt.cell(name)}: {fmt.printable(message)}")
-
-
-def _names(files: Sequence[Path]) -> str:
-    shown = ", ".join(fmt.printable(file.name) for file in files[:_FILES_SHOWN])
-    more = len(files) - _FILES_SHOWN
-    return f"{shown} and {more} more" if more > 0 else shown
-
-
-def _without_protected_deletions(
-    changes: Sequence[JobChange], left_out: Sequence[Path], may_delete: Callable[[str], bool]
-) -> Iterator[JobChange]:
-    """Omit deletions of jobs that the caller cannot edit or that a skipped file defines."""
-    elsewhere = names_left_out(left_out)
-    for change in changes:
-        if change.kind != "delete":
-            yield change
-        elif file := elsewhere.get(change.name):
-            name = fmt.cell(change.name)
-            note(
-                f"Not deleting {name}: it is defined in {fmt.printable(str(file))}, a file that is not being applied."
-            )
-        elif may_delete(change.name):
-            yield change
+def _not_atomic(cause: str) -> str:
+    return f"This change is not atomic: the jobs are saved one at a time, because {cause}."
 
 
 def _confirm_deletion(jobs: int) -> bool:
@@ -235,62 +157,106 @@ def _confirm_deletion(jobs: int) -> bool:
     return not jobs or not can_ask() or ask(f"Delete {fmt.plural(jobs, 'job')}?")
 
 
-def _step(client: Transport, change: JobChange) -> Callable[[], Awaitable[object]]:
-    if change.spec is None:
-        return lambda: client.call(
-            ops.DELETE_JOB, ops.JobDeletion(job=change.name), if_match=change.version
+class _Saving:
+    """Applies only the changes that a plan has shown, to the versions that it compared."""
+
+    def __init__(
+        self, client: Transport, files: JobFiles, plan: plans.Plan, args: argparse.Namespace
+    ) -> None:
+        self._client, self._plan, self._args = client, plan, args
+        self._changes = [it for it in plan.items if it.change != "unchanged"]
+        by_name = {composed(it.spec.name): it for it in files.definitions}
+        self._saves = [
+            (it, by_name[composed(it.job)]) for it in self._changes if it.change != "delete"
+        ]
+        self._deletions = [it for it in self._changes if it.change == "delete"]
+        self._done: list[str] = []
+        self._errors: list[plans.PlanError] = []
+
+    async def run(self, *, is_atomic: bool) -> int:
+        try:
+            if self._changes:
+                await (self._all_at_once() if is_atomic else self._one_at_a_time())
+        finally:
+            if self._args.json:
+                unchanged = (it.job for it in self._plan.items if it.change == "unchanged")
+                _print_rows(self._plan.items, self._errors, {*self._done, *unchanged})
+        if self._changes and not self._args.json:
+            echo(f"Applied {len(self._done)} of {fmt.plural(len(self._changes), 'change')}.")
+        return 1 if self._errors else 0
+
+    async def _all_at_once(self) -> None:
+        body = plans.DesiredJobs(
+            jobs=tuple(_as_shown(item, job.fields) for item, job in self._saves),
+            locations=tuple(job.location for _, job in self._saves),
+            delete=tuple(it.job for it in self._deletions),
+            versions={it.job: it.version for it in self._changes},
+            keep_paused=True,
         )
-    update = ops.JobUpdate(job=change.name, body=write_compatible(change.spec))
-    return lambda: client.call(ops.PUT_JOB, update, if_match=change.version)
-
-
-def _count(changes: Sequence[JobChange]) -> str:
-    kinds = [change.kind for change in changes]
-    parts = [f"{kinds.count(k)} to {k}" for k in ("create", "update", "delete") if k in kinds]
-    same = kinds.count("unchanged")
-    return ", ".join([*parts, f"{same} unchanged"]) + "."
-
-
-async def print_change(client: Transport, change: JobChange) -> None:
-    """Print a job's diff, field by field; nothing if it is unchanged."""
-    if change.kind == "unchanged":
-        return
-    mark, colour = _MARKS[change.kind]
-    echo(paint(f"{mark} {change.kind} {fmt.cell(change.name)}", colour))
-    for d in change.differences:
-        if d.field == "script" and change.spec is not None:
-            job = (await get_job(client, change.name)).value
-            _print_script_diff(job.script, change.spec.script)
+        request = plans.PlanRequest(body=body, override=self._args.override, brief=True)
+        try:
+            await self._client.call(plans.APPLY_JOBS, request)
+        except TooLarge as error:
+            if any(it.renamed_from for it in self._changes):
+                raise
+            note(f"note: {_not_atomic(fmt.printable(error.message))}")
+            await self._one_at_a_time()
+        except (Invalid, Conflict, NotFound) as error:
+            note_errors([plan_error(error)])
+            self._errors = [plan_error(error, it.job) for it in self._changes]
         else:
-            echo(f"    {d.field}: {_shown(d.before)} → {_shown(d.after)}")
+            self._done = [it.job for it in self._changes]
+
+    async def _one_at_a_time(self) -> None:
+        changes = [
+            JobChange("update", it.job, replace(job.spec, name=it.job), it.version or None)
+            for it, job in self._saves
+        ] + [JobChange("delete", it.job, version=it.version) for it in self._deletions]
+        ordered = in_saving_order(changes, await jobs_by_name(self._client))
+        saving = BatchSave([(it.name, partial(self._save, it)) for it in ordered])
+        try:
+            await saving.run("applying")
+        finally:
+            self._done = saving.done
+            self._errors = [plan_error(error, name) for name, error in saving.refused.items()]
+            note_errors(self._errors)
+        if self._errors:
+            note("Only the rejected changes were not applied.")
+
+    async def _save(self, change: JobChange) -> None:
+        if change.spec is None:
+            deletion = ops.JobDeletion(job=change.name, override=self._args.override)
+            await self._client.call(ops.DELETE_JOB, deletion, if_match=change.version)
+        else:
+            update = ops.JobUpdate(
+                job=change.name, body=write_compatible(change.spec), override=self._args.override
+            )
+            await self._client.call(ops.PUT_JOB, update, if_match=change.version)
 
 
-def _shown(value: Any) -> str:
-    return fmt.printable(msgspec.json.encode(value).decode())
+def _as_shown(item: plans.PlannedChange, fields: dict[str, Any]) -> dict[str, Any]:
+    """Set `paused` only if the plan changes it, because a pause does not change a job's version."""
+    paused = fields.pop("paused", False)
+    is_shown = item.change == "create" or any(it.field == "paused" for it in item.differences)
+    return fields | ({"paused": paused} if is_shown else {})
 
 
-def _print_script_diff(before: str, after: str) -> None:
-    echo("    script:")
-    lines = list(difflib.unified_diff(before.splitlines(), after.splitlines(), lineterm="", n=1))[
-        2:
-    ]
-    for line in lines[:_SCRIPT_LINES_MAX]:
-        colour = {"+": "green", "-": "red"}.get(line[:1], "")
-        echo("      " + paint(fmt.printable(line), colour))
-    if len(lines) > _SCRIPT_LINES_MAX:
-        echo(f"      … and {len(lines) - _SCRIPT_LINES_MAX} more lines")
-    if not lines:
-        echo("      only line endings differ")
-
-
-def _json(change: JobChange, verdict: Verdict, *, done: bool) -> dict[str, Any]:
-    return {
-        "job": change.name,
-        "change": change.kind,
-        "differences": [
-            {"field": d.field, "before": d.before, "after": d.after} for d in change.differences
-        ],
-        "done": done,
-        "error": verdict.error or None,
-        "warnings": list(verdict.warnings),
-    }
+def _print_rows(
+    items: Sequence[plans.PlannedChange], errors: Sequence[plans.PlanError], done: set[str]
+) -> None:
+    messages: dict[str, list[str]] = {}
+    for it in errors:
+        messages.setdefault(it.job, []).append(": ".join(filter(None, (it.field, it.message))))
+    print_json(
+        [
+            {
+                "job": item.job,
+                "change": item.change,
+                "differences": item.differences if item.change == "update" else [],
+                "done": item.job in done,
+                "error": "; ".join(messages.get(item.job, ())) or None,
+                "warnings": item.warnings,
+            }
+            for item in items
+        ]
+    )

@@ -1,64 +1,100 @@
-"""Job files in TOML, JSON or YAML.
-
-A file has a `jobs` list (`[[jobs]]` in TOML), or the fields of a single job at the top level. A
-job's script is inline (`script`) or in a file (`script_file`), relative to the job file.
-"""
+"""Job files on the local disk. Unlike in a git source, a script may be anywhere."""
 
 import contextlib
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+import os
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from croncord.cli.jobs.options import read_script
-from croncord.domain.jobs.validation import read_job
+from croncord.domain.jobs.parameters import compile_error
+from croncord.domain.jobs.validation import check_consistency
 from croncord.domain.model import JobSpec
 from croncord.errors import ConfigError, CronCordError, FieldError, Invalid
-from croncord.jobfiles.formats import jobs_in, parse
-from croncord.text.files import pasted_text_hint, read_text
+from croncord.jobfiles.formats import FORMATS, format_of, jobs_in, parse
+from croncord.jobfiles.plan_text import error_subject
+from croncord.jobfiles.reader import FileError, JobFiles, file_error, read_files
+from croncord.operations.job_plans import PlanError
+from croncord.text.files import TEXT_BYTES_MAX, read_bytes, read_text
+from croncord.text.os_errors import os_error_text
 
-_KINDS: Final = {".toml": "TOML", ".json": "JSON", ".yaml": "YAML", ".yml": "YAML"}
+_SIZE_MAX: Final = 2**30
 
 
-class JobFiles(NamedTuple):
-    """The jobs read from a file or directory."""
+class LocalFiles(NamedTuple):
+    """The contents of a file or directory."""
 
-    jobs: Sequence[JobSpec]
+    files: JobFiles
     left_out: Sequence[Path] = ()
     """Directory entries that are neither job files nor their scripts."""
 
-
-def read_jobs(path: Path) -> JobFiles:
-    """Read the jobs in a file, or in all job files of a directory.
-
-    Raises ConfigError for an unreadable file, and Invalid with all invalid fields of all jobs.
-    """
-    files, others = [path], set[Path]()
-    if path.is_dir():
-        entries = set(path.iterdir())
-        files = sorted(entry for entry in entries if entry.suffix.lower() in _KINDS)
-        others = {entry for entry in entries.difference(files) if entry.name[0] != "."}
-        if not files:
-            raise ConfigError(f"{path} contains no .toml, .json or .yaml file")
-    jobs: list[JobSpec] = []
-    errors: list[FieldError] = []
-    for file in files:
-        kind = _KINDS.get(file.suffix.lower(), "TOML")
-        described = jobs_in(_parsed(read_text(file), file, kind), str(file))
-        for number, fields in enumerate(described, start=1):
-            others.discard(file.parent / str(fields.get("script_file")))
-            try:
-                jobs.append(_read(fields, file))
-            except Invalid as e:
-                label = f"{file.name}, {fields.get('name') or f'job {number}'}"
-                errors += [FieldError(f"{label}: {w.field}", w.message) for w in e.errors]
-    if errors:
-        raise Invalid(errors, hint="Nothing was changed.")
-    return JobFiles(jobs, sorted(others))
+    @property
+    def jobs(self) -> list[JobSpec]:
+        return [it.spec for it in self.files.definitions]
 
 
-def is_job_file(name: str) -> bool:
-    """Whether the file name has the suffix of a job file, as opposed to a script."""
-    return Path(name).suffix.lower() in _KINDS
+def read_jobs(path: Path, *, recursive: bool = False) -> LocalFiles:
+    """Like `read_local`, but raises Invalid with all errors."""
+    local = read_local(path, recursive=recursive)
+    if errors := local.files.errors:
+        hints = dict.fromkeys(it.hint for it in errors if it.hint)
+        raise Invalid(
+            [FieldError(error_subject(it), it.message) for it in errors],
+            hint=" ".join([*hints, "Nothing was changed."]),
+        )
+    return local
+
+
+def read_local(path: Path, *, recursive: bool) -> LocalFiles:
+    """Read the jobs in a file, or in all job files of a directory."""
+    try:
+        entries = sorted(_entries(path, recursive=recursive)) if path.is_dir() else [path]
+    except OSError as error:
+        return _unusable(error.filename, f"cannot be read: {os_error_text(error)}")
+    names = [str(it) for it in entries if it == path or format_of(it.name)]
+    if not names:
+        hint = "" if recursive else "To read its subdirectories, add --recursive."
+        return _unusable(str(path), "contains no .toml, .json or .yaml file", hint)
+    listed = {os.path.realpath(it): str(it) for it in entries}
+
+    def script_path(file: str, script_file: str) -> str:
+        script = Path(file).parent / script_file
+        if not os.access(script, os.F_OK):
+            script = Path(file).parent / script_file.replace("\\", "/")
+        return listed.get(os.path.realpath(script), str(script))
+
+    files = read_files(names, read_file, script_path, size_max=_SIZE_MAX)
+    files.errors.extend(_pattern_errors(files))
+    used = {*names, *files.scripts}
+    return LocalFiles(files, [it for it in entries if str(it) not in used and it.name[0] != "."])
+
+
+def read_file(path: str, *, at_most: int = TEXT_BYTES_MAX) -> bytes:
+    try:
+        return read_bytes(path, at_most=at_most)
+    except Invalid as error:
+        raise FileError(error.errors[0].message) from None
+
+
+def _entries(directory: Path, *, recursive: bool) -> Iterator[Path]:
+    for entry in directory.iterdir():
+        if recursive and entry.is_dir() and not entry.is_symlink():
+            yield from () if entry.name[0] == "." else _entries(entry, recursive=True)
+        else:
+            yield entry
+
+
+def _unusable(path: str, message: str, hint: str = "") -> LocalFiles:
+    return LocalFiles(JobFiles(errors=[file_error(path, FileError(message, hint=hint))]))
+
+
+def _pattern_errors(files: JobFiles) -> Iterator[PlanError]:
+    for job in (it for it in files.definitions if it.spec.parameters):
+        try:
+            check_consistency(job.spec, compile_error)
+        except Invalid as invalid:
+            for it in invalid.errors:
+                error = FileError(it.message, line=job.lines.of(it.field))
+                yield file_error(job.file, error, job=job.spec.name, field=it.field)
 
 
 def names_left_out(left_out: Iterable[Path]) -> dict[str, Path]:
@@ -75,7 +111,7 @@ def names_left_out(left_out: Iterable[Path]) -> dict[str, Path]:
 
 def _names_in(file: Path, *, must_parse: bool) -> Iterator[str]:
     endings = [ending.lower().rstrip("~#") for ending in file.suffixes]
-    kinds = {_KINDS[ending] for ending in endings if ending in _KINDS}
+    kinds = {FORMATS[ending] for ending in endings if ending in FORMATS}
     for kind in kinds or {"TOML", "JSON"}:
         try:
             text = read_text(file)
@@ -95,17 +131,4 @@ def _parsed(text: str, file: Path, kind: str) -> Any:
     try:
         return parse(text, kind)
     except ValueError as e:
-        raise ConfigError(
-            f"{file} is not valid {kind}: {e}", hint=pasted_text_hint(text, str(e))
-        ) from e
-
-
-def _read(fields: Mapping[str, Any], file: Path) -> JobSpec:
-    fields = dict(fields)
-    if "script_file" in fields:
-        script_file = fields.pop("script_file")
-        if "script" in fields:
-            message = "cannot be combined with script; use only one of them"
-            raise Invalid([FieldError("script_file", message)])
-        fields["script"] = read_script(str(file.parent / str(script_file)))
-    return read_job(fields)
+        raise ConfigError(f"{file} is not valid {kind}: {e}") from e

@@ -13,7 +13,7 @@ from croncord.cli.calling import connected, print_reply
 from croncord.cli.jobs.bulk import add_bulk_options, is_bulk
 from croncord.cli.jobs.bulk_run import run_jobs
 from croncord.cli.jobs.checks import get_job, note_warnings, print_with_warnings, warnings_of
-from croncord.cli.jobs.files import is_job_file, read_jobs
+from croncord.cli.jobs.files import read_jobs
 from croncord.cli.jobs.options import read_script
 from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import Verbs, add_verb, moment, pair
@@ -31,6 +31,7 @@ from croncord.client.waiting import (
 from croncord.domain.fields import write_compatible
 from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import ConfigError
+from croncord.jobfiles.formats import format_of
 from croncord.operations import Json
 from croncord.operations import jobs as ops
 from croncord.operations.runs import RunView, RunWithOutcome
@@ -251,7 +252,7 @@ async def try_job(client: Transport, args: argparse.Namespace) -> int:
 
 async def _test_definition(client: Transport, args: argparse.Namespace) -> Json:
     """Return the job definition for a test run. Raises Invalid and ConfigError."""
-    if not is_job_file(args.file):
+    if not format_of(args.file):
         job = (await get_job(client, args.job)).json if args.job else {}
         return {**job, "script": read_script(args.file)}
     if args.job:

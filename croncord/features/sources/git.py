@@ -16,6 +16,7 @@ from croncord.features.sources.git_processes import CommandFailed, GitProcesses,
 from croncord.features.sources.git_remote import Remote, checked_commit, checked_remote
 from croncord.features.sources.git_transport import GitTransport
 from croncord.jobfiles.reader import FileError
+from croncord.jobfiles.tree import FILE_BYTES_MAX
 
 __all__ = ["Commit", "CommitFiles", "GitCache", "GitError", "Limits", "Remote"]
 
@@ -34,7 +35,7 @@ class Limits:
     seconds: float = 120
     download_bytes: int = 256 * 2**20
     files: int = 100_000
-    file_bytes: int = 16 * 2**20
+    file_bytes: int = FILE_BYTES_MAX
     cached_downloads: int = 20
 
 

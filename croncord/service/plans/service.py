@@ -1,5 +1,6 @@
 """Planning a change to many jobs, and applying it as one change."""
 
+import posixpath
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, NamedTuple
 
@@ -63,6 +64,7 @@ class PlanService:
         caller.require_some_job("plan")
         if request.body.source:
             source = find_plannable(await self._state_client.read(), caller, request.body.source)
+            _check_path(source, request.body.source_path)
             as_commit = await self.prepare_source(
                 source, "", request.body, SyncOptions(manual=True), brief=request.brief
             )
@@ -156,6 +158,19 @@ def _change(step: Step) -> Change:
     if step.spec is None:
         return Delete(step.job_id, version)
     return Save(step.job_id, step.spec, version, keeps_paused=step.keeps_paused)
+
+
+def _check_path(source: Source, given: str) -> None:
+    path = posixpath.normpath(source.spec.path.strip("/"))
+    if given and posixpath.normpath(given) != path:
+        raise Invalid(
+            [
+                FieldError(
+                    "source_path", f"source {source.name} reads {path!r}, not {given[:200]!r}"
+                )
+            ],
+            hint=f"Plan the files in {path!r}, relative to the root of the repository.",
+        )
 
 
 def _check_counts(desired: ops.DesiredJobs) -> None:

@@ -9,8 +9,9 @@ from typing import Any
 
 from croncord.cli import format as fmt
 from croncord.cli.calling import connected
-from croncord.cli.jobs.apply import print_change
 from croncord.cli.jobs.batch_save import Step, save_each
+from croncord.cli.jobs.local_plan import with_script_diff
+from croncord.cli.jobs.plan_output import print_item
 from croncord.cli.output import ask, can_ask, echo, note, print_json
 from croncord.cli.parser import Nouns, add_noun, add_verb
 from croncord.client.http import Transport
@@ -156,7 +157,7 @@ async def _sync(client: Transport, found: Found, zone: str, args: argparse.Names
         report.print_parsed_lines(items, "run on any node" if args.any_node else where)
         for item in items:
             if item.change and item.change.kind == "update":
-                await print_change(client, item.change)
+                print_item(await with_script_diff(client, item.change), brief=True)
     gone = [job for job in stale if not job.doubt]
     removes = bool(gone) and not args.dry_run and (args.yes or _confirm_removal(gone))
     if not args.dry_run:

@@ -33,7 +33,7 @@ def test_nothing_is_saved_if_any_job_is_refused(apply, node, options):
     jobs = [job("good"), job("bad", secrets=["TOKEN"]), job("a", "b"), job("b", "a")]
     status, _, err = apply(jobs, *options)
     assert (status, names(node)) == (1, [])
-    assert "rejected: bad: secrets: no secret is named 'TOKEN'" in err
+    assert "jobs.json:1: bad: secrets: no secret is named 'TOKEN'" in err
     assert "would create a dependency cycle" in err
     assert "changed, because of 2 rejected changes." in err
     good, bad, *_ = json.loads(apply(jobs, "--json", *options)[1])
@@ -81,6 +81,7 @@ def test_a_read_only_token_can_still_do_a_dry_run(apply, node):
     ],
 )
 def test_a_failure_midway_reports_what_was_saved(apply, node, monkeypatch, error, report):
+    node.state.level = 3
     real = node.office.services.jobs.replace
 
     async def failing(caller, ref, fields, *, if_match=None):
@@ -114,9 +115,43 @@ def test_a_likely_rename_gets_a_warning(apply):
     apply([job("old name"), job("other")])
     renamed = [job("new", script="echo old name"), job("unrelated")]
     (warning,) = apply(renamed, "--dry-run")[2].splitlines()
-    assert "'old name' stays as it is" in warning
-    assert "`croncord job edit 'old name' --name new`" in warning
-    assert "does not inherit its run history" in apply(renamed, "--dry-run", "--prune")[2]
+    assert "set renamed_from to 'old name'" in warning
+
+
+def test_a_rename_keeps_the_id_and_can_be_repeated(apply, node):
+    apply([job("old"), job("next", "old")])
+    before = node.state.job_named("old").id
+    renamed = [job("next", "new"), job("new", renamed_from="old")]
+    viewer = node.do(node.office.add_token("viewer"))
+    preview = apply(renamed, "--prune", "--dry-run", "--token", viewer)
+    status, out, _ = apply(renamed, "--prune")
+    assert (status, out) == (0, preview[1] + "Applied 2 of 2 changes.\n")
+    assert "~ update new (renamed from old)" in out
+    assert (names(node), node.state.job_named("new").id) == (["new", "next"], before)
+    assert apply(renamed, "--prune") == (0, "2 unchanged.\n", "")
+
+
+def test_a_rename_is_refused_if_the_change_is_not_atomic(apply, node):
+    node.state.level = 3
+    apply([job("old")])
+    status, _, err = apply([job("new", renamed_from="old")], "--prune")
+    assert (status, names(node)) == (1, ["old"])
+    assert "croncord job edit OLD --name NEW" in err
+
+
+@pytest.mark.parametrize(
+    "limit",
+    [
+        "service.plans.commit.CHANGES_MAX",
+        "service.plans.commit.CHANGE_BYTES_MAX",
+        "operations.job_plans.JOBS_MAX",
+    ],
+)
+def test_a_change_over_a_limit_is_applied_job_by_job(apply, node, monkeypatch, limit):
+    monkeypatch.setattr(f"croncord.{limit}", 1)
+    status, _, err = apply([job("b", "a"), job("a")])
+    assert (status, names(node)) == (0, ["a", "b"])
+    assert "This change is not atomic" in err
 
 
 def test_job_commands_print_warnings(croncord, tmp_path):

@@ -98,7 +98,7 @@ def test_nothing_is_changed_when_anything_in_the_files_is_wrong(croncord, node, 
     jobs_file.write_text(TWO_JOBS + '[[jobs]]\nname = "c"\nscript = "x"\nschedule = "99 * * * *"\n')
     status, out, err = croncord("job", "apply", "-f", str(jobs_file))
     assert (status, out) == (2, "")
-    assert "jobs.toml, c: schedule" in err
+    assert "jobs.toml:15: c: schedule" in err
     assert node.state.jobs == {}
 
 
@@ -110,8 +110,10 @@ def test_yaml_is_a_job_file_too(croncord, node, tmp_path):
     assert node.job("nightly").schedule == ("@daily",)
 
 
-def test_one_refused_job_does_not_stop_the_others(croncord, node, tmp_path, jobs_file, monkeypatch):
-    """The node knows of a conflict that the files do not show: somebody saved in between."""
+def test_below_feature_level_4_a_conflict_stops_only_its_job(
+    croncord, node, jobs_file, monkeypatch
+):
+    node.state.level = 3
     croncord("job", "apply", "-f", str(jobs_file))
     real = node.office.services.jobs.replace
 
@@ -123,6 +125,7 @@ def test_one_refused_job_does_not_stop_the_others(croncord, node, tmp_path, jobs
     status, out, err = croncord("job", "apply", "-f", str(jobs_file))
     assert status == 1
     assert "rejected: a: " in err
+    assert "This change is not atomic" in err
     assert out.endswith("Applied 1 of 2 changes.\n")
     assert node.job("b").owner == "ops"
 
@@ -171,6 +174,53 @@ def test_a_person_is_asked_before_jobs_are_deleted(
     status, _, err = croncord("job", "apply", "-f", str(jobs_file), "--prune")
     assert "Delete 1 job? [y/N]" in err
     assert (len(node.state.jobs), status) == (left, 0 if left == 2 else 1)
+
+
+@pytest.fixture
+def prune_while(croncord, node, jobs_file, monkeypatch):
+    """Plan an update of `a` and the deletion of `old`, and run a coroutine before confirming."""
+    croncord("job", "apply", "-f", str(jobs_file))
+    node.do(node.office.job("old"))
+    jobs_file.write_text(TWO_JOBS.replace("echo two", "echo 2"))
+
+    def run(meanwhile):
+        def ask(_question):
+            node.do(meanwhile)
+            return True
+
+        monkeypatch.setattr("croncord.cli.jobs.apply.can_ask", lambda: True)
+        monkeypatch.setattr("croncord.cli.jobs.apply.ask", ask)
+        return croncord("job", "apply", "-f", str(jobs_file), "--prune", "--json")
+
+    return run
+
+
+@pytest.mark.parametrize("name", ["a", "old"])
+def test_an_edit_after_the_plan_stops_the_whole_change(prune_while, node, name):
+    edit = node.office.services.jobs.replace(ADMIN, name, {"name": name, "script": "edited"})
+    status, out, err = prune_while(edit)
+    assert (status, node.job(name).script, len(node.state.jobs)) == (1, "edited", 3)
+    assert "echo 2" not in node.job("a").script
+    assert "is at version 2" in err
+    assert [it["job"] for it in json.loads(out) if it["error"] and not it["done"]] == ["a", "old"]
+
+
+def test_only_the_changes_that_were_shown_are_applied(prune_while, node):
+    async def meanwhile():
+        await node.office.job("newer")
+        for name in "ab":
+            await node.office.services.jobs.pause(ADMIN, name)
+
+    assert prune_while(meanwhile())[0] == 0
+    assert sorted(job.name for job in node.state.jobs.values()) == ["a", "b", "newer"]
+    assert (node.job("a").paused, node.job("b").paused) == (True, True)
+    assert "echo 2" in node.job("a").script
+
+
+def test_apply_resumes_a_paused_job(croncord, node, jobs_file):
+    node.do(node.office.job("b", paused=True))
+    assert "paused: true → false" in croncord("job", "apply", "-f", str(jobs_file))[1]
+    assert not node.job("b").paused
 
 
 def test_prune_deletes_only_what_the_caller_may_edit(croncord, node, jobs_file):

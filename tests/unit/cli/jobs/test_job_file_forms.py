@@ -8,7 +8,7 @@ from croncord.domain.jobs.input_fields import misplaced_field_warnings
 from croncord.domain.jobs.schema import job_schema
 from croncord.domain.jobs.validation import read_job
 from croncord.domain.model import Dependency
-from croncord.errors import ConfigError, Invalid
+from croncord.errors import Invalid
 
 YAML = "name: t\nscript: 'true'\n"
 TOML = "name = 't'\nscript = 'true'\n"
@@ -55,7 +55,7 @@ def test_yaml_keeps_a_plus_sign_in_text_and_reads_it_in_numbers(read):
 
 
 def test_a_number_out_of_range_is_rejected(read):
-    with pytest.raises(ConfigError, match="1e999 is out of range"):
+    with pytest.raises(Invalid, match="1e999 is out of range"):
         read("toml", TOML + "environment = {N = 1e999}")
 
 
@@ -155,7 +155,7 @@ def test_other_spellings_are_stored_in_full_and_apply_only_once(croncord, node, 
 
 
 def test_a_yaml_document_without_jobs_is_named(read):
-    with pytest.raises(ConfigError, match=r"job\.yaml .* document 2 defines no jobs"):
+    with pytest.raises(Invalid, match=r"job\.yaml:4: defines no jobs"):
         read("yaml", YAML + "---\ntimeout: 5")
 
 

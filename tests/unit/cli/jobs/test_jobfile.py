@@ -80,7 +80,7 @@ def test_yaml_means_what_is_written(tmp_path):
 
 def test_without_its_library_yaml_is_refused_with_what_to_do(tmp_path, monkeypatch):
     monkeypatch.setitem(sys.modules, "yaml", None)
-    with pytest.raises(ConfigError, match="PyYAML") as caught:
+    with pytest.raises(Invalid, match="PyYAML") as caught:
         read_jobs(written(tmp_path, "jobs: []", "jobs.yaml"))
     assert "croncord[yaml]" in caught.value.hint
 
@@ -104,6 +104,26 @@ def test_a_script_may_lie_beside_the_file_that_names_it(tmp_path):
     assert job.script == "#!/bin/sh\ntrue\n"
 
 
+@pytest.mark.parametrize("path", ["../x.sh", "..\\x.sh", "{}/x.sh", "link", "odd\\name"])
+def test_a_local_script_may_be_anywhere(tmp_path, path):
+    (tmp_path / "jobs").mkdir()
+    for link in ("link", "odd\\name"):
+        (tmp_path / "jobs" / link).symlink_to(written(tmp_path, "echo x\n", "x.sh"))
+    written(tmp_path, f"name = 'a'\nscript_file = '{path.format(tmp_path)}'", "jobs/a.toml")
+    assert [job.script for job in read_jobs(tmp_path / "jobs").jobs] == ["echo x\n"]
+
+
+def test_subdirectories_are_read_only_on_request(tmp_path):
+    for name in ("team", ".hidden"):
+        (tmp_path / name).mkdir()
+        written(tmp_path, f"name = '{name}'\nscript_file = '../team/x.json'", f"{name}/a.toml")
+    written(tmp_path, "{}", "team/x.json")
+    written(tmp_path, JOB)
+    (tmp_path / "team/loop").symlink_to(tmp_path)
+    assert [job.name for job in read_jobs(tmp_path).jobs] == ["a"]
+    assert [job.name for job in read_jobs(tmp_path, recursive=True).jobs] == ["a", "team"]
+
+
 def test_a_directory_is_all_its_job_files_in_order_of_name(tmp_path):
     written(tmp_path, 'name = "second"\nscript = "true"', "b.toml")
     written(tmp_path, '{"name": "first", "script": "true"}', "a.json")
@@ -116,10 +136,10 @@ def test_all_wrong_fields_of_all_files_are_told_at_once(tmp_path):
     written(tmp_path, 'name = "b"\nscript = "x"\nshedule = "@daily"\ntimezone = "Mars"', "b.toml")
     with pytest.raises(Invalid) as caught:
         read_jobs(tmp_path)
-    assert [e.field for e in caught.value.errors] == [
-        "a.toml, a: schedule",
-        "b.toml, b: shedule",
-        "b.toml, b: timezone",
+    assert [e.field.removeprefix(f"{tmp_path}/") for e in caught.value.errors] == [
+        "a.toml:3: a: schedule",
+        "b.toml:3: b: shedule",
+        "b.toml:4: b: timezone",
     ]
     assert "Nothing was changed" in caught.value.hint
 
@@ -144,7 +164,7 @@ def test_all_wrong_fields_of_all_files_are_told_at_once(tmp_path):
     ],
 )
 def test_a_file_that_cannot_be_read_says_why(tmp_path, name, text, said):
-    with pytest.raises(ConfigError, match=said):
+    with pytest.raises(Invalid, match=said):
         read_jobs(written(tmp_path, text, name))
 
 
@@ -181,14 +201,22 @@ def test_a_job_file_may_be_saved_by_any_program(tmp_path, name, saved):
         ("a.json", '{"name": "a",\n "nice" 1}', "line 2 column 9"),
         ("a.json", "[" * 100_000, "nested too deeply"),
         ("a.toml", "a = " + "[" * 100_000, "nested too deeply"),
-        ("a.yaml", "name: a\nschedule: */5 * * * *\n", "line 2: put the value in quotes"),
-        ("a.yaml", "name: a\nschedule:\n- @daily\n", "line 3: put the value in quotes"),
-        ("a.yaml", "name: a\nretries:\n\tcount: 2\n", "line 3: indent with spaces"),
+        (
+            "a.yaml",
+            "name: a\nschedule: */5 * * * *\n",
+            ":2: is not valid YAML: put the value in quotes",
+        ),
+        (
+            "a.yaml",
+            "name: a\nschedule:\n- @daily\n",
+            ":3: is not valid YAML: put the value in quotes",
+        ),
+        ("a.yaml", "name: a\nretries:\n\tcount: 2\n", ":3: is not valid YAML: indent with spaces"),
         ("a.yaml", BOMB, "more than 1,000,000 values"),
     ],
 )
 def test_a_file_is_refused_with_the_cause_and_where_it_is(tmp_path, name, text, said):
-    with pytest.raises(ConfigError, match=f"{name}.*{re.escape(said)}"):
+    with pytest.raises(Invalid, match=f"{name}.*{re.escape(said)}"):
         read_jobs(written(tmp_path, text, name))
 
 
@@ -202,10 +230,10 @@ def test_a_file_is_refused_with_the_cause_and_where_it_is(tmp_path, name, text, 
     ],
 )
 def test_a_file_that_was_pasted_from_a_chat_is_refused_with_a_remedy(tmp_path, name, text, remedy):
-    with pytest.raises(ConfigError) as refused:
+    with pytest.raises(Invalid) as refused:
         read_jobs(written(tmp_path, text, name))
     assert remedy in refused.value.hint
-    assert bool(refused.value.hint) == bool(remedy)
+    assert (refused.value.hint != "Nothing was changed.") == bool(remedy)
 
 
 def test_what_a_directory_leaves_out_is_known_and_so_are_the_jobs_in_it(tmp_path):

@@ -102,7 +102,7 @@ def test_what_is_exported_fits_the_schema(tmp_path):
 
 
 def test_in_a_file_the_script_may_stand_beside_it_but_not_twice():
-    FILE.validate({"name": "backup", "script_file": "backup.sh"})
+    FILE.validate({"name": "backup", "script_file": "backup.sh", "renamed_from": "dump"})
     assert not FILE.is_valid({"name": "backup", "script_file": "backup.sh", "script": "true"})
     assert not FILE.is_valid({"name": "backup"})
     assert not JOB.is_valid({"name": "backup", "script_file": "backup.sh"})
