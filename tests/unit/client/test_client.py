@@ -14,6 +14,7 @@ from waiting import HANG_SECONDS, eventually
 from yarl import URL
 
 from croncord import errors
+from croncord.client import AsyncClient
 from croncord.client.connection import Connection, find_connection
 from croncord.client.http import Transport
 from croncord.client.typed import path_for
@@ -166,6 +167,58 @@ async def test_a_change_without_a_known_outcome_is_told_as_that(start):
         with pytest.raises(errors.OutcomeUnknown):
             await send(client, "POST")
     assert len(node.asked) == 1
+
+
+async def test_the_key_changes_after_a_refusal_but_never_after_a_lost_response(start):
+    node = await start(NO_LEADER, "break", NO_LEADER, OK)
+    async with client_of(node.url) as client:
+        await send(client, "PUT")
+    refused, *later = (it.headers["Idempotency-Key"] for it in node.asked)
+    assert refused != later[0] == later[1] == later[2]
+
+
+@pytest.mark.parametrize("then", ["break", NO_LEADER, problem(409, "Conflict")])
+async def test_any_failure_after_a_lost_response_is_an_unknown_outcome(start, then):
+    first, second = await start("break"), await start(then)
+    async with client_of(first.url, second.url, patience_seconds=0) as client:
+        with pytest.raises(errors.OutcomeUnknown, match="may or may not"):
+            await send(client, "PUT")
+
+
+@pytest.mark.parametrize("status", [502, 503, 504])
+async def test_only_safe_requests_are_repeated_after_an_error_of_a_load_balancer(start, status):
+    node = await start((status, {}), (status, {}), OK)
+    async with client_of(node.url) as client:
+        with pytest.raises(errors.OutcomeUnknown):
+            await send(client, "POST")
+        assert await send(client, "GET") == OK[1]
+
+
+def run_in(state, **more):
+    return 200, {"id": "r", "state": state, "outcome": {"state": state, "run": "r"}, **more}
+
+
+async def wait_on(*nodes):
+    client = AsyncClient([str(it.url) for it in nodes], token=TOKEN)
+    return (await client.runs.wait("r", timeout_seconds=HANG_SECONDS)).outcome.state
+
+
+@pytest.mark.parametrize(("status", "body"), [run_in("running"), problem(404, "Not found")])
+async def test_a_wait_leaves_a_partitioned_node(start, status, body):
+    async def stale(_):
+        return web.json_response(body, status=status, headers={"Croncord-Stale": "9"})
+
+    assert await wait_on(await start(stale), await start(run_in("failed"))) == "failed"
+
+
+async def test_an_unknown_state_ends_a_wait_only_if_the_run_has_finished(start):
+    node = await start(run_in("suspended"), run_in("evicted", finished_at="2030-01-01T00:00:00Z"))
+    assert await wait_on(node) == "evicted"
+
+
+async def test_a_missing_run_record_of_an_older_release_is_not_a_success(start):
+    run = {"id": "r", "state": "succeeded", "shard_count": 2, "nominal_time": "2030-01-01T00:00Z"}
+    assert await wait_on(await start((200, run), (200, {"items": [run]}))) == "incomplete"
 
 
 async def test_a_wait_outlasts_a_restart_of_the_only_node(dead_url):

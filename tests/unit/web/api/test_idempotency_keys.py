@@ -173,3 +173,11 @@ async def test_a_key_from_before_the_upgrade_still_prevents_a_second_write(door)
         answer = await door.ask("PATCH", "/api/v1/jobs/backup", headers=KEY, json={"owner": "a"})
         assert (await answer.json())["version"] == 2
     assert state.job_named("backup").version == 2
+
+
+async def test_a_repeated_bulk_edit_saves_the_jobs_that_the_first_request_did_not(office, door):
+    body = {"jobs": [{"job": "a"}, {"job": "b"}], "changes": {"owner": "ops"}}
+    for name in "ab":
+        await office.services.jobs.create(ADMIN, {"name": name, "script": "true"})
+        assert (await door.post("/api/v1/jobs:edit", json=body, headers=KEY)).status == 200
+        assert office.replica.state.job_named(name).spec.owner == "ops"
