@@ -15,6 +15,7 @@ from croncord.operations.jobs import ChangesCheck, CheckedChange, FieldChange, J
 from croncord.schedule import zone_info
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job
+from croncord.service.idempotency import handling_repetition
 from croncord.service.implements import implements
 from croncord.service.jobs.check import REJECTIONS
 from croncord.service.jobs.service import JobService
@@ -56,7 +57,8 @@ class BulkEditService:
         plan = [_plan(state, caller, it, body.changes) async for it in paced(body.jobs)]
         edits = list({it.result.id: it for it in plan if isinstance(it, _Edit)}.values())
         perform = self._check if body.dry_run else self._save
-        results = {it.id: it for it in await perform(caller, edits)}
+        with handling_repetition():  # a repeated edit skips the jobs that are already saved
+            results = {it.id: it for it in await perform(caller, edits)}
         return ops.BulkEditReport(
             items=[results[it.result.id] if isinstance(it, _Edit) else it for it in plan]
         )

@@ -179,5 +179,5 @@ async def test_a_repeated_bulk_edit_saves_the_jobs_that_the_first_request_did_no
     body = {"jobs": [{"job": "a"}, {"job": "b"}], "changes": {"owner": "ops"}}
     for name in "ab":
         await office.services.jobs.create(ADMIN, {"name": name, "script": "true"})
-        assert (await door.post("/api/v1/jobs:edit", json=body, headers=KEY)).status == 200
+        assert (await door.ask("POST", "/api/v1/jobs:edit", json=body, headers=KEY)).status == 200
         assert office.replica.state.job_named(name).spec.owner == "ops"
