@@ -103,7 +103,7 @@ def test_job_methods(client, monkeypatch):
     assert client.call(ops.LIST_VERSIONS, ops.JobRef(job="a")).items[0].changed == ["owner"]
     with pytest.raises(errors.VersionChanged):
         client.jobs.put(replace(listed[0], owner="late"))
-    assert client.call(ops.PUT_SCRIPT, ops.JobRef(job="a"), body=b"date\n").script == "date\n"
+    assert client.call(ops.PUT_SCRIPT, ops.JobEdit(job="a"), body=b"date\n").script == "date\n"
 
     assert client.jobs.pause("a").paused
     assert not client.jobs.resume("a").paused
@@ -128,7 +128,8 @@ def test_run_methods_and_status(client):
     assert client.runs.get(run).outcome.state == "running"
     client.runs.kill(run, grace_seconds=0)
     assert client.runs.wait(run).outcome.state == "killed"
-    assert client.runs.output(run, stream="stdout", tail=1) == "ü x\n"
+    assert client.runs.output(run, stream="stdout") == "one\nü x\n"
+    assert client.runs.output(run, tail=1).count("\n") == 1
     listed = client.runs.list(job="long", state="killed", since=datetime.now(UTC) - timedelta(1))
     assert [(it.id, it.node) for it in listed] == [(run, "n2")]
     status = client.cluster.status()
