@@ -9,9 +9,9 @@ from croncord.cli.completion import complete
 from croncord.cli.errors import report
 from croncord.cli.main import NOUNS as CORE_NOUNS
 from croncord.cli.main import run_command
-from croncord.cli.noun import Noun
 from croncord.errors import ConfigError
 from croncord.features import feature_modules
+from croncord.protocol.cli_noun import Noun
 
 RUNS_NODES = find_spec("fcntl") is not None
 """False on Windows, which has no `fcntl`. Only the client subcommands work there."""

@@ -14,9 +14,9 @@ from typing import Any
 
 from croncord import __version__
 from croncord.cli.errors import BROKEN_PIPE, INTERRUPTED, report
-from croncord.cli.noun import Noun
 from croncord.cli.parser import Handler, Parser, Verbs, add_connection_options, did_you_mean
 from croncord.errors import ConfigError, CronCordError
+from croncord.protocol.cli_noun import Noun
 
 Nouns = Mapping[str, Noun]
 

@@ -1,5 +1,5 @@
 """Audit log: listing, export and verification."""
 
-from croncord.cli.noun import Noun
+from croncord.protocol.cli_noun import Noun
 
 NOUNS = {"audit": Noun("croncord.features.audit.cli", "show, export or verify the audit log")}

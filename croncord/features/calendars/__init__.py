@@ -1,6 +1,6 @@
 """Calendars that allow or block scheduled runs."""
 
-from croncord.cli.noun import Noun
+from croncord.protocol.cli_noun import Noun
 
 NOUNS = {
     "calendar": Noun(

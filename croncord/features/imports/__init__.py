@@ -1,6 +1,6 @@
 """Migration of jobs from crontabs, systemd timers, Cronicle and Dkron."""
 
-from croncord.cli.noun import Noun
+from croncord.protocol.cli_noun import Noun
 
 NOUNS = {
     "crontab": Noun("croncord.features.imports.crontab.cli", "migrate jobs from crontabs"),

@@ -1,6 +1,6 @@
 """Notification delivery, alert checks and the cluster heartbeat for external monitoring."""
 
-from croncord.cli.noun import Noun
+from croncord.protocol.cli_noun import Noun
 
 NOUNS = {
     "notification": Noun(

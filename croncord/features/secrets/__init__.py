@@ -1,5 +1,5 @@
 """Encrypted secrets for jobs."""
 
-from croncord.cli.noun import Noun
+from croncord.protocol.cli_noun import Noun
 
 NOUNS = {"secret": Noun("croncord.features.secrets.cli", "manage encrypted secrets for jobs")}

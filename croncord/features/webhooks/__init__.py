@@ -1,6 +1,6 @@
 """Webhooks that trigger jobs, including GitHub and GitLab events."""
 
-from croncord.cli.noun import Noun
+from croncord.protocol.cli_noun import Noun
 
 NOUNS = {
     "webhook": Noun(

@@ -1,6 +1,6 @@
 """Workflows (DAGs) and their runs in the API, the web UI and the CLI."""
 
-from croncord.cli.noun import Noun
+from croncord.protocol.cli_noun import Noun
 
 NOUNS = {
     "workflow": Noun(
