@@ -7,6 +7,7 @@ decoded, because a newer release wrote it, stops the node: skipping it would mak
 import asyncio
 import logging
 from collections.abc import Callable, Iterable
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 
 import msgspec
@@ -87,7 +88,12 @@ class Applier:
         """Stop waiting for a request."""
         self._waiting.pop(request_id, None)
 
-    def apply(self, index: int, entry: bytes) -> None:
+    def apply(
+        self,
+        index: int,
+        entry: bytes,
+        while_slow: Callable[[], AbstractContextManager[None]] = nullcontext,
+    ) -> None:
         """Apply a committed entry. Raises Unappliable if this node must stop."""
         try:
             request_id, body = unseal(entry)
@@ -102,7 +108,8 @@ class Applier:
             self._replay_outcome(request_id)
             return
         try:
-            outcome = apply(self.state, command)
+            with while_slow() if command.is_slow else nullcontext():
+                outcome = apply(self.state, command)
         except Exception as error:
             raise Unappliable(
                 f"Cannot apply Raft entry {index} ({type(command).__name__}): {error!r}",

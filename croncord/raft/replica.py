@@ -362,7 +362,7 @@ class RaftReplica:
                         self._applier.restore(item.index, item.restored)
                     self._snapshot_index, self._snapshot_bytes = item.index, 0
                 else:
-                    self._applier.apply(item.index, item.entry)
+                    self._applier.apply(item.index, item.entry, self._engine.loop_watch.paused)
                     self._snapshot_bytes += len(item.entry)
                 if time.monotonic() > deadline:
                     self._engine.drain_later()

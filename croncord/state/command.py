@@ -27,6 +27,8 @@ class Command(
     `croncord.domain.feature_level`."""
     is_audited: ClassVar[bool] = True
     """False for internal commands, which the run history records, regardless of the actor."""
+    is_slow: ClassVar[bool] = False
+    """It can block the event loop of every member, which is no reason to change the leader."""
 
     at: Instant
     """When it was proposed, by the proposer's best estimate of the leader's clock."""

@@ -39,6 +39,7 @@ class JobBatch(Part, frozen=True, kw_only=True):
 
 class ApplyJobs(Command, frozen=True, kw_only=True, tag="ApplyJobs"):
     needs_level = 4
+    is_slow = True
 
     batch: JobBatch
 

@@ -2,7 +2,9 @@
 
 import random
 from collections import Counter
+from contextlib import nullcontext
 from datetime import timedelta
+from unittest.mock import Mock
 
 import pytest
 from builders import NOON, Cluster, at
@@ -10,7 +12,10 @@ from job_batches import apply_jobs, spec
 from msgspec.structs import replace
 
 from croncord.domain.model import BusinessDays, Dependency, WaitCondition
+from croncord.raft.applier import Applier
 from croncord.state.apply import apply
+from croncord.state.commands import COMMAND_TYPES, encode_command
+from croncord.state.envelope import seal
 from croncord.state.jobs import DeleteJob, PutJob
 from croncord.state.outcomes import decode_outcome, encode_outcome
 from croncord.state.plans import staging
@@ -130,6 +135,15 @@ def test_staged_parts_are_limited_in_total(monkeypatch):
     for part_id in "abc":
         outcome = cluster.do(StagePart(at=NOON, part_id=part_id, data=b"12"))
     assert (outcome.refusal.code, list(STAGED.of(cluster.state))) == ("busy", ["a", "b"])
+
+
+def test_only_batches_are_exempt_from_stall_detection():
+    applier, exempt = Applier(), Mock(side_effect=nullcontext)
+    commands = [DeleteJob(at=NOON, job_id="a"), ApplyJobs(at=NOON, batch=JobBatch())]
+    for number, command in enumerate(commands):
+        applier.apply(number + 1, seal(bytes([number]) * 16, encode_command(command)), exempt)
+        assert exempt.call_count == number
+    assert all(it.is_slow for it in COMMAND_TYPES if "batch" in it.__struct_fields__)
 
 
 def test_malformed_batches_are_rejected():
