@@ -41,6 +41,7 @@ _MEMBER_FILES: Final = (
     "logs",
     "ledger",
     "audit",
+    "sources",
     "age",
     "introduced",
     "admin.token",

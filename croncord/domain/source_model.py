@@ -105,6 +105,24 @@ class Source(Value, frozen=True, kw_only=True):
     def actor(self) -> str:
         return f"{SOURCE_ACTOR}{self.name}"
 
+    @property
+    def current_pending(self) -> PendingCommit | None:
+        """After a change of the settings, `pending` only prevents a repeated notification."""
+        return self.pending if self.is_checked else None
+
+    @property
+    def skipped_commit(self) -> str:
+        return self.applied.instead_of if self.applied else ""
+
+    def wanted_commit(self, head: str) -> str:
+        """Return the commit that polling applies for this head of the branch."""
+        return self.applied.commit if self.applied and head == self.skipped_commit else head
+
+    def is_at(self, commit: str) -> bool:
+        """Whether that commit is applied with the current settings, and no other is pending."""
+        is_applied = self.applied is not None and self.applied.commit == commit
+        return is_applied and self.is_checked and self.pending is None
+
 
 class Override(Value, frozen=True, kw_only=True):
     """A change to a managed job that did not come from its source."""

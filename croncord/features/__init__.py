@@ -21,6 +21,7 @@ FEATURES: Final = (
     "notifications",
     "secrets",
     "imports",
+    "sources",
     "saved_views",
     "audit",
     "sso",

@@ -39,9 +39,11 @@ def sealed_values(state: ClusterState) -> Iterator[SealedValue]:
     for calendar in state.calendars.values():
         if (source := calendar.source) is not None:
             yield SealedValue(f"{CALENDAR_SEAL}{calendar.spec.name}", source.sealed, source.key_id)
-    for git_source in SOURCES.of(state).values():
-        if (credential := git_source.credential) is not None:
-            yield SealedValue(git_source.actor, credential.sealed, credential.key_id)
+    yield from (
+        SealedValue(it.actor, it.credential.sealed, it.credential.key_id)
+        for it in SOURCES.of(state).values()
+        if it.credential is not None
+    )
     rule = state.notify_rule
     for name, part in ((SMTP_SEAL, rule.smtp), (HEARTBEAT_SEAL, rule.heartbeat)):
         if part.sealed:

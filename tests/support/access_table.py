@@ -169,12 +169,13 @@ ROWS = (
         """,
     ),
     Row(
-        "Create, edit and delete calendars",
+        "Create, edit and delete calendars; sync git sources",
         "– ✓ ✓ – – – – – – ✓",
         """
         PUT /api/v1/calendars/{calendar}
         POST /api/v1/calendars/{calendar}/import
         DELETE /api/v1/calendars/{calendar}
+        POST /api/v1/sources/{source}/sync
         """,
     ),
     Row(
@@ -183,9 +184,13 @@ ROWS = (
         "PUT /api/v1/users/{name}/password",
     ),
     Row(
-        "Manage users, tokens, sessions, secrets, channels, nodes and the cluster; create backups",
+        "Manage users, tokens, sessions, secrets, channels, git sources, nodes and the cluster; create backups",
         "– – ✓ – – – – – – –",
         """
+        GET /api/v1/sources
+        GET /api/v1/sources/{source}
+        PUT /api/v1/sources/{source}
+        DELETE /api/v1/sources/{source}
         PUT /api/v1/cluster/label-limits
         POST /api/v1/cluster/pause
         POST /api/v1/cluster/resume

@@ -32,6 +32,7 @@ from croncord.features.notifications.service import NotificationService
 from croncord.features.saved_views.service import SavedViewService
 from croncord.features.search.service import SearchService
 from croncord.features.secrets.service import SecretService
+from croncord.features.sources.sync import SourceSync
 from croncord.features.webhooks.service import WebhookService
 from croncord.logs.history.audit_log import AuditLog
 from croncord.logs.history.run_history import RunHistoryStore
@@ -137,6 +138,8 @@ class Office:
         replica.subscribe(lambda _index, _command, outcome: ledger.put(outcome.rows))
         audit = await AuditLog.start(path / "audit")
         office = cls(replica, ledger, logs, clock, peers, audit, provider, policy)
+        office.path = path
+        office.services.get(SourceSync).use_cache(path / "sources")
         replica.subscribe(AuditWriter(audit, "n1", prints=False))
         now = clock.now()
         await office.do(InitCluster(at=now, cluster_id="c1", session_key=b"k" * 32))

@@ -31,7 +31,7 @@ class SyncBody(Value, frozen=True, kw_only=True):
     """Options of a manual sync."""
 
     commit: CommitId = ""
-    """Apply this commit instead of the head of the branch, until the branch moves."""
+    """Apply this commit instead of the head of the branch, until the branch moves. Admins only."""
     expect_commit: CommitId = ""
     """Apply nothing unless this is the head of the branch. Send the commit that you reviewed."""
     allow_deletes: bool = False

@@ -128,7 +128,7 @@ class RecordSource(Command, frozen=True, kw_only=True, tag="RecordSource"):
             return SOURCE_CHANGED
         if self.pending is not None:
             store_result(state, old, self.pending, self.at)
-            return Outcome()
+            return Outcome(SOURCES.of(state)[self.name].stamp)
         failures = old.fetch_failures + 1
         SOURCES.of(state)[self.name] = replace(
             old,

@@ -8,6 +8,7 @@ from datetime import datetime
 
 import msgspec
 import pytest
+from git_source import GitSource
 from jsonschema import Draft202012Validator
 from left_files import leave
 from sample_services import ADMIN, OPERATOR, PASSWORD
@@ -88,8 +89,10 @@ WORKS = {
     ),
     ("PUT", "/api/v1/calendars/{calendar}"): ({"json": {"dates": ["12-25"]}}, 200),
     ("POST", "/api/v1/calendars/{calendar}/import"): ({"json": {"text": ICALENDAR}}, 200),
+    ("PUT", "/api/v1/sources/{source}"): ({"json": {"repository": "file:///srv/shop"}}, 200),
 }
 CREATES = {
+    ("PUT", "/api/v1/sources/{source}"),
     ("PUT", "/api/v1/jobs/{job}"),
     ("PUT", "/api/v1/calendars/{calendar}"),
     ("PUT", "/api/v1/views/{listing}/{view}"),
@@ -128,6 +131,8 @@ async def address(door, endpoint):
     await services.get(NotificationService).put_channel(
         ADMIN, ChannelDefinition(channel="ops", body=mail)
     )
+    if "{source}" in endpoint.path:
+        await GitSource(door.office).create()
     backfill = ""
     if "{backfill}" in endpoint.path:
         since, until = (datetime.fromisoformat(PAST[name]) for name in ("since", "until"))
@@ -174,6 +179,7 @@ async def address(door, endpoint):
         name=name,
         id=token_id,
         calendar="holidays",
+        source="shop",
         secret="DB_PASSWORD",
         address=made.id,
         job_id=job_id,

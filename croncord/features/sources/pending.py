@@ -1,0 +1,79 @@
+"""The replicated description of a commit that is not applied."""
+
+from typing import Final, TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from croncord.domain.source_model import PendingCommit, short_commit
+from croncord.jobfiles.plan_text import error_text, summary
+from croncord.operations.job_plans import Plan, PlannedChange
+from croncord.service.plans.source_rules import SourcePlan
+from croncord.state.audit import shorten
+from croncord.text.format import plural
+
+T = TypeVar("T")
+
+_ITEMS_BYTES_MAX: Final = 512 * 1024
+_ERRORS_BYTES_MAX: Final = 64 * 1024
+_MESSAGE_MAX: Final = 600
+_ORDER: Final = ("delete", "orphan", "update", "create", "unchanged")
+"""A shortened plan keeps the deletions, which users must review."""
+
+
+def pending_commit(commit: str, planned: SourcePlan, delay: str = "") -> PendingCommit:
+    """Describe a plan. `delay` is a temporary reason why it could not be applied."""
+    plan = planned.plan
+    if plan.errors:
+        text = f"has {plural(len(plan.errors), 'error')}: {error_text(plan.errors[0])}"
+    elif planned.held:
+        text = f"is held because {planned.held}"
+    else:
+        text = f"is not applied yet: {delay or summary(plan).removesuffix('.')}"
+    return PendingCommit(
+        commit=commit,
+        state="failed" if plan.errors else "held" if planned.held else "behind",
+        message=shorten(f"commit {short_commit(commit)} {text}", _MESSAGE_MAX),
+        plan=msgspec.json.encode(_shortened(plan)),
+    )
+
+
+def stored_plan(pending: PendingCommit) -> Plan:
+    return msgspec.json.decode(pending.plan, type=Plan)
+
+
+def is_same(one: PendingCommit, other: PendingCommit) -> bool:
+    """Compare without the parts of the plans that change as time passes."""
+    return _timeless(one) == _timeless(other)
+
+
+def _timeless(pending: PendingCommit) -> object:
+    plan = stored_plan(pending)
+    return pending.commit, pending.message, plan.errors, [_outline(it) for it in plan.items]
+
+
+def _outline(item: PlannedChange) -> PlannedChange:
+    return replace(item, differences=[], script_diff="", runs=None, warnings=[])
+
+
+def _shortened(plan: Plan) -> Plan:
+    errors, items = _fitting(plan.errors, _ERRORS_BYTES_MAX), _fitting(plan.items, _ITEMS_BYTES_MAX)
+    if (len(errors), len(items)) == (len(plan.errors), len(plan.items)):
+        return plan
+    ordered = sorted(plan.items, key=lambda it: _ORDER.index(it.change))
+    items = _fitting([_outline(it) for it in ordered], _ITEMS_BYTES_MAX // 2)
+    detailed = _fitting(ordered[: len(items)], _ITEMS_BYTES_MAX // 2)
+    items[: len(detailed)] = detailed
+    note = (
+        f"This plan is shortened. In full, it has {plural(len(plan.errors), 'error')}, "
+        f"{summary(plan)} To see all of it, run `croncord job plan --source` in a checkout."
+    )
+    return replace(plan, errors=errors, items=items, notes=[*plan.notes, note])
+
+
+def _fitting(values: list[T], bytes_left: int) -> list[T]:
+    for index, value in enumerate(values):
+        bytes_left -= len(msgspec.json.encode(value))
+        if bytes_left < 0:
+            return values[:index]
+    return values

@@ -1,0 +1,65 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Applies a commit of a source: its jobs, their records and the source's status, or nothing."""
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from croncord.domain.source_model import SOURCE_ACTOR, AppliedCommit
+from croncord.state.command import AuditText, Command, Event
+from croncord.state.plans.batch import JobBatch, apply_batch
+from croncord.state.sources.commands import SOURCE_CHANGED, source_event, store_result
+from croncord.state.sources.managed_jobs import RecordChange, check_records, write_records
+from croncord.state.sources.table import SOURCES
+from croncord.state.state import ClusterState, Outcome
+
+
+class ApplySource(Command, frozen=True, kw_only=True, tag="ApplySource"):
+    """`by` is always the source, also if a user requested the sync."""
+
+    needs_level = 4
+
+    name: str
+    seen: str
+    """`Source.stamp` from before the fetch, so that a slow fetch cannot revert a newer commit."""
+    commit: str
+    instead_of: str = ""
+    batch: JobBatch = JobBatch()
+    records: tuple[RecordChange, ...] = ()
+    requested_by: str = ""
+    reset: bool = False
+    allow_deletes: bool = False
+    """Like `reset`, only for the audit log."""
+
+    def apply(self, state: ClusterState) -> Outcome:
+        source = SOURCES.of(state).get(self.name)
+        if source is None or source.stamp != self.seen:
+            return SOURCE_CHANGED
+        outcome = check_records(state, self.name, self.records)
+        outcome = outcome or apply_batch(state, self, self.batch)
+        if outcome.refusal is None:
+            write_records(state, self.name, self.records)
+            applied = AppliedCommit(
+                commit=self.commit,
+                at=self.at,
+                by=self.requested_by or self.by,
+                instead_of=self.instead_of,
+            )
+            store_result(state, replace(source, applied=applied), None, self.at)
+        return outcome
+
+    def audit(self, state: ClusterState, outcome: Outcome) -> AuditText | None:
+        """Skip a rejected sync, which is repeated, and a polled commit that affects no job."""
+        if outcome.refusal is not None or not (self.records or self.requested_by):
+            return None
+        parts = (
+            f"commit {self.commit}" + (self.instead_of and f" instead of {self.instead_of}"),
+            ", ".join(f"{count} {change}" for change, count in outcome.value.items()),
+            "overrides discarded" if self.reset else "",
+            "deletions confirmed" if self.allow_deletes else "",
+        )
+        detail = "; ".join(filter(None, parts))
+        return AuditText("source.sync", SOURCE_ACTOR + self.name, detail, by=self.requested_by)
+
+    def events(self, outcome: Outcome) -> Iterable[Event]:
+        return [source_event(self.name, "status")]
