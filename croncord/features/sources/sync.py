@@ -143,7 +143,7 @@ class SourceSync:
             else:
                 return
         stamp = await self._record_pending(source, commit, planned)
-        self._planned.remember(source, stamp, planned.plan, inputs)
+        self._planned.remember(source, stamp, commit, inputs)
 
     async def _request(self, source: Source, body: SyncBody, by: str, confirmed: str) -> Plan:
         head = ""

@@ -38,7 +38,7 @@ class ApplySource(Command, frozen=True, kw_only=True, tag="ApplySource"):
         outcome = check_records(state, self.name, self.records)
         outcome = outcome or apply_batch(state, self, self.batch)
         if outcome.refusal is None:
-            write_records(state, self.name, self.records)
+            write_records(state, self.commit, self.records)
             applied = AppliedCommit(
                 commit=self.commit,
                 at=self.at,

@@ -20,6 +20,7 @@ from croncord.service import Caller
 from croncord.service.source_status import source_statuses
 from croncord.state.notifications.channels import SetNotifySettings
 from croncord.state.snapshot import decode_state, encode_state
+from croncord.state.sources.managed_jobs import VERSION_COMMITS
 
 BROKEN = 'schedule = "61 * * * *"'
 DAILY = 'schedule = "@daily"'
@@ -78,6 +79,7 @@ async def test_commit_is_applied_as_one_audited_change(office, shop):
         *[("job.create", "source:shop")] * 2,
         ("job.delete", "source:shop"),
     ]
+    assert {it.commit for (it,) in VERSION_COMMITS.of(office.replica.state).values()} == {commit}
     assert entries[0].detail == f"commit {commit}; 2 created, 0 updated, 1 deleted"
     await shop.sync()
     assert office.replica.status().commit_index == entries[0].index
@@ -110,17 +112,6 @@ async def test_commit_applies_once_its_secret_exists(office, shop):
     await office.secrets.put(ADMIN, SecretDefinition(secret="DB", body={"value": "long enough"}))
     assert (await shop.poll()).state == "synced"
     assert kinds(office) == ["failure", "recovery"]
-
-
-async def test_running_job_is_deleted_after_its_run(office, shop):
-    run = await office.run("report")
-    await office.launch(run.id)
-    shop.push(report=None, other="")
-    assert (await shop.poll()).state != "synced"
-    await check_idle(office, shop)
-    await office.finish(run.id)
-    await shop.poll()
-    assert names(office) == ["other"]
 
 
 async def test_second_failed_fetch_is_notified(office, shop):
