@@ -278,15 +278,17 @@ async def test_deletion_releases_jobs_and_resolves_the_alert(office, shop):
     assert headline(notices(office)[1]) == "the git source shop was deleted"
 
 
-async def test_failing_source_is_in_overview_and_metrics(office, shop, door):
+async def test_failing_source_is_in_overview_and_metrics(office, shop, visitor):
     shop.push(report='"<b>" = 1')
     await shop.poll()
-    page = await (await door.ask("GET", "/", role="admin")).text()
+    await visitor.sign_in()
+    page = await visitor.text("/")
     assert "1 git source needs attention" in page
     assert "report.toml:3: report: &lt;b&gt;" in page
     assert "Nothing needs attention" not in page
-    assert "report.toml" not in await (await door.ask("GET", "/", role="viewer")).text()
-    metrics = await (await door.ask("GET", "/metrics", role="viewer")).text()
+    await visitor.sign_in("viewer")
+    assert "report.toml" not in await visitor.text("/")
+    metrics = await visitor.text("/metrics")
     assert 'croncord_source_state{source="shop",state="failed"} 1' in metrics
     assert 'croncord_source_state{source="shop",state="synced"} 0' in metrics
     limited = Caller("user:tom", "viewer", "", grants=(Grant(tags=("other",)),))
