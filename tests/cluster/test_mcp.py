@@ -264,6 +264,12 @@ async def test_long_output_and_scripts_are_paged(node):
         assert job["definition"]["environment"]["V0"].endswith("(500 more characters)")
 
 
+async def test_binary_output_fits_in_a_result(node):
+    run = finished(node, "binary", "head -c 50000 /dev/zero")["id"]
+    async with over_http(node.url) as client:
+        assert (await call(client, "read_output", run=run))["untrusted_output"] == "\ufffd" * 16384
+
+
 def test_bad_messages_get_json_rpc_errors(node):
     meta = {VERSION_KEY: "2026-07-28", CAPABILITIES_KEY: {}}
 

@@ -10,6 +10,8 @@ from croncord.web.log_reader import Output
 
 _CONTINUATION: Final = bytes(range(0x80, 0xC0))
 _CONTINUATION_MAX: Final = 3
+_CONTROLS: Final = {code: "\ufffd" for code in range(32) if chr(code) not in "\t\n\r"}
+"""JSON needs six bytes for each, so a page of binary output would exceed the result limit."""
 
 
 async def read_page(output: Output, offset: int | None, limit: int) -> Json:
@@ -35,7 +37,7 @@ async def read_page(output: Output, offset: int | None, limit: int) -> Json:
         "offset": start + first,
         "previous_offset": max(0, start - limit) if start else None,
         "next_offset": start + last if last < len(data) or output.is_open else None,
-        "untrusted_output": Page(data[first:last].decode(errors="replace")),
+        "untrusted_output": Page(data[first:last].decode(errors="replace").translate(_CONTROLS)),
     }
 
 
