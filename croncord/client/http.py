@@ -335,7 +335,7 @@ def _request(operation: Operation[I, Any], given: I, body: Any = None) -> Reques
         path=path_for(operation, given),
         query=query_for(operation, given),
         body=body_for(getattr(given, "body", body)),
-        wait_seconds=getattr(given, "wait", 0),
+        wait_seconds=getattr(given, "wait", operation.work_seconds),
     )
 
 

@@ -82,6 +82,8 @@ class Operation(Generic[I, O_co]):
     """Media types of the response besides JSON."""
     is_idempotent: bool = False
     """Whether the client may repeat this POST after a lost response. It repeats GET, PUT and PATCH."""
+    work_seconds: int = 0
+    """How much longer than usual the client waits for the response."""
     is_lenient: bool = False
     """For clients that never read an error: unknown query parameters and a trailing slash are
     ignored, and a raw body is optional."""

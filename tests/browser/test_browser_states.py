@@ -40,6 +40,7 @@ SECTIONS = (
     "/jobs/{job}/",
     "/jobs",
     "/calendar",
+    "/sources",
     "/runs",
     "/cluster",
     "/settings",

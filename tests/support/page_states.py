@@ -125,6 +125,14 @@ STATES = {
         "/day | press Spread *",
         "/jobs?tag=team-a | tick Select all | press Pause… | press Pause 3 jobs",
     ],
+    "GET /sources": ["/sources", "/ | source held | go /sources | see Held"],
+    "GET /new-source": ["/sources | press Add source"],
+    "GET /sources/{source}": [
+        "/ | source held | go /sources/held | see - delete held-old",
+        "/sources/held | press Confirm deletions",
+        "/ | source failed | go /sources/failed | see jobs/failed-job.toml:3",
+    ],
+    "GET /sources/{source}/edit": ["/ | source held | go /sources/held | press Edit"],
     "GET /calendars": ["/calendars", "/calendars | as eve"],
     "GET /calendars/new": ["/calendars/new"],
     "POST /calendars/new": [

@@ -5,6 +5,7 @@ from contextlib import asynccontextmanager
 
 from browser_window import expect, window
 from cut_replica import Cut
+from git_source import GitSource
 from page_visitor import serving
 from sample_services import ADMIN, PASSWORD, Office, fast_directory
 from sample_workers import introduce, join
@@ -12,6 +13,7 @@ from waiting import eventually
 
 from croncord.operations.auth import UserRef
 from croncord.state.notifications.channels import SetPublicUrl
+from croncord.state.sources.table import SOURCES
 
 _HAS_DRAFT = "Object.keys(sessionStorage).some((key) => key.startsWith('croncord-draft:'))"
 
@@ -135,6 +137,20 @@ class Player:
             terms = {"labels": {"team": "a"}, "only_for": ["team-a"], "ephemeral_seconds": 300}
             await join(self.office, name, reusable=True, **terms)
         await introduce(self.office, name, team="b")
+
+    async def _source(self, state):
+        """Add a source with a drifted job, named after its state: held or failed."""
+        if state in SOURCES.of(self.office.replica.state):
+            return
+        job, old, drifted = (f"{state}-{it}" for it in ("job", "old", "drifted"))
+        source = GitSource(self.office, state)
+        source.push(**dict.fromkeys((job, old, drifted), ""))
+        await source.set(prune=True, prune_limit=0)
+        await source.sync()
+        await self.office.services.jobs.patch(ADMIN.overriding("outage"), drifted, {"owner": "ops"})
+        schedule = "soon" if state == "failed" else "@daily"
+        source.push(**{job: f'schedule = "{schedule}"', old: None})
+        await source.poll()
 
     async def _level(self, level):
         """Have the cluster in the middle of an upgrade, or behind it."""

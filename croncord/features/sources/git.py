@@ -193,7 +193,7 @@ def _check_version(output: bytes) -> None:
     if tuple(map(int, re.findall(rb"\d+", output)[:2])) < _GIT_VERSION_MIN:
         raise GitError(
             f"{output.decode(errors='replace').strip()} is too old",
-            "Install git {}.{} or later on every voter.".format(*_GIT_VERSION_MIN),
+            "Install git {}.{} or later on every member.".format(*_GIT_VERSION_MIN),
         )
 
 

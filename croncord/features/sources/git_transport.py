@@ -163,5 +163,5 @@ def _require(program: str, package: str) -> None:
     if shutil.which(program) is None:
         raise GitError(
             f"the program {program} is not installed on the node that fetches the repository",
-            f"Install the package {package} on every voter.",
+            f"Install the package {package} on every member.",
         )

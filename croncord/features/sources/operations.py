@@ -156,4 +156,5 @@ SYNC_SOURCE = Operation(
     "it is held or cannot be fetched",
     role="operator",
     is_idempotent=True,
+    work_seconds=360,  # a poll that is in progress, then the branch, then a given commit
 )

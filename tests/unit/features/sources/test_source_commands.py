@@ -1,0 +1,114 @@
+"""`croncord source`, and the checks of `croncord doctor` for sources."""
+
+import json
+import sys
+
+import pytest
+from git_servers import PASSWORD, https_server, new_key
+from git_source import GitSource
+from waiting import eventually
+
+from croncord.features.sources.git_programs import ProgramCheck
+from croncord.state.sources.table import SOURCES
+
+
+@pytest.fixture
+def shop(node):
+    return GitSource(node.office)
+
+
+@pytest.fixture
+def set_shop(croncord, node, shop):
+    """Run `source set`, and poll once it is saved, as the leader does."""
+
+    async def poll():
+        await eventually(lambda: any(not it.is_checked for it in SOURCES.of(node.state).values()))
+        await shop.poll()
+
+    def run(*arguments):
+        polling = node.start(poll())
+        result = croncord("source", "set", "shop", *arguments)
+        polling.result()
+        return result
+
+    return run
+
+
+def test_set_waits_for_the_sync_and_reports_its_result(croncord, shop, set_shop):
+    commit = shop.push(report="")
+    status, out, err = set_shop("--repository", shop.repository.url, "--path", "jobs/")
+    assert (status, err) == (0, "Saved source shop. Fetching the repository…\n")
+    assert commit in out
+    assert croncord("source", "list")[1].splitlines()[1].split()[:2] == ["shop", "synced"]
+    status, out, _ = set_shop("--path", "job")
+    assert (status, "does not exist" in out) == (1, True)
+    status, out, err = set_shop("--branch", "gone", "--json")
+    assert (status, json.loads(out)["state"], err) == (1, "unreachable", "")
+    status, out, _ = croncord("doctor", "--json")
+    (check,) = (it for it in json.loads(out) if it["check"] == "sources")
+    assert (status, check["verdict"], "no branch gone" in check["message"]) == (1, "bad", True)
+    assert croncord("source", "delete", "shop")[0] == 0
+    assert croncord("source", "show", "shop")[0] == 5
+
+
+def test_set_changes_only_the_given_settings(croncord, shop):
+    def settings(*arguments):
+        source = json.loads(croncord("source", "set", "shop", "--no-wait", "--json", *arguments)[1])
+        return source["tags"], source["prune"], source["every_seconds"]
+
+    assert croncord("source", "set", "shop")[0] == 2
+    assert settings("--repository", shop.repository.url, "--tag", "a", "--prune") == (
+        ["a"],
+        True,
+        60,
+    )
+    assert settings("--every", "5m") == (["a"], True, 300)
+    assert settings("--tag", "", "--no-prune") == ([], False, 300)
+
+
+def test_password_file_from_powershell(croncord, shop, set_shop, tmp_path, monkeypatch):
+    shop.push(report="")
+    file = tmp_path / "token"
+    file.write_text(PASSWORD + "\r\n", encoding="utf-16")
+    with https_server(tmp_path / "https") as server:
+        monkeypatch.setenv("SSL_CERT_FILE", str(server.ca_file))
+        url = server.url(shop.repository)
+        assert set_shop("--repository", url, "--password-file", str(file))[0] == 0
+    file.write_text("\n")
+    assert "the file is empty" in croncord("source", "set", "shop", "--password-file", str(file))[2]
+
+
+def test_sync_succeeds_only_if_the_commit_is_applied(croncord, node, shop):
+    node.do(shop.create(prune=True, prune_limit=0))
+    status, out, _ = croncord("source", "sync", "shop")
+    assert (status, out.splitlines()[0]) == (0, "+ create report")
+    shop.push(report='schedule = "soon"')
+    status, _, err = croncord("source", "sync", "shop")
+    assert (status, "jobs/report.toml:3" in err) == (2, True)
+    commit = shop.push(report=None, other="")
+    assert croncord("source", "sync", "shop")[0] == 6
+    assert "- delete report" in croncord("source", "show", "shop")[1]
+    status, out, _ = croncord("source", "sync", "shop", "--allow-deletes", "--json")
+    assert (status, json.loads(out)["source"]["commit"]) == (0, commit)
+
+
+async def test_voter_reports_only_the_missing_programs_that_it_needs(office, tmp_path, monkeypatch):
+    check = ProgramCheck(office.replica)
+
+    def missing():
+        assert not list(ProgramCheck(office.replica).checks())
+        with monkeypatch.context() as bare_host:
+            bare_host.setenv("PATH", str(tmp_path))
+            bare_host.setitem(sys.modules, "yaml", None)
+            return [it.message.split()[0] for it in check.checks()]
+
+    assert missing() == []
+    shop = await GitSource(office).create()
+    await shop.sync()
+    assert missing() == ["git"]
+    shop.repository.commit({"jobs/a.yaml": "name: a\nscript: date\n"})
+    await shop.sync()
+    known_hosts = "127.0.0.1 " + new_key(tmp_path / "key")
+    key = (tmp_path / "key").read_text()
+    await shop.set(repository="git@127.0.0.1:shop", ssh_key=key, known_hosts=known_hosts)
+    assert missing() == ["git", "ssh", "PyYAML"]

@@ -1,0 +1,86 @@
+"""The Sources pages without a browser."""
+
+import json
+
+import pytest
+from git_source import GitSource
+from page_visitor import check_html, visiting
+
+FIELDS = {"source": "shop", "branch": "main", "every_seconds": "5m", "prune_limit": "3"}
+
+
+@pytest.fixture
+async def visitor(office):
+    async with visiting(office) as visitor:
+        await visitor.sign_in("admin")
+        yield visitor
+
+
+@pytest.fixture
+async def shop(office):
+    source = await GitSource(office).create(prune=True, prune_limit=0, manual=True)
+    await source.sync()
+    return source
+
+
+@pytest.mark.parametrize(
+    ("fields", "status", "message"),
+    [
+        ({}, 409, "shop already exists"),
+        ({"source": "new"}, 422, "must not contain a password"),
+        ({"source": "new", "every_seconds": "often"}, 422, "must be a duration"),
+        ({"source": "new", "prune_limit": "-1"}, 422, "at least 0"),
+    ],
+)
+async def test_rejected_form_does_not_return_credentials(visitor, shop, fields, status, message):
+    secrets = {
+        "repository": "https://a:hunter2@127.0.0.1/x",
+        "password": "hunter2",
+        "ssh_key": "hunter2",
+    }
+    response = await visitor.post("/new-source", FIELDS | secrets | fields)
+    page = await response.text()
+    assert (response.status, message in page, "hunter2" in page) == (status, True, False)
+    assert (await shop.show()).state == "synced"
+
+
+async def test_confirmation_applies_only_the_commit_that_was_shown(visitor, shop, office):
+    shown = shop.push(report=None, other="")
+    await shop.poll()
+    page = await visitor.text("/sources/shop")
+    assert f'name="expect_commit" value="{shown}"' in page
+    assert page.index("- delete report") < page.index("+ create other")
+    newer = shop.push(third="")
+    for commit, status in (("x" * 100, 422), (shown, 409), (newer, 303)):
+        assert office.replica.state.job_named("report")
+        fields = {"allow_deletes": "yes", "expect_commit": commit}
+        assert (await visitor.post("/sources/shop/sync", fields)).status == status
+    assert not office.replica.state.job_named("report")
+
+
+async def test_page_stays_small_with_1000_jobs(visitor, shop):
+    def push(script, invalid=0):
+        jobs = [
+            {"name": f"{n:060}", "script": script, "secrets": ["GONE"] if n < invalid else []}
+            for n in range(1000)
+        ]
+        shop.repository.commit({"jobs/all.json": json.dumps({"jobs": jobs}, indent=1)})
+
+    push("true")
+    await shop.sync()
+    push("echo '<blink>'\n" * 20, invalid=500)
+    await shop.poll()
+    page = await visitor.text("/sources/shop")
+    check_html(page)
+    assert len(page.encode()) < 150_000
+    for text in ("jobs/all.json:6", "more errors", "more changes", "&lt;blink&gt;"):
+        assert text in page
+
+
+async def test_pages_are_for_admins(visitor, shop):
+    await visitor.sign_in("operator")
+    for path in ("/sources", "/new-source", "/sources/shop", "/sources/shop/edit"):
+        assert (await visitor.get(path)).status == 403
+    for path in ("/new-source", *(f"/sources/shop/{it}" for it in ("edit", "sync", "delete"))):
+        response = await visitor.post(path, FIELDS | {"repository": shop.repository.url})
+        assert response.status == 403
