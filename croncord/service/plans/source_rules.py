@@ -172,6 +172,12 @@ class SourceRules:
                 f"job {step.name!r} no longer has one of the tags of source {self._source.name}",
                 hint="Add such a tag to the job with `croncord job edit --override REASON`.",
             )
+        # The planner checks one step for each name, and the other job may have a step too.
+        if (other := self._state.job_named(step.name)) and other.id != owned.job_id:
+            raise Conflict(
+                f"cannot rename {step.old.name!r} to {step.name!r}, because both jobs exist",
+                hint=f"Rename or delete job {step.name!r} first.",
+            )
         return owned.record
 
     def _take_over(self, step: Step, spec: JobSpec, job: Job) -> None:

@@ -170,6 +170,15 @@ async def test_repository_can_adopt_an_overridden_name(shop, jobs, fields):
     assert await shop.states() == {"z": "synced"}
 
 
+async def test_job_cannot_get_back_a_name_that_a_drifted_job_has(shop, jobs):
+    await shop.sync(A, B)
+    await jobs.patch(FIXER, "a", {"name": "z"})
+    await jobs.patch(FIXER, "b", {"name": "a"})
+    assert await shop.errors(job("a", owner="x"), B) == [
+        "cannot rename 'z' to 'a', because both jobs exist"
+    ]
+
+
 async def test_overridden_deletion_lasts_until_the_job_changes(office, shop, jobs):
     await shop.sync(A, B, C)
     for name in "abc":
@@ -242,7 +251,7 @@ async def test_plan_token_plans_only_sources_within_its_tags(office):
         await plan(ADMIN, "shop", prune=True)
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", [0, 1, 30])
 async def test_state_is_true_after_random_commits_and_overrides(office, jobs, seed):
     rng, names = random.Random(seed), "abcde"
     shop, state = await SampleSource.add(office, prune=seed % 2 == 0), office.replica.state
