@@ -10,10 +10,13 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from croncord.domain.spellings import SECONDS_SUFFIX
+from croncord.text.parsing import exact_number
 
 _DEPTH_MAX: Final = 50
 """Far more than a job needs. `tomllib` takes quadratic time and memory for a long dotted key."""
+_DIGITS_MAX: Final = 1000
 
+_WITH_EXPONENT: Final = re.compile(r"[-+]?[0-9]++(?:\.[0-9]++)?[eE][-+]?[0-9]++")
 _TOKEN: Final = re.compile(
     r'"""(?:[^"\\]++|\\.|"(?!""))*+"{0,5}'
     r"|'''(?:[^']++|'(?!''))*+'{0,5}"
@@ -44,7 +47,7 @@ class Lines:
 
 
 def toml_lines(text: str) -> Lines:
-    """Scan TOML. Raises ValueError if the data is nested too deeply."""
+    """Scan TOML. Raises ValueError for the errors that `tomllib` reports without a line."""
     scanner = _Scanner(text, is_json=False)
     root = table = Lines(1)
     while scanner.ahead:
@@ -66,6 +69,14 @@ def json_lines(text: str) -> Lines:
     root = Lines(scanner.line)
     scanner.value(root, 0)
     return root
+
+
+def exact_number_at(text: str, line: int) -> object:
+    """Like `exact_number`, but its error names the line."""
+    try:
+        return exact_number(text)
+    except ValueError as error:
+        raise ValueError(f"line {line}: {error}") from None
 
 
 class _Scanner:
@@ -131,8 +142,19 @@ class _Scanner:
         elif self._is_json and self.ahead in {"NaN", "Infinity", "-Infinity"}:
             raise ValueError(f"line {self.line}: {self.ahead} is not a valid JSON number")
         else:
-            while self.is_word() or self.ahead == ":":
-                self.advance()
+            self._scalar()
+
+    def _scalar(self) -> None:
+        line, words = self.line, []
+        while self.is_word() or self.ahead == ":":
+            words.append(self.ahead)
+            self.advance()
+        if not words or words[0][0] not in "+-0123456789":
+            return
+        if len(words[0]) > _DIGITS_MAX:
+            raise ValueError(f"line {line}: a number has more than {_DIGITS_MAX:,} digits")
+        if _WITH_EXPONENT.fullmatch(number := ".".join(words)):
+            exact_number_at(number, line)
 
     def _check(self, depth: int) -> None:
         if depth > _DEPTH_MAX:

@@ -26,6 +26,7 @@ _VALUE_SIZE: Final = 16
 _PATH_MAX: Final = 4096
 _MESSAGE_MAX: Final = 2000
 _LINE: Final = re.compile(r"^line (\d+):? |\(at line (\d+), column \d+\)$|: line (\d+) column \d+ ")
+_SURROGATE: Final = re.compile(r"[\ud800-\udfff]")
 _LFS_POINTER: Final = "version https://git-lfs.github.com/spec/"
 _CONFLICT_MARKERS: Final = ("\n<<<<<<< ", "\n=======\n", "\n>>>>>>> ")
 
@@ -102,12 +103,12 @@ def read_files(
 
 def file_error(file: str, error: FileError, *, job: str = "", field: str = "") -> PlanError:
     return PlanError(
-        job=job,
-        file=file,
+        job=_encodable(job),
+        file=_encodable(file),
         line=error.line,
-        field=field,
-        message=error.message[:_MESSAGE_MAX],
-        hint=error.hint,
+        field=_encodable(field),
+        message=_encodable(error.message[:_MESSAGE_MAX]),
+        hint=_encodable(error.hint),
         status=Invalid.status,
     )
 
@@ -169,11 +170,18 @@ class _Reader:
             self._reject(entry, "", f"reading stopped here, after {errors:,} errors")
             return False
         fields = self._with_script(entry)
-        self._size += _size_of(fields)
+        self._size += sum(
+            _VALUE_SIZE + (len(it) if isinstance(it, str) else 0) for it in _values(fields)
+        )
         if self._size > self._size_max:
             message = f"the jobs are larger than {self._size_max // 2**20:,} MiB in total, counting each use of a script file or YAML alias"
             self._reject(entry, "", message, "Install large scripts on the nodes instead.")
             return False
+        for name, value in fields.items():
+            if any(map(_is_unencodable, _values([name, value]))):
+                message = "has an escape sequence from \\ud800 to \\udfff, which is not a character"
+                self._reject(entry, name[:64], message, "Write the character itself.")
+                return True
         renamed_from = fields.pop("renamed_from", "")
         if not isinstance(renamed_from, str):
             self._reject(entry, "renamed_from", "must be the previous name of the job, as text")
@@ -188,7 +196,9 @@ class _Reader:
                 self._reject(entry, error.field, error.message)
             return True
         if len(self._result.errors) == errors:
-            self._result.definitions.append(Definition(spec, renamed_from, entry.file, entry.lines))
+            self._result.definitions.append(
+                Definition(spec, renamed_from, _encodable(entry.file), entry.lines)
+            )
         return True
 
     def _reject(self, entry: _Entry, field: str, message: str, hint: str = "") -> None:
@@ -206,7 +216,7 @@ class _Reader:
             self._reject(
                 entry, "script_file", "cannot be combined with script; use only one of them"
             )
-        elif not 0 < len(path) <= _PATH_MAX or "\0" in path:
+        elif not 0 < len(path) <= _PATH_MAX or "\0" in path or _is_unencodable(path):
             self._reject(entry, "script_file", "must be the path of a file, such as backup.sh")
         elif isinstance(script := self._script(entry.file, path), FileError):
             place = f"{path}, line {script.line}," if script.line else path
@@ -282,16 +292,20 @@ def _text(data: bytes) -> str:
     return text
 
 
-def _size_of(fields: dict[str, Any]) -> int:
-    size = 0
-    pending: list[object] = [fields]
+def _values(root: object) -> Iterator[object]:
+    """Yield a value, and all keys and values inside it."""
+    pending = [root]
     while pending:
-        value = pending.pop()
-        size += _VALUE_SIZE
-        if isinstance(value, str):
-            size += len(value)
-        elif isinstance(value, dict):
+        yield (value := pending.pop())
+        if isinstance(value, dict):
             pending += (*value, *value.values())
         elif isinstance(value, list):
             pending += value
-    return size
+
+
+def _is_unencodable(value: object) -> bool:
+    return isinstance(value, str) and not value.isascii() and bool(_SURROGATE.search(value))
+
+
+def _encodable(text: str) -> str:
+    return text.encode(errors="backslashreplace").decode()

@@ -12,8 +12,7 @@ import sys
 from typing import Any, Final
 
 from croncord.errors import ConfigError
-from croncord.jobfiles.lines import Lines
-from croncord.text.parsing import exact_number
+from croncord.jobfiles.lines import Lines, exact_number_at
 
 VALUES_MAX: Final = 1_000_000
 """More than 20,000 jobs need."""
@@ -95,7 +94,7 @@ def _value(node: Any, known: dict[int, tuple[Any, Lines]]) -> tuple[Any, Lines]:
     elif node.id == "mapping":
         value = _mapping(node, lines, known)
     else:
-        value = node.value if node.style else _plain(node.value)
+        value = node.value if node.style else _plain(node.value, lines.line)
     known[id(node)] = value, lines
     return value, lines
 
@@ -113,10 +112,10 @@ def _mapping(node: Any, lines: Lines, known: dict[int, tuple[Any, Lines]]) -> di
     return made
 
 
-def _plain(text: str) -> Any:
+def _plain(text: str, line: int) -> Any:
     """Convert an unquoted scalar."""
     if text in _KEYWORDS:
         return _KEYWORDS[text]
     if _INTEGER.fullmatch(text) and len(text) < 20:
         return _WithPlus(text) if text[0] == "+" else int(text)
-    return exact_number(text) if _DECIMAL.fullmatch(text) else text
+    return exact_number_at(text, line) if _DECIMAL.fullmatch(text) else text

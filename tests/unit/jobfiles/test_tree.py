@@ -1,6 +1,7 @@
 import contextlib
 import json
 
+import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -157,6 +158,22 @@ def test_reading_stops_after_too_many_errors():
 def test_a_long_dotted_key_is_rejected_before_parsing(form):
     (error,) = read({"a.toml": form.format(".".join("a" * 1000))}).errors
     assert "nested too deeply" in error.message
+
+
+@pytest.mark.parametrize(
+    ("file", "text"),
+    [
+        ("a.json", '{"script": "x",\n"name": "\\ud800"}'),
+        ("a.yaml", 'name: a\nscript_file: "\\ud800"'),
+        ("a.yaml", "name: a\nnice: 1.0e999"),
+        ("\udce9.toml", "name = 'a'\nnice = 1.0e999"),
+        ("a.toml", "name = 'a'\nscript_file = 0x" + "f" * 9000),
+    ],
+    ids=range(5),
+)
+def test_values_that_json_cannot_carry_are_errors_with_a_line(file, text):
+    (error,) = json.loads(msgspec.json.encode(read({file: text}).errors))
+    assert error["line"] == 2
 
 
 SYNTAX = st.text("[]{}:,=.\"'\\\n #a1", max_size=60)
