@@ -67,6 +67,8 @@ class JobFiles:
     errors: list[PlanError] = field(default_factory=list)
     scripts: set[str] = field(default_factory=set)
     """The paths that `script_file` fields refer to."""
+    has_path: bool = True
+    """False if the only error is a missing path. In git, a directory ends with its last file."""
 
     def desired(self) -> DesiredJobs:
         return DesiredJobs(

@@ -8,6 +8,7 @@ from typing import Final
 from croncord.errors import TooLarge
 from croncord.jobfiles.formats import format_of
 from croncord.jobfiles.reader import FileError, JobFiles, file_error, read_files
+from croncord.operations.job_plans import PlanError
 
 SIZE_MAX: Final = 64 * 2**20
 FILE_BYTES_MAX: Final = 16 * 2**20
@@ -30,9 +31,15 @@ def read_tree(
     path = posixpath.normpath(path.strip("/"))
     tree = _Tree({*paths, *links}, set(links), read)
     if path != "." and not any(f"{it}/".startswith(f"{path}/") for it in tree.paths):
-        return JobFiles(errors=[file_error(path, tree.missing(path))])
+        is_in_link = any(path.startswith(f"{it}/") for it in links)
+        return JobFiles(errors=[file_error(path, tree.missing(path))], has_path=is_in_link)
     files = job_files_in(tree.paths, path, tree.links)
     return read_files(files, tree.read, _script_path, size_max=SIZE_MAX)
+
+
+def no_jobs_error(path: str) -> PlanError:
+    hint = "Check the source's path and branch, or delete the source."
+    return file_error(path or ".", FileError("contains no job", hint=hint))
 
 
 def job_files_in(paths: Collection[str], path: str, links: Collection[str] = ()) -> list[str]:

@@ -20,6 +20,7 @@ from croncord.client.http import Transport
 from croncord.domain.jobs.validation import composed
 from croncord.errors import ConfigError, CronCordError
 from croncord.jobfiles.markdown import plan_markdown
+from croncord.jobfiles.tree import no_jobs_error
 from croncord.operations import Input
 from croncord.operations.auth import GET_ME
 from croncord.operations.job_plans import PLAN_JOBS, Plan, PlanError, PlanRequest
@@ -103,11 +104,13 @@ async def _plan_files(client: Transport, args: argparse.Namespace) -> Plan:
 async def _plan_commit(client: Transport, args: argparse.Namespace) -> Plan:
     checkout = Checkout(args.file)
     files = checkout.read()
-    if files.errors:
+    if files.errors and files.has_path:
         plan = _failed(files.errors)
     else:
         body = replace(files.desired(), source=args.source, source_path=checkout.path)
         plan = files.located((await client.call(PLAN_JOBS, PlanRequest(body=body))).value)
+        if not (files.definitions or plan.items or plan.errors):
+            plan = _failed(files.errors or [no_jobs_error(checkout.path)])
     if untracked := checkout.untracked_job_files():
         plan.notes.append(f"Skipped until you run `git add`: {_names(untracked)}")
     return plan

@@ -7,8 +7,8 @@ from typing import Final
 from croncord.domain.source_model import Source
 from croncord.errors import CronCordError, TooLarge
 from croncord.features.sources.git import CommitFiles
-from croncord.jobfiles.reader import FileError, JobFiles, file_error
-from croncord.jobfiles.tree import read_tree
+from croncord.jobfiles.reader import JobFiles
+from croncord.jobfiles.tree import no_jobs_error, read_tree
 from croncord.operations.job_plans import DesiredJobs, Plan, PlanError
 from croncord.service.plans.service import PlanService
 from croncord.service.plans.source_rules import SourcePlan, SyncOptions
@@ -24,19 +24,17 @@ class CommitPlanner:
     async def plan(self, source: Source, files: CommitFiles, options: SyncOptions) -> SourcePlan:
         """Plan a commit. Whatever is wrong with it becomes an error of the plan."""
         async with self._readers:
-            found, desired, has_path = await asyncio.to_thread(_read, files, source.spec.path)
+            found, desired = await asyncio.to_thread(_read, files, source.spec.path)
         # Git has no empty directories, so removing the last job file also removes the path.
-        if found.errors and has_path:
+        if found.errors and found.has_path:
             return empty_plan(found.errors)
         try:
             planned = await self._plans.prepare_source(source, files.commit.id, desired, options)
         except TooLarge as error:
             return rejected_plan(source, error)
         if not (desired.jobs or planned.records or source.is_at(files.commit.id)):
-            hint = "Check the source's path and branch, or delete the source."
-            no_jobs = file_error(source.spec.path or ".", FileError("contains no job", hint=hint))
-            return empty_plan(found.errors or [no_jobs])
-        if planned.held and not has_path:
+            return empty_plan(found.errors or [no_jobs_error(source.spec.path)])
+        if planned.held and not found.has_path:
             planned = planned._replace(held=f"{planned.held}, which does not exist in that commit")
         return planned._replace(plan=found.located(planned.plan))
 
@@ -51,9 +49,6 @@ def rejected_plan(source: Source, error: CronCordError) -> SourcePlan:
     return empty_plan([PlanError.of(error, job="", file=source.spec.path or ".", line=0, field="")])
 
 
-def _read(files: CommitFiles, path: str) -> tuple[JobFiles, DesiredJobs, bool]:
+def _read(files: CommitFiles, path: str) -> tuple[JobFiles, DesiredJobs]:
     found = read_tree(files.paths, files.read, path=path, links=files.links)
-    prefix = path and f"{path}/"
-    has_path = any(f"{it}/".startswith(prefix) for it in (*files.paths, *files.links))
-    is_in_link = any(path.startswith(f"{it}/") for it in files.links)
-    return found, found.desired(), has_path or is_in_link
+    return found, found.desired()

@@ -95,7 +95,10 @@ class SourceRules:
 
     async def read(self, desired: DesiredJobs) -> DesiredJobs:
         """Match definitions by the names that jobs have in the repository, which no override changes."""
-        if replace(desired, jobs=(), locations=(), source="", keep_paused=False) != DesiredJobs():
+        if (
+            replace(desired, jobs=(), locations=(), source="", source_path="", keep_paused=False)
+            != DesiredJobs()
+        ):
             message = "cannot be combined with prune, keep, delete or versions"
             hint = "The source's settings decide which jobs are deleted."
             raise Invalid([FieldError("source", message)], hint=hint)
