@@ -5,7 +5,7 @@ from typing import Annotated
 
 import msgspec
 
-from croncord.domain.auth.credentials import AddressPurpose, Grant, Grants, Role, Scope, Scopes
+from croncord.domain.auth.credentials import AddressPurpose, Grant, Grants, Role, Scope
 from croncord.domain.model import Label, Name, Value
 from croncord.operations import NO_CONTENT, Input, Json, Operation, Time, View
 
@@ -18,7 +18,7 @@ class NewToken(Value, frozen=True, kw_only=True):
     """Defaults to `operator` if a scope needs it, otherwise `viewer`. With grants, it must be
     omitted or `viewer`."""
     grants: Grants | None = None
-    scopes: Scopes = ()
+    scopes: Annotated[tuple[Scope, ...], msgspec.Meta(max_length=6)] = ()
     expires_at: datetime | None = None
 
 

@@ -69,8 +69,8 @@ class Grant(Value, frozen=True, kw_only=True):
 
 
 Grants = Annotated[tuple[Grant, ...], msgspec.Meta(max_length=50)]
-Scopes = Annotated[tuple[Scope, ...], msgspec.Meta(max_length=6)]
-"""Nodes below feature level 4 accept four entries, so a token must not store duplicates."""
+SCOPES_MAX: Final = 4
+Scopes = Annotated[tuple[Scope, ...], msgspec.Meta(max_length=SCOPES_MAX)]
 
 
 class Token(Value, frozen=True, kw_only=True):

@@ -10,6 +10,7 @@ import msgspec
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.auth.credentials import (
     OPERATOR_SCOPES,
+    SCOPES_MAX,
     Grant,
     Grants,
     Role,
@@ -80,7 +81,7 @@ class UserService:
                 created_by=caller.name,
                 expires_at=wanted.expires_at,
                 grants=grants,
-                scopes=tuple(dict.fromkeys(wanted.scopes)),
+                scopes=_stored_scopes(wanted.scopes),
                 prefix=_prefix(secret),
             )
             return PutToken(at=at, by=caller.name, token=token)
@@ -306,6 +307,13 @@ def new_secret() -> str:
 def sha256(secret: str) -> str:
     """Return the digest under which a secret is stored."""
     return hashlib.sha256(secret.encode(errors="surrogatepass")).hexdigest()
+
+
+def _stored_scopes(scopes: tuple[Scope, ...]) -> Scopes:
+    """Fit the scopes into a token. Any five include `edit` or `admin`, and so `read` and `plan`."""
+    unique = dict.fromkeys(scopes)
+    implied = ("read", "plan") if len(unique) > SCOPES_MAX else ()
+    return tuple(scope for scope in unique if scope not in implied)
 
 
 def _check_scopes(role: Role, grants: Grants, scopes: Scopes) -> None:

@@ -10,6 +10,11 @@ from croncord.service.auth.rbac import Caller
 from croncord.state.state import ClusterState
 
 
+def tags_for_visibility(caller: Caller) -> tuple[str, ...]:
+    """Return tags with which a job is visible to the caller."""
+    return tuple(caller.granted_tags or ())
+
+
 def sees_tags(caller: Caller, tags: Collection[str]) -> bool:
     """Whether a job with these tags is visible. Every role and every scope allows reading."""
     granted = caller.granted_tags

@@ -15,6 +15,7 @@ from croncord.domain.jobs.validation import composed
 from croncord.domain.model import Job, JobSpec
 from croncord.errors import Forbidden
 from croncord.service.auth.rbac import Caller
+from croncord.service.auth.visibility import tags_for_visibility
 from croncord.service.jobs.saving import delete_job, save_job
 from croncord.service.lookup import find_job, normalize_names
 from croncord.service.patterns import PatternChecker
@@ -84,7 +85,7 @@ class JobDraft:
         self.state.copy_jobs([name])
         if self.state.job_named(name) not in (None, old):
             return
-        tags = old.spec.tags if old else tuple(self._caller.granted_tags or ())
+        tags = old.spec.tags if old else tags_for_visibility(self._caller)
         spec = JobSpec(name=name, script="", tags=tags)
         job = Timetable.rescheduled(spec, None, {}, self._state_client.now(), job_id).job
         self.state.put_job(job)

@@ -54,3 +54,10 @@ async def test_plan_as_markdown(door):
     response = await door.ask("POST", PLAN_JOBS.path, json={"jobs": [JOB]}, headers=headers)
     assert response.content_type == "text/markdown"
     assert "\n+true\n" in await response.text()
+
+
+async def test_token_can_be_requested_with_all_scopes(door):
+    scopes = ["read", "plan", "run", "approve", "edit", "admin"]
+    fields = {"name": "all", "role": "admin", "scopes": scopes}
+    response = await door.ask("POST", "/api/v1/tokens", json=fields)
+    assert (await response.json())["scopes"] == ["run", "approve", "edit", "admin"]
