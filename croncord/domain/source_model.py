@@ -61,6 +61,8 @@ class AppliedCommit(Value, frozen=True, kw_only=True):
     commit: str
     at: datetime
     by: str
+    subject: str = ""
+    committed_at: datetime | None = None
     instead_of: str = ""
     """After `sync --commit`, the head of the branch at that time, which polling does not apply."""
 

@@ -220,6 +220,7 @@ def _print_source(source: ops.SourceView, *, brief: bool = False) -> None:
         ("Name", source.name),
         *_state_fields(source),
         ("Commit", source.commit and f"{source.commit}, applied {applied}"),
+        ("Subject", source.commit_subject),
         ("Pending commit", source.pending_commit),
         ("Jobs", display.job_counts(source)),
         *display.settings(source),
@@ -227,7 +228,7 @@ def _print_source(source: ops.SourceView, *, brief: bool = False) -> None:
     print_fields([(label, fmt.cell(value)) for label, value in fields if value])
     if jobs := [it for it in source.jobs if it.state != "synced"]:
         columns: list[Column[ops.SourceJob]] = [
-            Column("JOB", lambda it: fmt.cell(it.name)),
+            Column("JOB", lambda it: fmt.cell(it.name) + (" (deleted)" if it.is_deleted else "")),
             Column("STATE", lambda it: fmt.cell(it.state), colour=_state_colour),
             Column("FILE", lambda it: fmt.cell(it.file)),
         ]

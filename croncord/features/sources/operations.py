@@ -80,6 +80,8 @@ class SourceSummary(View, frozen=True, kw_only=True):
     """The next step, if there is one."""
     commit: str
     """The applied commit; empty before the first sync."""
+    commit_subject: str
+    committed_at: Time | None
     applied_at: Time | None
     applied_by: str
     pending_commit: str
@@ -98,6 +100,8 @@ class SourceJob(View, frozen=True, kw_only=True):
     file: str
     commit: str
     state: ManagedState
+    is_deleted: bool
+    """Whether an override deleted the job."""
 
 
 class SourceView(SourceSummary, frozen=True, kw_only=True):

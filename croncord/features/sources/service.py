@@ -103,7 +103,7 @@ class SourceService:
         records = records_of(state, name)
         status = await self._status(caller, name)
         jobs = [
-            ops.SourceJob.of(record, name=job.name)
+            ops.SourceJob.of(record, name=job.name, is_deleted=job_id not in state.jobs)
             async for job_id, record in paced(records.items())
             if (job := state.jobs.get(job_id) or record.definition)
         ]
@@ -127,6 +127,8 @@ def _summary(status: SourceStatus) -> ops.SourceSummary:
         message=status.message,
         hint=status.hint,
         commit=applied.commit if applied else "",
+        commit_subject=applied.subject if applied else "",
+        committed_at=iso_utc(applied.committed_at) if applied and applied.committed_at else None,
         applied_at=iso_utc(applied.at) if applied else None,
         applied_by=applied.by if applied else "",
         pending_commit=pending.commit if pending else source.skipped_commit,

@@ -23,7 +23,7 @@ from croncord.errors import (
     VersionChanged,
 )
 from croncord.features.sources.credentials import stored_remote
-from croncord.features.sources.git import GitCache, GitError
+from croncord.features.sources.git import Commit, GitCache, GitError
 from croncord.features.sources.operations import SyncBody
 from croncord.features.sources.pending import is_same, pending_commit
 from croncord.features.sources.planning import CommitPlanner, empty_plan, rejected_plan
@@ -126,12 +126,12 @@ class SourceSync:
                 return
             inputs = self._planned.inputs()
             if commit == head:
-                planned = await self._planner.plan(source, files, options)
+                fetched, planned = files.commit, await self._planner.plan(source, files, options)
         if commit != head:
-            planned = await self._plan_commit(source, commit, options)
+            fetched, planned = await self._plan_commit(source, commit, options)
         if _can_apply(planned) and not (source.spec.manual and planned.records):
             try:
-                await self._apply(source, planned, command)
+                await self._apply(source, fetched, planned, command)
             except VersionChanged:
                 raise
             except (Forbidden, Invalid, NotFound, TooLarge) as error:
@@ -156,9 +156,12 @@ class SourceSync:
                     manual=True, reset=body.reset, allow_deletes=commit == confirmed
                 )
                 if commit == head:
-                    planned = await self._planner.plan(source, files, options)
+                    fetched, planned = (
+                        files.commit,
+                        await self._planner.plan(source, files, options),
+                    )
             if commit != head:
-                planned = await self._plan_commit(source, commit, options)
+                fetched, planned = await self._plan_commit(source, commit, options)
         except GitError as error:
             if not head:
                 await self.record_failure(source, error, again=True)
@@ -172,7 +175,7 @@ class SourceSync:
                 reset=body.reset,
                 allow_deletes=options.allow_deletes,
             )
-            await self._apply(source, planned, command)
+            await self._apply(source, fetched, planned, command)
             return replace(planned.plan, applied=True)
         await self._require_unchanged(source)
         if commit == source.wanted_commit(head) and not source.is_at(commit):
@@ -184,10 +187,12 @@ class SourceSync:
             )
         raise _refusal(source, commit, planned)
 
-    async def _plan_commit(self, source: Source, commit: str, options: SyncOptions) -> SourcePlan:
+    async def _plan_commit(
+        self, source: Source, commit: str, options: SyncOptions
+    ) -> tuple[Commit, SourcePlan]:
         remote = stored_remote(self._services.vault, source)
         async with self._cache.fetch(source.id, remote, commit) as files:
-            return await self._planner.plan(source, files, options)
+            return files.commit, await self._planner.plan(source, files, options)
 
     def _command(self, source: Source, commit: str, head: str) -> ApplySource:
         return ApplySource(
@@ -199,9 +204,18 @@ class SourceSync:
             instead_of="" if commit == head else head,
         )
 
-    async def _apply(self, source: Source, planned: SourcePlan, command: ApplySource) -> None:
+    async def _apply(
+        self, source: Source, commit: Commit, planned: SourcePlan, command: ApplySource
+    ) -> None:
         def build(at: datetime, batch: JobBatch) -> ApplySource:
-            return replace(command, at=at, batch=batch, records=tuple(planned.records))
+            return replace(
+                command,
+                at=at,
+                subject=commit.subject,
+                committed_at=commit.at,
+                batch=batch,
+                records=tuple(planned.records),
+            )
 
         await self._require_unchanged(source)
         if _is_stored(source, command) and not planned.records:

@@ -2,6 +2,7 @@
 """Applies a commit of a source: its jobs, their records and the source's status, or nothing."""
 
 from collections.abc import Iterable
+from datetime import datetime
 
 from msgspec.structs import replace
 
@@ -23,6 +24,8 @@ class ApplySource(Command, frozen=True, kw_only=True, tag="ApplySource"):
     seen: str
     """`Source.stamp` from before the fetch, so that a slow fetch cannot revert a newer commit."""
     commit: str
+    subject: str = ""
+    committed_at: datetime | None = None
     instead_of: str = ""
     batch: JobBatch = JobBatch()
     records: tuple[RecordChange, ...] = ()
@@ -41,6 +44,8 @@ class ApplySource(Command, frozen=True, kw_only=True, tag="ApplySource"):
             write_records(state, self.commit, self.records)
             applied = AppliedCommit(
                 commit=self.commit,
+                subject=self.subject,
+                committed_at=self.committed_at,
                 at=self.at,
                 by=self.requested_by or self.by,
                 instead_of=self.instead_of,

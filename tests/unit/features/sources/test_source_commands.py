@@ -39,6 +39,7 @@ def test_set_waits_for_the_sync_and_reports_its_result(croncord, shop, set_shop)
     status, out, err = set_shop("--repository", shop.repository.url, "--path", "jobs/")
     assert (status, err) == (0, "Saved source shop. Fetching the repository…\n")
     assert commit in out
+    assert "Change jobs" in out
     assert croncord("source", "list")[1].splitlines()[1].split()[:2] == ["shop", "synced"]
     status, out, _ = set_shop("--path", "job")
     assert (status, "does not exist" in out) == (1, True)
@@ -90,6 +91,12 @@ def test_sync_succeeds_only_if_the_commit_is_applied(croncord, node, shop):
     assert "- delete report" in croncord("source", "show", "shop")[1]
     status, out, _ = croncord("source", "sync", "shop", "--allow-deletes", "--json")
     assert (status, json.loads(out)["source"]["commit"]) == (0, commit)
+    shop.repository.commit({}, "Newer")
+    source = json.loads(croncord("source", "sync", "shop", "--commit", commit, "--json")[1])[
+        "source"
+    ]
+    assert (source["state"], source["commit_subject"]) == ("pinned", "Change jobs")
+    assert source["committed_at"] == "2026-03-01T12:00:00.000Z"
 
 
 async def test_voter_reports_only_the_missing_programs_that_it_needs(office, tmp_path, monkeypatch):

@@ -5,6 +5,7 @@ import json
 import pytest
 from git_source import GitSource
 from page_visitor import check_html, visiting
+from sample_services import ADMIN
 
 FIELDS = {"source": "shop", "branch": "main", "every_seconds": "5m", "prune_limit": "3"}
 
@@ -29,7 +30,7 @@ async def shop(office):
         ({}, 409, "shop already exists"),
         ({"source": "new"}, 422, "must not contain a password"),
         ({"source": "new", "every_seconds": "often"}, 422, "must be a duration"),
-        ({"source": "new", "prune_limit": "-1"}, 422, "at least 0"),
+        ({"source": "new", "prune_limit": "-1"}, 422, "limit: must be"),
     ],
 )
 async def test_rejected_form_does_not_return_credentials(visitor, shop, fields, status, message):
@@ -58,6 +59,7 @@ async def test_confirmation_applies_only_the_commit_that_was_shown(visitor, shop
     assert not office.replica.state.job_named("report")
 
 
+@pytest.mark.heavy
 async def test_page_stays_small_with_1000_jobs(visitor, shop):
     def push(script, invalid=0):
         jobs = [
@@ -75,6 +77,11 @@ async def test_page_stays_small_with_1000_jobs(visitor, shop):
     assert len(page.encode()) < 150_000
     for text in ("jobs/all.json:6", "more errors", "more changes", "&lt;blink&gt;"):
         assert text in page
+
+
+async def test_job_deleted_with_an_override_is_listed_without_a_link(visitor, shop, office):
+    await office.services.jobs.delete(ADMIN.overriding("outage"), "report")
+    assert "report (deleted)</td>" in await visitor.text("/sources/shop")
 
 
 async def test_pages_are_for_admins(visitor, shop):
