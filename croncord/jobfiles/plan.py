@@ -83,15 +83,10 @@ def in_saving_order(
 
 def work_of(spec: JobSpec) -> bytes:
     """Return a key that jobs share if they run the same script in the same way."""
-    return _work(_fields(spec))
-
-
-def _work(job: Mapping[str, Any]) -> bytes:
-    """Identify what a job runs and where, for a job from the API or from `_fields`."""
-    script = job.get("script_sha256") or job["script"]
-    where = [job["user"], job["working_directory"], job["target"]["nodes"], job["target"]["labels"]]
-    defaults = {it["name"]: it["default"] for it in job.get("parameters", ())}
-    return msgspec.json.encode([script, job["environment"], defaults, where], order="sorted")
+    where = [spec.user, spec.working_directory, spec.target.nodes, spec.target.labels]
+    defaults = {it.name: it.default for it in spec.parameters}
+    work = [script_sha256(spec.script), spec.environment, defaults, where]
+    return msgspec.json.encode(work, order="sorted")
 
 
 def _change(spec: JobSpec, job: dict[str, Any] | None) -> JobChange:
