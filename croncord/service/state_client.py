@@ -46,6 +46,8 @@ _Made = TypeVar("_Made")
 
 BARRIER_SECONDS = 3.0
 BEHIND_SECONDS = 5.0
+_COMMIT_SECONDS = 5.0
+_SLOW_COMMIT_SECONDS = 20.0
 _RETRY_SECONDS = 0.1
 _FRESH: Final = timedelta(seconds=0.05)
 """A change this soon after a read in the same request needs no second read barrier."""
@@ -185,7 +187,10 @@ class StateClient:
             request_id = None if request is None else self._request_id(request)
             try:
                 outcome = await self.replica.propose(
-                    command, request_id=request_id, own_term=own_term
+                    command,
+                    timeout_seconds=_SLOW_COMMIT_SECONDS if command.is_slow else _COMMIT_SECONDS,
+                    request_id=request_id,
+                    own_term=own_term,
                 )
             except LeaderChanged:
                 if request is not None:
