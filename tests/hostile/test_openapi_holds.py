@@ -1,7 +1,7 @@
 """The API against its own document: requests made from it and against it, to a real node.
 
 Whatever is sent, the answer is one that the document names, of the shape it gives, and never a
-server error. Streams are left out: they do not end. A generated channel, calendar or heartbeat may name any
+server error. Streams are left out: they do not end. A generated channel, calendar, source or heartbeat may name any
 address in the world, so all of it happens in a network that leads nowhere.
 """
 
@@ -30,7 +30,9 @@ BRIEFLY = """[parameters]
 
 def test_every_answer_is_one_of_the_document(tmp_path):
     with loopback_only() as is_alone, Fleet(tmp_path, 1) as fleet:
-        left_out = "/events$|/log$" if is_alone else "/events$|/log$|/notifications|/calendars"
+        left_out = (
+            "/events$|/log$" if is_alone else "/events$|/log$|/notifications|/calendars|/sources"
+        )
         node = fleet.nodes[0]
         node.call("PUT", "/api/v1/jobs/0", {"script": "true\n"})
         # This token is no part of the agreed state: nothing that is sent can revoke it.
