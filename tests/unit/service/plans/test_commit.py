@@ -207,3 +207,23 @@ async def test_role_limits_and_feature_level_are_checked_before_anything_is_prop
     with pytest.raises(NeedsUpgrade):
         await commit(office, save("a"))
     assert office.replica.status().applied_index == index
+
+
+@pytest.mark.slow
+async def test_thousand_jobs_that_run_every_second_are_retimed_by_one_delayed_command(office):
+    def changes(version, **fields):
+        return [
+            save(f"j{n}", version, schedule="* * * * * *", paused=True, **fields)
+            for n in range(1000)
+        ]
+
+    await commit(office, *changes(0))
+    kinds = []
+    office.replica.subscribe(lambda _index, command, _outcome: kinds.append(type(command)))
+    before_first(office, ApplyJobs, lambda: office.wait(4))
+    await commit(office, *changes(1, timezone="Asia/Tokyo"))
+    await office.wait(3)
+    assert kinds.count(ApplyJobs) == 1
+    for job in office.state.jobs.values():
+        times = sorted(it.nominal_time for it in office.runs(job.name))
+        assert times[:7] == [at(it) for it in range(1, 8)]
