@@ -19,6 +19,7 @@ class ApplySource(Command, frozen=True, kw_only=True, tag="ApplySource"):
     """`by` is always the source, also if a user requested the sync."""
 
     needs_level = 4
+    is_slow = True
 
     name: str
     seen: str
