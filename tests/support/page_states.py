@@ -72,6 +72,7 @@ STATES = {
         f"{JOB} | press Delete",
         "/jobs/stock | press Delete | see Other jobs depend on stock",
         "/jobs/missing",
+        "/ | source held | go /jobs/held-drifted | see Differences from the repository",
     ],
     "GET /jobs/{job}/edit": [
         f"{JOB}/edit",
@@ -84,9 +85,11 @@ STATES = {
         f"{JOB}/versions/1",
         "/jobs/crm-sync/versions/1",
         "/jobs/crm-sync/versions/2?from=1",
+        "/ | source held | go /jobs/held-drifted/versions/1 | press Restore this version | see Override reason",
     ],
     "POST /jobs/{job}/edit": [
-        f"{EDIT} | fill Description: mine | others save crm-sync | press Save | see Conflicting changes"
+        f"{EDIT} | fill Description: mine | others save crm-sync | press Save | see Conflicting changes",
+        "/ | source held | go /jobs/held-job/edit | fill Owner: ops | press Save | see Not saved",
     ],
     "GET /jobs/{job}/run": [
         f"{JOB}/run",

@@ -11,6 +11,7 @@ from croncord.cli.jobs.managed import add_override_option
 from croncord.cli.output import Column, echo, print_json, print_table
 from croncord.cli.parser import Verbs, add_verb, at_least_one
 from croncord.client.http import Transport
+from croncord.domain.source_model import short_commit
 from croncord.errors import NotFound
 from croncord.operations import jobs as ops
 
@@ -70,7 +71,7 @@ async def show_versions(client: Transport, args: argparse.Namespace) -> None:
 
 
 def _author(version: ops.JobVersion) -> str:
-    commit = f", commit {version.commit[:12]}" if version.commit else ""
+    commit = f", commit {short_commit(version.commit)}" if version.commit else ""
     return fmt.cell(version.updated_by + commit)
 
 

@@ -72,7 +72,7 @@ def field_changes(before: JobSpec, after: JobSpec) -> list[FieldChange]:
 
 
 def _all_fields(spec: JobSpec) -> Json:
-    return write_fields(spec) | spec_json(spec)  # which omits unset newer fields
+    return {**write_fields(spec), **spec_json(spec)}  # which omits unset newer fields
 
 
 def _diff(before: Json, after: Json) -> list[FieldChange]:

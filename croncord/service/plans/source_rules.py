@@ -95,10 +95,7 @@ class SourceRules:
 
     async def read(self, desired: DesiredJobs) -> DesiredJobs:
         """Match definitions by the names that jobs have in the repository, which no override changes."""
-        if (
-            replace(desired, jobs=(), locations=(), source="", source_path="", keep_paused=False)
-            != DesiredJobs()
-        ):
+        if desired.prune or desired.keep or desired.delete or desired.versions:
             message = "cannot be combined with prune, keep, delete or versions"
             hint = "The source's settings decide which jobs are deleted."
             raise Invalid([FieldError("source", message)], hint=hint)
@@ -233,7 +230,7 @@ class SourceRules:
         job, location = self._visible(owned), Location(file=owned.record.file)
         if owned.job is None or (job and self._source.spec.prune):
             self._update(owned, None)
-            return job and Step(job.name, "delete", job, location=location)
+            return Step(job.name, "delete", job, location=location) if job else None
         if owned.record.is_orphaned:
             return None
         self._update(owned, replace(owned.record, is_orphaned=True))

@@ -394,7 +394,7 @@ class JobEditor:
     def _managed_by(self, caller: Caller, ref: str) -> ManagedBy | None:
         state = self._frame.services.replica.state
         job = find_job(state, caller, ref, missing_ok=True)
-        return job and managed_by(state, caller, job, with_diff=False)
+        return managed_by(state, caller, job, with_diff=False) if job else None
 
     def _channels(self, caller: Caller) -> list[str]:
         state = self._frame.services.replica.state
