@@ -6,7 +6,7 @@ It does no I/O of its own and compiles no patterns, so a node can run it in a th
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, NoReturn
 
 import msgspec
 from msgspec.structs import replace
@@ -103,6 +103,21 @@ def read_files(
     return _Reader(read, script_path, size_max).read(files)
 
 
+def read_each(
+    file: str, data: bytes, script_file_error: FileError, *, size_max: int
+) -> tuple[int, Iterator[Definition | list[PlanError]]]:
+    """Return the number of jobs in a file that has no script files, and each job or its errors.
+
+    Raises FileError if the file cannot be parsed. The iterator validates the jobs.
+    """
+
+    def refuse(*_paths: str) -> NoReturn:
+        raise script_file_error
+
+    entries = list(_entries(file, data))
+    return len(entries), map(_Reader(refuse, refuse, size_max).read_entry, entries)
+
+
 def file_error(file: str, error: FileError, *, job: str = "", field: str = "") -> PlanError:
     return PlanError(
         job=_encodable(job),
@@ -164,6 +179,11 @@ class _Reader:
                 return self._result
         self._result.errors.sort(key=lambda it: (it.file, it.line))
         return self._result
+
+    def read_entry(self, entry: _Entry) -> Definition | list[PlanError]:
+        self._result = JobFiles()
+        self._add(entry)
+        return self._result.errors or self._result.definitions[0]
 
     def _add(self, entry: _Entry) -> bool:
         """Record a job or its errors. Returns False if a limit ends the reading."""

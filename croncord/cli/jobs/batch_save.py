@@ -72,12 +72,5 @@ class BatchSave:
                 note(f"{heading}: {fmt.printable(', '.join(names))}")
 
 
-async def save_each(doing: str, steps: Sequence[Step]) -> dict[str, CronCordError]:
-    """Run the steps with `BatchSave.run` and return the errors of rejected jobs by name."""
-    saving = BatchSave(steps)
-    await saving.run(doing)
-    return saving.refused
-
-
 CHANGED: Final = {"create": "created", "update": "updated", "unchanged": "unchanged"}
 """The past-tense label of each kind of change."""

@@ -25,7 +25,7 @@ async def local_plan(client: Transport, files: JobFiles, request: ops.PlanReques
         unchanged=[change.name for change in changes if change.kind == "unchanged"],
         override=request.override,
     )
-    items = [await with_script_diff(client, change) for change in changes]
+    items = [as_item(it) if request.brief else await with_script_diff(client, it) for it in changes]
     for item in items:
         item.warnings.extend(verdicts[item.job].warnings if item.job in verdicts else ())
     errors = [
@@ -55,7 +55,9 @@ def compare(
     for it in files.definitions:
         if it.renamed_from in current and it.renamed_from not in defined:
             current.setdefault(it.spec.name, current.pop(it.renamed_from))
-    return plan([it.spec for it in files.definitions], current, prune=desired.prune)
+    changes = plan([it.spec for it in files.definitions], current, prune=desired.prune)
+    deleted = {name: current[name] for name in desired.delete if name in current}
+    return changes + plan([], deleted, prune=True)
 
 
 def as_item(change: JobChange) -> ops.PlannedChange:

@@ -20,8 +20,8 @@ from croncord.features.imports.cli_checks import (
     current_jobs,
     feature_level,
     print_without_node,
-    record_rejections,
 )
+from croncord.features.imports.cli_plan import ImportPlan, exit_code
 from croncord.features.imports.imported_jobs import ImportedJob, compare, read_found
 from croncord.features.imports.sources import Found, read_cronicle, read_dkron
 from croncord.features.imports.systemd.cli import add_systemd
@@ -94,31 +94,32 @@ def _import(args: argparse.Namespace, reader: Reader, differs: str) -> int:
             steps.print_parsed_jobs(items, differs)
             steps.print_outcome([item for item in items if item.spec])
             echo(steps.summary(items))
-        return 1 if any(item.refusal for item in items) else 0
+        return exit_code(items)
     return connected(lambda client, _: _create(client, items, differs, as_json=args.json))(args)
 
 
 async def _create(
     client: Transport, items: list[ImportedJob], differs: str, *, as_json: bool
 ) -> int:
-    waits = any(item.waits for item in items)
+    waiting = [item for item in items if item.waits]
     await _compare(client, items)
     unmatched = await steps.note_unmatched(client, items)
+    plan = await ImportPlan.make(client, items)
     if not as_json:
         steps.print_parsed_jobs(items, differs)
-    await steps.save(client, items)
+    status = await plan.apply()
     if as_json:
         print_json([steps.as_json(item) for item in items])
     else:
         steps.print_outcome(items)
         echo(steps.summary(items))
         print_without_node(unmatched)
-        if waits:
+        if any(not item.refusal for item in waiting):
             echo(
                 "The jobs are paused, and the old scheduler is still active. Stop it, then import again "
                 "without --paused."
             )
-    return 1 if any(item.refusal for item in items) else 0
+    return status
 
 
 async def _compare(client: Transport, items: Sequence[ImportedJob]) -> None:
@@ -136,7 +137,7 @@ async def _check(client: Transport, items: Sequence[ImportedJob]) -> None:
     try:
         await _compare(client, drafts)
         await steps.note_unmatched(client, drafts)
-        await record_rejections(client, [item for item in drafts if item.change != "unchanged"])
+        await ImportPlan.make(client, drafts)
     except CronCordError as error:
         note(f"note: the jobs were not checked against the cluster: {error.message}")
     for item, draft in zip(items, drafts, strict=True):

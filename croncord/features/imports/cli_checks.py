@@ -1,4 +1,4 @@
-"""Checks of imported jobs against the cluster: rejected jobs, and targets that match no node."""
+"""What the import commands read from the cluster: jobs, nodes, and targets that match no node."""
 
 import socket
 from collections.abc import Iterable, Sequence
@@ -6,14 +6,11 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from croncord.cli import format as fmt
-from croncord.cli.jobs.checks import Verdict, check_changes
 from croncord.cli.output import echo, note, paint
 from croncord.client.http import Transport
 from croncord.domain.fields import write_fields
 from croncord.domain.model import JobSpec
 from croncord.errors import ConfigError, CronCordError
-from croncord.features.imports.crontab.conversion import ImportedLine
-from croncord.features.imports.imported_jobs import ImportedJob, in_order
 from croncord.operations import Json, ReadInput
 from croncord.operations import jobs as job_ops
 from croncord.operations.cluster import GET_CLUSTER
@@ -72,11 +69,3 @@ def print_without_node(names: Sequence[str]) -> None:
     """Print the jobs that no node can run, if any."""
     if names:
         echo(paint(f"No node can run these jobs yet: {', '.join(map(fmt.cell, names))}.", "yellow"))
-
-
-async def record_rejections(client: Transport, items: Iterable[ImportedJob | ImportedLine]) -> None:
-    """Set the `refusal` of each imported job that the cluster would reject."""
-    ordered = [(item, item.spec) for item in in_order(items) if item.spec]
-    verdicts = await check_changes(client, [spec for _, spec in ordered])
-    for item, spec in ordered:
-        item.refusal = item.refusal or verdicts.get(spec.name, Verdict()).error

@@ -1,24 +1,21 @@
-"""Shared steps of the import commands: options, saving and output."""
+"""Shared steps of the import commands: options and output."""
 
 import argparse
 from collections.abc import Sequence
 from datetime import datetime
-from functools import partial
 from typing import Any, Final
 
 from croncord.cli import format as fmt
-from croncord.cli.jobs.batch_save import CHANGED, Step, save_each
+from croncord.cli.jobs.batch_save import CHANGED
 from croncord.cli.output import echo, paint
 from croncord.cli.parser import at_least_one
 from croncord.client.http import Transport
-from croncord.domain.fields import write_compatible
 from croncord.domain.model import JobSpec
 from croncord.features.imports.cli_checks import (
     without_node,
 )
-from croncord.features.imports.imported_jobs import ImportedJob, in_order
+from croncord.features.imports.imported_jobs import ImportedJob
 from croncord.features.imports.unmatched_targets import unmatched_warning
-from croncord.operations import jobs as job_ops
 from croncord.schedule import after_end_seconds
 from croncord.schedule.explain import explain
 
@@ -59,30 +56,6 @@ def add_host_options(verb: argparse.ArgumentParser, sources: str) -> None:
     verb.add_argument(
         "--tz", metavar="ZONE", help="time zone of the schedules; default: this host's time zone"
     )
-
-
-async def save(client: Transport, items: Sequence[ImportedJob]) -> None:
-    """Save the changed jobs and record rejections in the items."""
-    by_name = {item.spec.name: item for item in in_order(items) if item.spec is not None}
-    steps: list[Step] = [
-        (name, partial(put_job, client, item.spec, item.version, item.kept))
-        for name, item in by_name.items()
-        if item.spec and item.change != "unchanged"
-    ]
-    for name, error in (await save_each("importing", steps)).items():
-        by_name[name].refusal = error.message
-
-
-async def put_job(
-    client: Transport, spec: JobSpec, version: int | None, kept: Sequence[str]
-) -> None:
-    """Save a job. A `kept` script is fetched first, because `spec` has only its digest."""
-    fields = write_compatible(spec)
-    if "script" in kept:
-        current = await client.call(job_ops.GET_JOB, job_ops.JobQuery(job=spec.name))
-        fields["script"] = current.value.script
-    update = job_ops.JobUpdate(job=spec.name, body=fields)
-    await client.call(job_ops.PUT_JOB, update, if_match=version)
 
 
 async def note_unmatched(client: Transport, items: Sequence[ImportedJob]) -> list[str]:

@@ -1,17 +1,16 @@
 """Conversion of other schedulers' jobs, and comparison with the jobs in the cluster."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from itertools import islice
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final
 
-from croncord.domain.jobs.dependency_order import upstream_first
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.jobs.validation import read_job_without_patterns
 from croncord.domain.model import JobSpec
 from croncord.errors import Invalid
-from croncord.features.imports.crontab.origin import digest_of, is_imported
+from croncord.features.imports.crontab.origin import digest_of, is_imported, name_conflict
 from croncord.features.imports.source_job import Found
 from croncord.jobfiles.plan import ChangeKind, Difference, merged
 
@@ -44,6 +43,8 @@ class ImportedJob:
     """Fields that were edited in the cluster and are preserved."""
     stop_command: str = ""
     """See `Found`."""
+    wanted_name: str = ""
+    """The name by which other jobs of the import depend on it, even if it is rejected."""
 
     @property
     def waits(self) -> bool:
@@ -76,6 +77,7 @@ def _read(each: Found, prefix: str, paused: bool, now: datetime, count: int) -> 
     if each.refusal:
         return item
     fields = {**each.fields, "name": prefix + each.fields["name"], "origin": {"line": each.label}}
+    item.wanted_name = fields["name"]
     if "after" in fields:
         fields["after"] = [{**entry, "job": prefix + entry["job"]} for entry in fields["after"]]
     if paused and not fields["paused"]:
@@ -109,39 +111,9 @@ def compare(items: Iterable[ImportedJob], current: Mapping[str, dict[str, Any]])
         job = current.get(item.spec.name)
         if job is None:
             item.change = "create"
-        elif source := (job.get("origin") or {}).get("crontab"):
-            item.refusal = (
-                f"a job named {item.spec.name} already exists and was imported from {source}"
-            )
-            item.spec = None
-        elif not is_imported(job):
-            item.refusal = (
-                f"a job named {item.spec.name} already exists and was not created by an import"
-            )
-            item.spec = None
+        elif (job.get("origin") or {}).get("crontab") or not is_imported(job):
+            item.refusal, item.spec = name_conflict(job), None
         else:
             item.change, item.spec, item.version = merged(
                 item.spec, item.fields_to_update(job), job
             )
-
-
-class HasSpec(Protocol):
-    """An item that may hold a job definition."""
-
-    @property
-    def spec(self) -> JobSpec | None:
-        """The job definition, if any."""
-
-
-Becoming = TypeVar("Becoming", bound=HasSpec)
-
-
-def in_order(items: Iterable[Becoming]) -> Iterator[Becoming]:
-    """Return the items in dependency order, because upstream jobs must be saved first."""
-    waiting = {item.spec.name: item for item in items if item.spec is not None}
-
-    def upstream_of(name: str) -> list[str]:
-        spec = waiting[name].spec
-        return [it for it in spec.upstream_jobs if it in waiting] if spec else []
-
-    return (waiting[name] for name in upstream_first(waiting, upstream_of))

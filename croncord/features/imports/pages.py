@@ -9,8 +9,8 @@ from aiohttp import web
 from croncord.domain.fields import read_fields
 from croncord.errors import CronCordError, FieldError, Invalid
 from croncord.features.imports.crontab import CRONS
-from croncord.features.imports.operations import ImportAnswer, ImportWish, JobImport
-from croncord.features.imports.service import JOBS_MAX, ImportService
+from croncord.features.imports.operations import ImportWish
+from croncord.features.imports.service import JOBS_MAX, ImportResult, ImportService
 from croncord.features.imports.systemd.listing import is_unit_name, join_files
 from croncord.schedule import zone_names
 from croncord.text.files import decode_text
@@ -67,21 +67,23 @@ class ImportPage:
             import_request = _import_request(
                 typed, post.getall("job", []) if then == "make" else None
             )
-            found = await self._frame.services.get(ImportService).import_jobs(
-                caller, JobImport(body=import_request)
+            previewed = _previewed(post.get("versions")) if then == "make" else None
+            found = await self._frame.services.get(ImportService).run(
+                caller, import_request, previewed
             )
         except CronCordError as error:
             return await self._form(request, typed, error)
         return await self._found(request, typed, found, is_done=not import_request.dry_run)
 
     async def _found(
-        self, request: web.Request, typed: Mapping[str, Any], found: ImportAnswer, *, is_done: bool
+        self, request: web.Request, typed: Mapping[str, Any], found: ImportResult, *, is_done: bool
     ) -> web.Response:
         """Show the planned or actual result for each item."""
-        items = [it for it in found.items if it.job or it.refused or it.notes]
+        items = [it for it in found.answer.items if it.job or it.refused or it.notes]
         context = {
             "typed": typed,
-            "found": found,
+            "found": found.answer,
+            "versions": msgspec.json.encode(found.versions).decode(),
             "items": items,
             "is_done": is_done,
             "made": sum(it.done for it in items),
@@ -128,6 +130,17 @@ def _import_request(typed: Mapping[str, Any], chosen: Sequence[object] | None) -
     lists = {name: parse_list(typed[name]) for name in ("tags", "without")}
     fields = {**typed, **lists, "labels": labels}
     return read_fields(ImportWish, {**fields, "jobs": chosen, "dry_run": chosen is None})
+
+
+def _previewed(field: object) -> dict[str, int] | None:
+    """Read the job versions of the preview. The form of an earlier release has none."""
+    if field is None:
+        return None
+    try:
+        return msgspec.json.decode(str(field).encode(errors="replace"), type=dict[str, int])
+    except msgspec.DecodeError:
+        error = FieldError("versions", "the form is damaged")
+        raise Invalid([error], hint="Preview the import again.") from None
 
 
 def _may_choose(change: str | None, refused: str) -> bool:

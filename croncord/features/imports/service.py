@@ -8,18 +8,24 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
 from itertools import islice
-from typing import Any, Final, Literal, Self
+from typing import Any, Final, Literal, NamedTuple, Self
 
 from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
 from croncord.domain.calendar_model import Calendar
-from croncord.domain.fields import write_fields
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.timetable import Timetable
-from croncord.domain.jobs.validation import composed, read_job_without_patterns
-from croncord.domain.model import Job, JobSpec, Origin, script_sha256
-from croncord.errors import ConfigError, CronCordError, FieldError, Invalid, NoLeader, NotReady
+from croncord.domain.jobs.validation import composed
+from croncord.domain.model import Job, JobSpec, Origin, join_names, script_sha256
+from croncord.domain.source_model import ManagedJob
+from croncord.errors import (
+    ConfigError,
+    FieldError,
+    Invalid,
+    VersionChanged,
+)
+from croncord.features.imports.changes import Change, ChangeSet, describe
 from croncord.features.imports.crontab import CRONS, Entry, cron_of
 from croncord.features.imports.crontab.conversion import ImportedLine, read_lines
 from croncord.features.imports.crontab.origin import (
@@ -31,7 +37,8 @@ from croncord.features.imports.crontab.origin import (
 )
 from croncord.features.imports.crontab.pam.settings import NOT_CONSIDERED
 from croncord.features.imports.crontab.sync import compare as compare_crontabs
-from croncord.features.imports.imported_jobs import compare, in_order, read_found
+from croncord.features.imports.imported_jobs import compare, read_found
+from croncord.features.imports.node_plan import NodePlan
 from croncord.features.imports.operations import (
     IMPORT_JOBS,
     ImportAnswer,
@@ -44,11 +51,11 @@ from croncord.features.imports.systemd import sync as timer_sync
 from croncord.features.imports.systemd.conversion import Options, Timer, convert
 from croncord.features.imports.systemd.listing import Listing
 from croncord.features.imports.unmatched_targets import unmatched_warning
-from croncord.jobfiles.formats import TextKind, jobs_in, kind_of, parse
+from croncord.jobfiles.formats import TextKind, kind_of
 from croncord.jobfiles.plan import Difference, plan
+from croncord.jobfiles.reader import Definition, FileError, read_each
 from croncord.operations import Json
-from croncord.operations.job_plans import FieldDifference
-from croncord.operations.jobs import ChangesCheck, JobChanges
+from croncord.operations.job_plans import BODY_BYTES_MAX, FieldDifference, Location
 from croncord.schedule import zone_info
 from croncord.schedule.explain import explain_all
 from croncord.service import Services
@@ -60,6 +67,7 @@ from croncord.service.implements import implements
 from croncord.service.jobs.matching_nodes import placement
 from croncord.service.jobs.views import spec_json
 from croncord.service.lookup import seen_jobs
+from croncord.state.sources.managed_jobs import MANAGED_JOBS
 from croncord.state.state import ClusterState
 from croncord.text.files import normalize_newlines
 
@@ -86,9 +94,15 @@ class ExistingJobs(Mapping[str, Json]):
     A job is converted to its API form only when it is looked up.
     """
 
-    def __init__(self, jobs: Mapping[str, Job], spellings: Mapping[str, str]) -> None:
+    def __init__(
+        self,
+        jobs: Mapping[str, Job],
+        spellings: Mapping[str, str],
+        managed: Mapping[str, ManagedJob],
+    ) -> None:
         self._jobs = jobs
         self._spellings = spellings
+        self._managed = managed
 
     @classmethod
     async def read(cls, state: ClusterState, caller: Caller) -> Self:
@@ -98,11 +112,13 @@ class ExistingJobs(Mapping[str, Json]):
             name = job.name
             jobs[name] = redact_job(state, caller, job)
             spellings[composed(name)] = max(name, spellings.get(composed(name), name))
-        return cls(jobs, spellings)
+        return cls(jobs, spellings, dict(MANAGED_JOBS.of(state)))
 
     def __getitem__(self, name: str) -> Json:
         job = self._jobs[name]
         facts = {"version": job.version, "script_sha256": script_sha256(job.spec.script)}
+        if record := self._managed.get(job.id):
+            facts["managed_by"] = {"source": record.source, "file": record.file}
         return spec_json(job.spec, script=False) | facts
 
     def __iter__(self) -> Iterator[str]:
@@ -138,6 +154,11 @@ class _Item:
     differences: Sequence[Difference] = ()
     gone: str = ""
     """The name of a job whose crontab line no longer exists."""
+    renamed_from: str = ""
+    wanted_name: str = ""
+    """See `ImportedJob`."""
+    next_steps: Sequence[str] = ()
+    """Notes that apply only if the job is imported."""
     done: bool = False
     next: list[datetime] = field(default_factory=list)
 
@@ -145,6 +166,19 @@ class _Item:
     def name(self) -> str:
         """The job's name; empty for none."""
         return self.spec.name if self.spec else self.gone
+
+    @property
+    def is_change(self) -> bool:
+        return self.change in {"create", "update", "delete"}
+
+    def is_chosen(self, chosen: Collection[str] | None) -> bool:
+        return self.spec is not None if chosen is None else self.name in chosen
+
+
+class ImportResult(NamedTuple):
+    answer: ImportAnswer
+    versions: dict[str, int]
+    """The versions of the existing jobs that the import changes, by their names in `answer`."""
 
 
 @dataclass(frozen=True)
@@ -162,17 +196,22 @@ class ImportService:
 
     def __init__(self, services: Services) -> None:
         self._state_client = services.state_client
-        self._jobs = services.jobs
+        self._services = services
         self._slots = Slots("imports", 1)
 
     @implements(IMPORT_JOBS)
     async def import_jobs(self, caller: Caller, given: JobImport) -> ImportAnswer:
+        return (await self.run(caller, given.body)).answer
+
+    async def run(
+        self, caller: Caller, request: ImportWish, previewed: Mapping[str, int] | None = None
+    ) -> ImportResult:
         """Preview an import and, unless it is a dry run, save the jobs.
 
-        Raises Invalid if the text cannot be parsed or has too many entries.
+        Raises Invalid if the text cannot be parsed or has too many entries, and VersionChanged if a
+        selected job differs from `previewed`, the `versions` of an earlier result.
         """
         caller.require_some_job("edit")
-        request = given.body
         state = await self._state_client.read()
         if request.node and request.node not in state.nodes:
             raise Invalid([FieldError("node", f"node {request.node[:128]!r} not found")])
@@ -191,13 +230,15 @@ class ImportService:
             self._complete(item, request)
             if not is_job_file:
                 self._note_unmatched(item)
-        await self._check(caller, items, request.jobs, with_warnings=is_job_file)
-        if not request.dry_run:
-            with handling_repetition():  # a repeated import finds its jobs unchanged
-                await self._apply(caller, items, request.jobs)
-        shown = [self._view(item) async for item in paced(items)]
+        if previewed is not None:
+            _require_as_previewed(items, request.jobs or (), previewed)
         notes = [_NOTES[kind]] if kind in _NOTES else []
-        return ImportAnswer(kind=kind, read_as=read_as, notes=notes, items=shown)
+        notes += await self._plan_and_apply(caller, items, request, is_job_file=is_job_file)
+        shown = [self._view(item, request) async for item in paced(items)]
+        return ImportResult(
+            ImportAnswer(kind=kind, read_as=read_as, notes=notes, items=shown),
+            {it.name: it.version for it in items if it.is_change and it.version},
+        )
 
     def _note_unmatched(self, item: _Item) -> None:
         state = self._state_client.state
@@ -215,49 +256,39 @@ class ImportService:
             job = self._state_client.state.job_named(item.name)
             item.spec = replace(item.spec, script=job.spec.script if job else "")
 
-    async def _check(
-        self,
-        caller: Caller,
-        items: Sequence[_Item],
-        chosen: Collection[str] | None,
-        *,
-        with_warnings: bool,
-    ) -> None:
-        """Validate the items as saving would. Unselected jobs go last, to affect no others."""
-        saved = [item for item in in_order(items) if item.change in {"create", "update"}]
-        saved.sort(key=lambda item: chosen is not None and item.name not in chosen)
-        deleted = [item for item in items if item.change == "delete"]
-        changes = JobChanges(
-            save=tuple([write_fields(item.spec) async for item in paced(saved)]),
-            delete=tuple(item.name for item in deleted),
-        )
-        report = await self._jobs.checks.changes(caller, ChangesCheck(body=changes))
-        for item, checked in zip((*saved, *deleted), report.items, strict=True):
-            item.refusal = item.refusal or checked.error or ""
-            if with_warnings:
-                item.notes = [*item.notes, *checked.warnings]
+    async def _plan_and_apply(
+        self, caller: Caller, items: Sequence[_Item], request: ImportWish, *, is_job_file: bool
+    ) -> list[str]:
+        """Record the result in each item, and return notes on the whole import."""
+        # A rename is checked against all jobs of its file, including unchanged ones.
+        entries = [it for it in items if it.is_change or (is_job_file and it.spec)]
+        chosen = [it for it in entries if it.is_chosen(request.jobs) or not it.is_change]
+        rejected = [it.wanted_name for it in items if it.refusal]
+        warnings: dict[str, list[str]] = {}
+        # The chosen jobs get a plan of their own, so that they cannot rely on the others.
+        for group in (entries, chosen) if len(chosen) < len(entries) else (chosen,):
+            changes = (
+                Change(it.name, it.spec, it.version or 0, it.renamed_from, not it.is_change)
+                for it in group
+            )
+            plan = NodePlan(self._services, caller, ChangeSet(changes, rejected))
+            planned = await plan.check()
+            warnings |= {composed(it.job): it.warnings for it in planned.plan.items}
+            for item in group:
+                item.refusal = plan.refused.get(item.name, "")
+        if not request.dry_run:
+            with handling_repetition():  # a repeated import finds its jobs unchanged
+                await plan.apply(planned)
+            for item in chosen:
+                item.refusal = plan.refused.get(item.name, "")
+                item.done = item.is_change and not item.refusal
+        for item in entries:
+            if is_job_file and item.is_change and not item.refusal:
+                item.notes = [*item.notes, *warnings.get(composed(item.name), ())]
+        return plan.notes
 
-    async def _apply(
-        self, caller: Caller, items: Sequence[_Item], chosen: Collection[str] | None
-    ) -> None:
-        wanted = [item for item in in_order(items) if item.change in {"create", "update"}]
-        for item in (*wanted, *(item for item in items if item.change == "delete")):
-            is_chosen = item.name in chosen if chosen is not None else item.spec is not None
-            if item.refusal or not is_chosen:
-                continue
-            try:
-                if item.spec is None:
-                    await self._jobs.delete(caller, item.name, if_match=item.version)
-                else:
-                    fields = write_fields(item.spec)
-                    await self._jobs.replace(caller, item.name, fields, if_match=item.version)
-                item.done = True
-            except (NoLeader, NotReady):
-                raise
-            except CronCordError as error:
-                item.refusal = error.message
-
-    def _view(self, item: _Item) -> ImportedView:
+    def _view(self, item: _Item, request: ImportWish) -> ImportedView:
+        is_imported = not item.refusal and (request.dry_run or item.done or not item.is_change)
         spec = item.spec
         where = placement(self._state_client.state, spec) if spec else None
         return ImportedView(
@@ -277,9 +308,22 @@ class ImportService:
             user=spec.user if spec else "",
             where=", ".join(spec.target.nodes) or where.text if spec and where else "",
             paused=spec.paused if spec else False,
-            notes=list(item.notes),
+            notes=[*item.notes, *(item.next_steps if is_imported else ())],
             refused=item.refusal,
             done=item.done,
+        )
+
+
+def _require_as_previewed(
+    items: Sequence[_Item], chosen: Collection[str], previewed: Mapping[str, int]
+) -> None:
+    """Raise VersionChanged, unless nothing is left to do, as when a form is sent twice."""
+    versions = {it.name: it.version or 0 for it in items}
+    changed = [name[:128] for name in chosen if versions.get(name) != previewed.get(name, 0)]
+    if changed and any(it.is_change and it.is_chosen(chosen) for it in items):
+        raise VersionChanged(
+            f"nothing was imported, because {join_names(changed)} changed after the preview",
+            hint="Preview the import again.",
         )
 
 
@@ -377,7 +421,7 @@ def _timers(request: ImportWish, text: str, context: ImportContext) -> Iterator[
     )
     for job in jobs:
         stop = [f"to avoid duplicate runs, run `{it}`" for it in timer_sync.stop_commands([job])]
-        item = _Item(job.label, "", job.spec, job.refusal, [*job.remarks, *stop], job.kept)
+        item = _Item(job.label, "", job.spec, job.refusal, job.remarks, job.kept, next_steps=stop)
         item.change, item.version, item.differences = job.change, job.version, job.differences
         yield item
 
@@ -400,7 +444,7 @@ def _others(
     compare(jobs, context.jobs)
     for job in jobs:
         item = _Item(job.label, "", job.spec, job.refusal, job.remarks, old=job.old)
-        item.change, item.version = job.change, job.version
+        item.change, item.version, item.wanted_name = job.change, job.version, job.wanted_name
         if job.spec and job.change == "update":
             [change] = plan([job.spec], context.jobs.named(job.spec.name), prune=False)
             item.differences = change.differences
@@ -411,43 +455,35 @@ def _files(
     request: ImportWish, text: str, kind: TextKind, context: ImportContext
 ) -> Iterator[_Item]:
     """Yield the jobs of a file as `job apply` reads it."""
-    name, form = request.file or "the input", kind.upper()
+    no_script_file = FileError(
+        "cannot be read here; put the script in `script`, or use `croncord job apply`"
+    )
     try:
-        described = jobs_in(parse(text, form), name)
-    except ValueError as error:
-        raise ConfigError(f"{name} is not valid {form}: {error}") from None
-    _bounded(len(described), "jobs")
-    taken: set[str] = set()
-    for number, fields in enumerate(described, 1):
-        item = _Item(str(fields.get("name") or f"job {number}"))
-        if "script_file" in fields:
-            item.refusal = (
-                "`script_file` is not supported here; put the script in `script`, or use "
-                "`croncord job apply`"
-            )
+        count, jobs = read_each(
+            f"input.{kind}",
+            text.encode(errors="surrogatepass"),
+            no_script_file,
+            size_max=BODY_BYTES_MAX,
+        )
+    except FileError as error:
+        place = Location(file=request.file or "the input", line=error.line).text
+        raise ConfigError(f"{place}: {error.message}", hint=error.hint) from None
+    _bounded(count, "jobs")
+    for number, job in enumerate(jobs, 1):
+        if isinstance(job, Definition):
+            yield _defined(job, context.jobs, paused=request.paused)
         else:
-            _read_job_entry(item, dict(fields), request, context, taken)
-        yield item
+            yield _Item(
+                job[0].job or f"job {number}", refusal=describe(job), wanted_name=job[0].job
+            )
 
 
-def _read_job_entry(
-    item: _Item,
-    fields: dict[str, Any],
-    request: ImportWish,
-    context: ImportContext,
-    taken: set[str],
-) -> None:
-    if request.paused:
-        fields["paused"] = True
-    try:
-        spec = read_job_without_patterns(fields)  # see ImportService._check
-    except Invalid as error:
-        item.refusal = error.message
-        return
-    if spec.name in taken:
-        item.refusal = "another job in this file has the same name"
-        return
-    taken.add(spec.name)
-    [change] = plan([spec], context.jobs.named(spec.name), prune=False)
-    item.spec, item.change, item.version = change.spec, change.kind, change.version
-    item.differences = change.differences
+def _defined(job: Definition, existing: ExistingJobs, *, paused: bool) -> _Item:
+    spec = replace(job.spec, paused=job.spec.paused or paused)
+    current = existing.named(spec.name)
+    if not current and (former := existing.named(job.renamed_from)):
+        current = {spec.name: former.popitem()[1]}
+    [change] = plan([spec], current, prune=False)
+    item = _Item(spec.name, spec=change.spec, renamed_from=job.renamed_from)
+    item.change, item.version, item.differences = change.kind, change.version, change.differences
+    return item

@@ -3,29 +3,28 @@
 import argparse
 import socket
 from collections.abc import Iterable, Sequence
-from functools import partial
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from croncord.cli import format as fmt
 from croncord.cli.calling import connected
-from croncord.cli.jobs.batch_save import Step, save_each
 from croncord.cli.jobs.local_plan import with_script_diff
 from croncord.cli.jobs.plan_output import print_item
 from croncord.cli.output import ask, can_ask, echo, note, print_json
 from croncord.cli.parser import Nouns, add_noun, add_verb
 from croncord.client.http import Transport
 from croncord.clock import SystemClock
-from croncord.errors import ConfigError, CronCordError
+from croncord.errors import ConfigError, Conflict, CronCordError, Forbidden
 from croncord.features.imports.cli_checks import (
     current_jobs,
     feature_level,
     print_without_node,
-    record_rejections,
     source_node,
     without_node,
 )
-from croncord.features.imports.cli_steps import add_host_options, put_job
+from croncord.features.imports.cli_plan import ImportPlan, exit_code
+from croncord.features.imports.cli_steps import add_host_options
 from croncord.features.imports.crontab import CRONS, Entry, report
 from croncord.features.imports.crontab.conversion import ImportedLine, read_lines
 from croncord.features.imports.crontab.host_files import (
@@ -40,7 +39,6 @@ from croncord.features.imports.crontab.origin import Crontab, ImportOrigin, as_0
 from croncord.features.imports.crontab.pam.host import HostPam
 from croncord.features.imports.crontab.sync import Stale, compare
 from croncord.features.imports.unmatched_targets import unmatched_warning
-from croncord.operations import jobs as job_ops
 from croncord.schedule import zone_info
 from croncord.text.files import STANDARD_INPUT
 
@@ -140,10 +138,7 @@ async def _sync(client: Transport, found: Found, zone: str, args: argparse.Names
         items = _read(found, zone, args, here)
         stale = await _compare(client, found, items, _home(args, here))
         unmatched = await _note_unmatched(client, items)
-        if args.dry_run:
-            await record_rejections(
-                client, [it for it in items if it.change and it.change.kind != "unchanged"]
-            )
+        plan = await ImportPlan.make(client, items, (job for job in stale if not job.doubt))
     except CronCordError as error:
         if not args.dry_run:
             raise
@@ -160,12 +155,15 @@ async def _sync(client: Transport, found: Found, zone: str, args: argparse.Names
                 print_item(await with_script_diff(client, item.change), brief=True)
     gone = [job for job in stale if not job.doubt]
     removes = bool(gone) and not args.dry_run and (args.yes or _confirm_removal(gone))
-    if not args.dry_run:
-        await _save(client, items, gone if removes else ())
+    status = exit_code(items) if args.dry_run else await plan.apply(deletes=removes)
+    if removes and any(job.name in plan.refused for job in gone):
+        messages = {name: it.message for name, it in plan.refused.items()}
+        stale = [replace(job, refusal=messages.get(job.name, "")) for job in stale]
+        status = status if status == Forbidden.exit_code else Conflict.exit_code
     _print_result(items, stale, args, removed=removes)
     if not args.json:
         print_without_node(unmatched)
-    return 1 if any(item.refusal for item in items) else 0
+    return status
 
 
 async def _compare(
@@ -186,33 +184,6 @@ async def _note_unmatched(client: Transport, items: Sequence[ImportedLine]) -> l
         if item.spec and item.spec.name in names:
             item.doubts = (*item.doubts, unmatched_warning(item.spec.target))
     return names
-
-
-async def _save(client: Transport, items: Sequence[ImportedLine], gone: Sequence[Stale]) -> None:
-    """Apply the planned changes and delete the `gone` jobs. Record rejections in the items."""
-    by_name = {
-        item.spec.name: item
-        for item in items
-        if item.spec and item.change and item.change.kind != "unchanged"
-    }
-    steps: list[Step] = [(name, partial(_put, client, item)) for name, item in by_name.items()]
-    steps += [(job.name, partial(_delete, client, job)) for job in gone]
-    for name, error in (await save_each("importing", steps)).items():
-        if name in by_name:
-            by_name[name].refusal = error.message
-        else:
-            raise error
-
-
-async def _put(client: Transport, item: ImportedLine) -> None:
-    spec, change = item.spec, item.change
-    assert spec is not None
-    assert change is not None
-    await put_job(client, spec, change.version, item.kept)
-
-
-async def _delete(client: Transport, job: Stale) -> None:
-    await client.call(job_ops.DELETE_JOB, job_ops.JobDeletion(job=job.name), if_match=job.version)
 
 
 def _read(found: Found, zone: str, args: argparse.Namespace, here: str) -> list[ImportedLine]:

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from croncord.domain.jobs.validation import READ_ONLY, read_job_without_patterns
 from croncord.domain.model import JobSpec, Origin, script_sha256
+from croncord.domain.source_model import managed_message
 from croncord.features.imports.crontab import Cron, Entry, Line, read_crontab
 from croncord.features.imports.crontab.names import stem_of
 
@@ -251,6 +252,15 @@ def _edited_fields(now: JobSpec, wanted: JobSpec, fields: Sequence[str]) -> list
         name for name in ("working_directory", "jitter_seconds") if getattr(wanted, name)
     }
     return [name for name in changed if name not in _OVERWRITTEN_BY_0_1 | from_crontab]
+
+
+def name_conflict(job: Mapping[str, Any]) -> str:
+    """Return why an import cannot use the name of this job."""
+    if managed := job.get("managed_by"):
+        return managed_message(job["name"], managed["source"], managed["file"])
+    source = (job.get("origin") or {}).get("crontab")
+    history = f"imported from {source}" if source else "not created by an import"
+    return f"a job named {job['name']} already exists and was {history}"
 
 
 def free_name(

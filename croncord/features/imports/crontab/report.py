@@ -64,8 +64,8 @@ def print_stale(stale: Sequence[Stale], *, removed: bool) -> None:
     """Print the jobs whose crontab lines are gone, and whether each was deleted."""
     for job in stale:
         name = fmt.cell(job.name)
-        if job.doubt:
-            echo(f"{paint('kept         ', 'yellow')} {name}: {fmt.printable(job.doubt)}")
+        if reason := job.doubt or job.refusal:
+            echo(f"{paint('kept         ', 'yellow')} {name}: {fmt.printable(reason)}")
         elif removed:
             echo(f"{paint('deleted      ', 'green')} {name}")
         else:
@@ -142,11 +142,11 @@ def as_json(item: ImportedLine) -> dict[str, Any]:
 def stale_as_json(job: Stale, *, removed: bool) -> dict[str, Any]:
     """Return the JSON of a job whose line is gone, in the same shape as `as_json`."""
     details = dict.fromkeys(("file", "line", "cron", "sentence", "user"))
-    change = "delete" if removed and not job.doubt else "unchanged"
+    change = "delete" if removed and not (job.doubt or job.refusal) else "unchanged"
     more = {
         "remarks": [job.doubt or "its crontab line was removed"],
         "setting": False,
         "job": job.name,
     }
     lists: dict[str, Any] = {"schedule": [], "nodes": [], "kept": [], "pam": []}
-    return {**details, **more, **lists, "change": change, "refused": None}
+    return {**details, **more, **lists, "change": change, "refused": job.refusal or None}

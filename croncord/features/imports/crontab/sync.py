@@ -16,6 +16,7 @@ from croncord.features.imports.crontab.origin import (
     ImportOrigin,
     JobsOfCrontabs,
     free_name,
+    name_conflict,
     pairs,
     updated,
 )
@@ -39,6 +40,8 @@ class Stale:
     version: int
     doubt: str = ""
     """The reason for keeping the job anyway."""
+    refusal: str = ""
+    """Why the cluster did not delete it."""
 
 
 def compare(
@@ -108,9 +111,7 @@ def _create(item: ImportedLine, owner: str, current: Jobs, taken: set[str]) -> N
     assert item.spec is not None
     name = free_name(item.spec.name, owner, current, taken)
     if not name:
-        item.refusal = (
-            f"a job named {item.spec.name} already exists and was not created by an import"
-        )
+        item.refusal = name_conflict(current[item.spec.name])
         item.spec = None
         return
     taken.add(name)

@@ -17,9 +17,9 @@ from croncord.features.imports import cli_steps as steps
 from croncord.features.imports.cli_checks import (
     current_jobs,
     print_without_node,
-    record_rejections,
     source_node,
 )
+from croncord.features.imports.cli_plan import ImportPlan, exit_code
 from croncord.features.imports.crontab.host_files import machine_zone
 from croncord.features.imports.crontab.origin import ImportOrigin
 from croncord.features.imports.crontab.sync import Jobs
@@ -95,16 +95,15 @@ async def _sync(client: Transport, zone: str, args: argparse.Namespace) -> int:
             raise
         note(f"note: could not compare with the existing jobs: {error.message}")
         items = _plan(args, zone, args.node or socket.gethostname(), {})
+        status = exit_code(items)
     else:
         node = await source_node(client, args.node)
         if not node and not args.any_node:
             note("note: the jobs run on any node, because this host is not a node (see --node)")
         items = _plan(args, zone, node, current)
         unmatched = await steps.note_unmatched(client, items)
-        if args.dry_run:
-            await record_rejections(client, [it for it in items if it.change != "unchanged"])
-        else:
-            await steps.save(client, items)
+        plan = await ImportPlan.make(client, items)
+        status = exit_code(items) if args.dry_run else await plan.apply()
     if args.json:
         print_json([_json(item) for item in items])
     else:
@@ -114,7 +113,7 @@ async def _sync(client: Transport, zone: str, args: argparse.Namespace) -> int:
         print_without_node(unmatched)
         if not args.dry_run:
             _print_next_steps(items)
-    return 1 if any(item.refusal for item in items) else 0
+    return status
 
 
 def _plan(args: argparse.Namespace, zone: str, node: str, current: Jobs) -> list[ImportedJob]:

@@ -16,6 +16,7 @@ from croncord.features.imports.crontab.origin import (
     ImportOrigin,
     field_digests,
     free_name,
+    name_conflict,
     updated,
 )
 from croncord.features.imports.crontab.sync import Jobs, planned_update
@@ -68,10 +69,7 @@ def compare(
             item.spec, item.change = replace(wanted, name=name), "create"
         else:
             item.spec = None
-            item.refusal = (
-                f"a job named {wanted.name} already exists and was not created by an import; "
-                "rename it or use a prefix"
-            )
+            item.refusal = f"{name_conflict(current[wanted.name])}; rename it or use a prefix"
         if item.spec and item.spec.paused and not item.waits and not item.stop_command:
             item.remarks = [*item.remarks, _STOPPED]
 

@@ -150,7 +150,7 @@ async def test_dkron_and_job_files_are_known_by_what_they_hold(office):
     assert "the job uses the executor http" in found["call"].refused
     found = await took(office, TOML)
     assert found["report"].done
-    assert "`script_file` is not supported here" in found["beside"].refused
+    assert "script_file: beside.sh cannot be read here" in found["beside"].refused
     assert names(office) == {"sweep", "report"}
 
 

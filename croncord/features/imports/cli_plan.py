@@ -1,0 +1,110 @@
+"""Plans and applies the changes of an import command, in the same way as `job apply`."""
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Self
+
+from msgspec.structs import replace
+
+from croncord.cli import format as fmt
+from croncord.cli.jobs.checks import get_job
+from croncord.cli.jobs.saving import Saving, plan_to_apply
+from croncord.cli.output import note
+from croncord.client.http import Transport
+from croncord.domain.jobs.validation import composed
+from croncord.errors import Forbidden
+from croncord.features.imports.changes import Change, ChangeSet, Refusal, nothing_imported
+from croncord.features.imports.crontab.conversion import ImportedLine
+from croncord.features.imports.crontab.sync import Stale
+from croncord.features.imports.imported_jobs import ImportedJob
+from croncord.jobfiles.lines import Lines
+from croncord.jobfiles.reader import Definition, JobFiles
+from croncord.operations.job_plans import PlannedChange, PlanRequest
+
+Item = ImportedJob | ImportedLine
+
+
+class ImportPlan:
+    """Records in each item why it is not imported, both when planning and when applying."""
+
+    def __init__(self, client: Transport, items: Sequence[Item], changes: ChangeSet) -> None:
+        self._client, self._items, self._changes = client, items, changes
+        self._planned: list[PlannedChange] = []
+        self._is_atomic = True
+
+    @classmethod
+    async def make(
+        cls, client: Transport, items: Sequence[Item], gone: Iterable[Stale] = ()
+    ) -> Self:
+        saves = [change for item in items if (change := await _change(client, item))]
+        deletions = [Change(job.name, None, job.version) for job in gone]
+        rejected = [it.wanted_name for it in items if isinstance(it, ImportedJob) and it.refusal]
+        plan = cls(client, items, ChangeSet(saves + deletions, rejected))
+        await plan._check()
+        plan._record_refusals()
+        return plan
+
+    @property
+    def refused(self) -> Mapping[str, Refusal]:
+        return self._changes.refused
+
+    async def apply(self, *, deletes: bool = False) -> int:
+        """Apply the accepted changes, and return the exit code for the items."""
+        planned = [it for it in self._planned if deletes or it.change != "delete"]
+        saving = Saving(self._client, self._files(), planned)
+        await saving.run(is_atomic=self._is_atomic)
+        for error in saving.errors:
+            is_total = self._is_atomic and not saving.done
+            message = nothing_imported(error.message) if is_total else error.message
+            name = self._changes.accepted[composed(error.job)].name
+            self._changes.refused[name] = Refusal(message, error.status)
+        self._record_refusals()
+        attempted = self.refused if deletes else {it.spec.name for it in self._items if it.spec}
+        if any(
+            it.status == Forbidden.status and name in attempted for name, it in self.refused.items()
+        ):
+            return Forbidden.exit_code
+        return exit_code(self._items)
+
+    async def _check(self) -> None:
+        changes = self._changes
+        while changes.accepted:
+            files = self._files()
+            body = replace(files.desired(), delete=changes.deletions)
+            request = PlanRequest(body=body, brief=True)
+            plan, self._is_atomic = await plan_to_apply(self._client, files, request)
+            if not changes.leave_out(plan.errors):
+                # The definitions are based on the versions that were listed before this plan.
+                self._planned = [
+                    replace(it, version=changes.accepted[composed(it.job)].version)
+                    for it in plan.items
+                ]
+                for text in plan.notes:
+                    note(f"note: {fmt.printable(text)}")
+                return
+
+    def _files(self) -> JobFiles:
+        specs = (it.spec for it in self._changes.accepted.values() if it.spec)
+        return JobFiles([Definition(spec, "", "", Lines(0)) for spec in specs])
+
+    def _record_refusals(self) -> None:
+        for item in self._items:
+            if item.spec and (refusal := self.refused.get(item.spec.name)):
+                item.refusal = refusal.message
+
+
+def exit_code(items: Iterable[Item]) -> int:
+    return 1 if any(item.refusal for item in items) else 0
+
+
+async def _change(client: Transport, item: Item) -> Change | None:
+    """Return the item's change. A kept script is fetched, because the item has only its digest."""
+    if isinstance(item, ImportedJob):
+        kind, version = item.change, item.version
+    else:
+        kind, version = (item.change.kind, item.change.version) if item.change else (None, None)
+    spec = item.spec
+    if spec is None or kind not in {"create", "update"}:
+        return None
+    if "script" in item.kept:
+        spec = replace(spec, script=(await get_job(client, spec.name)).value.script)
+    return Change(spec.name, spec, version or 0)

@@ -1,0 +1,101 @@
+"""Plans and applies the changes of an import through the API or the web UI."""
+
+from collections.abc import Sequence
+
+from croncord.clock.pacing import paced
+from croncord.domain.fields import write_fields
+from croncord.domain.jobs.validation import composed
+from croncord.errors import Conflict, TooLarge
+from croncord.features.imports.changes import Change, ChangeSet, nothing_imported
+from croncord.operations import Json
+from croncord.operations.job_plans import ATOMIC_LEVEL, DesiredJobs, PlanRequest
+from croncord.service import Services
+from croncord.service.auth.rbac import Caller
+from croncord.service.jobs.check import REJECTIONS
+from croncord.service.plans.comparison import Comparison, Step
+from croncord.service.plans.service import Planned
+
+
+class NodePlan:
+    """One caller's changes. `refused` has the reason for each one that is left out."""
+
+    def __init__(self, services: Services, caller: Caller, changes: ChangeSet) -> None:
+        self._services, self._caller = services, caller
+        self._changes = changes
+        self._is_atomic = services.state_client.state.level >= ATOMIC_LEVEL
+        self.refused: dict[str, str] = {}
+        self.notes: list[str] = []
+
+    async def check(self) -> Planned:
+        """Return the plan of the changes that the cluster accepts."""
+        changes = self._changes
+        while True:
+            jobs = [_fields(it) async for it in paced(changes.accepted.values()) if it.spec]
+            planned = await self._services.plans.prepare(
+                self._caller.for_dry_run(),
+                DesiredJobs(jobs=tuple(jobs), delete=changes.deletions),
+                brief=True,
+                rules=None if self._is_atomic else _reject_renames,
+            )
+            if not changes.leave_out(planned.plan.errors):
+                break
+        self.refused = {name: it.message for name, it in changes.refused.items()}
+        if planned.changes and not self._is_atomic:
+            self.notes.append(
+                "this import is not atomic: the jobs are saved one at a time, because the cluster "
+                f"has not been upgraded to feature level {ATOMIC_LEVEL}"
+            )
+        return planned
+
+    async def apply(self, planned: Planned) -> None:
+        if errors := planned.plan.errors:  # only a size limit concerns no single job
+            raise TooLarge(errors[0].message, hint="Import fewer jobs at a time, or use the CLI.")
+        if not self._is_atomic:
+            await self._one_at_a_time(planned.changes)
+        elif planned.changes:
+            await self._all_at_once([it for it in planned.steps if it.change != "unchanged"])
+
+    async def _all_at_once(self, steps: Sequence[Step]) -> None:
+        jobs = []
+        async for step in paced(steps):
+            if step.spec:
+                jobs.append(fields := _fields(self._change(step)))
+                if step.old and step.old.spec.paused == step.spec.paused:
+                    del fields["paused"]  # a pause does not change the job's version
+        body = DesiredJobs(
+            jobs=tuple(jobs),
+            delete=self._changes.deletions,
+            versions={it.name: self._change(it).version for it in steps},
+            keep_paused=True,
+        )
+        try:
+            await self._services.plans.apply(self._caller, PlanRequest(body=body, brief=True))
+        except REJECTIONS as error:
+            self.refused |= {self._change(it).name: nothing_imported(error.message) for it in steps}
+
+    async def _one_at_a_time(self, steps: Sequence[Step]) -> None:
+        jobs, caller = self._services.jobs, self._caller
+        for name, spec, version, *_ in map(self._change, steps):
+            try:
+                if spec is None:
+                    await jobs.delete(caller, name, if_match=version)
+                else:
+                    await jobs.replace(caller, name, write_fields(spec), if_match=version)
+            except REJECTIONS as error:
+                self.refused[name] = error.message
+
+    def _change(self, step: Step) -> Change:
+        return self._changes.accepted[composed(step.name)]
+
+
+def _fields(change: Change) -> Json:
+    return {**write_fields(change.spec), "renamed_from": change.renamed_from}
+
+
+async def _reject_renames(comparison: Comparison) -> None:
+    message = (
+        f"a rename needs feature level {ATOMIC_LEVEL}; rename the job first, then import again"
+    )
+    for step in comparison.steps:
+        if step.renamed_from:
+            step.reject(Conflict(message))

@@ -1,0 +1,176 @@
+"""Imports leave out rejected entries, and apply the others as one change or not at all."""
+
+import html
+import json
+import re
+
+import pytest
+from managed_source import SampleSource, job
+from page_visitor import visiting
+from sample_services import ADMIN
+
+from croncord.features.imports.cli_plan import ImportPlan
+from croncord.features.imports.operations import ImportWish, JobImport
+
+KINDS = ["crontab", "systemd", "cronicle", "dkron"]
+
+
+def text_of(kind, names, hour):
+    """Return the input that defines the daily jobs `x-NAME`."""
+    if kind == "crontab":
+        return "".join(f"0 {hour} * * * /opt/{it}.sh\n" for it in names)
+    if kind == "systemd":
+        return "".join(
+            f"# /etc/systemd/system/x-{it}.timer\n[Timer]\nOnCalendar={hour}:00\n\n"
+            f"# /etc/systemd/system/x-{it}.service\n[Service]\nExecStart=/opt/{it}.sh\n\n"
+            for it in names
+        )
+    if kind == "cronicle":
+        event = {"enabled": 1, "plugin": "shellplug", "params": {"script": "#!/bin/sh\ntrue"}}
+        event["timing"] = {"hours": [hour], "minutes": [0]}
+        return json.dumps({"rows": [event | {"id": it, "title": f"x-{it}"} for it in names]})
+    if kind == "dkron":
+        shell = {"executor": "shell", "executor_config": {"command": "true"}}
+        return json.dumps(
+            [shell | {"name": f"x-{it}", "schedule": f"0 0 {hour} * * *"} for it in names]
+        )
+    return json.dumps([job(f"x-{it}", schedule=f"0 {hour} * * *") for it in names])
+
+
+@pytest.fixture
+def run_import(croncord, tmp_path):
+    def run(kind, names, hour, *options):
+        (tmp_path / "x").write_text(text_of(kind, names, hour))
+        command = ("crontab", "import") if kind == "crontab" else ("import", kind)
+        return croncord(*command, str(tmp_path / "x"), "--tz", "UTC", *options)
+
+    return run
+
+
+async def imported(office, text, **options):
+    request = JobImport(body=ImportWish(text=text, file="x", **options))
+    return {
+        it.job or it.source: it for it in (await office.imports.import_jobs(ADMIN, request)).items
+    }
+
+
+def versions(office):
+    return {it.name: it.version for it in office.replica.state.jobs.values()}
+
+
+def edit(office, name):
+    return office.services.jobs.patch(ADMIN, name, {"tags": ["edited"]})
+
+
+@pytest.mark.parametrize("before", ["make", "apply"])
+@pytest.mark.parametrize("kind", KINDS)
+def test_concurrent_edit_stops_the_whole_command(run_import, node, monkeypatch, kind, before):
+    run_import(kind, "ab", 1)
+    step = getattr(ImportPlan, before)
+
+    async def after_edit(*args, **options):
+        node.do(edit(node.office, "x-b"))
+        return await step(*args, **options)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(ImportPlan, before, after_edit)
+        status, out, _ = run_import(kind, "abc", 2, "--paused")
+    assert (status, versions(node.office)) == (1, {"x-a": 1, "x-b": 2})
+    assert out.count("nothing was imported") == 3
+    assert not re.search("systemctl|The jobs are paused", out)
+    assert run_import(kind, "abc", 2)[0] == 0
+    assert versions(node.office) == {"x-a": 2, "x-b": 3, "x-c": 1}
+
+
+@pytest.mark.parametrize("kind", [*KINDS, "json"])
+async def test_concurrent_edit_stops_the_whole_request(office, monkeypatch, kind):
+    await imported(office, text_of(kind, "ab", 1))
+    apply = office.services.plans.apply
+
+    async def after_edit(*args):
+        await edit(office, "x-b")
+        return await apply(*args)
+
+    monkeypatch.setattr(office.services.plans, "apply", after_edit)
+    items = (await imported(office, text_of(kind, "abc", 2))).values()
+    assert versions(office) == {"x-a": 1, "x-b": 2}
+    assert [(it.done, "nothing was imported" in it.refused) for it in items] == [(False, True)] * 3
+    assert not any("systemctl" in note for it in items for note in it.notes)
+
+
+async def test_edit_after_the_preview_page_changes_nothing(office):
+    await imported(office, text_of("json", "ab", 1))
+    async with visiting(office) as visitor:
+        await visitor.sign_in("operator")
+
+        async def preview():
+            page = await visitor.post(
+                "/jobs/import", {"text": text_of("json", "abc", 2), "timezone": "UTC"}
+            )
+            fields = re.findall(
+                r'name="(text|timezone|versions|job)" value="([^"]*)"', await page.text()
+            )
+            return [*((name, html.unescape(it)) for name, it in fields), ("then", "make")]
+
+        form = await preview()
+        await edit(office, "x-b")
+        answer = await visitor.post("/jobs/import", form)
+        assert (answer.status, versions(office)) == (412, {"x-a": 1, "x-b": 2})
+        assert "changed after the preview" in await answer.text()
+        form = await preview()
+        for _ in range(2):
+            assert (await visitor.post("/jobs/import", form)).status == 200
+            assert versions(office) == {"x-a": 2, "x-b": 3, "x-c": 1}
+
+
+@pytest.mark.parametrize("level", [3, 4])
+async def test_rejected_jobs_are_left_out_with_their_downstream_jobs(office, level):
+    office.replica.state.level = level
+    jobs = [job(name, after=[{"job": upstream}]) for name, upstream in ("cb", "ba", "ed", "gf")]
+    jobs += [job("a", secrets=["MISSING"]), job("d"), job("f", schedule="bad"), job("unselected")]
+    items = await imported(office, json.dumps(jobs), jobs=tuple("abcdeg"))
+    assert {name for name, it in items.items() if it.refused} == set("abcfg")
+    assert {name for name, it in items.items() if it.done} == set(versions(office)) == set("de")
+
+
+@pytest.mark.parametrize(("level", "name"), [(3, "old"), (4, "new")])
+async def test_pasted_file_renames_a_job_at_feature_level_4(office, level, name):
+    office.replica.state.level = level
+    await imported(office, json.dumps(job("old")))
+    [job_id] = office.replica.state.jobs
+    text = json.dumps([job("new", renamed_from="old"), job("other")])
+    item = (await imported(office, text))["new"]
+    assert (item.change, item.done, bool(item.refused)) == ("update", level == 4, level == 3)
+    assert not any(it.done for it in (await imported(office, text)).values())
+    assert office.replica.state.jobs[job_id].name == name
+    assert set(versions(office)) == {name, "other"}
+
+
+@pytest.mark.parametrize("kind", [*KINDS, "json"])
+def test_managed_job_is_rejected_with_its_source_and_file(run_import, node, kind):
+    node.do(node.do(SampleSource.add(node.office)).sync(job("x-a")))
+    message = "job 'x-a' is managed by source shop, in file jobs/shop.toml"
+    items = node.do(imported(node.office, text_of(kind, "ab", 1))).values()
+    assert [message in it.refused for it in items] == [True, False]
+    if kind != "json":
+        status, out, _ = run_import(kind, "a", 1)
+        assert (status, message in out) == (1, True)
+    assert versions(node.office) == {"x-a": 1, "x-b": 1}
+
+
+def test_rejected_deletion_is_reported_and_left_out(run_import, node):
+    run_import("crontab", "abc", 1)
+    node.do(node.office.job("next", after=[{"job": "x-b"}]))
+    status, out, _ = run_import("crontab", "a", 2, "--yes", "--json")
+    rows = [(it["change"], bool(it["refused"])) for it in json.loads(out)]
+    assert (status, rows) == (6, [("update", False), ("unchanged", True), ("delete", False)])
+    assert versions(node.office) == {"x-a": 2, "x-b": 1, "next": 1}
+
+
+def test_missing_permission_exits_with_4(run_import, node, monkeypatch):
+    fields = {"name": "team", "grants": [{"role": "operator", "tags": ["team"]}]}
+    monkeypatch.setenv(
+        "CRONCORD_TOKEN", node.do(node.office.services.users.create_token(ADMIN, fields)).token
+    )
+    assert [run_import("dkron", "a", 1, *it)[0] for it in (["--dry-run"], [])] == [1, 4]
+    assert versions(node.office) == {}
