@@ -1,0 +1,238 @@
+"""Creates, updates or deletes a CronCord job. The cluster's plan decides what changes."""
+
+from __future__ import annotations  # hosts may have an older Python beside CronCord's
+
+DOCUMENTATION = """
+module: croncord_job
+short_description: Create, update or delete a CronCord job
+description:
+  - The cluster compares the definition with the existing job and runs all checks, also in check mode.
+  - Needs a cluster at feature level 4.
+options:
+  name:
+    description: The name of the job.
+    type: str
+    required: true
+  state:
+    description: Whether the job should exist.
+    type: str
+    choices: [present, absent]
+    default: present
+  definition:
+    description:
+      - The job's fields, as in a job file. Required with O(state=present).
+      - Omitted fields get their defaults, except C(paused), which stays as it is.
+    type: dict
+  url:
+    description: The URLs of one or more members. Defaults to E(CRONCORD_URL).
+    type: list
+    elements: str
+    required: true
+  token:
+    description: An API token. Check mode needs only the C(plan) scope. Defaults to E(CRONCORD_TOKEN).
+    type: str
+    required: true
+  ca:
+    description: A file with the cluster's CA certificate. Defaults to E(CRONCORD_CA_FILE).
+    type: path
+  timeout:
+    description: For how many seconds to retry a request while no member can answer it.
+    type: int
+    default: 30
+"""
+
+EXAMPLES = """
+- name: Schedule the backup
+  croncord_job:
+    name: backup
+    definition:
+      schedule: "30 2 * * *"
+      script: /usr/local/bin/backup
+"""
+
+RETURN = """
+change:
+  description: C(create), C(update), C(delete) or C(unchanged).
+  type: str
+  returned: success
+differences:
+  description: The changed fields, each with C(field), C(before) and C(after).
+  type: list
+  elements: dict
+  returned: success
+"""
+
+# ruff: noqa: E402 - Ansible expects the documentation before the imports
+import json
+import ssl
+import time
+from http.client import HTTPException
+from pathlib import Path
+from typing import Any
+from urllib.error import HTTPError
+
+from ansible.module_utils.basic import AnsibleModule, env_fallback
+from ansible.module_utils.urls import open_url
+
+ARGUMENTS = {
+    "name": {"type": "str", "required": True},
+    "state": {"type": "str", "choices": ["present", "absent"], "default": "present"},
+    "definition": {"type": "dict"},
+    "url": {
+        "type": "list",
+        "elements": "str",
+        "required": True,
+        "fallback": (env_fallback, ["CRONCORD_URL"]),
+    },
+    "token": {
+        "type": "str",
+        "required": True,
+        "no_log": True,
+        "fallback": (env_fallback, ["CRONCORD_TOKEN"]),
+    },
+    "ca": {"type": "path", "fallback": (env_fallback, ["CRONCORD_CA_FILE"])},
+    "timeout": {"type": "int", "default": 30},
+}
+CONCURRENT_CHANGE = (409, 412)
+
+
+class Failure(Exception):
+    def __init__(self, message: str, status: int = 0) -> None:
+        super().__init__(message)
+        self.status = status
+
+
+class Cluster:
+    """Tries the members in turn. A request describes an end state, so repeating it is safe."""
+
+    def __init__(self, params: dict[str, Any]) -> None:
+        self._urls = [url.strip().rstrip("/") for url in params["url"] if url.strip()]
+        self._token = params["token"].strip()
+        self._ca = params["ca"] or None
+        self._timeout = params["timeout"]
+        if not self._urls or not all(it.startswith(("http://", "https://")) for it in self._urls):
+            raise Failure("url: each URL must start with https:// or http://")
+        if not (self._token.isascii() and self._token.isprintable()):
+            raise Failure("token: must be one line of ASCII characters")
+        if self._ca and not Path(self._ca).is_file():
+            raise Failure(f"ca: there is no file {self._ca} on the host that runs this task")
+
+    def post(self, operation: str, body: dict[str, Any]) -> dict[str, Any]:
+        deadline = time.monotonic() + self._timeout
+        while True:
+            reasons, can_recover = [], False
+            for url in self._urls:
+                try:
+                    return self._send(f"{url}/api/v1/jobs:{operation}", body)
+                except HTTPError as error:
+                    reasons.append(f"{url}: {_unavailable(error)}")
+                    can_recover |= error.code >= 429
+                except (OSError, HTTPException, ValueError) as error:
+                    cause = getattr(error, "reason", error)
+                    is_untrusted = isinstance(cause, ssl.SSLCertVerificationError)
+                    reasons.append(f"{url}: {cause}{'; check `ca`' if is_untrusted else ''}")
+                    can_recover |= not isinstance(cause, ValueError)
+            if not can_recover or time.monotonic() >= deadline:
+                raise Failure(f"no member could {operation} the change. {'. '.join(reasons)}")
+            time.sleep(1)
+
+    def _send(self, url: str, body: dict[str, Any]) -> dict[str, Any]:
+        with open_url(
+            url,
+            data=json.dumps(body),
+            headers={"Authorization": f"Bearer {self._token}", "Content-Type": "application/json"},
+            ca_path=self._ca,
+            timeout=15,
+            follow_redirects="none",
+            use_netrc=False,  # it would replace the token
+        ) as response:
+            if response.headers.get_content_type() != "application/json":
+                raise ValueError("this is not a CronCord member")
+            return json.load(response)
+
+
+def _unavailable(error: HTTPError) -> str:
+    """Return why another member should be tried. Raises Failure if the request was rejected."""
+    if error.code in (404, 405):
+        return "this is not a member that runs CronCord 0.4.0 or newer"
+    try:
+        problem = json.load(error)
+        reason = _with_hint(problem["detail"], problem.get("hint"))
+    except (ValueError, KeyError, TypeError):
+        reason = f"HTTP status {error.code}"
+    if error.code < 429:
+        raise Failure(reason, error.code)
+    return reason
+
+
+def _with_hint(message: str, hint: str | None) -> str:
+    return f"{message}. {hint}" if hint else message
+
+
+def desired_jobs(params: dict[str, Any]) -> dict[str, Any]:
+    name, definition = params["name"], params["definition"]
+    if params["state"] == "absent":
+        return {"delete": [name]}
+    if not definition:
+        raise Failure("definition: is required unless `state` is `absent`")
+    if definition.get("name", name) != name:
+        raise Failure("definition.name: differs from `name`. To rename a job, use `renamed_from`.")
+    if "script_file" in definition:
+        raise Failure("definition.script_file: use `script` with the `file` lookup instead")
+    return {"jobs": [{**definition, "name": name}], "keep_paused": True}
+
+
+def planned_change(cluster: Cluster, desired: dict[str, Any]) -> dict[str, Any]:
+    plan = cluster.post("plan", desired)
+    if not plan["can_apply"]:
+        raise Failure("\n".join(map(_describe_error, plan["errors"])))
+    return next(iter(plan["items"]), {"change": "unchanged", "differences": [], "warnings": []})
+
+
+def _describe_error(error: dict[str, Any]) -> str:
+    return _with_hint(": ".join(filter(None, (error["field"], error["message"]))), error["hint"])
+
+
+def apply(cluster: Cluster, desired: dict[str, Any]) -> None:
+    try:
+        cluster.post("apply", desired)
+    except Failure as failure:
+        if failure.status not in CONCURRENT_CHANGE:
+            raise
+        cluster.post("apply", desired)  # the same task may have run for another host
+
+
+def diff_of(change: dict[str, Any]) -> dict[str, str]:
+    lines = [f"{change['change']} job {change['job']}"]
+    sides = [("-", "before"), ("+", "after")][change["change"] == "create" :]
+    lines += [
+        f"{sign}{it['field']}: {json.dumps(it[side], ensure_ascii=False)}"
+        for it in change["differences"]
+        if it["field"] != "script" or not change["script_diff"]
+        for sign, side in sides
+    ]
+    return {"prepared": "\n".join([*lines, change["script_diff"]])}
+
+
+def main() -> None:
+    module = AnsibleModule(ARGUMENTS, supports_check_mode=True)
+    try:
+        cluster, desired = Cluster(module.params), desired_jobs(module.params)
+        change = planned_change(cluster, desired)
+        is_changed = change["change"] != "unchanged"
+        if is_changed and not module.check_mode:
+            apply(cluster, desired)
+    except Failure as failure:
+        module.fail_json(str(failure))
+    for warning in change["warnings"]:
+        module.warn(f"{module.params['name']}: {warning}")
+    module.exit_json(
+        changed=is_changed,
+        change=change["change"],
+        differences=change["differences"],
+        diff=diff_of(change) if is_changed else {},
+    )
+
+
+if __name__ == "__main__":
+    main()
