@@ -1,6 +1,7 @@
 """The methods of `client.jobs`, `client.runs` and `client.cluster`."""
 
 import asyncio
+import builtins
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager
 from datetime import datetime
@@ -53,7 +54,7 @@ class AsyncJobs(_Resource):
 
     async def list(
         self, *, search: str = "", tag: Names = (), state: Names = (), limit: int | None = None
-    ) -> list[job_ops.JobAnswer]:
+    ) -> builtins.list[job_ops.JobAnswer]:
         """Return the jobs with all of the tags and any of the states, without their scripts."""
         query = job_ops.JobsQuery(q=search, tag=names(tag), state=names(state))
         return await self._list(job_ops.LIST_JOBS, query, limit)
@@ -152,7 +153,7 @@ class AsyncRuns(_Resource):
         since: datetime | None = None,
         until: datetime | None = None,
         limit: int | None = None,
-    ) -> list[runs.RunView]:
+    ) -> builtins.list[runs.RunView]:
         """Return runs by scheduled time, newest first. A naive time is in the local time zone."""
         query = runs.RunsQuery(job=job, state=names(state), since=since, until=until)
         return await self._list(runs.LIST_RUNS, query, limit)
