@@ -150,7 +150,6 @@ class JobService:
 
     # Reading
 
-    @implements(ops.LIST_JOBS)
     async def list(self, caller: Caller, query: ops.JobsQuery) -> ops.JobPage:
         caller.require("viewer")
         sort, cursor, wanted_states = query.sort, query.cursor, values_of(query.state)

@@ -5,6 +5,7 @@ import re
 from typing import Any, Final, Literal
 from urllib.parse import quote
 
+import msgspec
 from aiohttp import web
 
 from croncord.domain.jobs.schedule_preview import Preview
@@ -24,6 +25,21 @@ ANY: Final = "*"
 Header = Literal["If-Match", "If-None-Match"]
 _TAG: Final = re.compile(r'(?:W/)?"([^"]*)"')
 """Weak ETags count as strong ones, because a compressing proxy turns `"3"` into `W/"3"`."""
+_CLI_BEFORE_0_4: Final = re.compile(r"croncord/0\.[123]\.")
+
+
+@handles(ops.LIST_JOBS)
+async def list_jobs(call: Call[ops.JobsQuery]) -> web.Response:
+    page = await call.services.jobs.list(call.caller, call.input)
+    items = [_for_client(call, job) for job in page.items]
+    return json_response(msgspec.structs.replace(page, items=items))
+
+
+def _for_client(call: Call[Any], job: ops.JobAnswer) -> ops.JobAnswer:
+    """Omit `managed_by` for an old CLI, which would take it for a part of the definition."""
+    if job.managed_by and _CLI_BEFORE_0_4.match(call.request.headers.get("User-Agent", "")):
+        return msgspec.structs.replace(job, managed_by=None)
+    return job
 
 
 @handles(ops.CREATE_JOB)
@@ -45,7 +61,7 @@ async def get(call: Call[ops.JobQuery]) -> web.Response:
     known = tags_in(call.request, "If-None-Match")
     if known and known & {ANY, str(job.version)}:
         return web.Response(status=304, headers={"ETag": _tag(job)})
-    return _job(job)
+    return _job(_for_client(call, job))
 
 
 @handles(ops.PUT_JOB)
