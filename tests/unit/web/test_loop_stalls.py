@@ -16,8 +16,11 @@ from sample_services import ADMIN
 
 from croncord.domain.audit.entry import AuditEntry
 from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.source_model import ManagedJob, Source, SourceSpec
 from croncord.features.web import ENDPOINTS
 from croncord.protocol.ports import RunFilter
+from croncord.state.sources.managed_jobs import MANAGED_JOBS
+from croncord.state.sources.table import SOURCES
 
 pytestmark = pytest.mark.heavy
 
@@ -56,6 +59,11 @@ async def fill(office) -> str:
         spec = msgspec.structs.replace(first.spec, name=f"job-{n}", tags=())
         jobs.append(msgspec.structs.replace(first, id=f"{n:016x}", spec=spec))
         state.put_job(jobs[-1])
+    settings = SourceSpec(repository="file:///shop")
+    source = Source(id="1", name="shop", spec=settings, updated_at=now, updated_by="")
+    SOURCES.of(state)["shop"] = source
+    for job in jobs[1:]:
+        MANAGED_JOBS.of(state)[job.id] = ManagedJob(source="shop", file="a.toml", commit="a" * 40)
     for n in range(QUEUED):
         queued = row(jobs[n % 10], now - timedelta(seconds=n + 1), RunState.PENDING, None)
         state.put_run(msgspec.structs.replace(queued, node=None, claimed_at=None, finished_at=None))
@@ -100,6 +108,7 @@ def requests(run_id):
     """Yield name, method, path, role, body and expected status of each request."""
     parts = {"name": "n1", "job": "job-0", "run": run_id, "flow": run_id, "calendar": "never"}
     parts |= {"job_id": "a", "run_id": "b", "proof": "c", "path": "d", "key": "e", "event": "start"}
+    parts["source"] = "shop"
     for endpoint in ENDPOINTS:
         if endpoint.method == "GET" and endpoint.path not in ENDLESS:
             status = 404 if endpoint.path.startswith(NOT_FOUND) else 200
