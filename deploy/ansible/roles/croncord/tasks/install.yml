@@ -59,9 +59,13 @@
     croncord_pip_source: >-
       {{ ['--no-index', '--find-links', croncord_install_dir ~ '/wheels/house'] if croncord_wheelhouse
          else ['--index-url', croncord_index_url] if croncord_index_url else [] }}
+    croncord_pip_extras: >-
+      {{ '[yaml]' if not croncord_wheelhouse
+         or query('ansible.builtin.fileglob', croncord_wheelhouse ~ '/*') | select('search', '(?i)/pyyaml-') | list
+         else '' }}
     croncord_pip_what: >-
-      {{ croncord_install_dir ~ '/wheels/' ~ (croncord_wheel | basename) ~ '[yaml]' if croncord_wheel
-         else 'croncord[yaml]==' ~ croncord_version }}
+      {{ croncord_install_dir ~ '/wheels/' ~ (croncord_wheel | basename) ~ croncord_pip_extras if croncord_wheel
+         else 'croncord' ~ croncord_pip_extras ~ '==' ~ croncord_version }}
 
 - name: Check that the croncord command runs
   ansible.builtin.command:
