@@ -61,7 +61,8 @@
          else ['--index-url', croncord_index_url] if croncord_index_url else [] }}
     croncord_pip_extras: >-
       {{ '[yaml]' if not croncord_wheelhouse
-         or query('ansible.builtin.fileglob', croncord_wheelhouse ~ '/*') | select('search', '(?i)/pyyaml-') | list
+         or query('ansible.builtin.fileglob', (croncord_wheelhouse | expanduser | realpath) ~ '/*')
+            | select('search', '(?i)/pyyaml-') | list
          else '' }}
     croncord_pip_what: >-
       {{ croncord_install_dir ~ '/wheels/' ~ (croncord_wheel | basename) ~ croncord_pip_extras if croncord_wheel
