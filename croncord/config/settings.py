@@ -49,6 +49,8 @@ _LISTS = (
     "label",
     "trusted_proxies",
     "tls_host",
+    "container_volume",
+    "secret_command",
     "notify_command",
     "notify_allowed_hosts",
     "oidc_scope",
@@ -106,6 +108,17 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     max_runs: int = 0
     run_jobs: bool = True
     """False for a member that starts no job scripts."""
+    container_runtime: Literal["none", "podman", "docker"] = "none"
+    container_volume: tuple[str, ...] = ()
+    """Host paths that jobs may mount, with all below them. `PATH:ro` allows only read-only mounts."""
+    vault_address: str = ""
+    vault_ca: Path | None = None
+    vault_namespace: str = ""
+    vault_token_file: Path | None = None
+    vault_role_id: str = ""
+    vault_secret_id_file: Path | None = None
+    secret_command: tuple[str, ...] = ()
+    """NAME=PATH of each program that may provide secrets on this node."""
     notify_command: tuple[str, ...] = ()
     """NAME=PATH of each program that may receive notifications on this node."""
     output_bytes: int = 0
@@ -171,6 +184,11 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     def notify_commands(self) -> dict[str, str]:
         """Paths of the notification programs, by name."""
         return dict(split_pair(text, "notify_command") for text in self.notify_command)
+
+    @property
+    def secret_commands(self) -> dict[str, str]:
+        """Paths of the programs that provide secrets, by name."""
+        return dict(split_pair(text, "secret_command") for text in self.secret_command)
 
     @property
     def security_policy(self) -> SecurityPolicy:

@@ -194,6 +194,8 @@ def add_parser(nouns: Nouns[Any]) -> None:
         metavar="NAME=PATH",
         help="program that notification channels may run on this node; repeatable",
     )
+    _add_container_options(parser)
+    _add_secret_store_options(parser)
     _add_oidc_options(parser)
     _add_security_options(parser)
     add(
@@ -268,6 +270,37 @@ def _add_security_options(parser: argparse.ArgumentParser) -> None:
         metavar="HOST",
         help="host that notifications may be sent to, such as hooks.slack.com or *.example.com; "
         "repeatable (default: any host)",
+    )
+
+
+def _add_container_options(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument_group("container jobs").add_argument
+    add(
+        "--container-runtime",
+        choices=("none", "podman", "docker"),
+        help="runtime for jobs that set container.image (default: none, which runs no such jobs)",
+    )
+    add(
+        "--container-volume",
+        action="append",
+        metavar="PATH[:ro]",
+        help="host path that container jobs may mount, including the paths below it; repeatable",
+    )
+
+
+def _add_secret_store_options(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument_group("external secrets").add_argument
+    add("--vault-address", metavar="URL", help="URL of the Vault or OpenBao server")
+    add("--vault-ca", metavar="FILE", help="CA certificate of that server")
+    add("--vault-namespace", metavar="NAME", help="Vault namespace")
+    add("--vault-token-file", metavar="FILE", help="file that contains a Vault token")
+    add("--vault-role-id", metavar="ID", help="AppRole role ID, instead of a token file")
+    add("--vault-secret-id-file", metavar="FILE", help="file that contains the AppRole secret ID")
+    add(
+        "--secret-command",
+        action="append",
+        metavar="NAME=PATH",
+        help="program that prints the value of a `command:NAME:ARGUMENT` secret; repeatable",
     )
 
 

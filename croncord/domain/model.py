@@ -244,6 +244,21 @@ class Rollout(Value, frozen=True, kw_only=True):
     """More failures than this stop the rollout; None for no limit."""
 
 
+Argument = Annotated[str, msgspec.Meta(max_length=4096)]
+
+
+class Container(Value, frozen=True, kw_only=True):
+    """The container in which a job runs. Without an image, the script runs on the host."""
+
+    image: Annotated[str, msgspec.Meta(max_length=512)] = ""
+    pull: Literal["missing", "always", "never"] = "missing"
+    volumes: Annotated[tuple[Argument, ...], msgspec.Meta(max_length=20)] = ()
+    """Bind mounts, as `HOST_PATH:CONTAINER_PATH` with an optional `:ro` or `:rw`."""
+    network: Literal["bridge", "none", "host"] = "bridge"
+    command: Annotated[tuple[Argument, ...], msgspec.Meta(max_length=100)] = ()
+    """A program and its arguments, to run instead of a script."""
+
+
 class JobSpec(Value, frozen=True, kw_only=True):
     """The definition of a job."""
 
@@ -313,6 +328,7 @@ class JobSpec(Value, frozen=True, kw_only=True):
     wait_expired: Annotated[Literal["miss", "skip", "run"], since(4)] = "miss"
     for_each: Annotated[ForEach, since(4)] = ForEach()
     rollout: Annotated[Rollout, since(4)] = Rollout()
+    container: Annotated[Container, since(4)] = Container()
 
     @property
     def has_groups(self) -> bool:

@@ -54,6 +54,8 @@ class Node(Value, frozen=True, kw_only=True):
     instance: Annotated[str, since(4)] = ""
     """The process that may start its runs; see `croncord.node.host.instance`."""
     instance_at: Annotated[Instant | None, since(4)] = None
+    capabilities: Annotated[tuple[str, ...], since(4)] = ()
+    """What its settings enable: `containers`, `vault` and `secret-command:NAME`."""
     joined_at: datetime
     changed_at: datetime
 

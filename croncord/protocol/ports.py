@@ -14,6 +14,7 @@ from typing import Literal, Protocol
 import msgspec
 
 from croncord.domain.audit.entry import AuditEntry, AuditFilter
+from croncord.domain.model import Container
 from croncord.domain.runs.record import FILES_FROM, NO_FILES, LogInfo, Messages, Run, RunFiles
 from croncord.domain.runs.summary import RunSummary
 
@@ -369,6 +370,7 @@ class LaunchRequest(msgspec.Struct, frozen=True, kw_only=True):
     """The content of the file `$CRONCORD_UPSTREAM_RUNS`; empty for no file."""
     not_before: float = 0.0
     """The script's start time on the host's monotonic clock. Preparation happens earlier."""
+    container: Container = Container()
 
     @property
     def has_secrets(self) -> bool:
@@ -411,6 +413,10 @@ class ProcessEnd(msgspec.Struct, frozen=True, kw_only=True):
     excerpt: str = ""
     """The last lines of the log."""
     files: RunFiles = NO_FILES
+    image_digest: str = ""
+    """The image that the container was created from, as `sha256:...`."""
+    kill_proof: Literal["tree", "runtime", "none"] = "tree"
+    """What confirmed that the work has ended. `none`: the container runtime did not confirm it."""
 
 
 class UpstreamFiles(msgspec.Struct, frozen=True, kw_only=True):
@@ -421,6 +427,13 @@ class UpstreamFiles(msgspec.Struct, frozen=True, kw_only=True):
     """By run ID: the path of each artifact below `directory`, by its name."""
     omitted: Mapping[str, str] = {}
     """By run ID: which of that run's artifacts were not stored."""
+
+
+class SecretStores(Protocol):
+    """Reads external secrets with this node's settings."""
+
+    async def read(self, reference: str) -> str:
+        """Return the current value. Raises StoreError, whose text never contains a value."""
 
 
 class Runner(Protocol):

@@ -168,6 +168,8 @@ class Secret(Value, frozen=True, kw_only=True):
     """If not empty, only jobs with one of these tags may use the secret."""
     updated_at: datetime
     updated_by: str
+    reference: Annotated[str, since(4)] = ""
+    """For an external secret: where nodes read the value. `sealed` and `key_id` are then empty."""
 
     def is_for(self, tags: Collection[str]) -> bool:
         """Return whether a job with those tags may use the secret."""

@@ -248,4 +248,5 @@ def _request(run: Run, job: Job, node: str, inputs: Inputs) -> LaunchRequest:
         nice=spec.nice,
         ionice=spec.ionice,
         cpu_percent=spec.limits.cpu_percent,
+        container=spec.container,
     )
