@@ -36,7 +36,7 @@ class Podman:
                 f'[containers]\ndefault_ulimits = ["nofile={files}:{files}", "nproc=4096:4096"]\n'
                 f'[network]\nnetwork_backend = "netavark"\nnetwork_config_dir = "{directory}/net"\n'
                 '[engine]\nruntime = "runc"\ncgroup_manager = "cgroupfs"\nevents_logger = "file"\n'
-                f'tmp_dir = "{directory}/tmp"\n'
+                f'tmp_dir = "{directory}/engine"\n'
             ),
             "CONTAINERS_STORAGE_CONF": (
                 f'[storage]\ndriver = "vfs"\ngraphroot = "{directory}/images"\n'
