@@ -115,10 +115,18 @@ class JobRollout(View, frozen=True, kw_only=True):
     max_failures: int | str | None
 
 
+class JobContainer(View, frozen=True, kw_only=True):
+    image: str
+    pull: str
+    volumes: list[str]
+    network: str
+    command: list[str]
+
+
 class JobDefinition(View, frozen=True, kw_only=True, omit_defaults=True):
     name: str
     script: str = ""
-    """Omitted in lists. A saved script is never empty."""
+    """Omitted in lists, and for a job that runs `container.command` instead."""
     schedule: str | list[str]
     description: str
     owner: str
@@ -165,6 +173,7 @@ class JobDefinition(View, frozen=True, kw_only=True, omit_defaults=True):
     wait_expired: str = "miss"
     for_each: JobForEach | None = None
     rollout: JobRollout | None = None
+    container: JobContainer | None = None
 
     @property
     def schedules(self) -> list[str]:

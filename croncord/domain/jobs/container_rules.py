@@ -1,7 +1,30 @@
-# Replicated state: CONTRIBUTING.md says how to change it.
-"""The syntax of `container.volumes`."""
+"""Validation of `container`: image references, volumes, and conflicts with other job fields."""
 
-from typing import NamedTuple
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any, Final, NamedTuple
+
+from croncord.domain.model import Container, JobSpec
+from croncord.errors import FieldError
+
+MEMORY_BYTES_MIN: Final = 6 * 2**20
+"""Docker refuses a lower limit, and runc needs about this much to start a process."""
+
+_OWN_MOUNTS: Final = "/croncord"
+_EXAMPLE: Final = "registry.example.com/team/report:1.4"
+_TRANSPORTS: Final = frozenset(
+    {"atomic", "containers-storage", "dir", "docker-archive", "docker-daemon"}
+    | {"oci", "oci-archive", "ostree", "sif", "tarball"}
+)
+"""Prefixes with which podman reads an image from the host instead of a registry."""
+_NAME_MAX: Final = 255
+_REGISTRY: Final = (
+    r"([A-Za-z0-9]+((-+|\.)[A-Za-z0-9]+)*|\[[0-9A-Fa-f:]+\])"  # a host name or an IPv6 address
+    r"(:[0-9]{1,5})?"
+)
+_PATH: Final = r"[a-z0-9]+(([._/]|__|-+)[a-z0-9]+)*"
+_TAG: Final = r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}"
+_DIGEST: Final = r"sha256:[0-9a-f]{64}|sha384:[0-9a-f]{96}|sha512:[0-9a-f]{128}"
 
 
 class Volume(NamedTuple):
@@ -13,11 +36,126 @@ class Volume(NamedTuple):
 
 
 def parse_volume(text: str) -> Volume:
-    """Parse `HOST_PATH:CONTAINER_PATH[:ro|:rw]`. Raises ValueError with a message for the user."""
+    """Parse `HOST_PATH:CONTAINER_PATH[:ro|:rw]`. Raises ValueError with a message for the user.
+
+    The paths are returned without `.` and without repeated or trailing slashes.
+    """
+    if not text.isprintable():
+        raise ValueError("must not contain control characters")
     source, _, rest = text.partition(":")
     target, _, mode = rest.partition(":")
     if not source.startswith("/") or not target.startswith("/"):
         raise ValueError("must be two absolute paths, such as /srv/in:/in or /srv/in:/in:ro")
     if mode not in ("", "ro", "rw"):
-        raise ValueError(f"has the option {mode!r}, but only ro and rw are supported")
+        raise ValueError(f"has the option {mode[:64]!r}, but only ro and rw are supported")
+    source, target = _normalized(source), _normalized(target)
+    if target == "/":
+        raise ValueError("must not be mounted at /; choose a directory such as /data")
+    if f"{target}/".startswith(f"{_OWN_MOUNTS}/"):
+        raise ValueError(
+            f"must not be mounted in {_OWN_MOUNTS}, which CronCord uses; choose another path"
+        )
     return Volume(source, target, mode == "ro")
+
+
+def _normalized(path: str) -> str:
+    parts = [part for part in path.split("/") if part not in ("", ".")]
+    if ".." in parts:
+        raise ValueError("must not contain `..`; write the full path")
+    return "/" + "/".join(parts)
+
+
+def image_error(text: str) -> str:
+    """Return why a text is not `[REGISTRY/]NAME[:TAG][@DIGEST]`, or "" if it is."""
+    if re.search(r"\b(docker|podman)\s+(container\s+)?(run|pull)\b", text):
+        return (
+            f"is a command line; enter only the image, such as {_EXAMPLE}. Put -v options in "
+            "container.volumes, -e options in environment, and the arguments in container.command"
+        )
+    if any(map(str.isspace, text)):
+        return "must not contain spaces; put the program and its arguments in container.command"
+    prefix, colon, rest = text.partition(":")
+    if colon and prefix in _TRANSPORTS:
+        return (
+            f"must not begin with the transport `{prefix}:`; push the image to a registry, or load "
+            "it on the nodes and set container.pull to never"
+        )
+    if rest.startswith("//"):
+        return f"must not begin with `{prefix[:64]}://`; write it like {_EXAMPLE}"
+    reference, at, digest = text.partition("@")
+    if at and not re.fullmatch(_DIGEST, digest):
+        return "has an invalid digest; write @sha256: and all 64 lowercase hexadecimal digits"
+    return _reference_error(reference)
+
+
+def _reference_error(reference: str) -> str:
+    name, colon, tag = reference.rpartition(":")
+    if not colon or "/" in tag:
+        name, tag = reference, "latest"
+    first, slash, rest = name.partition("/")
+    has_registry = slash and ("." in first or ":" in first) and re.fullmatch(_REGISTRY, first)
+    path = rest if has_registry else name
+    if "$" in reference:
+        return "must not contain variables, which are not expanded; write the name and tag in full"
+    if not re.fullmatch(_PATH, path, re.IGNORECASE | re.ASCII):
+        return f"must be [REGISTRY/]NAME[:TAG][@DIGEST], such as {_EXAMPLE}"
+    if path != path.lower():
+        return "must have a lowercase name; only the tag may contain capital letters"
+    if len(name) > _NAME_MAX:
+        return f"has a name of {len(name)} characters; at most {_NAME_MAX} are allowed"
+    if not re.fullmatch(_TAG, tag):
+        return "has an invalid tag; use 1 to 128 letters, digits and `_.-`, not beginning with `.` or `-`"
+    return ""
+
+
+def has_command(fields: Mapping[str, Any]) -> bool:
+    """Return whether a job in its API form sets `container.command`, and so needs no script."""
+    container = fields.get("container")
+    return isinstance(container, Mapping) and bool(container.get("command"))
+
+
+def container_errors(fields: Mapping[str, Any]) -> Iterator[FieldError]:
+    """Yield the errors of a well-typed `container` object."""
+    if image := fields.get("image"):
+        if message := image_error(image):
+            yield FieldError("container.image", message)
+    elif other := next((n for n, it in fields.items() if it and it != getattr(Container(), n)), ""):
+        yield FieldError(
+            "container.image",
+            f"is required with container.{other}; set an image, or remove all container settings",
+        )
+    targets = set()
+    for text in fields.get("volumes", ()):
+        try:
+            target = parse_volume(text).target
+        except ValueError as error:
+            yield FieldError("container.volumes", f"{text[:128]!r} {error}")
+            continue
+        if target in targets:
+            message = f"mounts two volumes at {target[:128]}; remove one or change its path"
+            yield FieldError("container.volumes", message)
+        targets.add(target)
+    command = fields.get("command", ())
+    if any("\0" in argument for argument in command):
+        yield FieldError("container.command", "must not contain NUL characters")
+    elif command and (not command[0].strip() or command[0].startswith("-")):
+        message = "must begin with a program, because it replaces the image's ENTRYPOINT and CMD"
+        yield FieldError("container.command", message)
+
+
+def container_conflicts(spec: JobSpec) -> Iterator[FieldError]:
+    """Yield the errors of the fields that a container job cannot use."""
+    if not spec.container.image:
+        return
+    if spec.container.command and spec.script:
+        yield FieldError("container.command", "cannot be combined with a script; remove one of them")
+    if spec.nice:
+        yield FieldError(
+            "nice", "does not apply in a container; set it to 0 and use limits.cpu_percent"
+        )
+    if spec.ionice != "none":
+        yield FieldError("ionice", "does not apply in a container; set it to none")
+    if (spec.limits.memory_bytes or MEMORY_BYTES_MIN) < MEMORY_BYTES_MIN:
+        yield FieldError(
+            "limits.memory_bytes", f"must be at least {MEMORY_BYTES_MIN} (6 MiB) for a container"
+        )

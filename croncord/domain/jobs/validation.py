@@ -16,6 +16,7 @@ import msgspec
 from croncord.domain.calendars import business_calendar
 from croncord.domain.fields import ERRORS_MAX, utc_milliseconds, wrong_fields
 from croncord.domain.jobs.after_end import after_end_delay
+from croncord.domain.jobs.container_rules import container_conflicts, container_errors, has_command
 from croncord.domain.jobs.fan_out import fan_out_errors
 from croncord.domain.jobs.input_fields import explain_error, plain_fields
 from croncord.domain.jobs.locks import parse_lock
@@ -99,15 +100,19 @@ def read_job_fields(fields: Mapping[str, Any]) -> JobSpec:
     tidy = plain_fields({n: value for n, value in fields.items() if n not in READ_ONLY})
     if isinstance(tidy.get("script"), str):
         tidy["script"] = tidy_script(tidy["script"])
+    checks = _CHECKS
+    if has_command(tidy) and not str(tidy.get("script", "")).strip():
+        tidy["script"] = ""
+        checks = {name: check for name, check in _CHECKS.items() if name != "script"}
     typed = islice(wrong_fields(JobSpec, tidy), ERRORS_MAX)
     errors = [explain_error(error) for error in typed if error.field != "schedule"]
     errors += _timing_errors(tidy)
     invalid_fields = {error.field.partition(".")[0] for error in errors}
-    for name, check in _CHECKS.items():
+    for name, check in checks.items():
         if name in tidy and name not in invalid_fields:
             errors += check(tidy[name])
     if errors:
-        raise Invalid(errors)
+        raise Invalid([_with_command_hint(error, tidy) for error in errors])
     tidy.setdefault("schedule", ["@manual"])
     spec = msgspec.convert(tidy, JobSpec)
     return msgspec.structs.replace(
@@ -118,6 +123,14 @@ def read_job_fields(fields: Mapping[str, Any]) -> JobSpec:
         start_at=spec.start_at and utc_milliseconds(spec.start_at),
         end_at=spec.end_at and utc_milliseconds(spec.end_at),
     )
+
+
+def _with_command_hint(error: FieldError, fields: Mapping[str, Any]) -> FieldError:
+    container = fields.get("container")
+    has_image = isinstance(container, Mapping) and container.get("image")
+    if has_image and error.field == "script" and not fields.get("script"):
+        return FieldError("script", f"{error.message}; add a script, or set container.command")
+    return error
 
 
 def check_consistency(spec: JobSpec, check_pattern: PatternCheck) -> None:
@@ -310,6 +323,7 @@ def _contradictions(spec: JobSpec, check_pattern: PatternCheck) -> Iterator[Fiel
         yield FieldError("secrets", f"{both} is also defined in `environment`")
     yield from declaration_errors(spec, check_pattern)
     yield from fan_out_errors(spec)
+    yield from container_conflicts(spec)
     yield from exit_code_errors(spec.exit_codes)
     if len(spec.schedule) > 1 and after_end_delay(spec):
         yield FieldError("schedule", "@after-end must be the only schedule; remove the others")
@@ -342,6 +356,7 @@ _CHECKS = {
     "script": _script_errors,
     "environment": environment_errors,
     "working_directory": _directory_errors,
+    "container": container_errors,
     "user": _user_errors,
     "must_end_by": _deadline_errors,
     "day_starts_at": day_start_errors,
