@@ -32,7 +32,8 @@ class SealedValue(NamedTuple):
 
 def sealed_values(state: ClusterState) -> Iterator[SealedValue]:
     for secret in state.secrets.values():
-        yield SealedValue(secret.name, secret.sealed, secret.key_id)
+        if not secret.reference:
+            yield SealedValue(secret.name, secret.sealed, secret.key_id)
     for channel in state.channels.values():
         if channel.sealed:
             yield SealedValue(f"{CHANNEL_SEAL}{channel.name}", channel.sealed, channel.key_id)
@@ -123,7 +124,7 @@ SECRETS_MAX = 1000
 
 
 class PutSecret(Command, frozen=True, kw_only=True, tag="PutSecret"):
-    """Create or replace a secret. The value is already encrypted."""
+    """Create or replace a secret. It holds an encrypted value or a reference."""
 
     secret: Secret
 
@@ -139,10 +140,11 @@ class PutSecret(Command, frozen=True, kw_only=True, tag="PutSecret"):
         return Outcome(self.secret)
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
+        source = f", from {self.secret.reference}" if self.secret.reference else ""
         return AuditText(
             "secret.put",
             f"secret:{self.secret.name}",
-            f"for {', '.join(self.secret.tags) or 'all jobs'}",
+            f"for {', '.join(self.secret.tags) or 'all jobs'}{source}",
         )
 
 

@@ -148,7 +148,9 @@ def container_conflicts(spec: JobSpec) -> Iterator[FieldError]:
     if not spec.container.image:
         return
     if spec.container.command and spec.script:
-        yield FieldError("container.command", "cannot be combined with a script; remove one of them")
+        yield FieldError(
+            "container.command", "cannot be combined with a script; remove one of them"
+        )
     if spec.nice:
         yield FieldError(
             "nice", "does not apply in a container; set it to 0 and use limits.cpu_percent"

@@ -126,7 +126,7 @@ def print_backup(header: Header, reader: BackupReader) -> None:
             ("logs", "yes" if header.output else "no"),
         ]
     )
-    if header.secrets:
+    if header.key_ids:
         note(
             "The secrets in this backup are encrypted. Their key, the cluster secret, is not included, so back it up separately. "
             "On any member, the cluster secret is in the file named by --secret-file, or in DATA_DIR/cluster.secret."

@@ -68,7 +68,7 @@ class BackupService:
             calendars=len(state.calendars),
             open_runs=len(state.open_runs),
             nodes=tuple(sorted(state.nodes)),
-            key_ids=tuple(sorted({secret.key_id for secret in state.secrets.values()})),
+            key_ids=tuple(sorted({it.key_id for it in state.secrets.values() if not it.reference})),
             encrypted_ca=self._encrypted_ca,
             ledger=order.ledger or order.output,
             output=order.output,

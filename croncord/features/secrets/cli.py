@@ -22,16 +22,25 @@ def add_parser(nouns: Nouns[Any]) -> None:
         verbs,
         "set",
         connected(set_secret),
-        "create or replace a secret; prompts for the value, or reads it from a file",
+        "create or replace a secret; prompts for the value, unless you give --file or --from",
         example=(
             "croncord secret set DB_PASSWORD\n"
-            "pass show db | croncord secret set DB_PASSWORD --file - --tag team-a"
+            "pass show db | croncord secret set DB_PASSWORD --file - --tag team-a\n"
+            "croncord secret set DB_PASSWORD --from 'vault:secret/data/shop/db#password'"
         ),
     )
     put.add_argument(
         "name", metavar="NAME", help="secret name, also the name of the environment variable"
     )
-    put.add_argument(
+    source = put.add_mutually_exclusive_group()
+    source.add_argument(
+        "--from",
+        dest="reference",
+        metavar="REFERENCE",
+        help="store only this reference, vault:PATH#KEY or command:NAME:ARGUMENT; "
+        "nodes read the value when a run starts",
+    )
+    source.add_argument(
         "--file",
         metavar="FILE|-",
         help="read the value from this file; one trailing newline is removed",
@@ -81,7 +90,9 @@ def add_parser(nouns: Nouns[Any]) -> None:
 
 
 async def set_secret(client: Transport, args: argparse.Namespace) -> None:
-    body: dict[str, Any] = {"value": read_value(args.file)}
+    body: dict[str, Any] = (
+        {"value": read_value(args.file)} if args.reference is None else {"from": args.reference}
+    )
     body |= {"tags": args.tags} if args.tags else {}
     body |= {"all_jobs": True} if args.all_jobs else {}
     reply = await client.call(ops.PUT_SECRET, ops.SecretDefinition(secret=args.name, body=body))

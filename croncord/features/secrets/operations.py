@@ -1,6 +1,6 @@
 """API operations for secrets. Values are write-only."""
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 import msgspec
 
@@ -14,12 +14,16 @@ CHARACTERS_MAX = 32_768
 class SecretBody(Value, frozen=True, kw_only=True):
     """Request to set a secret.
 
+    Give either `value`, which the cluster stores encrypted, or `from`, a reference to an external
+    secret: `vault:PATH#KEY` or `command:NAME:ARGUMENT`. Each replaces the other.
+
     `tags` restricts the secret to jobs with one of those tags, and `all_jobs` removes that
     restriction. If you omit both, an existing secret keeps its tags, and a new secret is available
     to all jobs.
     """
 
-    value: Annotated[str, msgspec.Meta(max_length=CHARACTERS_MAX)]
+    value: Annotated[str, msgspec.Meta(max_length=CHARACTERS_MAX)] | None = None
+    reference: str | None = msgspec.field(name="from", default=None)
     tags: Tags = ()
     """Restricts the secret to jobs with one of these tags. If empty, existing tags are kept."""
     all_jobs: bool = False
@@ -38,8 +42,13 @@ class SecretDeletion(SecretRef, frozen=True, kw_only=True):
     """Delete it even if jobs use it. Their runs then fail to start."""
 
 
-class SecretView(View, frozen=True, kw_only=True):
-    """A secret's metadata. The API never returns the value."""
+class SecretView(View, frozen=True, kw_only=True, omit_defaults=True):
+    """A secret's metadata. The API never returns the value.
+
+    An external secret has a `source`. Its reference, `from`, is returned only to admins. For such a
+    secret, `is_readable` means only that some node is configured for its store; if none is, `warning`
+    names the missing setting.
+    """
 
     name: str
     tags: list[str]
@@ -50,6 +59,9 @@ class SecretView(View, frozen=True, kw_only=True):
     """Whether this node has the key to decrypt it. If not, the secret must be set again."""
     updated_at: Time
     updated_by: str
+    source: Literal["stored", "vault", "command"] = "stored"
+    reference: str = msgspec.field(name="from", default="")
+    warning: str = ""
 
 
 class SecretList(View, frozen=True, kw_only=True):

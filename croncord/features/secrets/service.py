@@ -8,6 +8,7 @@ import msgspec
 
 from croncord.clock.pacing import paced
 from croncord.domain.auth.credentials import Secret
+from croncord.domain.auth.secret_reference import parse_reference
 from croncord.domain.fields import read_fields
 from croncord.domain.jobs.validation import environment_errors
 from croncord.errors import FieldError, Invalid, NotReady
@@ -43,7 +44,7 @@ class SecretService:
 
     @implements(ops.PUT_SECRET)
     async def put(self, caller: Caller, request: ops.SecretDefinition) -> ops.SecretView:
-        """Create a secret or replace its value.
+        """Create a secret or replace its value or reference.
 
         Runs that have started keep the old value. Tags change only if the request specifies them.
         """
@@ -51,13 +52,15 @@ class SecretService:
         if self._vault is None:
             raise NotReady("this node has no encryption key, so it cannot store secrets")
         name, body = request.secret, read_fields(ops.SecretBody, request.body)
-        errors = _name_errors(name) + _value_errors(body.value)
+        errors = _name_errors(name) + _source_errors(body)
         if body.all_jobs and body.tags:
             errors.append(FieldError("all_jobs", "cannot be combined with `tags`"))
         if errors:
             raise Invalid(errors)
         await self._state_client.read()
-        vault, sealed = self._vault, self._vault.seal(name, body.value)
+        sealed, key_id = b"", ""
+        if body.value is not None:
+            sealed, key_id = self._vault.seal(name, body.value), self._vault.key_id
 
         def command(at: datetime) -> PutSecret:
             old = self._state_client.state.secrets.get(name)
@@ -65,7 +68,8 @@ class SecretService:
             secret = Secret(
                 name=name,
                 sealed=sealed,
-                key_id=vault.key_id,
+                key_id=key_id,
+                reference=body.reference or "",
                 tags=body.tags or kept,
                 updated_at=at,
                 updated_by=caller.name,
@@ -98,7 +102,11 @@ class SecretService:
             secret,
             tags=[tag for tag in secret.tags if sees_tags(caller, [tag])],
             jobs=[*jobs],
-            is_readable=self._vault is not None and self._vault.opens(secret.key_id),
+            is_readable=(self._vault is not None and self._vault.opens(secret.key_id))
+            or bool(secret.reference),
+            source=secret.reference.partition(":")[0] or "stored",
+            reference=secret.reference if caller.may("admin") else "",
+            warning="",
         )
 
 
@@ -116,6 +124,20 @@ def _name_errors(name: str) -> list[FieldError]:
 
 class _Named(msgspec.Struct):
     name: Annotated[str, msgspec.Meta(max_length=128, pattern=r"^[A-Za-z_][A-Za-z0-9_]*$")]
+
+
+def _source_errors(body: ops.SecretBody) -> list[FieldError]:
+    if body.reference is None:
+        if body.value is None:
+            return [FieldError("value", "is required, unless `from` refers to an external secret")]
+        return _value_errors(body.value)
+    if body.value is not None:
+        return [FieldError("from", "cannot be combined with a value; give only one of them")]
+    try:
+        parse_reference(body.reference)
+    except ValueError as error:
+        return [FieldError("from", str(error))]
+    return []
 
 
 def _value_errors(value: str) -> list[FieldError]:
