@@ -19,6 +19,7 @@ from croncord.config.security_policy import (
 )
 from croncord.domain.auth.credentials import Role
 from croncord.domain.auth.sso_group_roles import GroupRole, parse_group_role
+from croncord.domain.capabilities import CONTAINERS, SECRET_COMMAND, VAULT
 from croncord.domain.fields import field_types, wrong_fields
 from croncord.domain.model import Name
 from croncord.domain.node_model import LogLevel, NodeRole
@@ -189,6 +190,13 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     def secret_commands(self) -> dict[str, str]:
         """Paths of the programs that provide secrets, by name."""
         return dict(split_pair(text, "secret_command") for text in self.secret_command)
+
+    @property
+    def capabilities(self) -> tuple[str, ...]:
+        """The value of `Node.capabilities`."""
+        enabled = {CONTAINERS: self.container_runtime != "none", VAULT: bool(self.vault_address)}
+        commands = (SECRET_COMMAND + name for name in sorted(self.secret_commands))
+        return (*(name for name, is_enabled in enabled.items() if is_enabled), *commands)
 
     @property
     def security_policy(self) -> SecurityPolicy:

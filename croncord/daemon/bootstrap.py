@@ -201,10 +201,19 @@ class NodeRegistration:
                 marker.touch(mode=0o600)
                 return is_first_time
 
-    async def report_no_jobs(self) -> None:
-        """Report `run_jobs = false` as soon as the cluster's feature level can store it."""
-        while self._replica.state.level < 4:
-            await self._clock.sleep(RETRY_SECONDS)
+    async def report_job_settings(self) -> None:
+        """Report `run_jobs` and the capabilities as soon as the feature level can store them."""
+        is_supported = asyncio.Event()
+
+        def check_level(*_: object) -> None:
+            if self._replica.state.level >= 4:
+                is_supported.set()
+
+        with contextlib.ExitStack() as subscriptions:
+            subscriptions.callback(self._replica.subscribe(check_level))
+            subscriptions.callback(self._replica.on_restored(check_level))
+            check_level()
+            await is_supported.wait()
         await self.run()
 
     def _commands(self, *, is_first_time: bool) -> list[Command]:
@@ -258,6 +267,7 @@ class NodeRegistration:
             tzdata=tzdata_version(),
             max_runs=settings.max_runs,
             runs_jobs=settings.run_jobs or self._replica.state.level < 4,
+            capabilities=settings.capabilities if self._replica.state.level >= 4 else (),
             joined_at=now,
             changed_at=now,
         )

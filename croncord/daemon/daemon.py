@@ -517,10 +517,10 @@ class Daemon(BackgroundTasks):
                 "for 15 minutes; run `croncord setup-link` for a new link)"
             )
         await publish_public_url(self._settings, self._replica, self._clock)
-        if not self._settings.run_jobs:
-            await introduction.report_no_jobs()
         if self._settings.role == "worker":
             await self._become_worker()
+        elif self._settings.capabilities or not self._settings.run_jobs:
+            await introduction.report_job_settings()
 
     async def _become_worker(self) -> None:
         stores = self._logs, self._ledger, self._audit, self._peers

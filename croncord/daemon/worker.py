@@ -325,6 +325,7 @@ class Worker:
             known = self._attachment.state.nodes.get(settings.name)
             if known is not None:
                 now = to_milliseconds(self._clock.now())
+                level = self._attachment.state.level
                 node = Node(
                     name=settings.name,
                     http="",
@@ -336,10 +337,11 @@ class Worker:
                     level=LEVEL,
                     boot=boot_id(),
                     max_runs=settings.max_runs,
+                    capabilities=settings.capabilities if level >= 4 else (),
                     joined_at=now,
                     changed_at=now,
                 )
-                if not matches_stored_node(node, known, self._attachment.state.level):
+                if not matches_stored_node(node, known, level):
                     try:
                         by = f"node:{settings.name}"
                         await self._attachment.propose(PutNode(at=now, by=by, node=node))

@@ -143,6 +143,8 @@ class NodeView(View, frozen=True, kw_only=True):
     only_for: tuple[str, ...]
     ephemeral_seconds: int
     runs_jobs: Annotated[bool, msgspec.Meta(extra={"if_missing": True})]
+    capabilities: tuple[str, ...]
+    """What its settings enable: `containers`, `vault` and `secret-command:NAME`."""
 
 
 class NodeList(View, frozen=True, kw_only=True):

@@ -8,7 +8,8 @@ from typing import Final, Self
 
 import msgspec
 
-from croncord.domain.jobs.eligibility import accepts, exclusions
+from croncord.domain.capabilities import NO_CAPABILITIES, required_capabilities
+from croncord.domain.jobs.eligibility import accepts, exclusions, missing_settings
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import Reason
@@ -33,10 +34,13 @@ class Requirements(msgspec.Struct, frozen=True):
     """The tags that open reserved nodes to the job."""
     node: str = ""
     """The only node that may take the run; empty for any."""
+    capabilities: frozenset[str] = NO_CAPABILITIES
 
     @classmethod
     def of(cls, state: ClusterState, job: Job, node: str = "") -> Self:
-        return cls(job.spec, tags_of(state, job), node)
+        return cls(
+            job.spec, tags_of(state, job), node, required_capabilities(job.spec, state.secrets)
+        )
 
 
 class Conditions(msgspec.Struct, frozen=True, kw_only=True):
@@ -56,11 +60,15 @@ _NO_CAPACITY: Final = Blocked(Reason.NO_CAPACITY)
 
 
 def check_target(node: Node, needs: Requirements, _nodes: "Admission") -> Blocked | None:
-    return None if matches(needs.spec.target, node) and accepts(node, needs.tags) else _NO_TARGET
+    if matches(needs.spec.target, node) and accepts(node, needs.tags, needs.capabilities):
+        return None
+    return _NO_TARGET
 
 
 def check_limits(node: Node, needs: Requirements, nodes: "Admission") -> Blocked | None:
-    if needs.spec.limits.cpu_percent is not None and node.name in nodes.known.without_cpu_limits:
+    """Require cgroups for a CPU limit, unless a container runtime enforces it."""
+    needs_cgroups = needs.spec.limits.cpu_percent is not None and not needs.spec.container.image
+    if needs_cgroups and node.name in nodes.known.without_cpu_limits:
         return Blocked(Reason.LIMIT_UNSUPPORTED)
     return None
 
@@ -184,7 +192,13 @@ class Admission:
 
     def exclusions(self, needs: Requirements) -> str:
         """Name the nodes that match the target but do not accept the job; empty if none do."""
-        return exclusions(needs.spec.target, needs.tags, self._nodes(needs))
+        return exclusions(needs.spec.target, needs.tags, needs.capabilities, self._nodes(needs))
+
+    def missing_settings(self, needs: Requirements) -> str:
+        """Return the part of `exclusions` that is about capabilities."""
+        return missing_settings(
+            needs.spec.target, needs.tags, needs.capabilities, self._nodes(needs)
+        )
 
     def _nodes(self, needs: Requirements) -> list[Node]:
         if needs.node:
@@ -195,7 +209,14 @@ class Admission:
         """Return all that the rules read of the requirements."""
         target, has_cpu_limit = needs.spec.target, needs.spec.limits.cpu_percent is not None
         tags = self.reserved_tags.intersection(needs.tags)
-        return needs.node, has_cpu_limit, tags, target.nodes, *target.labels.items()
+        return (
+            needs.node,
+            has_cpu_limit,
+            tags,
+            needs.capabilities,
+            target.nodes,
+            *target.labels.items(),
+        )
 
     def _filter(
         self, nodes: list[Node], needs: Requirements, rules: Iterable[Rule]

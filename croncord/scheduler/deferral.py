@@ -130,4 +130,5 @@ class Deferrals:
 
     def _has_no_target(self, job: Job, run: Run) -> bool:
         """Whether a run waits because of the job's own definition, which no node satisfies."""
-        return run.reason is Reason.LIMIT_UNSUPPORTED or not self._placer.matching(job)
+        version = self._state.job_version(run.job_id, run.job_version) or job
+        return run.reason is Reason.LIMIT_UNSUPPORTED or not self._placer.matching(version)

@@ -30,7 +30,7 @@ def failing_runs(
     state: ClusterState, job: Job, result: JobResult, since: datetime
 ) -> list[RunEntry]:
     """Return the job's unrecovered failures after `since`, or its dropped runs of any age."""
-    failures = result.failures(job, state.nodes)
+    failures = result.failures(job, state)
     # A lost run that turns out to have succeeded no longer reports the steps skipped for it.
     failures += [entry for entry, upstream in blocked_steps(state, result) if upstream.did_work]
     entries = [it for it in failures if (it.finished_at or it.nominal_time) >= since]
@@ -56,5 +56,5 @@ def dropped_runs(state: ClusterState, job: Job, result: JobResult) -> list[RunEn
         entry
         for scope, entry in result.dropped.items()
         if (watch.trouble.get(scope) == "missed" or scope in watch.skipping)
-        and is_current_scope(scope, job, state.nodes)
+        and is_current_scope(scope, job, state)
     ]

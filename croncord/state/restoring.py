@@ -207,7 +207,11 @@ def _skipped_records(
 def _targets(state: ClusterState, job: Job) -> list[str]:
     if not job.spec.target.every_node or job.spec.has_groups:
         return [""]
-    found = (it.name for it in state.nodes.values() if may_run(job, it) and not is_leaving(it))
+    found = (
+        it.name
+        for it in state.nodes.values()
+        if may_run(job, it, state.secrets) and not is_leaving(it)
+    )
     return sorted(found) or [""]
 
 

@@ -16,6 +16,7 @@ from croncord.domain.notifications.model import (
 )
 from croncord.domain.source_model import SOURCE_ACTOR
 from croncord.domain.workers import WORKER_KEY_SEAL, seal_name
+from croncord.state.cluster.reservations import unassign_refused
 from croncord.state.command import AuditText, Command
 from croncord.state.sources.table import SOURCES
 from croncord.state.state import ClusterState, Outcome, refuse
@@ -137,6 +138,9 @@ class PutSecret(Command, frozen=True, kw_only=True, tag="PutSecret"):
                 before=f"there are {SECRETS_MAX} secrets already",
             )
         state.secrets[name] = self.secret
+        if self.secret.reference:
+            assigned = map(state.unclaimed_runs, state.nodes_with_runs())
+            unassign_refused(state, [run for runs in assigned for run in runs])
         return Outcome(self.secret)
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:

@@ -197,6 +197,7 @@ def _print_node(node: NodeView) -> None:
             ("requested labels", _requested_labels(node)),
             ("reserved for", fmt.cell(list(node.only_for))),
             ("runs jobs", "-" if node.runs_jobs else "no"),
+            ("capabilities", fmt.cell(list(node.capabilities))),
             ("ephemeral", _ephemeral(node.ephemeral_seconds)),
             ("credential", _credential(node, now)),
             ("version", fmt.cell(node.version)),

@@ -1,24 +1,44 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """Node eligibility: the job's target must match, and the node must accept the job.
 
-Below feature level 4 no node is reserved, ephemeral or without jobs, so only the target counts.
+Below feature level 4 no node is reserved, ephemeral or without jobs, and no job requires a
+capability, so only the target counts.
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
+from typing import Protocol
 
+from croncord.domain.auth.credentials import Secret
+from croncord.domain.capabilities import NO_CAPABILITIES, required_capabilities, setting_for
 from croncord.domain.model import Job, Target, join_names
 from croncord.domain.node_model import Node
 from croncord.domain.runs.placement import matches
 
 
-def accepts(node: Node, tags: Collection[str]) -> bool:
-    """Return whether a node runs jobs with these tags; see `Job.trusted_tags`."""
+class EligibilityTables(Protocol):
+    """What eligibility reads of `croncord.state.state.ClusterState`."""
+
+    @property
+    def nodes(self) -> Mapping[str, Node]:
+        """By name."""
+
+    @property
+    def secrets(self) -> Mapping[str, Secret]:
+        """By name."""
+
+
+def accepts(node: Node, tags: Collection[str], required: frozenset[str]) -> bool:
+    """Return whether a node runs jobs with these `Job.trusted_tags` and required capabilities."""
+    if required and not required.issubset(node.capabilities):
+        return False
     return node.runs_jobs and (not node.only_for or any(tag in tags for tag in node.only_for))
 
 
-def may_run(job: Job, node: Node) -> bool:
+def may_run(job: Job, node: Node, secrets: Mapping[str, Secret]) -> bool:
     """Return whether a node is eligible for a job, even if it is down."""
-    return matches(job.spec.target, node) and accepts(node, job.trusted_tags)
+    return matches(job.spec.target, node) and accepts(
+        node, job.trusted_tags, required_capabilities(job.spec, secrets)
+    )
 
 
 def is_leaving(node: Node) -> bool:
@@ -26,16 +46,43 @@ def is_leaving(node: Node) -> bool:
     return bool(node.ephemeral_seconds) and (node.draining or not node.up)
 
 
-def exclusions(target: Target, tags: Collection[str], nodes: Iterable[Node]) -> str:
+def exclusions(
+    target: Target, tags: Collection[str], required: frozenset[str], nodes: Iterable[Node]
+) -> str:
     """Name the matching nodes that do not accept the job, and why; empty if there are none."""
-    refusing = [node for node in nodes if matches(target, node) and not accepts(node, tags)]
+    matching = [node for node in nodes if matches(target, node)]
+    refusing = [node for node in matching if not accepts(node, tags, NO_CAPABILITIES)]
     clauses = []
     if reserved := [node for node in refusing if node.runs_jobs]:
         wanted = join_names({tag for node in reserved for tag in node.only_for})
         clauses.append(f"{_names_are(reserved)} reserved for jobs tagged {wanted}")
     if idle := [node for node in refusing if not node.runs_jobs]:
         clauses.append(f"{_names_are(idle)} configured to run no jobs")
+    if missing := missing_settings(target, tags, required, matching):
+        clauses.append(missing)
+        if not any(accepts(node, tags, required) for node in matching):
+            clauses.append("add what is missing to a node's configuration and restart that node")
     return "; ".join(clauses)
+
+
+def job_exclusions(job: Job, nodes: Iterable[Node], secrets: Mapping[str, Secret]) -> str:
+    """Explain the results of `may_run`."""
+    required = required_capabilities(job.spec, secrets)
+    return exclusions(job.spec.target, job.trusted_tags, required, nodes)
+
+
+def missing_settings(
+    target: Target, tags: Collection[str], required: frozenset[str], nodes: Iterable[Node]
+) -> str:
+    """Name the nodes that lack only capabilities, with the settings that would enable them."""
+    if not required:
+        return ""
+    willing = [it for it in nodes if matches(target, it) and accepts(it, tags, NO_CAPABILITIES)]
+    return "; ".join(
+        f"{_names_are(lacking)} missing the setting {setting_for(capability)}"
+        for capability in sorted(required)
+        if (lacking := [it for it in willing if capability not in it.capabilities])
+    )
 
 
 def _names_are(nodes: Collection[Node]) -> str:

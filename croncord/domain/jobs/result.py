@@ -12,9 +12,8 @@ from typing import Final, Self
 
 import msgspec
 
-from croncord.domain.jobs.eligibility import may_run
+from croncord.domain.jobs.eligibility import EligibilityTables, may_run
 from croncord.domain.model import Job, Value
-from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.outcome import (
     counted_runs,
@@ -162,12 +161,12 @@ class JobResult(Value, frozen=True, kw_only=True):
         entries = (*self.current, *self.conclusive.values())
         return bool(self.dropped) or any(it.state in FAILURE_STATES for it in entries)
 
-    def failures(self, job: Job, nodes: Mapping[str, Node]) -> list[RunEntry]:
+    def failures(self, job: Job, tables: EligibilityTables) -> list[RunEntry]:
         """Return the runs in `FAILURE_STATES` that no success on their node has followed."""
         found = {it.id: it for it in self.current if it.state in FAILURE_STATES}
         found |= {it.id: it for it in self.conclusive.values() if it.state in FAILURE_STATES}
         scopes = ((overlap_scope(job.spec.target, it.target), it) for it in found.values())
-        return [it for scope, it in scopes if is_current_scope(scope, job, nodes)]
+        return [it for scope, it in scopes if is_current_scope(scope, job, tables)]
 
 
 def worst_entry(entries: Collection[RunEntry]) -> RunEntry | None:
@@ -189,12 +188,13 @@ def _lacks_nodes(entries: Iterable[RunEntry]) -> bool:
     return any(nodes[path] < it.shard_count for path, it in steps)
 
 
-def is_current_scope(scope: str, job: Job, nodes: Mapping[str, Node]) -> bool:
+def is_current_scope(scope: str, job: Job, tables: EligibilityTables) -> bool:
     """Return whether the job can still succeed in a scope: its node must exist and match."""
     if not scope:
         return True
     is_per_node = overlap_scope(job.spec.target, scope) == scope
-    return is_per_node and scope in nodes and may_run(job, nodes[scope])
+    node = tables.nodes.get(scope) if is_per_node else None
+    return node is not None and may_run(job, node, tables.secrets)
 
 
 def was_never_due(run: Run) -> bool:
@@ -202,7 +202,7 @@ def was_never_due(run: Run) -> bool:
     return run.is_later and (run.finished_at or run.decided_at) < run.nominal_time
 
 
-def with_run(result: JobResult, run: Run, job: Job, nodes: Mapping[str, Node]) -> JobResult:
+def with_run(result: JobResult, run: Run, job: Job, tables: EligibilityTables) -> JobResult:
     """Return the result after a run has finished, or after its record was corrected."""
     if was_never_due(run) or (run.node_left and run.shard_count == 1):
         return result
@@ -211,7 +211,7 @@ def with_run(result: JobResult, run: Run, job: Job, nodes: Mapping[str, Node]) -
     latest = _with_latest(result.latest, entry, f"{entry.flow} {run.slot}")
     if len(latest) == 1:  # once per due time, not once per node
         conclusive, dropped = (
-            {key: it for key, it in entries.items() if is_current_scope(key, job, nodes)}
+            {key: it for key, it in entries.items() if is_current_scope(key, job, tables)}
             for entries in (conclusive, dropped)
         )
     if run.state is RunState.SUCCEEDED or run.state in FAILURE_STATES:
@@ -230,7 +230,7 @@ def with_run(result: JobResult, run: Run, job: Job, nodes: Mapping[str, Node]) -
             dropped = dropped | {scope: entry}
     result = msgspec.structs.replace(result, latest=latest, conclusive=conclusive, dropped=dropped)
     is_counted = conclusive.get(scope) is entry or (is_exempt(entry) and entry in latest.values())
-    if is_counted and _completes_success(result, entry, job, nodes):
+    if is_counted and _completes_success(result, entry, job, tables):
         ended = run.finished_at or run.decided_at
         return msgspec.structs.replace(
             result, succeeded_at=max(ended, result.succeeded_at or ended)
@@ -273,7 +273,7 @@ def _with_newer(
 
 
 def _completes_success(
-    result: JobResult, entry: RunEntry, job: Job, nodes: Mapping[str, Node]
+    result: JobResult, entry: RunEntry, job: Job, tables: EligibilityTables
 ) -> bool:
     if entry.state is not RunState.SUCCEEDED and not is_exempt(entry):
         return False
@@ -283,7 +283,7 @@ def _completes_success(
         for it in result.latest.values()
         if is_exempt(it) and it.nominal_time == entry.nominal_time
     }
-    return done >= max(1, entry.shard_count - len(left)) and not result.failures(job, nodes)
+    return done >= max(1, entry.shard_count - len(left)) and not result.failures(job, tables)
 
 
 def without_run(result: JobResult, run_id: str) -> JobResult:
@@ -308,8 +308,8 @@ def _without(entries: Mapping[str, RunEntry], run_id: str) -> dict[str, RunEntry
     return {key: it for key, it in entries.items() if it.id != run_id}
 
 
-def result_of_runs(runs: Iterable[Run], job: Job, nodes: Mapping[str, Node]) -> JobResult:
+def result_of_runs(runs: Iterable[Run], job: Job, tables: EligibilityTables) -> JobResult:
     result = JobResult()
     for run in sorted(runs, key=lambda run: RunEntry.of(run).order):
-        result = with_run(result, run, job, nodes)
+        result = with_run(result, run, job, tables)
     return result

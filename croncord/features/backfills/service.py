@@ -83,7 +83,10 @@ class BackfillService:
         times = self._times(job, since, until, body.max_parallel)
         each = len(job.spec.for_each.items) or 1
         if job.spec.target.every_node:
-            each = sum(may_run(job, it) and not is_leaving(it) for it in state.nodes.values())
+            each = sum(
+                may_run(job, it, state.secrets) and not is_leaving(it)
+                for it in state.nodes.values()
+            )
         return ops.BackfillPreview(
             times=len(times),
             runs=len(times) * each,

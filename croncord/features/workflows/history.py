@@ -115,7 +115,7 @@ class WorkflowHistory:
         state = self._services.replica.state
         if job.id not in state.jobs:
             return []
-        worst = worst_entry(state.result_of(job.id).failures(job, state.nodes))
+        worst = worst_entry(state.result_of(job.id).failures(job, state))
         run = (self._services.ledger.get(worst.id) or state.run(worst.id)) if worst else None
         return [run] if run else []
 

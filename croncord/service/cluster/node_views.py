@@ -154,6 +154,7 @@ class NodeWatch:
             only_for=node.only_for,
             ephemeral_seconds=node.ephemeral_seconds,
             runs_jobs=node.runs_jobs,
+            capabilities=node.capabilities,
         )
 
     def _state(self, node: Node, problem: str | None, vitals: Vitals | None) -> str:

@@ -33,7 +33,7 @@ from croncord.service.concurrency_limit import Slots
 from croncord.service.implements import implements
 from croncord.service.jobs.dry_run import JobDraft
 from croncord.service.jobs.edits import tick_changes
-from croncord.service.jobs.matching_nodes import placement
+from croncord.service.jobs.matching_nodes import placement, without_hidden_secrets
 from croncord.service.jobs.script_check import ScriptFacts, script_facts
 from croncord.service.jobs.warnings import JobWarnings
 from croncord.service.lookup import find_job, naming_errors, normalize_names
@@ -241,7 +241,7 @@ class JobCheck:
                 notes=list(dict.fromkeys(notes)),
             )
         if "target" not in invalid_fields:
-            where = placement(state, spec, old)
+            where = placement(state, without_hidden_secrets(state, caller, spec, old), old)
             report = replace(report, matching_nodes=where.matching, placement=where.text)
         return report
 

@@ -1,17 +1,36 @@
 """The nodes that a job can currently run on."""
 
+from msgspec.structs import replace
+
+from croncord.domain.capabilities import required_capabilities
 from croncord.domain.jobs.eligibility import is_leaving
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.node_model import Node
 from croncord.operations.jobs import PlacementView
 from croncord.scheduler.admission import Admission, Requirements
+from croncord.service.auth.rbac import Caller
+from croncord.service.lookup import may_use_secret
 from croncord.state.state import ClusterState
 from croncord.text.format import plural
 
 
-def requirements(spec: JobSpec, saved: Job | None) -> Requirements:
+def requirements(state: ClusterState, spec: JobSpec, saved: Job | None) -> Requirements:
     """Return the requirements of a definition. `saved` is the job that it belongs to."""
-    return Requirements(spec, set(spec.tags).difference(saved.rights.foreign_tags if saved else ()))
+    tags = set(spec.tags).difference(saved.rights.foreign_tags if saved else ())
+    return Requirements(spec, tags, capabilities=required_capabilities(spec, state.secrets))
+
+
+def without_hidden_secrets(
+    state: ClusterState, caller: Caller, spec: JobSpec, saved: Job | None
+) -> JobSpec:
+    """Drop added secrets that the caller may not use: the matching nodes would reveal them."""
+    kept = tuple(
+        name
+        for name in spec.secrets
+        if (saved is not None and name in saved.spec.secrets)
+        or (name in state.secrets and may_use_secret(caller, state.secrets[name]))
+    )
+    return spec if kept == spec.secrets else replace(spec, secrets=kept)
 
 
 def eligible_nodes(admission: Admission, needs: Requirements) -> list[Node]:
@@ -22,7 +41,7 @@ def eligible_nodes(admission: Admission, needs: Requirements) -> list[Node]:
 
 def placement(state: ClusterState, spec: JobSpec, saved: Job | None = None) -> PlacementView:
     """Return the nodes that currently match, with a text such as `3 of 5 nodes match`."""
-    admission, needs = Admission.from_reports(state), requirements(spec, saved)
+    admission, needs = Admission.from_reports(state), requirements(state, spec, saved)
     members = eligible_nodes(admission, needs)
     free = [node.name for node in members if not admission.refusals(node, needs)]
     total = len(state.nodes)

@@ -16,7 +16,7 @@ from croncord.domain.auth.credentials import Token
 from croncord.domain.calendar_model import Calendar
 from croncord.domain.calendars import preview_days
 from croncord.domain.fields import merge_patch, utc_milliseconds
-from croncord.domain.jobs.eligibility import exclusions, may_run
+from croncord.domain.jobs.eligibility import job_exclusions, may_run
 from croncord.domain.jobs.input_fields import expand_short_forms
 from croncord.domain.jobs.schedule_preview import Preview, iso_utc, preview
 from croncord.domain.jobs.validation import READ_ONLY, decode_script, environment_errors
@@ -96,12 +96,12 @@ class JobFilter(NamedTuple):
             and self.paused is None
         )
 
-    def matching(self, jobs: Sequence[Job]) -> list[Job]:
+    def matching(self, state: ClusterState, jobs: Sequence[Job]) -> list[Job]:
         words, nodes, paused, without_tags, owners = self
         return [
             job
             for job in jobs
-            if (not nodes or all(may_run(job, node) for node in nodes))
+            if (not nodes or all(may_run(job, node, state.secrets) for node in nodes))
             and paused in (None, job.spec.paused)
             and without_tags.isdisjoint(job.spec.tags)
             and (not owners or job.spec.owner.lower() in owners)
@@ -206,7 +206,7 @@ class JobService:
         entries: list[Entry] = []
         by_state: Counter[str] = Counter()
         for start in range(0, len(jobs), _BATCH):
-            for job in wanted.matching(jobs[start : start + _BATCH]):
+            for job in wanted.matching(state, jobs[start : start + _BATCH]):
                 its_state = job_state(state, job)
                 by_state[its_state] += 1
                 if not wanted_states or its_state in wanted_states:
@@ -415,8 +415,8 @@ class JobService:
         on = state.nodes.get(node)
         if node and on is None:
             errors.append(FieldError("node", f"node {node[:128]!r} not found"))
-        elif on is not None and not may_run(job, on):
-            cause = exclusions(job.spec.target, job.trusted_tags, [on])
+        elif on is not None and not may_run(job, on, state.secrets):
+            cause = job_exclusions(job, [on], state.secrets)
             errors.append(FieldError("node", cause or f"{node!r} does not match the job's target"))
         if len(idempotency_key) > 128 or not idempotency_key.isprintable():
             errors.append(FieldError("idempotency_key", "must be at most 128 printable characters"))

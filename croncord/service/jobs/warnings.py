@@ -25,7 +25,11 @@ from croncord.scheduler.admission import Admission, check_availability, check_li
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job
 from croncord.service.auth.visibility import sees
-from croncord.service.jobs.matching_nodes import eligible_nodes, requirements
+from croncord.service.jobs.matching_nodes import (
+    eligible_nodes,
+    requirements,
+    without_hidden_secrets,
+)
 from croncord.service.jobs.wait_warnings import date_warnings, endless_wait_warnings
 from croncord.service.lookup import may_use_secret
 from croncord.state.runs.after_end import has_scheduled_run
@@ -150,7 +154,8 @@ class JobWarnings:
 
     def _nodes(self, spec: JobSpec, old: Job | None) -> Iterator[str]:
         admission = Admission.from_reports(self._state, self._node_reports)
-        needs = requirements(spec, old)
+        spec = without_hidden_secrets(self._state, self._caller, spec, old)
+        needs = requirements(self._state, spec, old)
         nodes = eligible_nodes(admission, needs)
         if not nodes and (excluded := admission.exclusions(needs)):
             yield f"No node currently accepts this job, so its runs would be missed: {excluded}."
@@ -162,6 +167,11 @@ class JobWarnings:
             yield (
                 "No matching node can currently enforce limits.cpu_percent, so runs would "
                 "not start. Run `croncord node show` to see what a node is missing."
+            )
+        if nodes and spec.target.every_node and (missing := admission.missing_settings(needs)):
+            yield (
+                f"This job does not run on every node of its target: {missing}. Configure and "
+                "restart those nodes, or narrow the target."
             )
 
     def _secrets(self, spec: JobSpec, old: Job | None) -> Iterator[str]:

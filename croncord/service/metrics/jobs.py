@@ -93,7 +93,7 @@ class JobMetrics:
         return _Summary(
             _timestamp(result.succeeded_at or self._earlier_success(state, job.id)),
             _duration(state.recent.get(job.id, ())),
-            max(job.failures, _failed(result.failures(job, state.nodes))),
+            max(job.failures, _failed(result.failures(job, state))),
             job.spec.paused,
         )
 

@@ -6,6 +6,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
+from croncord.domain.capabilities import required_capabilities
 from croncord.domain.feature_level import reworded, since
 from croncord.domain.jobs.eligibility import accepts
 from croncord.domain.jobs.schedule_preview import iso_utc
@@ -124,7 +125,7 @@ def _run_once(
     for job in sorted(jobs, key=lambda job: job.id):
         if not matches(job.spec.target, node, exactly=state.level < 2):
             continue
-        if not accepts(node, job.trusted_tags):
+        if not accepts(node, job.trusted_tags, required_capabilities(job.spec, state.secrets)):
             continue
         row = msgspec.structs.replace(
             new_run(

@@ -3,6 +3,7 @@
 
 from collections.abc import Iterable
 
+from croncord.domain.capabilities import required_capabilities
 from croncord.domain.jobs.eligibility import accepts
 from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import RunState
@@ -19,7 +20,9 @@ def tags_of(state: ClusterState, job: Job) -> tuple[str, ...]:
 def is_accepted(state: ClusterState, name: str, job: Job | None) -> bool:
     """Whether a node accepts this version of a job. The planner handles unknown nodes and jobs."""
     node = state.nodes.get(name)
-    return node is None or job is None or accepts(node, tags_of(state, job))
+    if node is None or job is None:
+        return True
+    return accepts(node, tags_of(state, job), required_capabilities(job.spec, state.secrets))
 
 
 def unassign_refused(state: ClusterState, runs: Iterable[Run]) -> None:

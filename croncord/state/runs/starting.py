@@ -5,7 +5,7 @@ from datetime import datetime
 
 import msgspec
 
-from croncord.domain.jobs.eligibility import exclusions, is_leaving, may_run
+from croncord.domain.jobs.eligibility import is_leaving, job_exclusions, may_run
 from croncord.domain.model import Job, script_sha256
 from croncord.domain.node_model import Node
 from croncord.domain.runs.gates import QUEUE_MAX, gates_of, stopping_pause
@@ -155,7 +155,11 @@ def size_error(state: ClusterState, job: Job, groups: int) -> str:
 
 
 def _nodes(state: ClusterState, job: Job) -> list[Node]:
-    found = (node for node in state.nodes.values() if may_run(job, node) and not is_leaving(node))
+    found = (
+        node
+        for node in state.nodes.values()
+        if may_run(job, node, state.secrets) and not is_leaving(node)
+    )
     return sorted(found, key=lambda node: node.name)
 
 
@@ -171,7 +175,7 @@ def _for_each_node(state: ClusterState, job: Job, run: Run) -> list[Run]:
     nodes = _nodes(state, job)
     if not nodes:
         end = skipped if state.level >= 4 and run.awaits_approval else missed
-        detail = exclusions(job.spec.target, job.trusted_tags, state.nodes.values()) or run.detail
+        detail = job_exclusions(job, state.nodes.values(), state.secrets) or run.detail
         return [end(msgspec.structs.replace(run, detail=detail), Reason.NO_TARGET)]
     if job.spec.has_groups:  # a node that is down may be back at its turn
         return members_of(run, nodes=[node.name for node in nodes])

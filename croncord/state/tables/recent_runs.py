@@ -6,6 +6,7 @@ from datetime import datetime
 
 from sortedcontainers import SortedList
 
+from croncord.domain.auth.credentials import Secret
 from croncord.domain.jobs.result import (
     Acknowledgment,
     JobResult,
@@ -32,6 +33,7 @@ class RecentRuns(NotifyTables):
     level: int
     jobs: Table[Job]
     nodes: Table[Node]
+    secrets: Table[Secret]
 
     def __init__(self) -> None:
         super().__init__()
@@ -60,7 +62,7 @@ class RecentRuns(NotifyTables):
         if job is None:
             return JobResult()
         runs = (run for run in self.recent.get(job_id, ()) if not run.group)
-        return result_of_runs(runs, job, self.nodes)
+        return result_of_runs(runs, job, self)
 
     def last_state(self, job_id: str) -> str | None:
         """Return `result_of(job_id).state`, from an index."""
@@ -89,12 +91,12 @@ class RecentRuns(NotifyTables):
         """Store the record that stands for a run group. Its members are not in the job's result."""
         if job := self.jobs.get(result.job_id):
             before = without_nodes(self.result_of(job.id), result.nominal_time)
-            self.results[job.id] = with_run(before, result, job, self.nodes)
+            self.results[job.id] = with_run(before, result, job, self)
             self._result_changed(job.id)
 
     def _add_recent(self, job: Job, run: Run) -> None:
         if self.level >= 4 and not run.group:
-            self.results[job.id] = with_run(self.result_of(job.id), run, job, self.nodes)
+            self.results[job.id] = with_run(self.result_of(job.id), run, job, self)
         rows = [row for row in self.recent.get(job.id, ()) if row.id != run.id]
         self._set_recent(job.id, sorted([*rows, run], key=lambda row: row.id)[-RECENT_KEPT:])
 

@@ -12,6 +12,8 @@ from typing import Final, Literal, NamedTuple, Protocol
 
 from sortedcontainers import SortedList
 
+from croncord.domain.auth.credentials import Secret
+from croncord.domain.capabilities import required_capabilities
 from croncord.domain.model import Job
 from croncord.domain.runs.gates import GATES, Source, gates_of, queues, source_of
 from croncord.domain.runs.lifecycle import Reason, Trigger
@@ -32,6 +34,7 @@ class Tables(Protocol):
     """What the grouping reads of `croncord.state.state.ClusterState`."""
 
     jobs: Table[Job]
+    secrets: Table[Secret]
 
     def job_version(self, job_id: str, version: int) -> Job | None:
         """See `ClusterState`."""
@@ -87,6 +90,7 @@ class Needs(NamedTuple):
     nodes: tuple[str, ...]
     labels: frozenset[tuple[str, str]]
     reserved_tags: frozenset[str]
+    capabilities: frozenset[str]
     limits_cpu: bool
     target: str
     is_member: bool
@@ -133,6 +137,8 @@ class RunQueues:
     def __init__(self) -> None:
         self.runs: dict[str, Run] = {}
         self._grouping: Grouping | None = None
+        self._secrets_digest = 0
+        self._references: dict[str, str] = {}
         self._reset()
 
     def _reset(self) -> None:
@@ -194,12 +200,22 @@ class RunQueues:
         if was_set_back or grouping != self._grouping:
             self._grouping = grouping
             self._reset()
+        if state.secrets.digest != self._secrets_digest:
+            self._secrets_changed(state.secrets)
         while self.not_due and self.not_due[0][0] <= due_until:
             due_at, run_id = self.not_due.pop(0)
             self._newest_due = max(due_at, self._newest_due or due_at)
             self._enter(state, self.runs[run_id], grouping)
         while self._changed:
             self._file(state, self._changed.pop(), grouping)
+
+    def _secrets_changed(self, secrets: Table[Secret]) -> None:
+        """Mark all lines for regrouping if the capabilities that jobs require may have changed."""
+        references = {it.name: it.reference for it in secrets.values() if it.reference}
+        if references != self._references:
+            for job_id in self._lines:
+                self.job_changed(job_id)
+        self._secrets_digest, self._references = secrets.digest, references
 
     def _mark(self, run: Run) -> None:
         if run.job_id in self._lines:
@@ -252,7 +268,7 @@ class RunQueues:
         if not has_turn:
             self.without_turn.add(key)
             return
-        line.needs = _needs(job, state.jobs.get(job.id), key, grouping.reserved_tags)
+        line.needs = _needs(state, job, key, grouping.reserved_tags)
         line.listed = line.positions[0], line.by_age[0]
         if line.needs not in self.by_needs:
             self.by_needs[line.needs] = Queue()
@@ -317,8 +333,8 @@ def may_be_skipped(job: Job, key: LineKey) -> bool:
     return job.spec.overlap == "skip" and not waits
 
 
-def _needs(job: Job, current: Job | None, key: LineKey, reserved_tags: frozenset[str]) -> Needs:
-    spec = job.spec
+def _needs(state: Tables, job: Job, key: LineKey, reserved_tags: frozenset[str]) -> Needs:
+    spec, current = job.spec, state.jobs.get(job.id)
     start_rules: tuple[object, ...] = ()
     if current is not None and GATES[key.source].calendar == "start_time" and not key.is_retry:
         now = current.spec
@@ -329,6 +345,7 @@ def _needs(job: Job, current: Job | None, key: LineKey, reserved_tags: frozenset
         nodes=spec.target.nodes,
         labels=frozenset(spec.target.labels.items()),
         reserved_tags=reserved_tags.intersection(job.trusted_tags, (current or job).trusted_tags),
+        capabilities=required_capabilities(spec, state.secrets),
         limits_cpu=spec.limits.cpu_percent is not None,
         target=key.required_node,
         is_member=key.is_member and bool(key.target) and not key.is_retry,

@@ -168,7 +168,9 @@ def _is_partial(state: ClusterState, job: Job, run: Run) -> bool:
     if run.shard_count > 1:
         return bool(run.rerun_of)
     others = (node for node in state.nodes.values() if node.name != run.target)
-    return not _is_for_scheduled_time(run) and any(may_run(job, node) for node in others)
+    return not _is_for_scheduled_time(run) and any(
+        may_run(job, node, state.secrets) for node in others
+    )
 
 
 def _ended(run: Run) -> Ended:

@@ -60,7 +60,11 @@ def dated_path(condition: Condition, day: date) -> str:
 
 def checks_files(state: ClusterState, job: Job, node: Node) -> bool:
     """Whether the node could execute a run of this job version, and so may report its files."""
-    return not node.draining and may_run(job, node) and is_accepted(state, node.name, job)
+    return (
+        not node.draining
+        and may_run(job, node, state.secrets)
+        and is_accepted(state, node.name, job)
+    )
 
 
 class Finding(Part, frozen=True, kw_only=True):

@@ -10,10 +10,12 @@ from collections.abc import Iterator
 
 import msgspec
 
-from croncord.domain.jobs.eligibility import may_run
+from croncord.domain.capabilities import required_capabilities
+from croncord.domain.jobs.eligibility import accepts
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.outcome import Result, conditions, meets_condition, result_of
+from croncord.domain.runs.placement import matches
 from croncord.domain.runs.record import Handover, Inherited, Run, run_id
 from croncord.state.command import Command
 from croncord.state.groups.handover import combined, handover_of
@@ -104,8 +106,14 @@ def _has_same_nodes(state: ClusterState, upstream: Job, job: Job) -> bool:
     is_same = first.labels == second.labels and set(first.nodes) == set(second.nodes)
     if not (first.every_node and second.every_node and is_same) or job.spec.has_groups:
         return False
-    reserved = (node for node in state.nodes.values() if node.only_for)
-    return all(may_run(upstream, node) == may_run(job, node) for node in reserved)
+    before, after = (required_capabilities(it.spec, state.secrets) for it in (upstream, job))
+    needs_differ = before != after
+    return not any(
+        accepts(node, upstream.trusted_tags, before) != accepts(node, job.trusted_tags, after)
+        and matches(first, node)
+        for node in state.nodes.values()
+        if node.only_for or needs_differ
+    )
 
 
 def new_step(

@@ -190,7 +190,7 @@ def test_a_failure_on_a_node_that_closed_no_longer_counts(close):
     for run in cluster.claim_all():
         cluster.finish(run, RunState.FAILED if run.node == "n2" else RunState.SUCCEEDED)
     close(cluster, "n2")
-    assert cluster.state.result_of(job.id).failures(job, cluster.state.nodes) == []
+    assert cluster.state.result_of(job.id).failures(job, cluster.state) == []
 
 
 def test_a_node_cannot_end_its_reservation_and_a_worker_cannot_opt_out_of_jobs():

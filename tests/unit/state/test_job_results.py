@@ -1,6 +1,7 @@
 """A job's state and health come from the runs of all nodes, in the order of events."""
 
 from datetime import timedelta
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -121,7 +122,8 @@ def test_the_result_equals_the_outcome_function_in_any_order_of_finishing(data):
     ]
     result, job = JobResult(), Cluster().add_job(target=EVERY_NODE)
     for run in data.draw(st.permutations(runs)):
-        result = with_run(result, run, job, {it: node(it) for it in ("n1", "n2", "n3")})
+        nodes = {it: node(it) for it in ("n1", "n2", "n3")}
+        result = with_run(result, run, job, SimpleNamespace(nodes=nodes, secrets={}))
     expected = group_outcome(run for run in runs if run.nominal_time == runs[-1].nominal_time)
     assert (result.worst.state, result.text) == (expected.state, expected.text)
 

@@ -197,4 +197,4 @@ def test_an_interrupted_rollout_becomes_the_result_of_its_job():
     cluster.decide()
     cluster.claim_all()
     state, *_ = restored(cluster)
-    assert [it.state for it in state.result_of(job.id).failures(job, state.nodes)] == ["lost"]
+    assert [it.state for it in state.result_of(job.id).failures(job, state)] == ["lost"]

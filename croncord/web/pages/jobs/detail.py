@@ -131,7 +131,7 @@ class JobPage:
     def _latest_failure(self, caller: Caller, job_id: str) -> RunView | None:
         """Return the newest failure that no success on its node has followed."""
         state = self._frame.services.replica.state
-        failures = state.result_of(job_id).failures(find_job(state, caller, job_id), state.nodes)
+        failures = state.result_of(job_id).failures(find_job(state, caller, job_id), state)
         if not failures:
             return None
         latest = max(failures, key=lambda it: it.order)

@@ -300,7 +300,7 @@ async def test_shared_job_on_reserved_nodes_takes_no_code_from_the_other_team(of
 async def test_tag_added_before_a_node_was_reserved_does_not_open_it(office, jobs):
     await jobs.create(TEAM_A, fields(tags=BOTH))
     reserve(office, "team-b")
-    assert not may_run(saved(office), office.replica.state.nodes["n2"])
+    assert not may_run(saved(office), office.replica.state.nodes["n2"], {})
 
 
 async def test_join_token_reserves_a_tag_before_its_first_node_joins(office, jobs):

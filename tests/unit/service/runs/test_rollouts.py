@@ -363,7 +363,7 @@ async def test_a_success_on_one_node_does_not_clear_the_failure_of_a_group(offic
     await office.start("roll", node="n3")
     await office.end("roll")
     job = office.state.job_named("roll")
-    failures = office.state.result_of(job.id).failures(job, office.state.nodes)
+    failures = office.state.result_of(job.id).failures(job, office.state)
     assert ([it.id for it in failures], kinds(office)) == ([canary.id], ["failure"])
 
 
