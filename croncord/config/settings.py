@@ -8,6 +8,7 @@ from typing import Any, Literal
 
 import msgspec
 
+from croncord.config.containers import check_allowed_volumes, parse_allowed_volumes
 from croncord.config.file import read_config_file
 from croncord.config.node_identity import StoredIdentity, no_stored_identity
 from croncord.config.security_policy import (
@@ -185,6 +186,11 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     def notify_commands(self) -> dict[str, str]:
         """Paths of the notification programs, by name."""
         return dict(split_pair(text, "notify_command") for text in self.notify_command)
+
+    @property
+    def container_volumes(self) -> dict[Path, bool]:
+        """The host paths that jobs may mount, and whether each is read-only."""
+        return parse_allowed_volumes(self.container_volume)
 
     @property
     def secret_commands(self) -> dict[str, str]:
@@ -418,6 +424,7 @@ def check(settings: Settings) -> None:
             hint="Example: page=/usr/local/bin/page-oncall",
         )
     _check_counts(settings)
+    check_allowed_volumes(settings.container_volumes, settings.data_dir)
     if settings.role == "worker":
         check_worker(settings)
     _check_security_policy(settings.security_policy)

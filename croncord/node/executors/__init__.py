@@ -1,0 +1,1 @@
+"""Executors: run a job as a host process or in a container."""

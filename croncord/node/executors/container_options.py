@@ -1,0 +1,209 @@
+"""The options with which podman or Docker creates a job's container.
+
+The runtime can have root's privileges, and the job's author chooses the image. These options keep
+the container within the rights that the job's user has on the host.
+"""
+
+import json
+import os
+import posixpath
+import resource
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from croncord.domain.jobs.container_rules import Volume, image_error
+from croncord.node.executors.container_variables import restoring_commands
+from croncord.node.executors.container_volumes import resolve_volume
+from croncord.node.shim.rundir import StartRefused
+from croncord.protocol.ports import LaunchRequest, LogKey
+
+if TYPE_CHECKING:
+    from croncord.config.settings import Settings
+    from croncord.node.process.launch_spec import Account
+
+_PROXIES: Final = tuple(
+    spelling
+    for kind in ("http", "https", "ftp", "all", "no")
+    for spelling in (f"{kind}_proxy", f"{kind.upper()}_PROXY")
+)
+_CLI_PREFIXES: Final = ("CONTAINERS_", "CONTAINER_", "DOCKER_", "PODMAN_", "XDG_", "SSL_CERT_")
+_CLI_VARIABLES: Final = frozenset(
+    {"PATH", "HOME", "USER", "LOGNAME", "TMPDIR", "DBUS_SESSION_BUS_ADDRESS"}
+    | {"REGISTRY_AUTH_FILE", "STORAGE_DRIVER", "STORAGE_OPTS", *_PROXIES}
+)
+_DOCKER_UMASK: Final = 0o022
+_CPU_PERIOD_MICROSECONDS: Final = 100_000
+
+
+class ContainerSettings(NamedTuple):
+    """A node's settings for container jobs."""
+
+    runtime: str
+    """`podman` or `docker`."""
+    allowed_volumes: Mapping[Path, bool]
+    """The host paths that jobs may mount, and whether each is read-only."""
+    cli_environment: Mapping[str, str]
+    """The complete environment of the runtime's CLI."""
+    data_dir: Path
+
+    @property
+    def owner_label(self) -> str:
+        """The label that separates this node's containers from those of others on the host."""
+        return f"croncord.data-dir={os.path.realpath(self.data_dir)}"
+
+
+def container_settings(
+    settings: "Settings", environment: Mapping[str, str]
+) -> ContainerSettings | None:
+    """Return None for a node without a runtime. `environment` is the daemon's."""
+    if settings.container_runtime == "none":
+        return None
+    inherited = {
+        name: value
+        for name, value in environment.items()
+        if name in _CLI_VARIABLES or name.startswith(_CLI_PREFIXES)
+    }
+    return ContainerSettings(
+        settings.container_runtime, settings.container_volumes, inherited, settings.data_dir
+    )
+
+
+def container_name(key: LogKey) -> str:
+    """The runtime refuses a second container with this name."""
+    return f"croncord-{key.run_id}-{key.attempt}"
+
+
+def create_arguments(
+    settings: ContainerSettings,
+    request: LaunchRequest,
+    account: "Account",
+    mounts: Sequence[Volume],
+    command: Sequence[str],
+) -> list[str]:
+    """Return what follows `RUNTIME create` and the options of `pass_variables`.
+
+    `account` comes from `job_account`, `mounts` are CronCord's own, and `command` runs in the
+    container. Call `check_limits` between `create` and `start`. Blocks. Raises StartRefused.
+    """
+    container = request.container
+    if message := image_error(container.image):
+        raise StartRefused(f"container.image {message}")
+    volumes = [
+        resolve_volume(text, settings.allowed_volumes, settings.data_dir, account)
+        for text in container.volumes
+    ]
+    program, *arguments = _with_prelude(settings, request, command)
+    runtime_options = _podman_options if settings.runtime == "podman" else _docker_options
+    options = [
+        f"--name={container_name(request.key)}",
+        f"--label={settings.owner_label}",
+        f"--label=croncord.run={request.key.run_id}",
+        f"--label=croncord.attempt={request.key.attempt}",
+        "--pull=never",
+        "--init",
+        "--log-driver=none",
+        "--no-healthcheck",
+        "--stop-signal=SIGTERM",
+        "--security-opt=no-new-privileges",
+        *runtime_options(request, program),
+        *_user_options(settings, request, account),
+        *_limit_options(request),
+        *map(_mount_option, (*mounts, *volumes)),
+    ]
+    if container.network != "bridge":
+        options.append(f"--network={container.network}")
+    if request.working_directory:
+        options.append(f"--workdir={posixpath.join('/', request.working_directory)}")
+    return [*options, "--", container.image, *arguments]
+
+
+def _variables(request: LaunchRequest) -> tuple[Mapping[str, str], ...]:
+    return request.environment, request.private_environment, request.secrets
+
+
+def _with_prelude(
+    settings: ContainerSettings, request: LaunchRequest, command: Sequence[str]
+) -> Sequence[str]:
+    """Let the image's shell set up what the runtime has no option for, if there is any."""
+    steps = [step for variables in _variables(request) for step in restoring_commands(variables)]
+    if settings.runtime == "docker" and request.umask != _DOCKER_UMASK:
+        steps.append(f"umask {request.umask:04o}")
+    if not steps:
+        return command
+    return ["/bin/sh", "-c", "; ".join([*steps, 'exec "$@"']), "sh", *command]
+
+
+def _podman_options(request: LaunchRequest, program: str) -> list[str]:
+    return [
+        f"--entrypoint={json.dumps([program])}",
+        f"--umask={request.umask:04o}",
+        "--http-proxy=false",
+        "--systemd=false",
+        "--sdnotify=ignore",
+    ]
+
+
+def _docker_options(request: LaunchRequest, program: str) -> list[str]:
+    # The client adds the proxies of its config.json, with their passwords, unless they are set.
+    unset = (name for name in _PROXIES if not any(name in it for it in _variables(request)))
+    return [f"--entrypoint={program}", *(f"--env={name}=" for name in unset)]
+
+
+def _user_options(
+    settings: ContainerSettings, request: LaunchRequest, account: "Account"
+) -> Iterator[str]:
+    if account.uid == 0:
+        if request.user:
+            yield f"--user=0:{account.gid}"
+        return
+    yield "--cap-drop=ALL"
+    if not account.is_other and _is_rootless(settings, account):
+        # Root in a rootless container is the daemon's user on the host.
+        yield "--user=0:0"
+        return
+    yield f"--user={account.uid}:{account.gid}"
+    groups = sorted(set(account.groups) - {account.gid})
+    # Runtimes first look up even a number as a name in the image's /etc/group, which could map it
+    # to any group. Only podman can be made to read another file.
+    if groups and settings.runtime == "podman":
+        yield _mount_option(Volume("/etc/group", "/etc/group", is_read_only=True))
+        yield from (f"--group-add={group}" for group in groups)
+
+
+def _is_rootless(settings: ContainerSettings, account: "Account") -> bool:
+    """Return whether the runtime runs as the daemon's user, who is not root."""
+    is_podman = settings.runtime == "podman"
+    address = settings.cli_environment.get("CONTAINER_HOST" if is_podman else "DOCKER_HOST")
+    if not address:
+        return is_podman
+    socket = Path(address.removeprefix("unix://"))
+    return socket.is_socket() and socket.stat().st_uid == account.uid
+
+
+def _limit_options(request: LaunchRequest) -> Iterator[str]:
+    if request.memory_bytes is not None:
+        yield f"--memory={request.memory_bytes}"
+        yield f"--memory-swap={request.memory_bytes}"  # memory and swap together
+    if request.processes is not None:
+        yield f"--pids-limit={request.processes + 1}"  # the init process counts too
+    if request.cpu_percent is not None:
+        # Not --cpus, which Docker refuses if it exceeds the host's cores.
+        yield f"--cpu-period={_CPU_PERIOD_MICROSECONDS}"
+        yield f"--cpu-quota={request.cpu_percent * _CPU_PERIOD_MICROSECONDS // 100}"
+    if request.open_files is not None:
+        limit = min(request.open_files, resource.getrlimit(resource.RLIMIT_NOFILE)[1])
+        yield f"--ulimit=nofile={limit}:{limit}"
+
+
+def _mount_option(volume: Volume) -> str:
+    """Both runtimes parse the value as one CSV record."""
+    for path in (volume.source, volume.target):
+        if not path.isprintable() or path != path.strip():
+            raise StartRefused(
+                f"cannot mount {path!r}, which has an unprintable character or ends with a space; "
+                "rename it"
+            )
+    source, target = (path.replace('"', '""') for path in (volume.source, volume.target))
+    mode = ",readonly" if volume.is_read_only else ""
+    return f'--mount=type=bind,"source={source}","target={target}"{mode}'

@@ -1,0 +1,131 @@
+"""Checks a job's volumes against the node's `container_volume` setting.
+
+The runtime looks up a path again when the container starts, with its own privileges and possibly
+minutes later. A checked path therefore counts only if no other user can change where it leads.
+"""
+
+import os
+import re
+import stat
+import subprocess
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from croncord.domain.jobs.container_rules import Volume, parse_volume
+from croncord.node.shim.rundir import StartRefused
+
+if TYPE_CHECKING:
+    from croncord.node.process.launch_spec import Account
+
+
+def resolve_volume(
+    text: str, allowed: Mapping[Path, bool], data_dir: Path, account: "Account"
+) -> Volume:
+    """Return an entry of `container.volumes` with its links resolved. Blocks. Raises StartRefused.
+
+    `allowed` says for each path of `container_volume` whether it is read-only.
+    """
+    try:
+        volume = parse_volume(text)
+        source = _resolved(Path(volume.source))
+        is_read_only = _check_allowed(source, allowed)
+        _check_data_directory(source, _resolved(data_dir))
+        if is_read_only:
+            _check_read_only(source, volume)
+        _check_reachable(source, account)
+        _check_stable(source)
+    except ValueError as error:
+        raise StartRefused(f"the volume {text} {error}") from None
+    except OSError as error:
+        raise StartRefused(
+            f"the volume {text} cannot be mounted: {error.strerror}; "
+            "create the path on this node, or correct container.volumes"
+        ) from None
+    return volume._replace(source=str(source))
+
+
+def _resolved(path: Path) -> Path:
+    return Path(os.path.realpath(path))
+
+
+def _check_allowed(source: Path, allowed: Mapping[Path, bool]) -> bool:
+    """Return whether the nearest allowed path above `source`, or any below it, is read-only."""
+    real = {path: _resolved(path) for path in allowed}
+    above = [path for path in allowed if source.is_relative_to(real[path])]
+    if not above:
+        raise ValueError(
+            "is not allowed on this node; ask an admin to add the host path, with symbolic links "
+            "resolved, to the node's container_volume setting"
+        )
+    nearest = max(above, key=lambda path: len(real[path].parts))
+    _check_stable(nearest)
+    return allowed[nearest] or any(allowed[it] and real[it].is_relative_to(source) for it in real)
+
+
+def _check_data_directory(source: Path, data_dir: Path) -> None:
+    if source.is_relative_to(data_dir) or data_dir.is_relative_to(source):
+        raise ValueError("would expose the node's data directory; mount another path")
+
+
+def _check_read_only(source: Path, volume: Volume) -> None:
+    if not volume.is_read_only:
+        raise ValueError(
+            "must be read-only on this node; add :ro, or ask an admin to change the node's "
+            "container_volume setting"
+        )
+    for mount in _writable_mount_points():
+        if source in mount.parents:
+            raise ValueError(
+                f"must be read-only on this node, but the file system at {mount} would stay "
+                "writable; mount a path that contains no other file system"
+            )
+
+
+def _writable_mount_points() -> Iterator[Path]:
+    for line in Path("/proc/self/mountinfo").read_bytes().split(b"\n")[:-1]:
+        escaped, options = line.split(b" ")[4:6]
+        if options.startswith(b"rw"):
+            path = re.sub(rb"\\([0-7]{3})", lambda it: bytes([int(it[1], 8)]), escaped)
+            yield Path(os.fsdecode(path))
+
+
+def _check_reachable(source: Path, account: "Account") -> None:
+    """A mount skips the permissions of the parent directories, so test them as the job's user."""
+    if not account.is_other:
+        return
+    test = subprocess.run(  # noqa: S603
+        ["/bin/sh", "-c", 'test -e "$0"', source],
+        user=account.uid,
+        group=account.gid,
+        extra_groups=account.groups,
+        env={},
+        cwd="/",
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+        check=False,
+    )
+    if test.returncode:
+        raise ValueError(
+            f"does not exist on this node, or the user {account.name} cannot reach it; "
+            "check the path and the permissions of its parent directories"
+        )
+
+
+def _check_stable(path: Path) -> None:
+    """Raise ValueError if a user other than root and the daemon's can redirect the path."""
+    trusted = (0, os.geteuid())
+    for step in (*reversed(path.parents), path)[1:]:
+        parent, entry = step.parent.stat(), step.lstat()
+        is_shared = parent.st_mode & (stat.S_IWGRP | stat.S_IWOTH)
+        is_protected = parent.st_mode & stat.S_ISVTX and entry.st_uid in trusted
+        if parent.st_uid not in trusted or (is_shared and not is_protected):
+            raise ValueError(
+                f"is not safe to mount, because another user can replace {step} with a symbolic "
+                f"link; mount {step.parent} instead, or make that directory writable only for "
+                "root or the daemon's user"
+            )
+        if stat.S_ISLNK(entry.st_mode):
+            step.stat()  # raises for a loop of links
+            _check_stable(step.parent / step.readlink())
