@@ -23,6 +23,15 @@ class DefinitionChanges(View, frozen=True, kw_only=True):
     """The authors of the retained versions that lead from the older version to the newer one."""
 
 
+class ImageChange(View, frozen=True, kw_only=True):
+    """The container image of the last success, compared with that of this run."""
+
+    from_image: str
+    from_digest: str
+    is_changed: bool
+    """Whether the digests differ. A tag can point to a new image without any change to the job."""
+
+
 class RunContext(View, frozen=True, kw_only=True):
     """A run's place in the retained history of its job, ordered by scheduled time.
 
@@ -42,6 +51,8 @@ class RunContext(View, frozen=True, kw_only=True):
     """The first retained failure after the last success. Null if the last success is unknown."""
     next_success: RelatedRun | None = None
     changes: DefinitionChanges | None = None
+    image: ImageChange | None = None
+    """Null unless both this run and the last success recorded an image digest."""
 
 
 GET_RUN_CONTEXT = Operation(

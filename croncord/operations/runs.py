@@ -167,6 +167,11 @@ class KillView(View, frozen=True, kw_only=True):
     signalled_at: Time | None
     confirmed_at: Time | None
     survivors: list[int]
+    proof: str | None
+    """The evidence that all work has ended: `tree` (no process of the script is left) or `runtime`
+    (the container runtime confirmed it). Null if there is none, or if nothing had started."""
+    is_unconfirmed: bool
+    """Whether the run ended without a confirmation of the kill, so its work may still be running."""
 
 
 class ApprovalView(View, frozen=True, kw_only=True):
@@ -200,6 +205,7 @@ class AttemptView(View, frozen=True, kw_only=True):
     signal: int | None
     log: LogView
     files: FilesView
+    image_digest: str
 
 
 class ConditionView(View, frozen=True, kw_only=True):
@@ -247,6 +253,10 @@ class RunView(View, frozen=True, kw_only=True):
     job_id: str
     job_version: int
     script_sha256: str
+    image: str
+    """The container image as the job names it; empty for a script that runs on the host."""
+    image_digest: str
+    """The digest of the image that the attempt used, as `sha256:...`. Set when the attempt ends."""
     nominal_time: Time
     business_date: str | None
     """The date that the run processes, such as `2027-01-31`."""

@@ -315,10 +315,12 @@ def byte_size(count: float | None) -> str:
 def exit_meaning(run: RunView) -> str:
     """Return `exit_words`, unless the job's `exit_codes` gave the code another meaning."""
     is_mapped = (run.state, bool(run.exit_code)) in {("succeeded", True), ("failed", False)}
-    return "" if is_mapped else exit_words(run.exit_code, run.signal)
+    return "" if is_mapped else exit_words(run.exit_code, run.signal, run.image_digest)
 
 
-def exit_words(exit_code: int | None, signal_number: int | None = None) -> str:
+def exit_words(
+    exit_code: int | None, signal_number: int | None = None, image_digest: str = ""
+) -> str:
     """Return the usual meaning of an exit status; empty if it has none."""
     if signal_number:
         return f"terminated by {_signal_name(signal_number)}"
@@ -327,7 +329,13 @@ def exit_words(exit_code: int | None, signal_number: int | None = None) -> str:
     if 128 < exit_code < 160:
         memory = ", often out of memory" if exit_code - 128 == signal.SIGKILL else ""
         return f"terminated by {_signal_name(exit_code - 128)}{memory}"
-    return _EXITS.get(exit_code, "")
+    where = " in the image" if image_digest and exit_code in (126, 127) else ""
+    return _EXITS.get(exit_code, "") + where
+
+
+def short_digest(digest: str) -> str:
+    """Shorten an image digest to 12 digits, as container tools do."""
+    return digest.rpartition(":")[2][:12]
 
 
 def _signal_name(number: int) -> str:

@@ -40,10 +40,12 @@ from croncord.cli.since_until import add_since_and_until, since_and_until
 from croncord.client.http import Transport
 from croncord.client.typed import Reply
 from croncord.client.waiting import wait_for_all_nodes, wait_until_ended
+from croncord.domain.runs.explanation import unconfirmed_kill_text
 from croncord.domain.runs.lifecycle import OPEN_STATES, Reason, RunState, Trigger, shown_state
 from croncord.domain.runs.outcome import FAILED_STATES
 from croncord.errors import Conflict
 from croncord.operations import Json
+from croncord.operations.run_context import GET_RUN_CONTEXT, ImageChange
 from croncord.operations.runs import (
     GET_RUN,
     KILL_RUN,
@@ -51,9 +53,9 @@ from croncord.operations.runs import (
     RESOLVE_RUN,
     FilesView,
     KillBody,
-    KillView,
     RunKill,
     RunQuery,
+    RunRead,
     RunsQuery,
     RunView,
     RunWithOutcome,
@@ -245,15 +247,22 @@ def format_exit(run: Row | RunView) -> str:
 
 
 async def show_run(client: Transport, args: argparse.Namespace) -> None:
-    print_reply(args, await client.call(GET_RUN, RunQuery(run=args.run)), _print_run)
+    reply = await client.call(GET_RUN, RunQuery(run=args.run))
+    change = None
+    if not args.json and reply.value.image_digest and reply.value.state in FAILED_STATES:
+        change = (await client.call(GET_RUN_CONTEXT, RunRead(run=reply.value.id))).value.image
+    print_reply(args, reply, lambda run: _print_run(run, change))
 
 
-def _print_run(run: RunWithOutcome) -> None:
+def _print_run(run: RunWithOutcome, change: ImageChange | None) -> None:
     echo(summary(run))
     if len(run.outcome.runs) > 1:
         echo(f"Overall: {run.outcome.summary}.")
         for line in failed_members(run) if run.group else ():
             echo(line)
+    if change and change.is_changed:
+        before = fmt.printable(f"{change.from_image} ({change.from_digest})")
+        echo(f"The image changed since the last success, which used {before}.")
     print_fields(_facts(run, datetime.now(UTC)))
     print_inputs(run)
     if run.excerpt:
@@ -310,6 +319,8 @@ def _facts(run: RunView, now: datetime) -> list[tuple[str, str]]:
         ("item", fmt.cell(run.item)),
         ("group", fmt.cell(run.group) + (" (canary run)" if run.is_canary else "")),
         ("job version", fmt.cell(run.job_version)),
+        ("image", fmt.cell(run.image)),
+        ("image digest", fmt.cell(run.image_digest)),
         ("detail", fmt.cell(run.detail)),
         ("anomaly", fmt.cell(run.unusual)),
         ("waiting for", fmt.cell(run.waits_for)),
@@ -340,7 +351,7 @@ def _facts(run: RunView, now: datetime) -> list[tuple[str, str]]:
             "stored on",
             _UNAVAILABLE.get(log.unavailable or "", fmt.cell(log.copies)),
         ),
-        ("kill", _describe_kill(run.kill, now)),
+        ("kill", _describe_kill(run, now)),
     ]
 
 
@@ -355,19 +366,39 @@ def _seconds(value: float | None) -> str:
     return "-" if value is None else f"{value:.2f} s"
 
 
-def _describe_kill(kill: KillView | None, now: datetime) -> str:
-    if not kill:
+def _describe_kill(run: RunView, now: datetime) -> str:
+    if not (kill := run.kill):
         return "-"
     text = f"requested by {fmt.cell(kill.by)} {fmt.relative(kill.requested_at, now)}"
     if kill.survivors:
         return f"{text}; still running: process {fmt.cell(kill.survivors)}"
+    if kill.is_unconfirmed:
+        return f"{text}; {_unconfirmed(run)}"
+    if kill.proof == "runtime":
+        return f"{text}; the runtime confirmed that the container has stopped"
     if kill.confirmed_at:
         return f"{text}; all processes have exited"
     return f"{text}; pending: the node has not confirmed the kill yet"
 
 
+def _unconfirmed(run: RunView) -> str:
+    text = unconfirmed_kill_text(run.id, run.attempt, run.node, run.image)
+    return f"not confirmed: {fmt.printable(text)}"
+
+
+def _report_leftovers(run: RunView) -> int:
+    """Print what may have survived a kill, and return the exit status."""
+    if run.kill is None:
+        return 0
+    if run.kill.survivors:
+        note(f"Still running: process {fmt.cell(run.kill.survivors)}.")
+    if run.kill.is_unconfirmed:
+        note(f"The kill was {_unconfirmed(run)}.")
+    return 1 if run.kill.survivors or run.kill.is_unconfirmed else 0
+
+
 async def kill_run(client: Transport, args: argparse.Namespace) -> int:
-    """Request a kill and, with `--wait`, wait for it. Return 1 if processes survived."""
+    """Request a kill and, with `--wait`, wait for it. Return 1 if work may have survived."""
     if args.group:
         return await _kill_group(client, args)
     replies = []
@@ -384,9 +415,7 @@ async def kill_run(client: Transport, args: argparse.Namespace) -> int:
     for run in (it.value for it in replies):
         if args.wait and not args.json:
             echo(summary(run))
-        if run.kill and run.kill.survivors:
-            note(f"Still running: process {fmt.cell(run.kill.survivors)}.")
-            status = 1
+        status |= _report_leftovers(run)
     return status
 
 
@@ -399,7 +428,11 @@ async def _kill_group(client: Transport, args: argparse.Namespace) -> int:
         return 0
     ended = await wait_for_all_nodes(client, run_id)
     print_reply(args, ended, lambda run: echo(f"The group has ended: {run.outcome.summary}."))
-    return 0
+    status = 0
+    for member in ended.value.outcome.runs:
+        if member.node and member.state in (RunState.KILLED, RunState.LOST):
+            status |= _report_leftovers((await client.call(GET_RUN, RunQuery(run=member.id))).value)
+    return status
 
 
 async def _request_kill(

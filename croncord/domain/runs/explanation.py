@@ -73,6 +73,11 @@ def approver(run: Run) -> str:
     return f"{who}{other}, until {when(run.approval.until)},"
 
 
+def unconfirmed_kill_text(run_id: str, attempt: int, node: str | None, image: str) -> str:
+    work = f"the container croncord-{run_id}-{attempt}" if image else "the script"
+    return f"{work} may still be running on {node}; check for it there"
+
+
 def wait_text(wait: Wait, explain: Callable[[Condition], str] = lambda _: "") -> str:
     """Name the open conditions and the end of the wait."""
     unmet = ((it.text, explain(it)) for it in wait.conditions if not it.met_at)
@@ -195,9 +200,10 @@ def _current_attempt(run: Run, spec: JobSpec | None) -> Iterator[Step]:
         yield Step(at=run.claimed_at, text=text, node=run.node)
     if run.started_at is not None:
         where = run.node or "a host outside the cluster"
-        text = f"The script started on {where}"
+        text = f"The {'container run' if run.image else 'script'} started on {where}"
         late = (run.started_at - run.due_at).total_seconds()
         text += f", {span(late)} after it was due" if late >= 1 else ""
+        text += f", with the image {run.image}" if run.image else ""
         yield Step(at=run.started_at, text=f"{text}.", node=run.node)
     if run.reconnected is not None:
         text = f"{run.node} was unreachable, so the run was marked as lost."
@@ -213,6 +219,9 @@ def _current_attempt(run: Run, spec: JobSpec | None) -> Iterator[Step]:
             rule=run.kill.reason,
         )
     yield _now_or_end(run, spec)
+    if run.is_kill_unconfirmed:
+        text = f"The kill was not confirmed: {unconfirmed_kill_text(run.id, run.attempt, run.node, run.image)}."
+        yield Step(at=run.finished_at, text=text, node=run.node)
 
 
 def _now_or_end(run: Run, spec: JobSpec | None) -> Step:
@@ -366,7 +375,9 @@ REASONS: MappingProxyType[Reason, Sentence] = MappingProxyType(
             "its ephemeral worker left before it started; the runs on the other nodes decide the result"
         ),
         Reason.NODE_RESTARTED: _plain("its node restarted and could not determine the result"),
-        Reason.START_FAILED: _plain("the script could not be started"),
+        Reason.START_FAILED: lambda spec: (
+            f"the {'container' if spec and spec.container.image else 'script'} could not be started"
+        ),
         Reason.DEPENDENCY_FAILED: _plain("an upstream job did not succeed"),
         Reason.WARNING: _plain("the job counts this exit code as a warning"),
         Reason.NOTHING_TO_DO: _plain(

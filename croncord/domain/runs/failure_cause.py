@@ -69,12 +69,19 @@ def cause_of(run: Run) -> Cause:
     last = specific[-2:] if specific and _SUMMARY.search(specific[-1]) else specific[-1:]
     patterns = sorted({pattern[line] for line in errors + last})
     message = (errors or last or lines or [""])[-1].strip()[:_MESSAGE_CHARACTERS]
-    return Cause(_digest(*ending, *(patterns or [run.job_id])), message)
+    image = [run.image] if _concerns_image(run) else []
+    return Cause(_digest(*ending, *image, *(patterns or [run.job_id])), message)
 
 
 def unknown_cause(job_id: str, state: RunState) -> Cause:
     """Return the cause of a failure whose run record was deleted."""
     return Cause(_digest(state, job_id), "")
+
+
+def _concerns_image(run: Run) -> bool:
+    """Whether the image is unavailable or lacks a program. Each image then needs its own fix."""
+    is_named = run.reason is Reason.START_FAILED and run.image in run.detail
+    return bool(run.image) and (is_named or run.exit_code in (126, 127))
 
 
 def _is_stack_frame(line: str) -> bool:

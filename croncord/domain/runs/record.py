@@ -112,6 +112,7 @@ class Kill(Value, frozen=True, kw_only=True):
     confirmed_at: datetime | None = None
     survivors: tuple[int, ...] = ()
     """Process ids that were still alive when the node gave up."""
+    is_confirmed_by_runtime: Annotated[bool, since(4)] = False
 
 
 class Attempt(Value, frozen=True, kw_only=True):
@@ -130,6 +131,7 @@ class Attempt(Value, frozen=True, kw_only=True):
     log: LogInfo = LogInfo()
     files: Annotated[RunFiles, since(2)] = NO_FILES
     replicas: tuple[str, ...] = ()
+    image_digest: Annotated[str, since(4)] = ""
 
     @property
     def lacks_log(self) -> bool:
@@ -221,6 +223,10 @@ class Run(Value, frozen=True, kw_only=True):
     job: str
     job_version: int
     script_sha256: str
+    image: Annotated[str, since(4)] = ""
+    """The job's `container.image`. The record outlives the job version that names it."""
+    image_digest: Annotated[str, since(4)] = ""
+    """The digest that `image` resolved to in this attempt. It arrives with the result."""
     nominal_time: datetime
     business_date: Annotated[date | None, since(4)] = None
     """The date that it processes."""
@@ -357,6 +363,20 @@ class Run(Value, frozen=True, kw_only=True):
     def lacks_log(self) -> bool:
         """Whether it was lost and its log has not been recovered yet."""
         return self.state is RunState.LOST and bool(self.claimed_at) and not self.log.sha256
+
+    @property
+    def kill_proof(self) -> Literal["tree", "runtime"] | None:
+        """The evidence that a kill ended all of the run's work."""
+        kill = self.kill
+        if kill is None or kill.confirmed_at is None or kill.survivors or self.started_at is None:
+            return None
+        return "runtime" if kill.is_confirmed_by_runtime else "tree"
+
+    @property
+    def is_kill_unconfirmed(self) -> bool:
+        """Whether it ended without a confirmation of its kill, and none is expected any more."""
+        may_follow = self.is_open or self.reason is Reason.NODE_DOWN
+        return self.kill is not None and self.kill.confirmed_at is None and not may_follow
 
     @property
     def is_active(self) -> bool:

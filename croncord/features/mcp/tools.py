@@ -276,7 +276,9 @@ def _run_row(run: RunView) -> Json:
 
 def _run_details(call: Call[Any], run: RunView) -> Json:
     outcome = with_outcome(run, call.services.flows.group(run.id)).outcome
-    attempts = [pick(it, "number node state reason exit_code signal") for it in run.attempts]
+    attempts = [
+        pick(it, "number node state reason exit_code signal image_digest") for it in run.attempts
+    ]
     messages = pick(
         run.messages, "progress metrics notices warnings outputs rejected_outputs items_error"
     )
@@ -284,7 +286,9 @@ def _run_details(call: Call[Any], run: RunView) -> Json:
         **_UNTRUSTED,
         **_run_row(run),
         **pick(run, "by job_version business_date started_at finished_at signal detail unusual"),
-        **pick(run, "environment waits_for wait approval kill upstream rerun_of"),
+        **pick(
+            run, "environment waits_for wait approval kill upstream rerun_of image image_digest"
+        ),
         "outcome": pick(outcome, "state summary run"),
         "earlier_attempts": attempts or None,
         "log": pick(run.log, "bytes lines unavailable"),

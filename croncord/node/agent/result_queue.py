@@ -65,6 +65,8 @@ def result_of(
         survivors=end.survivors,
         messages=sealed_messages(end, vault, sealed_for),
         files=end.files,
+        image_digest=end.image_digest,
+        kill_proof=end.kill_proof,
     )
 
 
@@ -161,7 +163,7 @@ class ResultQueue:
 
 
 def _needs_level_4(result: RunResult) -> bool:
-    return needed_level(result.messages) >= 4
+    return needed_level(result) >= 4
 
 
 def _below_level_4(result: RunResult) -> RunResult:
@@ -176,4 +178,4 @@ def _below_level_4(result: RunResult) -> RunResult:
         items=(),
         items_error="",
     )
-    return msgspec.structs.replace(result, messages=messages)
+    return msgspec.structs.replace(result, messages=messages, image_digest="", kill_proof="tree")

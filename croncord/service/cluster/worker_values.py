@@ -4,6 +4,7 @@ Results and status reports are corrected, not rejected: a worker would resend th
 """
 
 import math
+import re
 from datetime import MAXYEAR, UTC, datetime, timedelta
 from typing import Final
 
@@ -21,6 +22,7 @@ TEXT_CHARACTERS_MAX: Final = 300
 """Longest text in a worker's status report. Members forward all reports in one bounded message."""
 RESULT_TEXT_CHARACTERS_MAX: Final = 4000
 NODE_BYTES_MAX: Final = 64 * 1024
+_IMAGE_DIGEST: Final = re.compile(r"sha256:[0-9a-f]{64}|sha512:[0-9a-f]{128}")
 _NUMBER_MAX: Final = 2**53
 _CLOCK_OFFSET_MS_MAX: Final = 100 * 366 * 86_400_000
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -49,6 +51,7 @@ def bounded_result(result: RunResult, now: datetime) -> RunResult:
         cpu_seconds=result.cpu_seconds and _amount(result.cpu_seconds),
         excerpt=result.excerpt[:RESULT_TEXT_CHARACTERS_MAX],
         detail=result.detail[:RESULT_TEXT_CHARACTERS_MAX],
+        image_digest=result.image_digest if _IMAGE_DIGEST.fullmatch(result.image_digest) else "",
         messages=replace(
             messages,
             progress=messages.progress and _amount(messages.progress, 100),

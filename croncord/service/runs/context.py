@@ -12,6 +12,7 @@ from croncord.domain.runs.record import Run
 from croncord.operations.run_context import (
     GET_RUN_CONTEXT,
     DefinitionChanges,
+    ImageChange,
     RelatedRun,
     RunContext,
 )
@@ -68,6 +69,7 @@ class RunContextService:
             last_success_at=iso_or_none(succeeded_at),
             first_failure=_related(earliest(failures)),
             changes=_changes(state, caller, run, version) if version else None,
+            image=_image_change(success, run),
         )
 
 
@@ -96,6 +98,16 @@ def _changes(state: ClusterState, caller: Caller, run: Run, version: int) -> Def
         fields = [it for it in old.__struct_fields__ if getattr(old, it) != getattr(new, it)]
     authors = (job.updated_by for job in kept.values() if older < job.version <= newer)
     return DefinitionChanges(from_version=version, fields=fields, by=list(dict.fromkeys(authors)))
+
+
+def _image_change(success: Run | None, run: Run) -> ImageChange | None:
+    if success is None or not success.image_digest or not run.image_digest:
+        return None
+    return ImageChange(
+        from_image=success.image,
+        from_digest=success.image_digest,
+        is_changed=success.image_digest != run.image_digest,
+    )
 
 
 def _related(run: Run | None) -> RelatedRun | None:

@@ -88,7 +88,9 @@ def run_view(
         files=FilesView.of(run.files),
         messages=Messages.of(run.messages, item_count=len(run.messages.items)),
         is_canary=bool(run.turn and run.turn.is_canary),
-        kill=KillView.of(run.kill) if run.kill else None,
+        kill=KillView.of(run.kill, proof=run.kill_proof, is_unconfirmed=run.is_kill_unconfirmed)
+        if run.kill
+        else None,
         waits_for=waits_for,
         wait=wait or wait_view(run),
     )

@@ -81,6 +81,7 @@ def _as_of_now(job: Job, run: Run) -> Run:
         job=job.name,
         job_version=job.version,
         script_sha256=script_sha256(job.spec.script),
+        image=job.spec.container.image,
         locks=job.spec.locks,
         environment=job.spec.default_parameter_values() | run.environment,
     )

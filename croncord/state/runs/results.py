@@ -3,7 +3,7 @@
 
 from collections.abc import Iterable
 from datetime import datetime, timedelta
-from typing import Annotated
+from typing import Annotated, Literal
 
 import msgspec
 
@@ -18,7 +18,7 @@ from croncord.domain.runs.lifecycle import (
     RunState,
     move,
 )
-from croncord.domain.runs.record import NO_FILES, LogInfo, Messages, Run, RunFiles
+from croncord.domain.runs.record import NO_FILES, Kill, LogInfo, Messages, Run, RunFiles
 from croncord.state.audit import run_audit
 from croncord.state.command import AuditText, Command, LeaderCommand, Part
 from croncord.state.groups.handover import with_checked_items
@@ -70,6 +70,8 @@ class RunResult(Part, frozen=True, kw_only=True):
     survivors: tuple[int, ...] = ()
     messages: Messages = Messages()
     files: Annotated[RunFiles, since(2)] = NO_FILES
+    image_digest: Annotated[str, since(4)] = ""
+    kill_proof: Annotated[Literal["tree", "runtime", "none"], since(4)] = "tree"
 
 
 class FinishRuns(Command, frozen=True, kw_only=True, tag="FinishRuns"):
@@ -96,7 +98,10 @@ class FinishRuns(Command, frozen=True, kw_only=True, tag="FinishRuns"):
             by = self.by or f"node:{self.node}"
             if run.state is RunState.LOST and state.level >= 2 and by.startswith("node:"):
                 run = as_reconnected(state, run, self.at)
-            ended = _with_result(run, result, state_after, by)
+            # A user who closes a lost run does not confirm its kill.
+            is_from_node = by.startswith("node:") or state.level < 4
+            kill = _kill_after(run, result) if is_from_node else run.kill
+            ended = _with_result(run, result, state_after, by, kill)
             ended = with_checked_items(state, with_meaning(ended, _exit_codes(state, run)))
             rows += skip_overlapped(state, ended, self)
             clock_is_sane = abs(result.finished_at - self.at) < _DAY
@@ -139,15 +144,23 @@ def _is_late_result(run: Run, result: RunResult) -> bool:
     return last.state is RunState.LOST and last.number == result.attempt
 
 
-def _with_result(run: Run, result: RunResult, state_after: RunState, by: str) -> Run:
-    kill = run.kill
-    if kill is not None:
-        kill = msgspec.structs.replace(
-            kill,
-            signalled_at=result.signalled_at or kill.signalled_at,
-            confirmed_at=result.finished_at,
-            survivors=result.survivors,
-        )
+def _kill_after(run: Run, result: RunResult) -> Kill | None:
+    if run.kill is None:
+        return None
+    by_runtime = bool(run.image) and result.kill_proof == "runtime"
+    lost_container = bool(run.image) and result.state is RunState.LOST and not by_runtime
+    return msgspec.structs.replace(
+        run.kill,
+        signalled_at=result.signalled_at or run.kill.signalled_at,
+        confirmed_at=None if result.kill_proof == "none" or lost_container else result.finished_at,
+        survivors=result.survivors,
+        is_confirmed_by_runtime=by_runtime,
+    )
+
+
+def _with_result(
+    run: Run, result: RunResult, state_after: RunState, by: str, kill: Kill | None
+) -> Run:
     reason = kill.reason if kill and state_after is RunState.KILLED else result.reason
     return msgspec.structs.replace(
         run,
@@ -165,6 +178,7 @@ def _with_result(run: Run, result: RunResult, state_after: RunState, by: str) ->
         excerpt=result.excerpt,
         messages=result.messages,
         files=result.files,
+        image_digest=(result.image_digest or run.image_digest) if run.image else "",
         detail=result.detail,
         kill=kill,
     )

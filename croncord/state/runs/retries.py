@@ -35,6 +35,7 @@ def queue_retry(state: ClusterState, run: Run, at: datetime) -> bool:
         log=run.log,
         files=run.files,
         replicas=run.replicas,
+        image_digest=run.image_digest,
     )
     fresh = msgspec.structs.replace(
         run,
@@ -60,6 +61,7 @@ def queue_retry(state: ClusterState, run: Run, at: datetime) -> bool:
         log=LogInfo() if state.level >= 2 else run.log,
         messages=Messages(),
         files=NO_FILES,
+        image_digest="",
         detail="",
     )
     state.lost.pop(run.id, None)
@@ -107,6 +109,7 @@ def as_last_attempt(run: Run) -> Run:
         signal=last.signal,
         log=last.log,
         files=last.files,
+        image_digest=last.image_digest,
     )
 
 

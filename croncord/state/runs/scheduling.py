@@ -151,6 +151,7 @@ def _decided_row(state: ClusterState, job: Job, decision: Decision, command: Dec
         job=job.name,
         job_version=job.version,
         script_sha256=script_sha256(job.spec.script),
+        image=job.spec.container.image,
         nominal_time=decision.nominal_time,
         business_date=decision.business_date,
         due_at=decision.due_at,

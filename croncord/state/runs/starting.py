@@ -35,6 +35,7 @@ def new_run(
         job=job.name,
         job_version=job.version,
         script_sha256=script_sha256(job.spec.script),
+        image="" if trigger is Trigger.ELSEWHERE else job.spec.container.image,
         nominal_time=nominal_time,
         due_at=command.at,
         trigger=trigger,

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from croncord.domain.runs.explanation import unconfirmed_kill_text
 from croncord.domain.runs.lifecycle import OPEN_STATES
 from croncord.operations.runs import RunView
 from croncord.service.runs.context import FAILURES
@@ -60,18 +61,29 @@ def kill_steps(run: RunView) -> Iterator[Step]:
     by = f"by {person(kill.by)}" if kill.by else kill.reason.replace("_", " ")
     yield Step("Kill requested", kill.requested_at, by, "warn")
     grace = kill.grace_seconds
+    is_pending = not (kill.confirmed_at or kill.is_unconfirmed)
     if kill.signalled_at:
-        left = "" if kill.confirmed_at else f"SIGKILL follows after {grace} s"
+        left = f"SIGKILL follows after {grace} s" if is_pending else ""
         yield Step("SIGTERM sent", kill.signalled_at, left, "warn")
-    elif run.state == "lost" or not run.finished_at:
+    elif is_pending:
         where = run.node or "the cluster"
         yield Step("SIGTERM", None, f"will be sent as soon as {where} responds", "mute")
-    if kill.confirmed_at and kill.survivors:
+    if kill.survivors:
         pids = ", ".join(map(str, kill.survivors))
-        yield Step("Not stopped", kill.confirmed_at, f"PIDs still running: {pids}", "bad")
+        yield Step(
+            "Not stopped",
+            kill.confirmed_at or run.finished_at,
+            f"PIDs still running: {pids}",
+            "bad",
+        )
+    elif kill.is_unconfirmed:
+        remark = unconfirmed_kill_text(run.id, run.attempt, run.node, run.image)
+        yield Step("Not confirmed", run.finished_at, remark, "bad")
+    elif kill.proof == "runtime":
+        yield Step("Stopped", kill.confirmed_at, "confirmed by the container runtime", "ok")
     elif kill.confirmed_at:
         yield Step("Stopped", kill.confirmed_at, "no processes remain", "ok")
-    elif run.state == "lost" or not run.finished_at:
+    else:
         yield Step("Stopping", None, "waiting for the node to confirm", "mute")
 
 
