@@ -5,6 +5,7 @@ import socket
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Literal
+from urllib.parse import urlsplit
 
 import msgspec
 
@@ -19,6 +20,7 @@ from croncord.config.security_policy import (
     is_host_pattern,
 )
 from croncord.domain.auth.credentials import Role
+from croncord.domain.auth.secret_reference import parse_reference
 from croncord.domain.auth.sso_group_roles import GroupRole, parse_group_role
 from croncord.domain.capabilities import CONTAINERS, SECRET_COMMAND, VAULT
 from croncord.domain.fields import field_types, wrong_fields
@@ -412,6 +414,8 @@ def check(settings: Settings) -> None:
         )
     _check_tls(settings)
     _check_oidc(settings)
+    _check_vault(settings)
+    _check_secret_commands(settings)
     _ = settings.labels, settings.proxy_networks
     if settings.public_url and (message := public_url_error(settings.public_url)):
         raise ConfigError(
@@ -570,6 +574,61 @@ def _check_oidc(settings: Settings) -> None:
             hint="Map a group to a role (--oidc-group ops=admin), or set a role for all users (--oidc-default-role "
             "viewer).",
         )
+
+
+def _check_vault(settings: Settings) -> None:
+    """Check the Vault settings but not their files, which Vault Agent may write later."""
+    keys = (key for key in Settings.__struct_fields__ if key.startswith("vault_"))
+    given = [key for key in keys if getattr(settings, key)]
+    if not given:
+        return
+    example = "Example: https://vault.example.com:8200"
+    if not settings.vault_address:
+        raise ConfigError(f"{given[0]} is set, but vault_address is not", hint=example)
+    if message := _vault_address_error(settings.vault_address):
+        raise ConfigError(f"vault_address {message}", hint=example)
+    login = [key for key in given if key not in ("vault_address", "vault_ca", "vault_namespace")]
+    if login not in (["vault_token_file"], ["vault_role_id", "vault_secret_id_file"]):
+        raise ConfigError(
+            f"Vault needs one complete login method, but has {' and '.join(login) or 'none'}",
+            hint="Set either vault_token_file, or vault_role_id and vault_secret_id_file.",
+        )
+    if " " in settings.vault_namespace or not settings.vault_namespace.isprintable():
+        raise ConfigError(
+            f"vault_namespace: {settings.vault_namespace!r} contains a space or control character",
+            hint="Example: admin/shop",
+        )
+
+
+def _vault_address_error(url: str) -> str:
+    if not is_secure_url(url):
+        return "must be an HTTPS URL (HTTP is allowed only for loopback addresses)"
+    if any(it in url for it in "@?# ") or not url.isprintable():
+        return "must not contain credentials, a query, a fragment or spaces"
+    parts = urlsplit(url)
+    try:
+        _ = parts.port
+    except ValueError:
+        return "has an invalid port"
+    return "must not include /v1 or /ui" if {"v1", "ui"} & set(parts.path.split("/")) else ""
+
+
+def _check_secret_commands(settings: Settings) -> None:
+    example = "Example: pass=/usr/local/bin/read-pass"
+    for name, path in (split_pair(text, "secret_command") for text in settings.secret_command):
+        try:
+            is_valid = parse_reference(f"command:{name}:argument")[0] == name
+        except ValueError:
+            is_valid = False
+        if not is_valid:
+            raise ConfigError(f"secret_command: {name!r} is not a valid name", hint=example)
+        if not path.startswith("/") or not path.isprintable():
+            raise ConfigError(f"secret_command: {path!r} is not an absolute path", hint=example)
+        if path != settings.secret_commands[name]:
+            raise ConfigError(
+                f"secret_command: the name {name} is used for two programs",
+                hint="Give each program its own name.",
+            )
 
 
 def _is_or_are(names: list[str]) -> str:

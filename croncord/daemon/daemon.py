@@ -81,6 +81,7 @@ from croncord.node.peers.reporter import Reporter
 from croncord.node.process.cgroup_root import find_home, label_of
 from croncord.node.process.runner import ProcessRunner
 from croncord.node.process.syntax_check import SyntaxChecker
+from croncord.node.secret_stores.stores import ExternalStores
 from croncord.node.shim.kill import boot_id
 from croncord.node.vault import SecretVault
 from croncord.node.worker.session_secrets import OrderSecrets
@@ -392,6 +393,7 @@ class Daemon(BackgroundTasks):
             offset=clock_watch.ahead_of_leader_ms,
             pressure=lambda: probe.pressure,
             vault=self._vault,
+            stores=ExternalStores(settings),
             ended_run=self._ledger.get,
             instance=instance,
             runs_jobs=settings.run_jobs,

@@ -39,6 +39,7 @@ from croncord.node.host.instance import instance_id
 from croncord.node.host.vitals import VitalsProbe
 from croncord.node.process.cgroup_root import find_home, label_of
 from croncord.node.process.runner import ProcessRunner
+from croncord.node.secret_stores.stores import ExternalStores
 from croncord.node.shim.kill import boot_id
 from croncord.node.worker.connection import Attachment
 from croncord.node.worker.credentials import WorkerCredentials
@@ -219,6 +220,7 @@ class Worker:
             offset=self._attachment.ahead_of_leader_ms,
             pressure=lambda: self._probe.pressure,
             vault=_LazyVault(self._credentials.session_key, cluster_secrets),
+            stores=ExternalStores(settings),
             instance=instance,
             ended_run=self._attachment.ended_run,
             runs_jobs=settings.run_jobs,

@@ -1,4 +1,4 @@
-"""The HTTP client for notifications, calendars, single sign-on and the CLI, and rules for their URLs.
+"""The HTTP client for notifications, calendars, single sign-on, Vault and the CLI, and URL rules.
 
 It uses the proxies of the environment and verifies certificates. It does not follow redirects or read
 ~/.netrc. Each call has a timeout, and its caller limits how much of the response is read. Errors never
@@ -14,6 +14,7 @@ from typing import TypeVar
 from urllib.parse import urlsplit
 
 import aiohttp
+from aiohttp.abc import AbstractResolver
 from yarl import URL
 
 from croncord.errors import ConfigError
@@ -74,7 +75,7 @@ def _load_context(_cache_key: object) -> ssl.SSLContext:
     return client_context()
 
 
-def tls_error_text(host: str, error: ssl.SSLError) -> str:
+def tls_error_text(host: str, error: ssl.SSLError, ca_setting: str = "") -> str:
     """Return why a TLS connection to the host failed and, for an unknown CA, how to add it."""
     if not isinstance(error, ssl.SSLCertVerificationError):
         return f"{host} cannot be reached: {os_error_text(error)}"
@@ -82,7 +83,9 @@ def tls_error_text(host: str, error: ssl.SSLError) -> str:
     if error.verify_code not in UNTRUSTED_CODES:
         return f"the TLS certificate of {host} is not valid: {cause}"
     ca_file = os.environ.get("SSL_CERT_FILE")
-    if ca_file and not os.access(ca_file, os.R_OK):
+    if ca_setting:
+        advice = f"set {ca_setting} to a file with its CA certificate"
+    elif ca_file and not os.access(ca_file, os.R_OK):
         advice = f"SSL_CERT_FILE is set to {ca_file}, which cannot be read"
     elif ca_file:
         advice = f"add its CA certificate to {ca_file} (SSL_CERT_FILE)"
@@ -98,6 +101,7 @@ def client_session(
     timeout: aiohttp.ClientTimeout,
     headers: Mapping[str, str],
     decompress: bool,
+    resolver: AbstractResolver | None = None,
 ) -> aiohttp.ClientSession:
     """Return a session that opens a new connection for each request. Requests can raise ProxyError."""
 
@@ -108,7 +112,7 @@ def client_session(
         return await (send(request) if proxy is None else _send_through(proxy, request, send))
 
     return aiohttp.ClientSession(
-        connector=aiohttp.TCPConnector(force_close=True, ssl=tls),
+        connector=aiohttp.TCPConnector(force_close=True, ssl=tls, resolver=resolver),
         middlewares=(route,),
         timeout=timeout,
         headers=headers,
@@ -177,10 +181,14 @@ async def call(
     data: bytes | None = None,
     headers: Mapping[str, str] | None = None,
     decompress: bool = False,
+    tls: ssl.SSLContext | None = None,
+    ca_setting: str = "",
+    resolver: AbstractResolver | None = None,
 ) -> tuple[int, T]:
     """Return the status of the response and the result of `read`. Raises CallError.
 
     With `decompress`, the Content-Encoding is decoded piece by piece while `read` consumes the body.
+    `ca_setting` names the setting that determines which CAs `tls` trusts.
     """
     host = urlsplit(url).hostname or "the host"
     own_headers = {"User-Agent": "CronCord", "Accept-Encoding": "identity"}
@@ -192,7 +200,8 @@ async def call(
         async with (
             client_session(
                 find_proxy=lambda _url: proxy,
-                tls=tls_context(),
+                tls=tls or tls_context(),
+                resolver=resolver,
                 timeout=aiohttp.ClientTimeout(total=seconds),
                 headers={**(headers or {}), **own_headers},
                 decompress=decompress,
@@ -207,7 +216,7 @@ async def call(
     except aiohttp.ClientPayloadError:
         raise CallError(f"the response of {host} is incomplete or cannot be decompressed") from None
     except aiohttp.ClientConnectorCertificateError as error:
-        raise CallError(_connection_error_text(host, error)) from None
+        raise CallError(_connection_error_text(host, error, ca_setting)) from None
     except (aiohttp.ClientError, OSError, ValueError) as error:
         raise CallError(_connection_error_text(host, error) + route) from None
 
@@ -223,11 +232,11 @@ async def read_body(response: aiohttp.ClientResponse, bytes_max: int) -> bytes:
     return bytes(body)
 
 
-def _connection_error_text(host: str, error: Exception) -> str:
+def _connection_error_text(host: str, error: Exception, ca_setting: str = "") -> str:
     """Describe the error from OpenSSL or OS messages only. aiohttp's may contain the URL."""
     cause = getattr(error, "certificate_error", None) or getattr(error, "os_error", error)
     if isinstance(cause, ssl.SSLError):
-        return tls_error_text(host, cause)
+        return tls_error_text(host, cause, ca_setting)
     if getattr(cause, "errno", None):
         return f"{host} cannot be reached: {os_error_text(cause)}"
     return f"{host} cannot be reached: {getattr(cause, 'strerror', None) or type(error).__name__}"

@@ -340,6 +340,8 @@ class LaunchRequest(msgspec.Struct, frozen=True, kw_only=True):
     environment: Mapping[str, str]
     secrets: Mapping[str, str] = {}
     """Additional environment variables, whose values are masked in the log."""
+    external_secrets: tuple[str, ...] = ()
+    """The names of the `secrets` whose values must not be stored, even encrypted."""
     masked: tuple[str, ...] = ()
     """More values to mask: the secrets in upstream outputs."""
     private_environment: Mapping[str, str] = {}

@@ -29,7 +29,7 @@ from croncord.node.agent.encrypted_outputs import audience
 from croncord.node.agent.journal import AgentJournal, Note
 from croncord.node.agent.result_queue import ResultQueue, result_of, unstarted
 from croncord.node.agent.starter import AssignmentRevoked, Starter, was_claimed_on_assignment
-from croncord.protocol.ports import LaunchRequest, LogKey, Runner, Vault
+from croncord.protocol.ports import LaunchRequest, LogKey, Runner, SecretStores, Vault
 from croncord.state.cluster.worker_orders import was_given_to_worker
 from croncord.state.port import ReplicatedState
 from croncord.state.runs.claims import Claim, ClaimRuns
@@ -69,6 +69,7 @@ class Agent:
         offset: Callable[[], int],
         pressure: Callable[[], str] = str,
         vault: Vault | None = None,
+        stores: SecretStores | None = None,
         ended_run: Callable[[str], Run | None] = lambda _: None,
         instance: str = "",
         runs_jobs: bool = True,
@@ -108,6 +109,7 @@ class Agent:
             launch=self._launch,
             runner=runner,
             vault=vault,
+            stores=stores,
             ended_run=ended_run,
         )
         self._wakeup = asyncio.Event()

@@ -3,22 +3,24 @@
 A run gets all of its inputs unchanged, or it does not start and its record says what is missing.
 """
 
+import asyncio
 import shutil
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import UTC
 from pathlib import Path
 from typing import Final, TypeVar
 
 from croncord.clock import Clock
+from croncord.domain.auth.credentials import Secret
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.business_date import date_of_run
 from croncord.domain.runs.record import PARAMETER_SEAL, Run
 from croncord.errors import CronCordError, NotFound, StoreError
 from croncord.node.agent.parameter_check import ParameterCheck, needs_check
 from croncord.node.agent.upstream_inputs import UpstreamInputs, cause_variables
-from croncord.protocol.ports import LogKey, Runner, UpstreamFiles, Vault
+from croncord.protocol.ports import LogKey, Runner, SecretStores, UpstreamFiles, Vault
 from croncord.state.port import ReplicatedState
 from croncord.state.state import ClusterState
 from croncord.state.workflows.upstream_runs import FindRun, cause_chain, upstream_ids
@@ -44,6 +46,8 @@ class Inputs:
 
     environment: dict[str, str] = field(default_factory=dict)
     private_environment: dict[str, str] = field(default_factory=dict)
+    secrets: dict[str, str] = field(default_factory=dict, repr=False)
+    external_secrets: tuple[str, ...] = ()
     masked: tuple[str, ...] = ()
     upstream_runs: bytes = b""
     upstream_files: Path | None = None
@@ -65,6 +69,7 @@ class InputSource:
         runner: Runner,
         clock: Clock,
         vault: Vault | None,
+        stores: SecretStores | None,
         ended_run: FindRun,
         is_killed: Callable[[LogKey], bool],
     ) -> None:
@@ -73,6 +78,7 @@ class InputSource:
         self._runner = runner
         self._clock = clock
         self._vault = vault
+        self._stores = stores
         self._ended_run = ended_run
         self._is_killed = is_killed
         self._parameters = ParameterCheck()
@@ -93,18 +99,68 @@ class InputSource:
                 except (CronCordError, OSError) as error:
                     raise NotStarted(f"could not fetch the run's input files: {error}") from error
                 inputs.given_files = given
+            if spec.secrets:  # last, so that the values are as recent as possible
+                await self._gather_secrets(key, spec, inputs)
 
-    def secrets(self, run: Run, spec: JobSpec) -> dict[str, str]:
-        """Return the job's secrets and the run's secret parameters. Raises NotStarted."""
+    def has_external_secrets(self, run: Run) -> bool:
+        state = self._replica.state
+        job = state.job_version(run.job_id, run.job_version)
+        secrets = map(state.secrets.get, job.spec.secrets if job else ())
+        return any(it is not None and it.reference for it in secrets)
+
+    def secrets(self, run: Run, spec: JobSpec, inputs: Inputs) -> dict[str, str]:
+        """Return the gathered secrets and the run's secret parameters. Raises NotStarted."""
+        with _failing_the_start():
+            _usable_secrets(self._replica.state, spec)  # access may have been withdrawn since
+            return inputs.secrets | given_secrets(run, self._vault)
+
+    async def _gather_secrets(self, key: LogKey, spec: JobSpec, inputs: Inputs) -> None:
+        with _failing_the_start():
+            inputs.secrets = job_secrets(self._replica.state, spec, self._vault)
+            usable = _usable_secrets(self._replica.state, spec)
+        if references := {it.name: it.reference for it in usable if it.reference}:
+            inputs.secrets |= await self._read_external(key, references)
+            inputs.external_secrets = tuple(references)
+
+    async def _read_external(self, key: LogKey, references: Mapping[str, str]) -> dict[str, str]:
+        """Read all values concurrently. Stops at the first failure, a kill or a reassignment."""
+        changed = asyncio.Event()
+        run = self._replica.state.open_runs.get(key.run_id)
+
+        def on_state_change(*_: object) -> None:
+            if self._replica.state.open_runs.get(key.run_id) is not run:
+                changed.set()
+
+        reads = {name: asyncio.create_task(self._read(name, it)) for name, it in references.items()}
+        for read in reads.values():
+            read.add_done_callback(lambda _: changed.set())
+        unsubscribe = self._replica.subscribe(on_state_change)
         try:
-            secrets = job_secrets(self._replica.state, spec, self._vault)
-            return secrets | given_secrets(run, self._vault)
-        except (NotFound, StoreError) as error:
-            raise NotStarted(f"{error.message}. {error.hint}".strip()) from error
+            while not self._is_killed(key):
+                values = {name: read.result() for name, read in reads.items() if read.done()}
+                if len(values) == len(reads):
+                    return values
+                await changed.wait()
+                changed.clear()
+            raise _Killed
+        finally:
+            unsubscribe()
+            for read in reads.values():
+                read.cancel()
+            await asyncio.gather(*reads.values(), return_exceptions=True)
+
+    async def _read(self, name: str, reference: str) -> str:
+        with _failing_the_start(f"cannot read the secret {name}: "):
+            if self._stores is None:
+                raise StoreError("this node has no external secret stores")
+            return await self._stores.read(reference)
 
     async def _checked_parameters(self, run: Run, spec: JobSpec) -> dict[str, str]:
+        with _failing_the_start():
+            secrets = job_secrets(self._replica.state, spec, self._vault)
+            secrets |= given_secrets(run, self._vault)
         try:
-            return await self._parameters.values(spec, run, self.secrets(run, spec))
+            return await self._parameters.values(spec, run, secrets)
         except OSError as error:
             raise NotStarted(f"could not check the parameters' patterns: {error}") from error
         except ValueError as error:
@@ -190,6 +246,14 @@ class InputSource:
         raise _Killed
 
 
+@contextmanager
+def _failing_the_start(prefix: str = "") -> Iterator[None]:
+    try:
+        yield
+    except (NotFound, StoreError) as error:
+        raise NotStarted(f"{prefix}{error.message}. {error.hint}".strip()) from error
+
+
 def _fetch_failure(runs: Sequence[Run], error: Exception) -> str:
     jobs = ", ".join(dict.fromkeys(run.job for run in runs))
     advice = (
@@ -233,20 +297,31 @@ def _awaited_files(run: Run) -> dict[str, str]:
 
 
 def job_secrets(state: ClusterState, spec: JobSpec, vault: Vault | None) -> dict[str, str]:
-    """Return the values of a job's secrets by name.
+    """Return the values of a job's secrets by name, except the external ones.
 
     Raises NotFound if one no longer exists or is no longer available to the job, and StoreError if
     this node cannot decrypt it.
     """
     found: dict[str, str] = {}
-    for name in spec.secrets:
-        secret = state.secrets.get(name)
-        if secret is None or vault is None or not secret.is_for(spec.tags):
-            raise NotFound(
-                f"the secret {name} no longer exists or is no longer available to this job"
-            )
-        found[name] = vault.open(name, secret.sealed)
+    for secret in _usable_secrets(state, spec):
+        if secret.reference:
+            continue
+        if vault is None:
+            raise _unavailable(secret.name)
+        found[secret.name] = vault.open(secret.name, secret.sealed)
     return found
+
+
+def _usable_secrets(state: ClusterState, spec: JobSpec) -> list[Secret]:
+    """Return a job's secrets. Raises NotFound."""
+    for name in spec.secrets:
+        if name not in state.secrets or not state.secrets[name].is_for(spec.tags):
+            raise _unavailable(name)
+    return [state.secrets[name] for name in spec.secrets]
+
+
+def _unavailable(name: str) -> NotFound:
+    return NotFound(f"the secret {name} no longer exists or is no longer available to this job")
 
 
 def given_secrets(run: Run, vault: Vault | None) -> dict[str, str]:

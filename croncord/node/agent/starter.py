@@ -20,7 +20,7 @@ from croncord.node.agent.inputs import Inputs, InputSource, NotStarted, attempt_
 from croncord.node.agent.journal import AgentJournal, Note
 from croncord.node.agent.result_queue import unstarted
 from croncord.node.pace import FifoThrottle
-from croncord.protocol.ports import LaunchRequest, LogKey, Runner, Vault
+from croncord.protocol.ports import LaunchRequest, LogKey, Runner, SecretStores, Vault
 from croncord.state.port import ReplicatedState
 from croncord.state.runs.results import RunResult
 
@@ -59,6 +59,7 @@ class Starter:
         launch: Callable[[LaunchRequest], Awaitable[None]],
         runner: Runner,
         vault: Vault | None = None,
+        stores: SecretStores | None = None,
         ended_run: Callable[[str], Run | None] = lambda _: None,
     ) -> None:
         """Create the starter.
@@ -77,6 +78,7 @@ class Starter:
             runner=runner,
             clock=clock,
             vault=vault,
+            stores=stores,
             ended_run=ended_run,
             is_killed=lambda key: self._current(key).kill is not None,
         )
@@ -86,7 +88,7 @@ class Starter:
         """Check whether the run can start as soon as it is claimed."""
         if run is None or run.upstream or run.joined or run.given is not None:
             return False
-        return max(self._early_seconds(run)) <= 0
+        return max(self._early_seconds(run)) <= 0 and not self._inputs.has_external_secrets(run)
 
     async def start(self, key: LogKey) -> RunResult | None:
         """Launch the run and return None, or return its result if it cannot start.
@@ -115,9 +117,21 @@ class Starter:
         try:
             if run.kill is None:
                 await self._inputs.gather(run, job.spec, inputs)
+            if inputs.external_secrets:
+                await self._recheck_after_read(key, job, inputs)
             return await self._start_with(key, job, inputs)
         finally:
             inputs.discard()
+
+    async def _recheck_after_read(self, key: LogKey, job: Job, inputs: Inputs) -> None:
+        """Confirm a start that a slow store has made late. Raises NotStarted."""
+        run = await self._wait_until_due(key)
+        if run.kill is None and start_window.has_passed(run, job.spec.misfire, self._leader_now()):
+            raise NotStarted(
+                "the latest allowed start time passed while the node read the external secrets "
+                f"({', '.join(inputs.external_secrets)}). Check the store, or raise "
+                "misfire.window_seconds."
+            )
 
     async def _start_with(self, key: LogKey, job: Job, inputs: Inputs) -> RunResult | None:
         run = self._current(key)
@@ -134,7 +148,7 @@ class Starter:
             return self._ended(key, RunState.KILLED, run.kill.reason, detail)
         request = msgspec.structs.replace(
             _request(run, job, self._name, inputs),
-            secrets=self._inputs.secrets(run, job.spec),
+            secrets=self._inputs.secrets(run, job.spec, inputs),
             files_bytes=job.spec.limits.files_bytes if self._replica.state.level >= 2 else None,
             not_before=self._instant_of(run),
         )
@@ -231,6 +245,7 @@ def _request(run: Run, job: Job, node: str, inputs: Inputs) -> LaunchRequest:
         environment=attempt_environment(run, job, node, inputs),
         private_environment=inputs.private_environment,
         masked=inputs.masked,
+        external_secrets=inputs.external_secrets,
         upstream_runs=inputs.upstream_runs,
         upstream_files=inputs.upstream_files,
         given_files=inputs.given_files,

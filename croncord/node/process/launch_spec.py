@@ -3,6 +3,7 @@
 The launch spec is a JSON object with these fields:
 
 - `run_id`, `attempt`, `prepared_ms`, `argv`, `script` (its path), `script_sha256`, `has_secrets`
+- `external_secrets`: names of the secret variables that outputs must not contain
 - `environment`: the complete environment
 - `directory`, `directory_is_wanted` (false: the home directory, which may be missing)
 - `user`; `uid`, `gid`, `groups` (null: no change)
@@ -189,6 +190,7 @@ def draw_up(
         "files": files.get("CRONCORD_FILES"),
         "files_bytes": request.files_bytes,
         "has_secrets": request.has_secrets,
+        "external_secrets": request.external_secrets,
         "group": groups.places(name, _roles(request)),
     }
     return Draft(directory, order, request, account, prepared.content, homes)

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from croncord.node.shim.secret_masking import CHARACTERS_MIN, STARS, Mask
 from croncord.protocol.log_frames import decode_frames
-from croncord.protocol.script_outputs import UNNAMED, CommandLines, Items, Outputs
+from croncord.protocol.script_outputs import REJECTED_MAX, UNNAMED, CommandLines, Items, Outputs
 
 MASKED: Final = STARS.decode()
 INCOMPLETE: Final = {UNNAMED: "the node could not write to its disk, so outputs may be missing"}
@@ -53,7 +53,11 @@ class _Reader:
 class OutputRecorder:
     """Reads each stream before and after masking. Users see only text from the masked one."""
 
-    def __init__(self, secrets: Iterable[str] = ()) -> None:
+    def __init__(
+        self, secrets: Iterable[str] = (), external: Mapping[str, str] | None = None
+    ) -> None:
+        """`external` has those of the secrets, by name, that no output may contain."""
+        self._external = external or {}
         self._secrets = tuple(secrets)
         self._raw = _Reader()
         self._masked = _Reader() if self._secrets else self._raw
@@ -97,6 +101,12 @@ class OutputRecorder:
             if visible != value or MASKED in visible:
                 changed.setdefault(shown(name), {})[name] = value
         rejected = {shown(name): cause for name, cause in raw.rejected.items()}
+        for name, secret in _external_secrets_in(changed, self._external).items():
+            del outputs[name], changed[name]
+            rejected[name if len(rejected) < REJECTED_MAX else UNNAMED] = (
+                f"it contains the external secret {secret}, which is never stored; "
+                "add that secret to the downstream job instead"
+            )
         items = self._raw.items
         if not items.error and items.values != self._masked.items.values:
             items.reject("an item contains a secret")
@@ -122,6 +132,21 @@ class OutputRecorder:
             "items": [*items.values],
             "items_error": items.error,
         }
+
+
+def _external_secrets_in(
+    changed: Mapping[str, Mapping[str, str]], external: Mapping[str, str]
+) -> dict[str, str]:
+    """Return the name of an external secret for each masked output that contains one."""
+    found: dict[str, str] = {}
+    for secret, text in external.items():
+        # A first line that is too short to be masked alone can still end an output.
+        mask, first_line = Mask([text]), text.strip().partition("\n")[0].strip()
+        for shown, values in changed.items():
+            lines = (f"::output {name}={value}" for name, value in values.items())
+            if any(mask.find(line) or line.endswith(first_line) for line in lines):
+                found[shown] = secret
+    return found
 
 
 def _secrets_in(values: Mapping[str, str], visible: str, mask: Mask) -> set[str]:

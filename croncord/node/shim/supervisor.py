@@ -133,7 +133,9 @@ class Shim:
         tail_bytes = 0 if order["on_limit"] == "kill" else order["log_bytes"] // 2
         masks = {stream: Mask(secrets) for stream in (STDOUT, STDERR)}
         head_bytes = order["log_bytes"] - tail_bytes
-        self._capture = Capture(files.spool, head_bytes, tail_bytes, masks, OutputRecorder(secrets))
+        external = {name: variables[name] for name in order.get("external_secrets", ())}
+        recorder = OutputRecorder(secrets, external)
+        self._capture = Capture(files.spool, head_bytes, tail_bytes, masks, recorder)
         self._loop = PollLoop()
         on_kill = functools.partial(self._begin_ending, "killed")
         self._control = Control(files.server, self._loop, on_kill)

@@ -1,7 +1,7 @@
 """Re-encrypts secrets between the cluster secret and the session key of one worker process.
 
 A worker gets only the secrets that its own runs may use. All other encrypted values are removed
-from its orders.
+from its orders. For an external secret it gets the reference, and reads the value itself.
 """
 
 from collections.abc import Sequence
@@ -44,7 +44,11 @@ class OrderSecrets:
         ]
         own_ids = {run.id for run, _ in own}
         secrets = tuple(
-            replace(it, sealed=self._to_worker(it.name, it.sealed), key_id=self._session.key_id)
+            it
+            if it.reference
+            else replace(
+                it, sealed=self._to_worker(it.name, it.sealed), key_id=self._session.key_id
+            )
             for it in orders.secrets
             if any(it.name in job.spec.secrets and it.is_for(job.trusted_tags) for _, job in own)
         )

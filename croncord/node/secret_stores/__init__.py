@@ -1,0 +1,1 @@
+"""Readers of external secrets: Vault, OpenBao and commands."""
