@@ -19,7 +19,8 @@ def edited_definition(saved: Reply[JobAnswer], edited: JobAnswer, version: int) 
             hint="Get the job again and repeat your change.",
         )
     after = msgspec.to_builtins(edited)
-    after.setdefault("script", before.script)  # a job from a list has none
+    has_command = after.get("container", {}).get("command")
+    after.setdefault("script", "" if has_command else before.script)  # a job from a list has none
     return _merge_object(saved.json, msgspec.to_builtins(before), after)
 
 

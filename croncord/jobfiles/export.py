@@ -21,7 +21,7 @@ def job_fields(job: Mapping[str, Any]) -> dict[str, Any]:
             kept[name] = [_without_defaults(it, write_fields(default)) for it in kept[name]]
     rest = {k: v for k, v in kept.items() if k not in {"schedule", "script"}}
     first = {"name": job["name"], "schedule": job["schedule"]}
-    return {**first, **rest, "script": job["script"]}
+    return first | rest | ({"script": job["script"]} if job["script"] else {})
 
 
 def _without_defaults(value: Any, default: Any) -> Any:

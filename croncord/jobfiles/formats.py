@@ -15,6 +15,8 @@ from croncord.text.parsing import exact_number
 
 TextKind = Literal["crontab", "system-crontab", "cronicle", "dkron", "systemd", "toml", "json"]
 
+CODE_FIELDS = frozenset({"script", "script_file", "container"})
+"""Every job has at least one of these fields."""
 FORMATS: Final = {".toml": "TOML", ".json": "JSON", ".yaml": "YAML", ".yml": "YAML"}
 
 _YAML: Final = re.compile(r"(?:---[^\S\n]*+\n)?\s*+(?:#.*+\n\s*+)*+(?:jobs:\s*\n|-?\s*+name:\s)")
@@ -96,7 +98,7 @@ def _joined(documents: Sequence[Any]) -> Any:
 def jobs_in(value: Any, name: str) -> Sequence[Mapping[str, Any]]:
     """Return the jobs in a parsed file, which may define one or many. Raises ConfigError."""
     is_one = isinstance(value, dict) and (
-        "name" in value or (("script" in value or "script_file" in value) and "jobs" not in value)
+        "name" in value or (not CODE_FIELDS.isdisjoint(value) and "jobs" not in value)
     )
     jobs = [value] if is_one else value
     if isinstance(jobs, dict) and "jobs" in jobs:

@@ -8,6 +8,7 @@ from typing import Any, Literal
 import msgspec
 
 from croncord.domain.fields import write_fields
+from croncord.domain.jobs.container_rules import with_placeholder_script
 from croncord.domain.jobs.dependency_order import upstream_first
 from croncord.domain.jobs.validation import READ_ONLY, composed, read_job_without_patterns
 from croncord.domain.model import JobSpec, script_sha256
@@ -85,7 +86,7 @@ def work_of(spec: JobSpec) -> bytes:
     """Return a key that jobs share if they run the same script in the same way."""
     where = [spec.user, spec.working_directory, spec.target.nodes, spec.target.labels]
     defaults = {it.name: it.default for it in spec.parameters}
-    work = [script_sha256(spec.script), spec.environment, defaults, where]
+    work = [script_sha256(spec.script), spec.container, spec.environment, defaults, where]
     return msgspec.json.encode(work, order="sorted")
 
 
@@ -100,7 +101,7 @@ def _change(spec: JobSpec, job: dict[str, Any] | None) -> JobChange:
 def spec_differences(before: JobSpec | None, after: JobSpec) -> Iterator[Difference]:
     """Yield the changed fields. A new job is compared with the defaults."""
     old = _fields(before or JobSpec(name=after.name, script=""))
-    if before is None:
+    if before is None and after.script:
         old["script"] = None
     return _differences(_leaves(old), _leaves(_fields(after)))
 
@@ -123,11 +124,12 @@ def merged(
 ) -> tuple[ChangeKind, JobSpec, int]:
     """Merge an imported job into an existing one; return change kind, spec and old version.
 
-    Only the fields in `specified` change. Other settings are preserved.
+    Only the script or command and the fields in `specified` change. Other settings are preserved.
     """
     before = listed_fields(job)
     after = {**before, **write_fields({name: getattr(spec, name) for name in specified})}
     after["script"] = script_sha256(spec.script)
+    after["container"] = after["container"] | {"command": spec.container.command}
     kind: ChangeKind = "unchanged" if after == before else "update"
     return kind, read_job_without_patterns({**after, "script": spec.script}), job["version"]
 
@@ -139,7 +141,7 @@ def listed_fields(job: dict[str, Any]) -> dict[str, Any]:
     defaults and notation. The script is given as its digest.
     """
     specified = {k: v for k, v in job.items() if k not in READ_ONLY}
-    fields = _fields(read_job_without_patterns({**specified, "script": ":"}))
+    fields = _fields(read_job_without_patterns(with_placeholder_script(specified)))
     fields["script"] = job["script_sha256"]
     return fields
 

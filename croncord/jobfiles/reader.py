@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from croncord.domain.jobs.validation import composed, read_job_without_patterns, tidy_script
 from croncord.domain.model import JobSpec
 from croncord.errors import ConfigError, Invalid
-from croncord.jobfiles.formats import format_of, jobs_in, parse_documents
+from croncord.jobfiles.formats import CODE_FIELDS, format_of, jobs_in, parse_documents
 from croncord.jobfiles.lines import Lines
 from croncord.operations.job_plans import DesiredJobs, Location, Plan, PlanError
 from croncord.text.files import decode_text, normalize_newlines, pasted_text_hint
@@ -142,7 +142,7 @@ class _Entry(NamedTuple):
 
     @property
     def looks_like_job(self) -> bool:
-        return "name" in self.fields and ("script" in self.fields or "script_file" in self.fields)
+        return "name" in self.fields and not CODE_FIELDS.isdisjoint(self.fields)
 
 
 class _Reader:

@@ -18,12 +18,14 @@ class BulkChanges(Value, frozen=True, kw_only=True):
     """Changes to each job. A field that is omitted or null changes nothing.
 
     An empty `owner` removes the owner, and a `timeout_seconds` of 0 removes the timeout.
+    `image` changes only container jobs.
     """
 
     owner: Annotated[str, msgspec.Meta(max_length=128)] | None = None
     timezone: Annotated[str, msgspec.Meta(max_length=64)] | None = None
     timeout_seconds: Seconds | None = None
     retries: Annotated[int, msgspec.Meta(ge=0, le=100)] | None = None
+    image: Annotated[str, msgspec.Meta(max_length=512)] | None = None
     add_tags: _Tags = ()
     remove_tags: _Tags = ()
     add_calendars: _Names = ()

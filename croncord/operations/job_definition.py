@@ -126,7 +126,7 @@ class JobContainer(View, frozen=True, kw_only=True):
 class JobDefinition(View, frozen=True, kw_only=True, omit_defaults=True):
     name: str
     script: str = ""
-    """Omitted in lists, and for a job that runs `container.command` instead."""
+    """Omitted in lists. Empty for a job that runs `container.command` instead."""
     schedule: str | list[str]
     description: str
     owner: str

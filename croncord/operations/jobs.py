@@ -50,7 +50,7 @@ class JobChanges(Value, frozen=True, kw_only=True):
 
 class JobsQuery(ReadInput, frozen=True, kw_only=True):
     q: str = ""
-    """Words that must all occur in name, description, owner, tags, schedule, time zone or script."""
+    """Words that must all occur in name, description, owner, tags, schedule, time zone, image or script."""
     tag: tuple[str, ...] = ()
     """Jobs that have all of these tags."""
     without_tag: tuple[str, ...] = ()

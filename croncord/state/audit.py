@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from croncord.domain.audit.entry import ADMIN_TOKEN_ACTOR, AuditEntry
 from croncord.domain.audit.hash_chain import append
 from croncord.domain.auth.credentials import Token, User
-from croncord.domain.model import script_sha256
+from croncord.domain.model import Container, JobSpec, script_sha256
 from croncord.state.command import AuditText, Command
 from croncord.state.state import ClusterState, Outcome
 
@@ -119,6 +119,38 @@ def labels_text(labels: dict[str, str]) -> str:
 
 def script_digest(script: str) -> str:
     return script_sha256(script)[:_DIGEST_CHARACTERS]
+
+
+def code_text(spec: JobSpec) -> str:
+    """Describe what a job runs."""
+    parts = [] if spec.container.command else [f"script {script_digest(spec.script)}"]
+    return "; ".join(
+        [
+            *parts,
+            *(f"{name} {new}" for name, _, new in container_changes(Container(), spec.container)),
+        ]
+    )
+
+
+def container_changes(before: Container, after: Container) -> list[tuple[str, str, str]]:
+    """Return the name, old value and new value of each changed field."""
+    old, new = _container_texts(before), _container_texts(after)
+    return [
+        (name, old[name], new[name])
+        for name in old
+        if getattr(before, name) != getattr(after, name)
+    ]
+
+
+def _container_texts(container: Container) -> dict[str, str]:
+    """Like a script, a command may contain a password, so only its digest is recorded."""
+    return {
+        "image": container.image or "(none)",
+        "command": script_digest("\0".join(container.command)) if container.command else "(none)",
+        "volumes": shorten(", ".join(container.volumes)) or "(none)",
+        "network": container.network,
+        "pull": container.pull,
+    }
 
 
 def shorten(text: str, most: int = _TEXT_MAX) -> str:

@@ -20,7 +20,7 @@ from croncord.domain.model import (
 )
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Kill, Run
-from croncord.state.audit import job_audit, script_digest, shorten
+from croncord.state.audit import code_text, container_changes, job_audit, script_digest, shorten
 from croncord.state.business_days import OUTDATED, JobMove, calendar_revision
 from croncord.state.cluster.reservations import unassign_refused
 from croncord.state.command import AuditText, Command, Event
@@ -182,8 +182,7 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
             if job.version < outcome.value.version
         ]
         if outcome.value.version == 1 or not kept:
-            digest = script_digest(self.spec.script)
-            detail = f"schedule {', '.join(self.spec.schedule)}; script {digest}"
+            detail = f"schedule {', '.join(self.spec.schedule)}; {code_text(self.spec)}"
             return AuditText("job.create", f"job:{self.spec.name}", detail, self.job_id)
         detail = f"version {outcome.value.version}: {_describe_changes(kept[-1].spec, outcome.value.spec) or 'nothing'}"
         detail = _with_override(detail, self.override)
@@ -447,6 +446,9 @@ def _describe_changes(before: JobSpec, after: JobSpec) -> str:
     for field in JobSpec.__struct_fields__:
         old, new = getattr(before, field), getattr(after, field)
         if old == new:
+            continue
+        if field == "container":
+            parts += [f"{name} {was} → {now}" for name, was, now in container_changes(old, new)]
             continue
         if field == "script":
             old, new = (script_digest(text) for text in (old, new))

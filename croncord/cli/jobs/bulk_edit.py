@@ -8,7 +8,7 @@ import msgspec
 from croncord.cli.jobs.bulk import Item, run_bulk, take_verdicts
 from croncord.cli.jobs.changes import apply_list_changes, describe_changes, list_changes
 from croncord.cli.jobs.checks import check_changes
-from croncord.cli.jobs.options import fields_of
+from croncord.cli.jobs.options import fields_of, replace_code
 from croncord.cli.jobs.selection import Job, selected_jobs
 from croncord.client.http import Transport
 from croncord.domain.fields import merge_patch, write_fields
@@ -33,6 +33,7 @@ async def edit_jobs(client: Transport, args: argparse.Namespace) -> int:
     for item in items:
         apply_list_changes(patches[item.name], item.job, changes)
         try:
+            replace_code(patches[item.name], item.job)
             before = read_job_without_patterns(item.job)
             after = read_job_without_patterns(merge_patch(item.job, patches[item.name]))
         except Invalid as error:

@@ -8,7 +8,7 @@ from croncord.cli import format as fmt
 from croncord.cli.jobs.options import set_field
 from croncord.cli.parser import entries
 from croncord.domain.jobs.field_table import FIELDS, JobField, Kind, value_of
-from croncord.domain.jobs.field_text import wait_condition_text
+from croncord.domain.jobs.field_text import command_text, wait_condition_text
 from croncord.errors import FieldError, Invalid
 
 Job = Mapping[str, Any]
@@ -71,13 +71,15 @@ def describe_changes(before: Job, after: Job) -> Iterator[str]:
 
 def _change(name: str, old: Any, new: Any) -> str:
     if name == "script":
-        return "replaced"
+        return "replaced" if old and new else "added" if new else "removed"
     if name == "parameters":
         old, new = ({it["name"]: it for it in value} for value in (old, new))
     elif name == "after":
         old, new = ([f"{it['job']}:{it['on']}" for it in value] for value in (old, new))
     elif name == "wait_for":
         old, new = ([*map(wait_condition_text, value)] for value in (old, new))
+    elif name == "container.command":
+        old, new = command_text(old), command_text(new)
     elif name == "schedule":
         old, new = ([value] if isinstance(value, str) else value for value in (old, new))
     if not isinstance(new, list | dict):

@@ -8,6 +8,7 @@ from croncord.cli.output import note, paint, print_json
 from croncord.client.http import Transport
 from croncord.client.typed import Reply
 from croncord.domain.fields import write_fields
+from croncord.domain.jobs.container_rules import with_placeholder_script
 from croncord.domain.model import JobSpec
 from croncord.errors import CronCordError, NotFound, TooLarge
 from croncord.operations import jobs as ops
@@ -33,7 +34,10 @@ async def check_changes(
     """Return the results by job name; empty, with a note, if the node cannot check."""
     # Scripts were validated when they were read, and could make the request too large. The node
     # needs those of the jobs that admins approve, because only admins can change them.
-    jobs = [write_fields(it) | ({} if it.approver == "admin" else {"script": ":"}) for it in save]
+    jobs = [
+        it if it["approver"] == "admin" else with_placeholder_script(it)
+        for it in map(write_fields, save)
+    ]
     body = ops.JobChanges(save=tuple(jobs), delete=tuple(delete), unchanged=tuple(unchanged))
     try:
         report = (

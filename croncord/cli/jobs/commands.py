@@ -16,6 +16,7 @@ from croncord.cli.jobs.options import add_field_options, fields_of
 from croncord.cli.output import (
     Column,
     echo,
+    note,
     print_bytes,
     print_fields,
     print_table,
@@ -24,7 +25,9 @@ from croncord.cli.output import (
 from croncord.cli.parser import Nouns, Verbs, add_noun, add_verb, at_least_one
 from croncord.cli.runs.commands import add_run_filters, find_runs, print_runs
 from croncord.client.http import Transport
+from croncord.domain.jobs.container_rules import has_command
 from croncord.domain.jobs.field_table import unusual
+from croncord.errors import ConfigError
 from croncord.operations import jobs as ops
 from croncord.operations.job_definition import JobNotify, JobParameter, JobTarget
 
@@ -43,7 +46,10 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
         example="croncord job list backup --tag prod\ncroncord job list --state failed --json",
     )
     listing.add_argument(
-        "q", nargs="*", metavar="WORD", help="search in name, description, owner, tags and script"
+        "q",
+        nargs="*",
+        metavar="WORD",
+        help="search in name, description, owner, tags, image and script",
     )
     listing.add_argument(
         "--tag",
@@ -96,7 +102,8 @@ def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
         example=(
             "croncord job create backup --schedule '30 2 * * *' --tz Europe/Berlin "
             "--script backup.sh\n"
-            "echo 'df -h' | croncord job create disk --schedule '@every 10m' --script -"
+            "echo 'df -h' | croncord job create disk --schedule '@every 10m' --script -\n"
+            "croncord job create report --image registry.example.com/report:1.4 --command 'report -v'"
         ),
     )
     create.add_argument("name", metavar="NAME", help="job name")
@@ -166,6 +173,8 @@ async def show_job(client: Transport, args: argparse.Namespace) -> None:
     reply = await get_job(client, args.job)
     job = reply.value
     if args.script and not args.json:
+        if not job.script:
+            note(f"{fmt.cell(job.name)} has no script: it runs a command in a container.")
         print_bytes(job.script.encode())
         return
     warnings = await warnings_of(client, job.id)
@@ -207,7 +216,9 @@ _SHOWN = frozenset(
 
 def _facts(job: ops.JobAnswer, now: datetime) -> list[tuple[str, str]]:
     target, retries = job.target, job.retries
-    script = job.script.encode()
+    script = (
+        f"{fmt.size(len(job.script.encode()))}; print it with `croncord job show NAME --script`"
+    )
     return [
         ("id", job.id),
         ("description", fmt.cell(job.description)),
@@ -235,7 +246,7 @@ def _facts(job: ops.JobAnswer, now: datetime) -> list[tuple[str, str]]:
         ("working directory", fmt.cell(job.working_directory)),
         ("environment", fmt.cell(job.environment)),
         *((("parameters", _describe_parameters(job.parameters)),) if job.parameters else ()),
-        ("script", f"{fmt.size(len(script))}; print it with `croncord job show NAME --script`"),
+        *((("script", script),) if job.script else ()),
         *(
             (title.lower(), fmt.cell(value))
             for title, value in unusual(msgspec.to_builtins(job), but=_SHOWN)
@@ -277,6 +288,10 @@ def _describe_target(target: JobTarget) -> str:
 
 async def create_job(client: Transport, args: argparse.Namespace) -> None:
     fields = {"name": args.name, **fields_of(args)}
+    if args.script is None and not has_command(fields):
+        raise ConfigError(
+            "--script is required", hint="Add `--script FILE`, or `--image` with `--command`."
+        )
     job = await client.call(ops.CREATE_JOB, ops.JobFields(body=fields))
     await edit.print_saved(client, job, "Created", as_json=args.json)
 

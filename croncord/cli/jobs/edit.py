@@ -22,7 +22,7 @@ from croncord.cli.jobs.changes import (
 )
 from croncord.cli.jobs.checks import get_job, note_warnings, print_with_warnings, warnings_of
 from croncord.cli.jobs.managed import add_override_option
-from croncord.cli.jobs.options import add_field_options, fields_of
+from croncord.cli.jobs.options import add_field_options, fields_of, replace_code
 from croncord.cli.output import ask, can_ask, echo, note
 from croncord.cli.parser import Verbs, add_verb
 from croncord.client.http import Transport
@@ -116,6 +116,7 @@ async def edit_job(client: Transport, args: argparse.Namespace) -> int:
     job = await get_job(client, args.jobs[0])
     for remark in apply_list_changes(fields, job.json, changes):
         note(remark)
+    replace_code(fields, job.json)
     changed: Reply[ops.JobAnswer] | None
     if fields:
         # The new lists were computed from this version, so a concurrent edit must not be overwritten.

@@ -10,7 +10,7 @@ from croncord.domain.jobs.parameters import compile_error
 from croncord.domain.jobs.validation import check_consistency
 from croncord.domain.model import JobSpec
 from croncord.errors import ConfigError, CronCordError, FieldError, Invalid
-from croncord.jobfiles.formats import FORMATS, format_of, jobs_in, parse
+from croncord.jobfiles.formats import CODE_FIELDS, FORMATS, format_of, jobs_in, parse
 from croncord.jobfiles.plan_text import error_subject
 from croncord.jobfiles.reader import FileError, JobFiles, file_error, read_files
 from croncord.operations.job_plans import PlanError
@@ -115,7 +115,7 @@ def _names_in(file: Path, *, must_parse: bool) -> Iterator[str]:
     for kind in kinds or {"TOML", "JSON"}:
         try:
             text = read_text(file)
-            value = _parsed(text, file, kind) if "script" in text else None  # every job has one
+            value = _parsed(text, file, kind) if any(it in text for it in CODE_FIELDS) else None
         except CronCordError as error:
             if kinds and must_parse:
                 message = f"a file in the directory is not being applied and cannot be parsed, so --prune might delete jobs that the file defines: {error.message}"

@@ -6,8 +6,14 @@ from types import MappingProxyType
 from typing import Any, Final
 
 from croncord.cli.parser import at_least_one, duration, entries, moment, option_type, pair
+from croncord.domain.jobs.container_rules import has_command
 from croncord.domain.jobs.field_table import FIELDS, JobField, Kind
-from croncord.domain.jobs.field_text import parse_exit_codes, parse_share, wait_condition
+from croncord.domain.jobs.field_text import (
+    parse_command,
+    parse_exit_codes,
+    parse_share,
+    wait_condition,
+)
 from croncord.domain.jobs.input_fields import dependency
 from croncord.domain.model import SCRIPT_BYTES_MAX
 from croncord.errors import FieldError, Invalid
@@ -35,17 +41,24 @@ _READERS: Final[Mapping[Kind, Callable[[str], Any]]] = MappingProxyType(
 
 
 def add_field_options(parser: argparse.ArgumentParser, *, new: bool) -> None:
-    """Add an option for each job field. `--script` is required for a new job."""
+    """Add an option for each job field."""
     group = parser.add_argument_group("job options")
     group.add_argument(
         "--script",
         metavar="FILE|-",
-        required=new,
-        help="script file, or - for standard input",
+        help="script file, or - for standard input" + "; required without --command" * new,
     )
+    parser.set_defaults(no_container=False)
+    if not new:
+        group.add_argument(
+            "--no-container",
+            action="store_true",
+            help="remove the image and all other container settings, so that the script runs on the host",
+        )
     for field in FIELDS:
         if field.option:
             replaces = not new and field.typed.kind in {Kind.LIST, Kind.CODES, Kind.OWN}
+            replaces &= field.name != "container.command"
             about = field.about + ("; replaces the whole list" if replaces else "")
             group.add_argument(
                 field.option, dest=field.name, help=about, **_argparse_options(field)
@@ -55,8 +68,10 @@ def add_field_options(parser: argparse.ArgumentParser, *, new: bool) -> None:
 def _argparse_options(field: JobField) -> dict[str, Any]:
     """Return the `add_argument` keyword arguments for a field."""
     kind, _, least = field.typed
-    if field.name in _ENTRIES:
-        return {"action": "append", "type": _ENTRIES[field.name], "metavar": field.value}
+    if field.name == "container.command":
+        return {"type": option_type(parse_command), "metavar": field.value}
+    if field.name in _ENTRIES or kind is Kind.OWN:
+        return {"action": "append", "type": _ENTRIES.get(field.name), "metavar": field.value}
     if kind is Kind.TICK:
         return {"action": argparse.BooleanOptionalAction}
     if kind is Kind.CHOICE:
@@ -64,8 +79,6 @@ def _argparse_options(field: JobField) -> dict[str, Any]:
         return {"choices": choices, "metavar": "|".join(choices)}
     if kind in _LIST_READERS:
         return {"action": "extend", "type": _LIST_READERS[kind], "metavar": field.value}
-    if kind is Kind.OWN:
-        return {"action": "append", "metavar": field.value}
     read = at_least_one if kind is Kind.COUNT and least else _READERS[kind]
     return {"type": read, "metavar": field.value}
 
@@ -73,7 +86,7 @@ def _argparse_options(field: JobField) -> dict[str, Any]:
 def fields_of(args: argparse.Namespace) -> dict[str, Any]:
     """Return the fields that the options set, nested as in the API, including the script.
 
-    Raises Invalid if the script cannot be read or a label is given twice.
+    Raises Invalid if the script cannot be read or options contradict each other.
     """
     fields: dict[str, Any] = {}
     for field in FIELDS:
@@ -87,6 +100,12 @@ def fields_of(args: argparse.Namespace) -> dict[str, Any]:
         elif field.name == "wait_for":
             value = [wait_condition(it) for it in value if it]
         set_field(fields, field.name, value)
+    if args.no_container:
+        if "container" in fields:
+            raise Invalid(
+                [FieldError("--no-container", "cannot be combined with container options")]
+            )
+        fields["container"] = None
     if args.script is not None:
         fields["script"] = read_script(args.script)
     return fields
@@ -123,6 +142,18 @@ def set_field(fields: dict[str, Any], name: str, value: Any) -> None:
     for part in outer:
         fields = fields.setdefault(part, {})
     fields[last] = value
+
+
+def replace_code(fields: dict[str, Any], job: Mapping[str, Any]) -> None:
+    """Extend a patch so that a new command replaces the job's script, or the reverse. Raises Invalid."""
+    if fields.get("container", {}) is None:
+        if has_command(job) and "script" not in fields:
+            message = "would leave the job with nothing to run; add `--script FILE`"
+            raise Invalid([FieldError("--no-container", message)])
+    elif has_command(fields):
+        fields.setdefault("script", "")
+    elif "script" in fields and has_command(job):
+        set_field(fields, "container.command", [])
 
 
 def read_script(source: str) -> str:

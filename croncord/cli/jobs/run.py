@@ -14,7 +14,7 @@ from croncord.cli.jobs.bulk import add_bulk_options, is_bulk
 from croncord.cli.jobs.bulk_run import run_jobs
 from croncord.cli.jobs.checks import get_job, note_warnings, print_with_warnings, warnings_of
 from croncord.cli.jobs.files import read_jobs
-from croncord.cli.jobs.options import read_script
+from croncord.cli.jobs.options import read_script, replace_code, set_field
 from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import Verbs, add_verb, moment, pair
 from croncord.cli.runs.commands import failed_members, summary
@@ -28,7 +28,7 @@ from croncord.client.waiting import (
     wait_until_ended,
     with_wait_begun,
 )
-from croncord.domain.fields import write_compatible
+from croncord.domain.fields import merge_patch, write_compatible
 from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import ConfigError
 from croncord.jobfiles.formats import format_of
@@ -236,6 +236,7 @@ def add_verb_try(verbs: Verbs[Any]) -> None:
     trying.add_argument(
         "--job", metavar="NAME", help="run the script with the settings of this job"
     )
+    trying.add_argument("--image", help="run the script in a container of this image")
 
 
 async def try_job(client: Transport, args: argparse.Namespace) -> int:
@@ -254,9 +255,16 @@ async def _test_definition(client: Transport, args: argparse.Namespace) -> Json:
     """Return the job definition for a test run. Raises Invalid and ConfigError."""
     if not format_of(args.file):
         job = (await get_job(client, args.job)).json if args.job else {}
-        return {**job, "script": read_script(args.file)}
-    if args.job:
-        raise ConfigError("--job works only with a script, not with a job file", hint="Omit --job.")
+        patch = {"script": read_script(args.file)}
+        if args.image:
+            set_field(patch, "container.image", args.image)
+        replace_code(patch, job)
+        return dict(merge_patch(job, patch))
+    if args.job or args.image:
+        option = "--job" if args.job else "--image"
+        raise ConfigError(
+            f"{option} works only with a script, not with a job file", hint=f"Omit {option}."
+        )
     jobs = read_jobs(Path(args.file)).jobs
     if len(jobs) != 1:
         raise ConfigError(

@@ -1,7 +1,7 @@
 """Validation of `container`: image references, volumes, and conflicts with other job fields."""
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from croncord.domain.model import Container, JobSpec
@@ -108,10 +108,37 @@ def _reference_error(reference: str) -> str:
     return ""
 
 
+def has_image(fields: Mapping[str, Any]) -> bool:
+    """Return whether a job in its API form, which may be invalid, runs in a container."""
+    container = fields.get("container")
+    return bool(container.get("image") if isinstance(container, Mapping) else container)
+
+
 def has_command(fields: Mapping[str, Any]) -> bool:
     """Return whether a job in its API form sets `container.command`, and so needs no script."""
     container = fields.get("container")
     return isinstance(container, Mapping) and bool(container.get("command"))
+
+
+def with_placeholder_script(fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a job in its API form with the shortest script that is valid for it."""
+    return {**fields, "script": "" if has_command(fields) else ":"}
+
+
+def command_warnings(command: Sequence[str]) -> Iterator[str]:
+    """Warn of a command that seems to expect a shell."""
+    if command and " " in command[0]:
+        yield (
+            f"The program in container.command, {command[0][:64]!r}, contains a space. "
+            "Write each argument as its own list item."
+        )
+    has_shell = any(it.rpartition("/")[2] in ("sh", "ash", "bash", "dash") for it in command)
+    variables = (re.search(r"\$[{(]?([A-Z][A-Z0-9_]{2,})", it) for it in command)
+    if not has_shell and (variable := next(filter(None, variables), None)):
+        yield (
+            f"No shell runs container.command, so ${variable[1]} is not expanded. "
+            "Use a script, or read the variable in the program."
+        )
 
 
 def container_errors(fields: Mapping[str, Any]) -> Iterator[FieldError]:

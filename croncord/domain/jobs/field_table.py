@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 from msgspec import inspect
 
 from croncord.domain.fields import write_fields
-from croncord.domain.jobs.field_text import wait_condition_text
+from croncord.domain.jobs.field_text import command_text, wait_condition_text
 from croncord.domain.model import JobSpec
 from croncord.domain.notifications.model import JOB_KINDS
 
@@ -75,6 +75,26 @@ FIELDS: Final = (
     JobField("name", "Name"),
     JobField("description", "Description", "--description", "TEXT", "what the job does"),
     JobField("script", "Script"),
+    JobField(
+        "container.image", "Image", "--image", "IMAGE",
+        "run the job in a container of this image, such as registry.example.com/report:1.4",
+    ),
+    JobField(
+        "container.command", "Command", "--command", "'PROGRAM [ARG...]'",
+        "program to run in the container instead of a script; quote its arguments as in a shell",
+    ),
+    JobField(
+        "container.volumes", "Volumes", "--volume", "HOST_PATH:PATH[:ro]",
+        "host path to mount in the container; the node must allow it; repeatable",
+    ),
+    JobField(
+        "container.pull", "Pull policy", "--pull", "", "when to pull the image; default missing", "container", "",
+        (("missing", "If the image is missing"), ("always", "Before every run"), ("never", "Never")),
+    ),
+    JobField(
+        "container.network", "Network", "--network", "", "network of the container; default bridge", "container", "",
+        (("bridge", "Bridge"), ("none", "None"), ("host", "Host")),
+    ),
     JobField("schedule", "Schedule", "--schedule", "EXPR", "cron expression; repeatable; default @manual"),
     JobField("timezone", "Time zone", "--tz", "ZONE", "IANA time zone of the schedule; default UTC"),
     JobField(
@@ -432,6 +452,8 @@ def unusual(job: Mapping[str, Any], *, but: Collection[str] = ()) -> list[tuple[
 def _readable(field: JobField, value: Any) -> Any:
     if field.name == "wait_for":
         return [*map(wait_condition_text, value)]
+    if field.name == "container.command":
+        return command_text(value)
     if field.typed.kind is Kind.SPAN and value:
         return f"{value} s"
     if isinstance(value, list) and len(value) > _ENTRIES_SHOWN:
@@ -461,7 +483,7 @@ def section(name: str) -> list[JobField]:
 
 @cache
 def _typed(name: str) -> Typed:
-    if name in {"script", "schedule", "after", "parameters", "wait_for"}:
+    if name in {"script", "schedule", "after", "parameters", "wait_for", "container.command"}:
         return Typed(Kind.OWN)
     found: inspect.Type = inspect.type_info(JobSpec)
     for part in name.split("."):

@@ -1,8 +1,11 @@
 """Text forms of job fields that the CLI, the job form and job files share."""
 
 import re
-from collections.abc import Mapping
+import shlex
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
+
+import msgspec
 
 from croncord.domain.model import WaitCondition
 from croncord.text.parsing import normalize_pasted_text
@@ -11,6 +14,8 @@ _CODES: Final = re.compile(r"([0-9]{1,3})(?:-([0-9]{1,3}))?")
 _SHARE: Final = re.compile(r"([0-9]{1,9}) ?(%?)")
 _FILE_OPTION: Final = re.compile(r"new|([a-z_-]+) ?= ?([^/]*)")
 _PREVIOUS: Final = ":previous"
+_COMMAND_CHARACTERS_MAX: Final = 16_384
+_QUOTED: Final = r"""\\.|'[^']*'|"(?:\\.|[^"\\])*\""""
 
 
 def parse_exit_codes(text: str) -> list[int]:
@@ -32,6 +37,37 @@ def parse_share(text: str) -> int | str:
     if not match:
         raise ValueError(f"{text[:64]!r} is not a whole number or a percentage such as 10%")
     return f"{int(match[1])}%" if match[2] else int(match[1])
+
+
+def parse_command(text: str) -> list[str]:
+    """Split a command line with shell quoting, or parse a JSON array. Raises ValueError."""
+    text = text.strip()
+    if text.startswith("["):
+        try:
+            return msgspec.json.decode(text, type=list[str])
+        except msgspec.DecodeError:
+            raise ValueError('is not a JSON array of strings, such as ["report", "-v"]') from None
+    if len(text) > _COMMAND_CHARACTERS_MAX:
+        raise ValueError(f"is longer than {_COMMAND_CHARACTERS_MAX} characters; use a script")
+    try:
+        shlex.split(text)
+    except ValueError:
+        raise ValueError("has an unclosed quote or ends with a backslash") from None
+    if operator := re.search(r"[|&;<>`\n]+|\$\(", re.sub(_QUOTED, "_", text, flags=re.DOTALL)):
+        raise ValueError(
+            f"contains {operator[0][:8]!r}, but no shell runs it; use a script, or quote the argument"
+        )
+    # shlex would keep a line continuation as an argument.
+    return shlex.split(
+        re.sub(_QUOTED, lambda it: it[0].removeprefix("\\\n"), text, flags=re.DOTALL)
+    )
+
+
+def command_text(command: Sequence[str]) -> str:
+    """Format a command on one line, in the syntax of `parse_command`."""
+    line = shlex.join(command)
+    is_plain = line.isprintable() and len(line) <= _COMMAND_CHARACTERS_MAX
+    return line if is_plain else msgspec.json.encode(command).decode()
 
 
 def wait_condition(text: str) -> dict[str, Any]:

@@ -12,9 +12,9 @@ from typing import Any, Final
 
 from croncord.domain.fields import field_types
 from croncord.domain.jobs.field_table import Kind, fields_of_kind
-from croncord.domain.jobs.field_text import wait_condition
+from croncord.domain.jobs.field_text import parse_command, wait_condition
 from croncord.domain.jobs.parameters import as_text, with_texts
-from croncord.domain.model import JobSpec
+from croncord.domain.model import Container, JobSpec
 from croncord.domain.spellings import SECONDS_SUFFIX, standard_spelling
 from croncord.errors import FieldError, ScheduleError
 from croncord.schedule import as_typed, instant_in
@@ -22,6 +22,14 @@ from croncord.schedule import as_typed, instant_in
 _DURATIONS: Final = frozenset(fields_of_kind(Kind.SPAN))
 _OPTIONAL_TEXTS: Final = ("description", "owner")
 _OPTIONAL_FIELDS: Final = frozenset(field_types(JobSpec)) - {"name", "script"}
+_RUNTIME_OPTIONS: Final = {
+    "args": "container.command",
+    "entrypoint": "container.command",
+    "env": "environment",
+    "workdir": "working_directory",
+    "memory": "limits.memory_bytes",
+    "cpus": "limits.cpu_percent",
+}
 _DEFAULT_JOB: Final = JobSpec(name="", script="")
 
 
@@ -64,7 +72,20 @@ def expand_short_forms(fields: Mapping[str, Any]) -> dict[str, Any]:
             name: as_text(value) if _is_number(value) and name not in _OPTIONAL_FIELDS else value
             for name, value in variables.items()
         }
+    if "container" in full:
+        full["container"] = _full_container(full["container"])
     return standard_spelling(JobSpec, full)
+
+
+def _full_container(container: Any) -> Any:
+    """Expand `container: IMAGE`, and a command that is one line."""
+    if isinstance(container, str):
+        return {"image": container}
+    command = container.get("command") if isinstance(container, Mapping) else None
+    if isinstance(command, str):
+        with contextlib.suppress(ValueError):
+            return {**container, "command": parse_command(command)}
+    return container
 
 
 def dependency(text: str) -> dict[str, str]:
@@ -90,7 +111,7 @@ def misplaced_field_warnings(spec: JobSpec) -> list[str]:
 
 
 def explain_error(error: FieldError) -> FieldError:
-    """Return the error, with more help if it is about a duration or a misplaced job field."""
+    """Return the error, with more help if it is about a duration, a container or a misplaced job field."""
     table, _, name = error.field.rpartition(".")
     if error.field + SECONDS_SUFFIX in _DURATIONS:
         message = f"cannot be combined with {name}{SECONDS_SUFFIX}; use only one of them"
@@ -105,7 +126,30 @@ def explain_error(error: FieldError) -> FieldError:
         return FieldError(error.field, f"{error.message} (seconds), or a duration such as 1h30m")
     if table in ("environment", "target.labels") and name in _OPTIONAL_FIELDS:
         return FieldError(error.field, f"{error.message}. `{name}` {_misplaced(table)}")
-    return error
+    return FieldError(error.field, _container_help(table, name, error.message))
+
+
+def _container_help(table: str, name: str, message: str) -> str:
+    known = field_types(Container)
+    if not table and name in known and name != "command":
+        return f"unknown field; did you mean container.{name}?"
+    if table != "container":
+        return message
+    if name == "command" and message.startswith("must be a list"):
+        return (
+            'must be a list such as ["report", "-v"], or one line with closed quotes and no shell '
+            "operators; for pipes and redirections, use a script"
+        )
+    if not field_types(JobSpec).keys().isdisjoint((name, name + SECONDS_SUFFIX)):
+        return _misplaced(table)
+    if name in _RUNTIME_OPTIONS:
+        return f"unknown field; use the job field {_RUNTIME_OPTIONS[name]}"
+    if message == "unknown field":
+        message = (
+            f"unknown field; a container has only {', '.join(known)}, and no privileged mode or "
+            "other runtime options"
+        )
+    return message
 
 
 def _misplaced(table: str) -> str:

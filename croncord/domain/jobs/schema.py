@@ -17,6 +17,11 @@ _REF: Final = "#/$defs/{name}"
 
 Schema = dict[str, Any]
 
+_WITH_COMMAND: Final[Schema] = {
+    "required": ["container"],
+    "properties": {"container": {"type": "object", "required": ["command"]}},
+}
+
 
 def one_or_many(schedule: Schema) -> Schema:
     """Return the schema of `schedule`, which may be one expression or a list of them."""
@@ -93,7 +98,11 @@ def job_schema() -> Schema:
     items, variables = defs["ForEach"]["properties"]["items"], properties["environment"]
     items["items"] = _or(items["items"], {"type": "number"})
     variables["additionalProperties"] = _or(variables["additionalProperties"], {"type": "number"})
+    container = defs["Container"]["properties"]
+    container["command"] = _or(container["command"], {"type": "string"})
+    job |= {"required": ["name"], "anyOf": [{"required": ["script"]}, _WITH_COMMAND]}
     properties |= {
+        "container": _or(properties["container"], {"type": "string"}),
         "for_each": _or(properties["for_each"], items),
         "retries": _or(properties["retries"], defs["Retries"]["properties"]["count"]),
         "description": _or(properties["description"], {"type": "null"}),
@@ -124,8 +133,8 @@ def file_schema() -> Schema:
         "type": "string",
         "description": "The previous name of the job, which keeps its ID and run history",
     }
-    job["required"] = [name for name in job["required"] if name != "script"]
-    job["oneOf"] = [{"required": ["script"]}, {"required": ["script_file"]}]
+    job["anyOf"].append({"required": ["script_file"]})
+    job["not"] = {"required": ["script", "script_file"]}
     jobs = {"type": "array", "items": {"$ref": "#/$defs/Job"}}
     several = {
         "type": "object",

@@ -16,7 +16,12 @@ import msgspec
 from croncord.domain.calendars import business_calendar
 from croncord.domain.fields import ERRORS_MAX, utc_milliseconds, wrong_fields
 from croncord.domain.jobs.after_end import after_end_delay
-from croncord.domain.jobs.container_rules import container_conflicts, container_errors, has_command
+from croncord.domain.jobs.container_rules import (
+    container_conflicts,
+    container_errors,
+    has_command,
+    has_image,
+)
 from croncord.domain.jobs.fan_out import fan_out_errors
 from croncord.domain.jobs.input_fields import explain_error, plain_fields
 from croncord.domain.jobs.locks import parse_lock
@@ -126,9 +131,7 @@ def read_job_fields(fields: Mapping[str, Any]) -> JobSpec:
 
 
 def _with_command_hint(error: FieldError, fields: Mapping[str, Any]) -> FieldError:
-    container = fields.get("container")
-    has_image = isinstance(container, Mapping) and container.get("image")
-    if has_image and error.field == "script" and not fields.get("script"):
+    if has_image(fields) and error.field == "script" and not fields.get("script"):
         return FieldError("script", f"{error.message}; add a script, or set container.command")
     return error
 

@@ -44,7 +44,7 @@ class _History(_Listing, frozen=True, kw_only=True):
 
 class ListJobs(_Listing, frozen=True, kw_only=True):
     q: Annotated[
-        str, Meta(max_length=1000, description="Words in the name, description or script")
+        str, Meta(max_length=1000, description="Words in the name, description, image or script")
     ] = ""
     state: States = ()
 
@@ -111,6 +111,9 @@ class KillRun(RunRef, frozen=True, kw_only=True):
 class PlanJobs(Input, frozen=True, kw_only=True):
     jobs: Annotated[
         tuple[Json, ...],
-        Meta(max_length=50, description="Complete job definitions, each with name and script"),
+        Meta(
+            max_length=50,
+            description="Complete job definitions, each with name, and script or container.command",
+        ),
     ] = ()
     delete: Annotated[tuple[str, ...], Meta(max_length=50, description="Job names")] = ()

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
 from croncord.domain.fields import merge_patch
+from croncord.domain.jobs.container_rules import image_error
 from croncord.domain.model import JobSpec
 from croncord.errors import CronCordError, FieldError, Invalid, NoLeader, ScheduleError
 from croncord.operations import Json
@@ -108,6 +109,8 @@ def change_errors(changes: ops.BulkChanges) -> Iterator[FieldError]:
             zone_info(changes.timezone)
         except ScheduleError as error:
             yield from error.errors
+    if changes.image is not None and (message := image_error(changes.image)):
+        yield FieldError("image", message)
     for field, added, removed in (
         ("remove_tags", changes.add_tags, changes.remove_tags),
         ("remove_calendars", changes.add_calendars, changes.remove_calendars),
@@ -158,6 +161,8 @@ def _diff(spec: JobSpec, changes: ops.BulkChanges) -> list[FieldChange]:
         values["timeout_seconds"] = spec.timeout_seconds, changes.timeout_seconds or None
     if changes.retries is not None:
         values["retries.count"] = spec.retries.count, changes.retries
+    if changes.image is not None and spec.container.image:
+        values["container.image"] = spec.container.image, changes.image
     return [
         FieldChange(field=field, before=before, after=after, lines=None)
         for field, (before, after) in values.items()

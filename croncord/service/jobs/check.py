@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
+from croncord.domain.jobs.container_rules import has_image, with_placeholder_script
 from croncord.domain.jobs.parameters import preset_values
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.timetable import Timetable
@@ -176,7 +177,7 @@ class JobCheck:
             next=[],
             description="",
             notes=[],
-            script=await self._script(caller, fields.get("script")),
+            script=await self._script(caller, fields),
             matching_nodes=[],
             placement="",
             ticks=None,
@@ -203,8 +204,10 @@ class JobCheck:
         except Invalid as error:
             errors = list(error.errors)
         invalid_fields = {e.field.partition(".")[0] for e in errors}
-        rest = {"name": "job", "script": "true"}
-        rest |= {name: value for name, value in fields.items() if name not in invalid_fields}
+        valid = {name: value for name, value in fields.items() if name not in invalid_fields}
+        rest = {"name": "job"} | valid
+        if not str(rest.get("script", "")).strip():
+            rest = with_placeholder_script(rest)
         try:
             return errors, await self._patterns.read_job(caller, rest, stored)
         except Invalid as error:
@@ -245,9 +248,10 @@ class JobCheck:
             report = replace(report, matching_nodes=where.matching, placement=where.text)
         return report
 
-    async def _script(self, caller: Caller, script: object) -> ops.ScriptReport:
+    async def _script(self, caller: Caller, fields: Json) -> ops.ScriptReport:
+        script = fields.get("script")
         text = script if isinstance(script, str) else ""
-        facts: ScriptFacts = script_facts(text)
+        facts: ScriptFacts = script_facts(text, in_container=has_image(fields))
         findings = list(facts.findings)
         if self._check_syntax is not None and facts.language and text.strip():
             async with self._syntax_slots.hold(caller.name):

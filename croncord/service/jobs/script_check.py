@@ -24,7 +24,7 @@ class ScriptFacts(NamedTuple):
     """Pairs of 1-based line number and message."""
 
 
-def script_facts(text: str) -> ScriptFacts:
+def script_facts(text: str, *, in_container: bool = False) -> ScriptFacts:
     """Check a script as it was submitted, before normalization."""
     crlf, lf = text.count("\r\n"), text.count("\n")
     line_ends: Literal["lf", "crlf", "mixed"] = (
@@ -37,8 +37,8 @@ def script_facts(text: str) -> ScriptFacts:
     if line_ends == "crlf":
         findings.append((1, "Windows line endings (CRLF) will be converted to LF"))
     first = tidy.partition("\n")[0]
-    interpreter = "/bin/bash"
-    language: Language = "bash"
+    interpreter = "/bin/sh" if in_container else "/bin/bash"
+    language = _language(interpreter)
     if first.startswith("#!"):
         interpreter = first[2:].strip(" \t")
         language = _language(interpreter)
@@ -47,7 +47,7 @@ def script_facts(text: str) -> ScriptFacts:
         where = tidy[: tidy.index("#!")].count("\n") + 1
         message = (
             "the shebang (`#!`) is ignored because it is not at the very start of the script; "
-            "/bin/bash will be used"
+            f"{interpreter} will be used"
         )
         findings.append((where, message))
     if line_ends == "mixed" and not first.endswith("\r"):
@@ -55,6 +55,8 @@ def script_facts(text: str) -> ScriptFacts:
         findings.append(
             (where, "the script mixes CRLF and LF line endings; they will not be converted")
         )
+    if in_container and language != "bash":
+        language = ""  # the image's sh or Python may accept syntax that this host's rejects
     lines = tidy.count("\n") + (not tidy.endswith("\n") and tidy != "")
     return ScriptFacts(interpreter, language, lines, line_ends, findings)
 

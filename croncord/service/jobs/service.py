@@ -8,8 +8,6 @@ from functools import partial
 from itertools import accumulate
 from typing import Any, Final, NamedTuple
 
-import msgspec
-
 from croncord.clock.pacing import checkpoint, paced
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.auth.credentials import Token
@@ -57,6 +55,7 @@ from croncord.service.jobs.views import (
     job_state,
     job_view,
     spec_json,
+    with_script,
 )
 from croncord.service.lookup import find_job, job_ids_with_tags, jobs_of
 from croncord.service.paging import page, page_in_order
@@ -110,9 +109,9 @@ class JobFilter(NamedTuple):
 
 
 def _has_words(spec: JobSpec, words: Sequence[str]) -> bool:
-    script = spec.script[:SEARCHED_SCRIPT_CHARACTERS]
+    script = (spec.script or " ".join(spec.container.command))[:SEARCHED_SCRIPT_CHARACTERS]
     facts = (spec.name, spec.description, spec.owner, *spec.tags, *spec.schedule, spec.timezone)
-    text = "\n".join((*facts, script)).lower()
+    text = "\n".join((*facts, spec.container.image, script)).lower()
     return all(word in text for word in words)
 
 
@@ -229,7 +228,7 @@ class JobService:
     ) -> JobAnswer:
         definition = self._listed.of(redact_job(state, caller, job))
         if script:
-            definition = msgspec.structs.replace(definition, script=job.spec.script)
+            definition = with_script(definition, job.spec)
         next_run = self._open_ticks.next(state, job)
         managed = managed_by(state, caller, job, with_diff=False)
         return job_view(job, definition, state, next_run=next_run, managed_by=managed)

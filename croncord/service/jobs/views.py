@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Iterable
 from datetime import datetime
+from enum import StrEnum
 from typing import Final
 
 import msgspec
@@ -21,6 +22,11 @@ from croncord.service.jobs.next_allowed_time import next_manual_run
 from croncord.state.state import ClusterState
 
 _LISTED_MAX: Final = 500
+
+
+class _Script(StrEnum):
+    EMPTY = ""
+    """msgspec would omit a plain "" as the default, but clients expect `script` outside lists."""
 
 
 def spec_json(spec: JobSpec, *, script: bool = True) -> Json:
@@ -88,7 +94,12 @@ def count_states(state: ClusterState, job_ids: frozenset[str] | None) -> dict[st
 
 
 def job_definition(spec: JobSpec, *, script: bool = True) -> JobDefinition:
-    return msgspec.convert(spec_json(spec, script=script), JobDefinition)
+    definition = msgspec.convert(spec_json(spec, script=False), JobDefinition)
+    return with_script(definition, spec) if script else definition
+
+
+def with_script(definition: JobDefinition, spec: JobSpec) -> JobDefinition:
+    return msgspec.structs.replace(definition, script=spec.script or _Script.EMPTY)
 
 
 class ListedDefinitions:

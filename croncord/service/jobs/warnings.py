@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from croncord.clock.pacing import paced
 from croncord.domain.calendars import needs_dates
 from croncord.domain.jobs.after_end import after_end_delay, due_after_end, is_replaced_by_edit
+from croncord.domain.jobs.container_rules import command_warnings
 from croncord.domain.jobs.dependency_order import upstream_first
 from croncord.domain.jobs.fan_out import fan_out_warnings
 from croncord.domain.jobs.input_fields import misplaced_field_warnings
@@ -83,6 +84,7 @@ class JobWarnings:
             found += self._nodes(spec, old)
         found += misplaced_field_warnings(spec)
         found += fan_out_warnings(spec)
+        found += command_warnings(spec.container.command)
         found += _code_parameters(spec)
         found += endless_wait_warnings(spec)
         if meaning_of(spec.exit_codes, 0)[0] is RunState.FAILED:

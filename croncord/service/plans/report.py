@@ -110,6 +110,6 @@ class PlanReport:
 def _lines(before: str, after: str) -> tuple[list[str], list[str]]:
     """Split two scripts. A missing final newline is marked only if the other script has one."""
     old, new = (it.removesuffix("\n").split("\n") if it else [] for it in (before, after))
-    if old and before.endswith("\n") != after.endswith("\n"):
+    if old and new and before.endswith("\n") != after.endswith("\n"):
         (new if before.endswith("\n") else old)[-1] += "\n\\ No newline at end of file"
     return old, new

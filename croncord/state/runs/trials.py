@@ -9,7 +9,7 @@ import msgspec
 from croncord.domain.feature_level import since
 from croncord.domain.model import Job, JobRights, JobSpec
 from croncord.domain.runs.lifecycle import Trigger
-from croncord.state.audit import script_digest
+from croncord.state.audit import code_text
 from croncord.state.command import AuditText, Command
 from croncord.state.jobs import secret_reference_error
 from croncord.state.runs.starting import new_run
@@ -54,8 +54,7 @@ class TryJob(Command, frozen=True, kw_only=True, tag="TryJob"):
         return Outcome(run)
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
-        digest = script_digest(self.spec.script)
-        detail = f"run {self.run_id}; script {digest}"
+        detail = f"run {self.run_id}; {code_text(self.spec)}"
         if state.level >= 4:
             detail += f"; {_describe_access(self.spec)}"
         return AuditText("job.try", f"job:{self.spec.name}", detail, self.job_id)

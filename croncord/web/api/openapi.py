@@ -56,6 +56,8 @@ def describe(operations: Collection[AnyOperation]) -> Json:
     components = dict(components)
     fields = components["JobSpec"]["properties"]
     fields["schedule"] = one_or_many(fields["schedule"])
+    components["JobSpec"]["required"].remove("script")
+    fields["script"]["description"] = "Required unless `container.command` is set"
     # `JobSpec` documents the definition in responses too, with its constraints and defaults.
     components = {k: v for k, v in components.items() if k not in vars(job_definition)}
     components["JobVersion"]["properties"]["definition"] = _schema(JobSpec)

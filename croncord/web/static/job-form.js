@@ -11,7 +11,7 @@ const WAIT_MS = 150;
 
 function startPreview(form) {
   const { schedule, timezone } = form.elements;
-  const isRelevant = (name) => /^(schedule|timezone|dst|target|calendars|business|after)/.test(name);
+  const isRelevant = (name) => /^(schedule|timezone|dst|target|calendars|business|after|container.image)/.test(name);
   const box = document.getElementById("preview");
   const reading = document.getElementById("reading");
   const preview = debounce(WAIT_MS, async (signal) => {
@@ -64,14 +64,14 @@ function startSummaries(form) {
 }
 
 function startScript(form) {
-  const { script: text, script_file: file } = form.elements;
+  const { script: text, script_file: file, "container.image": image, "container.command": command } = form.elements;
   const facts = form.querySelector("[data-script-facts]");
   const hint = document.getElementById("script-hint");
 
   const describe = () => {
     const [first, ...rest] = text.value.trimEnd().split("\n");
-    const runs = first.startsWith("#!") ? `runs with ${first.slice(2).trim()}` : "no #! line: runs with /bin/bash";
-    facts.textContent = `${rest.length + 1} line${rest.length ? "s" : ""}, ${runs}`;
+    const runs = first.startsWith("#!") ? `runs with ${first.slice(2).trim()}` : `no #! line: runs with /bin/${image.value ? "sh" : "bash"}`;
+    facts.textContent = command.value ? "Leave empty: the container runs a command" : `${rest.length + 1} line${rest.length ? "s" : ""}, ${runs}`;
   };
 
   async function load(source) {
@@ -94,7 +94,7 @@ function startScript(form) {
     }
   }
 
-  text.addEventListener("input", describe);
+  for (const it of [text, image, command]) it.addEventListener("input", describe);
   file.addEventListener("change", () => file.files[0] && load(file.files[0]));
   document.addEventListener("click", ({ target }) => {
     const line = Number(target.dataset?.caret);

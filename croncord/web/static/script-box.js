@@ -120,10 +120,12 @@ function startOverlay(box, errors) {
 
 function startFindings(box, errors, paint) {
   const findings = document.getElementById("script-findings");
+  const image = box.form.elements["container.image"];
   const check = debounce(CHECK_MS, async (signal) => {
     const body = new FormData();
     body.set("csrf_token", box.form.elements.csrf_token.value);
     body.set("script", box.value);
+    body.set(image.name, image.value);
     const headers = { "X-Croncord-Live": "script" };
     const response = await fetch(urlFor("/jobs/check"), { method: "POST", body, headers, signal });
     if (!response.ok || response.redirected) return;
@@ -134,7 +136,7 @@ function startFindings(box, errors, paint) {
     }
     paint();
   });
-  box.addEventListener("input", check);
+  for (const it of [box, image]) it.addEventListener("input", check);
 }
 
 export function startScriptBox(form) {

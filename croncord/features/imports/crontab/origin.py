@@ -17,6 +17,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
+from croncord.domain.jobs.container_rules import with_placeholder_script
 from croncord.domain.jobs.validation import READ_ONLY, read_job_without_patterns
 from croncord.domain.model import JobSpec, Origin, script_sha256
 from croncord.domain.source_model import managed_message
@@ -98,7 +99,8 @@ class ExistingJob:
     def definition(self) -> JobSpec:
         """Return the job's definition, with the digest of its script."""
         fields = {name: value for name, value in self.job.items() if name not in READ_ONLY}
-        return read_job_without_patterns({**fields, "script": self.job["script_sha256"]})
+        spec = read_job_without_patterns(with_placeholder_script(fields))
+        return replace(spec, script=self.job["script_sha256"])
 
 
 def origin_of(spec: JobSpec, source: str, line: Line) -> Origin:

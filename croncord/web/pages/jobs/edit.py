@@ -39,6 +39,7 @@ from croncord.web.pages.jobs import form_sections, parameter_rows, wait_rows
 from croncord.web.pages.jobs.diff import compare
 from croncord.web.pages.jobs.form import (
     JOB_FILE_FIELDS,
+    NEW_SCRIPT,
     Typed,
     errors_by_field,
     fields_from,
@@ -65,7 +66,7 @@ BUSY_MINUTE_RUNS = 30
 """Number of runs in one minute at which the preview suggests spreading them."""
 _DEPENDENCY_FIELDS = ("after", "after_mode", "schedule", "timezone")
 _HOURLY = "0 * * * *"
-_NEW = spec_json(JobSpec(name="", script="#!/bin/bash\n", schedule=(_HOURLY,)))
+_NEW = spec_json(JobSpec(name="", script=NEW_SCRIPT, schedule=(_HOURLY,)))
 _PRESET_DROPPED = (
     "This job depends on other jobs, so the form changed its default hourly schedule to @manual. "
     "Save again to run the job only after its upstream jobs. To also run it on a schedule, enter "
@@ -141,7 +142,11 @@ class JobEditor:
         caller.require_some_job("edit")
         job = await self._frame.services.jobs.get(caller, request.match_info["job"])
         old = await self._definition(caller, job, request.query.get("version", ""))
-        fields = to_builtins(job) | (old or {}) | {"paused": job.paused}
+        fields = (old or to_builtins(job)) | {
+            "id": job.id,
+            "version": job.version,
+            "paused": job.paused,
+        }
         return await self._form(request, typed_from_job(fields), ref=request.match_info["job"])
 
     async def create(self, request: web.Request) -> web.Response:
@@ -437,7 +442,8 @@ class JobEditor:
             "preview_problems": list(dict.fromkeys(problems)),
             "preview_zone": timezone,
             "where": await self._frame.services.jobs.checks.validate(
-                caller, JobFields(body={"target": target})
+                caller,
+                JobFields(body={"target": target, "container": typed.get("container.image")}),
             ),
             "crowd": await self._busy_minute(caller, answers),
             "preview_warnings": await self._dependency_warnings(caller, fields),

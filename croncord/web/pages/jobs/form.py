@@ -13,7 +13,12 @@ from typing import Any
 import msgspec
 
 from croncord.domain.jobs.field_table import FIELDS, Kind, fields_of_kind, value_of
-from croncord.domain.jobs.field_text import parse_exit_codes, parse_share
+from croncord.domain.jobs.field_text import (
+    command_text,
+    parse_command,
+    parse_exit_codes,
+    parse_share,
+)
 from croncord.domain.jobs.validation import READ_ONLY, SCHEDULES_MAX, tidy_script
 from croncord.domain.model import JobSpec
 from croncord.errors import FieldError, Invalid, ScheduleError
@@ -68,6 +73,8 @@ _FIRST = (
 )
 _ORDER = dict.fromkeys((*_FIRST, *sorted(NAMES)))
 
+NEW_SCRIPT = "#!/bin/bash\n"
+"""The script of a new form. Left unchanged, it gives way to `container.command`."""
 _WHEN_EMPTY = {name: value_of({}, name) for name in ("business_days.week", "day_starts_at")}
 _CONDITIONS = ("success", "failure", "always")
 
@@ -111,6 +118,8 @@ def typed_from_job(job: Mapping[str, Any]) -> Typed:
     values |= parameter_rows.typed_rows(value_of(job, "parameters"))
     values |= wait_rows.typed_rows(value_of(job, "wait_for"))
     values["script"] = job["script"]
+    values["container.command"] = command_text(value_of(job, "container.command"))
+    values["container.volumes"] = "\n".join(map(listed, value_of(job, "container.volumes")))
     values["was_paused"] = "yes" if values["paused"] else "no"
     values["job_id"] = job.get("id", "")
     values["version"] = str(job["version"])
@@ -175,7 +184,19 @@ def fields_from(typed: Typed) -> dict[str, Any]:
         if name in get:
             _pairs(typed, fields, name)
     _lists(typed, fields)
+    if "container.command" in get:
+        _command(typed, fields, get["container.command"])
     return fields
+
+
+def _command(typed: Typed, fields: dict[str, Any], text: str) -> None:
+    if text and fields["script"].strip() == NEW_SCRIPT.strip():
+        fields["script"] = ""
+    try:
+        _put(fields, "container.command", parse_command(text))
+    except ValueError as error:
+        typed.problems.append(FieldError("container.command", str(error)))
+        _put(fields, "container.command", [text])  # or validation would also ask for a script
 
 
 def schedules(typed: Typed) -> Iterator[tuple[str, str]]:

@@ -19,6 +19,11 @@ class Section(NamedTuple):
 
 SECTIONS: Final = {
     "what": Section("General", "description, tags, owner", ("description", "tags")),
+    "container": Section(
+        "Container",
+        "image, command, volumes, network",
+        ("container.image", "container.command", "container.volumes"),
+    ),
     "after": Section("Dependencies", "run after other jobs", ("after",)),
     "wait": Section(
         "Waiting", "wait for files or for jobs with their own schedules", ("wait_for",)

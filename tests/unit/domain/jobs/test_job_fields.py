@@ -31,7 +31,7 @@ def test_every_value_to_choose_has_words(field):
     *outer, last = field.name.split(".")
     kind = JobSpec
     for part in outer:
-        kind = next(f.type for f in inspect.type_info(kind).fields if f.name == part).cls
+        kind = type(next(f.default for f in inspect.type_info(kind).fields if f.name == part))
     (type_,) = (f.type for f in inspect.type_info(kind).fields if f.name == last)
     if isinstance(type_, inspect.Metadata):
         type_ = type_.type

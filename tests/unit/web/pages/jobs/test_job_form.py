@@ -115,6 +115,19 @@ FULL = {
 }
 VARIANTS = [
     FULL,
+    FULL
+    | {
+        "script": "",
+        "nice": 0,
+        "ionice": "none",
+        "container": {
+            "image": "registry.example.com/report:1.4",
+            "pull": "always",
+            "volumes": ["/srv/in:/in:ro", "/srv/a b:/out"],
+            "network": "none",
+            "command": ["report", "", "a, b", "it's", "a, b"],
+        },
+    },
     FULL | {"target": {}, "wait_for": [], "for_each": {"items": ["eu", "a, b", '"q"', "7"]}},
     FULL
     | {

@@ -1,0 +1,17 @@
+"""The definition of container jobs since feature level 4."""
+
+from scene import Scene, scene
+from scenes_of_notices import listened
+
+from croncord.domain.model import Container
+
+
+@scene
+def container_is_changed_and_removed() -> Scene:
+    """The audit log describes each change."""
+    cluster = listened("chat")
+    cluster.job("report", container=Container(image="a:1", pull="never", network="host"))
+    full = Container(image="a:2", pull="always", volumes=("/a:/b",), network="none", command=("a",))
+    cluster.job("report", script="", container=full)
+    cluster.job("report")
+    return cluster
