@@ -52,6 +52,7 @@ from croncord.daemon.watchdog import STUCK_SECONDS, Watchdog
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, NoLeader
 from croncord.features import feature_modules
 from croncord.features.audit.verification import AuditVerifier
+from croncord.features.secrets.checks import SecretChecks
 from croncord.features.sources.git_programs import ProgramCheck
 from croncord.features.sso.oidc import OidcProvider
 from croncord.features.web import ENDPOINTS, PAGE_MODULES, PROTOCOL_ROUTES
@@ -320,6 +321,7 @@ class Daemon(BackgroundTasks):
             ask=self._peers.clock,
         )
         self._in_background("clock-watch", clock_watch.run())
+        self._secret_stores = ExternalStores(settings)
         self._workers = WorkerSessions(
             name=settings.name,
             replica=replica,
@@ -393,7 +395,7 @@ class Daemon(BackgroundTasks):
             offset=clock_watch.ahead_of_leader_ms,
             pressure=lambda: probe.pressure,
             vault=self._vault,
-            stores=ExternalStores(settings),
+            stores=self._secret_stores,
             ended_run=self._ledger.get,
             instance=instance,
             runs_jobs=settings.run_jobs,
@@ -445,6 +447,8 @@ class Daemon(BackgroundTasks):
             invitations=Invitations(self._place.secret),
             audit=self._audit,
             vault=self._vault,
+            secret_stores=self._secret_stores,
+            workers=self._workers,
             authority=self._authority,
             ca_with_key=self._auto_tls.ca_pem if self._auto_tls else "",
             freeze=freezer.freeze,
@@ -477,6 +481,7 @@ class Daemon(BackgroundTasks):
                 ledger=self._ledger,
                 audit=self._audit,
                 verify_audit=self._services.get(AuditVerifier).verify_for_peer,
+                check_secret=self._services.get(SecretChecks).check_here,
                 wants_certificate=self._requires_tls,
                 status=partial(self._services.cluster.peer_status, settings.raft_address),
                 workers=WorkerEndpoint(self._workers),

@@ -171,6 +171,7 @@ class Worker:
         self._load_tls()
         instance = instance_id(settings.data_dir)
         self._log_level = LogLevelControl(settings.log_level, self._clock)
+        stores = ExternalStores(settings)
         self._attachment = Attachment(
             greeting=Attach(
                 name=settings.name,
@@ -185,6 +186,7 @@ class Worker:
             active_attempts=lambda: {*self._runner.active_attempts(), *self._journal.keys()},
             on_members=self._store_member_urls,
             on_dismissed=self._leave,
+            stores=stores,
         )
         self._outputs = RemoteLogs(self._attachment)
         runs = settings.data_dir / "runs"
@@ -220,7 +222,7 @@ class Worker:
             offset=self._attachment.ahead_of_leader_ms,
             pressure=lambda: self._probe.pressure,
             vault=_LazyVault(self._credentials.session_key, cluster_secrets),
-            stores=ExternalStores(settings),
+            stores=stores,
             instance=instance,
             ended_run=self._attachment.ended_run,
             runs_jobs=settings.run_jobs,

@@ -16,6 +16,7 @@ from croncord.domain.node_model import FreezeOrder
 from croncord.domain.runs.record import Run
 from croncord.protocol.peer_status import PeerStatus
 from croncord.protocol.ports import LogKey, LogSearchRequest, LogStatus, SearchAnswer
+from croncord.protocol.secret_checks import WORKER_SECONDS, SecretCheckRequest
 from croncord.protocol.vitals import NodeReport, Vitals
 
 PREFIX: Final = "/internal/v1"
@@ -80,6 +81,10 @@ class Peers(ABC):
     hand_over = PeerCall[[], None]("POST", "hand-over", read_seconds=_SLOW_SECONDS)
     """Ask the leader to transfer leadership, and wait until it has stepped down."""
     freeze = PeerCall[[FreezeOrder], None]("POST", "freeze", body="freeze request")
+    check_secret = PeerCall[[SecretCheckRequest], str | None](
+        "POST", "secret-check", body="secret check", read_seconds=WORKER_SECONDS + READ_SECONDS
+    )
+    """Return why the member or its worker cannot read a secret, or None if it can."""
 
     # These call the methods of `RunLogs`, `HistoryPages` and `AuditPages` on the other node.
     log_status = PeerCall[[LogKey], LogStatus | None](

@@ -197,6 +197,13 @@ class ReadOutput(WorkerRequest, frozen=True, kw_only=True):
     offset: int
 
 
+class SecretChecked(WorkerRequest, frozen=True, kw_only=True):
+    """The result of the `CheckSecret` with the same number."""
+
+    number: int
+    problem: str | None
+
+
 class NumberedRequest(msgspec.Struct, frozen=True):
     """A request with its sequence number."""
 
@@ -212,6 +219,7 @@ class NumberedRequest(msgspec.Struct, frozen=True):
         | CloseOutput
         | DeleteOutput
         | ReadOutput
+        | SecretChecked
     )
 
 
@@ -288,7 +296,14 @@ class FileWatches(msgspec.Struct, frozen=True, tag=True):
     watches: tuple[JobWatch, ...]
 
 
-MemberMessage = Answer | Orders | Dismissed | FileWatches
+class CheckSecret(msgspec.Struct, frozen=True, tag=True):
+    """Read an external secret and reply with `SecretChecked`. Since feature level 4."""
+
+    number: int
+    reference: str
+
+
+MemberMessage = Answer | Orders | Dismissed | FileWatches | CheckSecret
 
 
 # Error serialization

@@ -6,7 +6,7 @@ outside the caller's grants is reported as not found.
 
 import difflib
 import re
-from collections.abc import AsyncIterator, Collection, Iterator
+from collections.abc import AsyncIterator, Collection, Iterable, Iterator
 from typing import Literal, overload
 
 import msgspec
@@ -165,6 +165,11 @@ def may_use_secret(caller: Caller, secret: Secret) -> bool:
     if not secret.tags:
         return caller.may_some_job("edit")
     return any(caller.may_job("edit", [tag]) for tag in secret.tags)
+
+
+def external_secrets(state: ClusterState, names: Iterable[str]) -> set[str]:
+    """Return those of the names that belong to external secrets."""
+    return {name for name in names if (secret := state.secrets.get(name)) and secret.reference}
 
 
 def _suggestion(state: ClusterState, caller: Caller, ref: str) -> str:

@@ -11,7 +11,7 @@ from croncord.domain.node_model import FreezeOrder
 from croncord.protocol.join import Invitations
 from croncord.protocol.peer_status import PeerAnswer
 from croncord.protocol.peers import Peers
-from croncord.protocol.ports import AuditStore, RunHistory, RunLogs, Vault
+from croncord.protocol.ports import AuditStore, RunHistory, RunLogs, SecretStores, Vault
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.audit_events import AuditEvents
 from croncord.service.auth.authentication import AccessService
@@ -26,6 +26,7 @@ from croncord.service.cluster.node_secrets import NodeSecretsService
 from croncord.service.cluster.node_trust import NodeTrustService
 from croncord.service.cluster.service import ClusterService
 from croncord.service.cluster.worker_keys import WorkerKeys
+from croncord.service.cluster.worker_sessions import WorkerSessions
 from croncord.service.events import EventFeed, EventListener
 from croncord.service.jobs.bulk_edit import BulkEditService
 from croncord.service.jobs.check import SyntaxCheck
@@ -71,6 +72,8 @@ class Services:
         invitations: Invitations | None = None,
         audit: AuditStore | None = None,
         vault: Vault | None = None,
+        secret_stores: SecretStores | None = None,
+        workers: WorkerSessions | None = None,
         authority: Callable[[], str] = str,
         ca_with_key: str = "",
         freeze: Callable[[FreezeOrder], Awaitable[None]] | None = None,
@@ -94,6 +97,8 @@ class Services:
         self.audit = audit
         self.peers = peers
         self.vault = vault
+        self.secret_stores = secret_stores
+        self.workers = workers
         self.freeze = freeze
         self.provider = provider
         self.encrypted_ca = (

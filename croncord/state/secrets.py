@@ -32,9 +32,11 @@ class SealedValue(NamedTuple):
 
 
 def sealed_values(state: ClusterState) -> Iterator[SealedValue]:
-    for secret in state.secrets.values():
-        if not secret.reference:
-            yield SealedValue(secret.name, secret.sealed, secret.key_id)
+    yield from (
+        SealedValue(it.name, it.sealed, it.key_id)
+        for it in state.secrets.values()
+        if not it.reference
+    )
     for channel in state.channels.values():
         if channel.sealed:
             yield SealedValue(f"{CHANNEL_SEAL}{channel.name}", channel.sealed, channel.key_id)

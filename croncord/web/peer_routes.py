@@ -38,6 +38,7 @@ from croncord.protocol.ports import (
     LogStatus,
     RunLogs,
 )
+from croncord.protocol.secret_checks import SecretCheckRequest
 from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.protocol.worker import KEY_HEADER
 from croncord.protocol.worker import PATH as WORKER_PATH
@@ -92,6 +93,7 @@ def peer_routes(
     ledger: HistoryPages | None = None,
     audit: AuditPages | None = None,
     verify_audit: VerifyAudit | None = None,
+    check_secret: Callable[[SecretCheckRequest], Awaitable[str | None]] | None = None,
     wants_certificate: bool = False,
     status: Callable[[], PeerStatus] = PeerStatus,
     workers: WorkerEndpoint | None = None,
@@ -143,6 +145,8 @@ def peer_routes(
         routes.append(calls.route(Peers.audit_entries, audit.entries_of))
     if verify_audit is not None:
         routes.append(calls.route(Peers.audit_report, verify_audit))
+    if check_secret is not None:
+        routes.append(calls.route(Peers.check_secret, check_secret))
     return routes
 
 

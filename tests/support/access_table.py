@@ -212,6 +212,7 @@ ROWS = (
         PUT /api/v1/nodes/{name}/log-level
         POST /api/v1/nodes/{name}/freeze
         PUT /api/v1/secrets/{secret}
+        POST /api/v1/secrets/{secret}/check
         POST /api/v1/secrets:reseal
         DELETE /api/v1/secrets/{secret}
         GET /api/v1/notifications/settings

@@ -239,6 +239,7 @@ STATES = {
     "POST /settings/tokens/{id}/rotate": [
         "/settings/tokens | press Rotate: a operator | press Rotate"
     ],
+    "POST /settings/secrets/{name}/check": ["/settings/secrets | press Check: DB_PASSWORD"],
     "POST /settings/secrets": [
         "/settings/secrets | open Add or update a secret | fill Name: not a name | fill Value: x | press Save secret"
     ],

@@ -70,6 +70,7 @@ class Site:
         self.replica = SoloReplica("n1")
         self.machine = ScriptedMachine(self.clock, lambda r: self.plays.get(r.key.run_id, Play()))
         self.plays = {}
+        self.stores = None
         self.journal = VolatileJournal()
         self.tasks = []
         self.links = []
@@ -167,6 +168,7 @@ class Site:
             active_attempts=lambda: list(self.machine.parts),
             on_members=lambda _: None,
             on_dismissed=lambda _: self.dismissed.set(),
+            stores=self.stores,
         )
         outputs = RemoteLogs(self.attachment)
         agent = Agent(

@@ -6,7 +6,7 @@ from typing import Any
 
 from croncord.cli import format as fmt
 from croncord.cli.calling import add_operation, connected, print_reply
-from croncord.cli.output import Column, echo, print_table
+from croncord.cli.output import Column, echo, note, print_table
 from croncord.cli.parser import Nouns, add_noun, add_verb, entries
 from croncord.cli.secret_input import read_value
 from croncord.client.http import Transport
@@ -67,6 +67,17 @@ def add_parser(nouns: Nouns[Any]) -> None:
         "list secrets and the jobs that use them; values are never shown",
         example="croncord secret list",
     )
+    check = add_verb(
+        verbs,
+        "check",
+        connected(check_secret),
+        "check that nodes can read a secret; the value is never shown",
+        example="croncord secret check DB_PASSWORD\ncroncord secret check DB_PASSWORD --node n2",
+    )
+    check.add_argument("name", metavar="NAME", help="secret name")
+    check.add_argument(
+        "--node", default="", help="check only this node; default: all that could use the secret"
+    )
     add_verb(
         verbs,
         "reseal",
@@ -102,6 +113,27 @@ async def set_secret(client: Transport, args: argparse.Namespace) -> None:
 def _print_saved(secret: ops.SecretView) -> None:
     jobs = f"jobs tagged {fmt.cell(' or '.join(secret.tags))}" if secret.tags else "all jobs"
     echo(f"Saved secret {fmt.cell(secret.name)}. It is available to {jobs}.")
+    if secret.warning:
+        note(f"Warning: {fmt.cell(secret.warning)}, so jobs with this secret cannot run yet.")
+    elif secret.reference:
+        note(f"To test the reference, run `croncord secret check {fmt.cell(secret.name)}`.")
+
+
+async def check_secret(client: Transport, args: argparse.Namespace) -> int:
+    request = ops.SecretCheck(secret=args.name, body=ops.SecretCheckBody(node=args.node))
+    reply = await client.call(ops.CHECK_SECRET, request)
+    print_reply(args, reply, _print_check)
+    return 0 if reply.value.ok else 1
+
+
+def _print_check(report: ops.SecretCheckReport) -> None:
+    columns: list[Column[ops.NodeSecretCheck]] = [
+        Column("NODE", lambda it: fmt.cell(it.node)),
+        Column("RESULT", lambda it: fmt.cell(it.status.replace("_", " ")), priority="essential"),
+        Column("DETAILS", lambda it: fmt.cell(it.detail) or "-", priority="essential", wraps=True),
+    ]
+    print_table(columns, report.nodes, "No node was checked.")
+    echo(fmt.cell(report.summary))
 
 
 async def list_secrets(client: Transport, args: argparse.Namespace) -> None:
@@ -116,14 +148,24 @@ def _print_list(secrets: ops.SecretList) -> None:
         Column("USED BY", lambda s: fmt.cell(", ".join(s.jobs)) or "-"),
         Column("UPDATED", lambda s: fmt.relative(s.updated_at, now)),
         Column("UPDATED BY", lambda s: fmt.cell(s.updated_by)),
-        Column(
-            "READABLE",
-            lambda s: "yes" if s.is_readable else "no (cannot decrypt; set the secret again)",
-            priority="essential",
-            wraps=True,
-        ),
+        Column("READABLE", _readable, priority="essential", wraps=True),
     ]
+    if any(it.source != "stored" for it in secrets.items):
+        columns.append(
+            Column(
+                "SOURCE",
+                lambda s: fmt.cell(s.reference or s.source),
+                priority="essential",
+                wraps=True,
+            )
+        )
     print_table(columns, secrets.items, "There are no secrets.")
+
+
+def _readable(secret: ops.SecretView) -> str:
+    if not secret.is_readable:
+        return f"no ({fmt.cell(secret.warning) or 'cannot decrypt; set the secret again'})"
+    return "yes" if secret.source == "stored" else "see `secret check`"
 
 
 async def reseal(client: Transport, args: argparse.Namespace) -> int:

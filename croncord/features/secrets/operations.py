@@ -1,11 +1,12 @@
 """API operations for secrets. Values are write-only."""
 
+from collections import Counter
 from typing import Annotated, Literal
 
 import msgspec
 
 from croncord.domain.auth.credentials import Tags
-from croncord.domain.model import Value
+from croncord.domain.model import Value, join_names
 from croncord.operations import NO_CONTENT, Input, Json, Operation, Time, View
 
 CHARACTERS_MAX = 32_768
@@ -70,6 +71,50 @@ class SecretList(View, frozen=True, kw_only=True):
     items: list[SecretView]
 
 
+class SecretCheckBody(Value, frozen=True, kw_only=True):
+    """Request to check a secret on one `node`, or by default on all nodes that could use it."""
+
+    node: str = ""
+
+
+class SecretCheck(SecretRef, frozen=True, kw_only=True):
+    body: SecretCheckBody = SecretCheckBody()
+
+
+class NodeSecretCheck(View, frozen=True, kw_only=True):
+    """One node's result.
+
+    `unknown` means that the node is down or did not respond. A node is not asked if it lacks the
+    store's setting (`not_configured`) or runs no jobs that may use the secret (`not_allowed`).
+    """
+
+    node: str
+    status: Literal["ok", "failed", "unknown", "not_configured", "not_allowed"]
+    detail: str
+
+
+class SecretCheckReport(View, frozen=True, kw_only=True):
+    """Results of a check, failures first.
+
+    `ok` is true if at least one node is `ok`, all others are `ok` or `not_configured`, and there are
+    no `blocked_jobs`: jobs that use the secret and have no eligible node.
+    """
+
+    secret: str
+    ok: bool
+    nodes: list[NodeSecretCheck]
+    blocked_jobs: list[str]
+
+    @property
+    def summary(self) -> str:
+        counts = Counter(it.status.replace("_", " ") for it in self.nodes)
+        results = ", ".join(f"{count} {status}" for status, count in counts.items())
+        results = results or "no node runs jobs that may use this secret"
+        if self.blocked_jobs:
+            results += f". No node is eligible for these jobs: {join_names(self.blocked_jobs)}"
+        return f"Check {'passed' if self.ok else 'failed'}: {results}."
+
+
 class ResealReport(View, frozen=True, kw_only=True):
     """Result of re-encrypting the stored secrets, channel and calendar URLs, and passwords.
 
@@ -96,6 +141,15 @@ PUT_SECRET = Operation(
     "Create or replace a secret",
     role="admin",
     body_schema=SecretBody,
+)
+CHECK_SECRET = Operation(
+    "POST /api/v1/secrets/{secret}/check",
+    SecretCheck,
+    SecretCheckReport,
+    "Check that nodes can read a secret, without returning its value",
+    role="admin",
+    is_idempotent=True,
+    work_seconds=60,
 )
 RESEAL_SECRETS = Operation(
     "POST /api/v1/secrets:reseal",

@@ -1,10 +1,10 @@
-"""The page that lists, saves and deletes secrets."""
+"""The page that lists, saves, checks and deletes secrets."""
 
 from typing import Final
 
 from aiohttp import web
 
-from croncord.features.secrets.operations import SecretDefinition, SecretDeletion
+from croncord.features.secrets.operations import SecretCheck, SecretDefinition, SecretDeletion
 from croncord.features.secrets.service import SecretService
 from croncord.operations import Input
 from croncord.service import Caller
@@ -12,7 +12,7 @@ from croncord.text.parsing import parse_list
 from croncord.web import auth
 from croncord.web.forms import Form
 from croncord.web.pages.frame import Frame, see_other
-from croncord.web.pages.settings.forms import NO_FORM, RejectedForm, paged, settings_form
+from croncord.web.pages.settings.forms import NO_FORM, RejectedForm, paged, settings_form, text_of
 from croncord.web.pages.settings.known_tags import KnownTags
 from croncord.web.pages.settings_nav import SettingsLink
 
@@ -30,6 +30,7 @@ class SecretPages:
         return [
             web.get(HERE, self.show),
             settings_form(self.show, HERE, "new", self.put),
+            web.post(f"{HERE}/{{name}}/check", self.check),
             settings_form(self.show, f"{HERE}/{{name}}/delete", "list", self.delete),
         ]
 
@@ -44,15 +45,23 @@ class SecretPages:
         return await self._frame.page(request, "secrets.html", context, status=form.status)
 
     async def put(self, caller: Caller, post: Form) -> web.Response:
+        value, reference = str(post.get("value", "")).replace("\r\n", "\n"), text_of(post, "from")
         body = {
-            "value": str(post.get("value", "")).replace("\r\n", "\n"),
+            "value": None if reference and not value else value,
+            "from": reference or None,
             "tags": parse_list(str(post.get("tags", "")).strip()),
             "all_jobs": bool(post.get("all_jobs")),
         }
         name = str(post.get("name", "")).strip()
         secret = await self._secrets.put(caller, SecretDefinition(secret=name, body=body))
         jobs = f"jobs tagged {' or '.join(secret.tags)}" if secret.tags else "all jobs"
-        return see_other(HERE, f"Secret {name} saved for {jobs}. New runs will use this value.")
+        advice = "Select Check to test it." if reference else "New runs will use this value."
+        return see_other(HERE, f"Secret {name} saved for {jobs}. {advice}")
+
+    async def check(self, request: web.Request) -> web.Response:
+        check = SecretCheck(secret=request.match_info["name"])
+        report = await self._secrets.check(auth.caller(request), check)
+        return await self._frame.page(request, "secret_check.html", {"report": report})
 
     async def delete(self, caller: Caller, post: Form) -> web.Response:
         name, force = str(post["name"]), bool(post.get("force"))

@@ -9,10 +9,12 @@ import msgspec
 from croncord.clock.pacing import paced
 from croncord.domain.auth.credentials import Secret
 from croncord.domain.auth.secret_reference import parse_reference
+from croncord.domain.capabilities import capability_for, setting_for
 from croncord.domain.fields import read_fields
 from croncord.domain.jobs.validation import environment_errors
 from croncord.errors import FieldError, Invalid, NotReady
 from croncord.features.secrets import operations as ops
+from croncord.features.secrets.checks import SecretChecks
 from croncord.features.secrets.key_rotation import reseal
 from croncord.operations import Input
 from croncord.service import Services
@@ -28,11 +30,12 @@ CHARACTERS_MIN = 4
 
 
 class SecretService:
-    """Lists, sets, deletes and re-encrypts secrets."""
+    """Lists, sets, checks, deletes and re-encrypts secrets."""
 
     def __init__(self, services: Services) -> None:
         self._state_client = services.state_client
         self._vault = services.vault
+        self._checks = services.get(SecretChecks)
 
     @implements(ops.LIST_SECRETS)
     async def list_secrets(self, caller: Caller, _: Input) -> ops.SecretList:
@@ -79,6 +82,11 @@ class SecretService:
         secret: Secret = await self._state_client.propose(command)
         return (await self._views(caller, secret))[0]
 
+    @implements(ops.CHECK_SECRET)
+    async def check(self, caller: Caller, request: ops.SecretCheck) -> ops.SecretCheckReport:
+        caller.require("admin")
+        return await self._checks.check(request.secret, request.body.node)
+
     @implements(ops.DELETE_SECRET)
     async def delete(self, caller: Caller, request: ops.SecretDeletion) -> None:
         """Delete a secret. Raises NotFound, or Conflict if a job uses it and `force` is false."""
@@ -95,19 +103,32 @@ class SecretService:
         if not secrets:
             return []
         jobs = await job_names_by(self._state_client.state, caller, lambda spec: spec.secrets)
-        return [self._view(caller, it, jobs.get(it.name, ())) async for it in paced(secrets)]
+        nodes = [it for it in self._state_client.state.nodes.values() if it.runs_jobs]
+        available = {capability for node in nodes for capability in node.capabilities}
+        return [
+            self._view(caller, it, jobs.get(it.name, ()), _warning(it, available))
+            async for it in paced(secrets)
+        ]
 
-    def _view(self, caller: Caller, secret: Secret, jobs: Iterable[str]) -> ops.SecretView:
+    def _view(
+        self, caller: Caller, secret: Secret, jobs: Iterable[str], warning: str
+    ) -> ops.SecretView:
+        has_key = self._vault is not None and self._vault.opens(secret.key_id)
         return ops.SecretView.of(
             secret,
             tags=[tag for tag in secret.tags if sees_tags(caller, [tag])],
             jobs=[*jobs],
-            is_readable=(self._vault is not None and self._vault.opens(secret.key_id))
-            or bool(secret.reference),
+            is_readable=not warning if secret.reference else has_key,
             source=secret.reference.partition(":")[0] or "stored",
             reference=secret.reference if caller.may("admin") else "",
-            warning="",
+            warning=warning,
         )
+
+
+def _warning(secret: Secret, available: set[str]) -> str:
+    if not secret.reference or (capability := capability_for(secret.reference)) in available:
+        return ""
+    return f"no node that runs jobs has the setting {setting_for(capability)}"
 
 
 def _name_errors(name: str) -> list[FieldError]:

@@ -22,11 +22,13 @@ from croncord.errors import CronCordError, NoLeader, Unreachable
 from croncord.node.worker.credentials import WorkerCredentials
 from croncord.node.worker.member_link import MemberLink, Route, connect
 from croncord.protocol.file_checks import JobWatch
-from croncord.protocol.ports import LogKey
+from croncord.protocol.ports import LogKey, SecretStores
+from croncord.protocol.secret_checks import read_problem
 from croncord.protocol.vitals import Vitals
 from croncord.protocol.worker import (
     Attach,
     CatchUp,
+    CheckSecret,
     Decided,
     Dismissed,
     DuplicateNode,
@@ -38,6 +40,7 @@ from croncord.protocol.worker import (
     RenewKey,
     Report,
     Revoked,
+    SecretChecked,
     WorkerRequest,
 )
 from croncord.state.cluster.worker_orders import state_of
@@ -84,6 +87,7 @@ class Attachment:
         active_attempts: Callable[[], Iterable[LogKey]],
         on_members: Callable[[Mapping[str, str]], None],
         on_dismissed: Callable[[Dismissed], None],
+        stores: SecretStores,
     ) -> None:
         """`urls` are the members' URLs; `tls` returns the TLS context for a URL.
 
@@ -99,6 +103,7 @@ class Attachment:
         self._active_attempts = active_attempts
         self._on_members = on_members
         self._on_dismissed = on_dismissed
+        self._stores = stores
         self.on_file_watches: Callable[[tuple[JobWatch, ...]], None] = lambda _: None
         self._state = ClusterState()
         self._upstream_runs: dict[str, Run] = {}
@@ -317,11 +322,20 @@ class Attachment:
         log.info("reconnecting with a new worker key")
         await link.close()
 
+    async def _check_secret(self, link: MemberLink, check: CheckSecret) -> None:
+        problem = await read_problem(self._stores, check.reference)
+        try:
+            await link.ask(SecretChecked(number=check.number, problem=problem), type(None))
+        except CronCordError as error:
+            log.warning("could not report the result of a secret check: %s", error.message)
+
     def _take(self, incoming: MemberMessage) -> None:
         if isinstance(incoming, Dismissed):
             self._on_dismissed(incoming)
         if isinstance(incoming, FileWatches):
             self.on_file_watches(incoming.watches)
+        if isinstance(incoming, CheckSecret) and self.link is not None:
+            self.link.in_background(self._check_secret(self.link, incoming))
         if not isinstance(incoming, Orders):
             return
         self._state = state_of(incoming, self._state)

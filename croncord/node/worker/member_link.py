@@ -105,7 +105,12 @@ class MemberLink:
     def in_background(self, work: Coroutine[Any, Any, None]) -> None:
         """Run `work` until the connection ends."""
         task = asyncio.create_task(work)
-        self._listening.add_done_callback(lambda _: task.cancel())
+
+        def cancel(_: object) -> None:
+            task.cancel()
+
+        self._listening.add_done_callback(cancel)
+        task.add_done_callback(lambda _: self._listening.remove_done_callback(cancel))
 
     @property
     def is_closed(self) -> bool:

@@ -54,6 +54,7 @@ class NodeSecretsService:
         records = [record for record in records if record.has_deregistered or record is latest]
         known = self._known_cluster_secret(state, records)
         secrets = {secret for record in records for secret in record.secrets or ()}
+        external = {it.name for it in state.secrets.values() if it.reference}
         if known == "current":
             secrets.update(state.secrets)
         token = state.join_tokens.get(latest.join_token)
@@ -65,7 +66,7 @@ class NodeSecretsService:
             cluster_secret=known,
             secrets=sorted(secrets),
             join_token=token_view(token) if token else None,
-            next_steps=_next_steps(known, secrets, token.id if token else ""),
+            next_steps=_next_steps(known, secrets, external, token.id if token else ""),
         )
 
     def _known_cluster_secret(
@@ -84,7 +85,9 @@ class NodeSecretsService:
         return "current" if is_accepted else "previous"
 
 
-def _next_steps(known: KnownClusterSecret, secrets: set[str], token_id: str) -> list[str]:
+def _next_steps(
+    known: KnownClusterSecret, secrets: set[str], external: set[str], token_id: str
+) -> list[str]:
     steps = []
     if token_id:
         steps.append(
@@ -98,7 +101,17 @@ def _next_steps(known: KnownClusterSecret, secrets: set[str], token_id: str) -> 
             "Replace the URLs and passwords of notification channels, calendars and git sources.",
             "Check the audit log for users, API tokens and nodes that you did not add.",
         ]
-    if secrets:
+    if external:
+        steps.append(
+            "If the node had credentials for Vault or a secret command, revoke them, and change "
+            "every value that they could read, even if it is not listed."
+        )
+    if secrets & external:
+        steps.append(
+            "Change these external secrets in their store, without `croncord secret set`: "
+            + ", ".join(sorted(secrets & external))
+        )
+    if secrets - external:
         steps.append(
             "Change each listed secret where it is used, then store the new value: "
             "croncord secret set NAME"

@@ -6,6 +6,7 @@ logs, and forwards its status reports with the member's own.
 
 import asyncio
 import hmac
+import itertools
 from collections.abc import Awaitable, Callable, Sequence
 from datetime import datetime
 from functools import partial
@@ -16,9 +17,18 @@ import msgspec
 from croncord.clock import Clock, to_milliseconds
 from croncord.domain.health import HealthCheck
 from croncord.domain.runs.record import Run, milliseconds
-from croncord.errors import Conflict, CronCordError, Forbidden, Malformed, NoLeader, Unauthenticated
+from croncord.errors import (
+    Conflict,
+    CronCordError,
+    Forbidden,
+    Malformed,
+    NoLeader,
+    Unauthenticated,
+    Unreachable,
+)
 from croncord.protocol.file_checks import JobWatch
 from croncord.protocol.ports import LogChunk, LogKey, RunLogs, Vault
+from croncord.protocol.secret_checks import WORKER_SECONDS
 from croncord.protocol.vitals import Vitals
 from croncord.protocol.worker import (
     KEY_BYTES,
@@ -26,6 +36,7 @@ from croncord.protocol.worker import (
     AppendOutput,
     Attach,
     CatchUp,
+    CheckSecret,
     CloseOutput,
     Decided,
     DeleteOutput,
@@ -43,6 +54,7 @@ from croncord.protocol.worker import (
     ReadOutput,
     RenewKey,
     Report,
+    SecretChecked,
     WorkerRequest,
     cluster_secret_proof,
     failure_of,
@@ -74,6 +86,7 @@ RETRY_SECONDS: Final = 0.5
 BATCH_SECONDS: Final = 0.01
 """Changes within this interval are batched into one `Orders` message."""
 PIECES_BYTES: Final = 256 * 1024
+PROBLEM_CHARACTERS_MAX: Final = 1000
 
 _OF_OWN_RUNS = ClaimRuns | FinishRuns | ReportKill
 
@@ -148,12 +161,20 @@ class WorkerSessions:
         self._rejected: dict[str, _Rejections] = {}
         self.feeding: dict[LogKey, ConnectedWorker] = {}
         """Logs that workers are currently uploading, and the connection of each."""
+        self.reporting: dict[str, ConnectedWorker] = {}
+        """The connection on which each worker sends its status reports."""
         self._vitals: dict[str, Vitals] = {}
         self._members: tuple[int, dict[str, str]] = (0, {})
 
     def now(self) -> datetime:
         """Return the leader's time."""
         return to_milliseconds(self._leader_now())
+
+    def connection_of(self, name: str) -> "ConnectedWorker":
+        """Return a worker's connection to this member. Raises Unreachable."""
+        if name not in self.reporting:
+            raise Unreachable(f"{name} is not connected to {self.name}")
+        return self.reporting[name]
 
     def note_refused(self, name: str, disk: str, address: str) -> None:
         """Record a refused connection, if it came from a worker's data directory or a copy of it."""
@@ -235,6 +256,9 @@ class ConnectedWorker:
         self._send = send
         self._order_tracker = OrderTracker(greeting.name, greeting.in_hand, sessions.ended_run)
         self._send_lock = asyncio.Lock()
+        self._check_numbers = itertools.count(1)
+        self._secret_checks: dict[int, asyncio.Queue[SecretChecked | None]] = {}
+        """Each pending check receives its result, or None when the connection closes."""
         self._is_up_to_date = False
         """Whether this member has caught up since the worker connected. Until then, its state may
         be stale."""
@@ -340,6 +364,24 @@ class ConnectedWorker:
             await asyncio.Event().wait()
         await follow_watches(self._sessions.replica, self._name, self._sessions.clock, send)
 
+    async def check_secret(self, reference: str) -> str | None:
+        """Return why the worker cannot read an external secret, or None. Raises CronCordError."""
+        if (error := self._access_error()) is not None:
+            raise error
+        number = next(self._check_numbers)
+        results = self._secret_checks[number] = asyncio.Queue(1)
+        try:
+            async with asyncio.timeout(WORKER_SECONDS):
+                await self._send(CheckSecret(number, reference))
+                result = await results.get()
+        except OSError as failure:  # includes TimeoutError
+            raise Unreachable(f"{self._name} did not respond to the check") from failure
+        finally:
+            self._secret_checks.pop(number, None)
+        if result is None:
+            raise Unreachable(f"{self._name} disconnected during the check")
+        return result.problem and result.problem[:PROBLEM_CHARACTERS_MAX]
+
     def _concerns(self, command: Command) -> bool:
         """Check whether the command may change the worker's orders.
 
@@ -350,7 +392,11 @@ class ConnectedWorker:
         return not is_of_others or self._order_tracker.holds_back
 
     def leave(self) -> None:
-        """Mark this connection's log uploads as idle after it has closed."""
+        """End this connection's secret checks and mark its log uploads as idle after it has closed."""
+        if self._sessions.reporting.get(self._name) is self:
+            del self._sessions.reporting[self._name]
+        while self._secret_checks:
+            self._secret_checks.popitem()[1].put_nowait(None)
         for key in [key for key, by in self._sessions.feeding.items() if by is self]:
             del self._sessions.feeding[key]
             self._sessions.logs.rest(key)
@@ -391,6 +437,7 @@ class ConnectedWorker:
     async def _dispatch(self, question: WorkerRequest) -> object:
         match question:
             case Report():
+                self._sessions.reporting[self._name] = self
                 vitals = own_vitals(
                     question.vitals, self._sessions.replica.state, self._name, self._sessions.now()
                 )
@@ -406,6 +453,10 @@ class ConnectedWorker:
                 return milliseconds(self._sessions.now())
             case Propose():
                 return await self._propose(question.command)
+            case SecretChecked():
+                if (results := self._secret_checks.pop(question.number, None)) is not None:
+                    results.put_nowait(question)
+                return None
             case RenewKey():
                 return await self._next_key()
             case CatchUp():

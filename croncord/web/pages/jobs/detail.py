@@ -14,7 +14,7 @@ from croncord.operations.runs import RunsQuery, RunView
 from croncord.service import Caller
 from croncord.service.alert_routing import recipients
 from croncord.service.jobs.next_run import next_run_awaits
-from croncord.service.lookup import find_job
+from croncord.service.lookup import external_secrets, find_job
 from croncord.service.runs.views import run_view
 from croncord.web import auth, charts, format  # noqa: A004  # the module's name says it best
 from croncord.web.forms import form_of
@@ -112,6 +112,7 @@ class JobPage:
             "versions": (await jobs.versions(caller, JobRef(job=job.id))).items,
             "target": describe_target(job.target),
             "needs_values": needs_values,
+            "external_secrets": external_secrets(state, job.secrets),
         }
         return await self._frame.page(request, "job.html", context)
 

@@ -28,7 +28,7 @@ from croncord.schedule.english import to_cron
 from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.check import field_errors
 from croncord.service.jobs.views import spec_json
-from croncord.service.lookup import find_job
+from croncord.service.lookup import external_secrets, find_job
 from croncord.service.plans.managed_views import managed_by
 from croncord.web import auth
 from croncord.web.app_keys import is_refresh
@@ -251,7 +251,10 @@ class JobEditor:
         """Render the fragment with the names that a picker offers."""
         field, text = request.query.get("field", "after"), request.query.get("q", "")
         names = await self._frame.services.jobs.suggestions(auth.caller(request), field, text)
-        return self._frame.fragment(request, "suggestions.html", {"names": names, "listed": listed})
+        state = self._frame.services.replica.state
+        external = external_secrets(state, names) if field == "secrets" else ()
+        context = {"names": names, "listed": listed, "external": external}
+        return self._frame.fragment(request, "suggestions.html", context)
 
     async def check(self, request: web.Request) -> web.Response:
         """Validate the form without saving. Without JavaScript, show the form again."""

@@ -1,6 +1,7 @@
 """Setting and listing external secrets."""
 
 import pytest
+from sample_workers import join
 
 from croncord.domain.auth.secret_reference import parse_reference
 
@@ -93,3 +94,22 @@ async def test_reseal_ignores_external_secrets(door):
     await door.ask("PUT", PATH, json={"from": REFERENCE})
     report = await (await door.ask("POST", "/api/v1/secrets:reseal", json={})).json()
     assert (report["resealed"], report["current"], report["unreadable"]) == (0, 0, [])
+
+
+def test_cli_warns_if_no_node_has_the_store(croncord):
+    status, _, err = croncord("secret", "set", "TOKEN", "--from", REFERENCE)
+    assert (status, "has the setting vault_address" in err) == (0, True)
+    assert "no (no node that runs jobs" in croncord("secret", "list")[1]
+    assert croncord("secret", "check", "TOKEN")[0] == 1
+
+
+async def test_report_of_a_worker_advises_a_change_in_the_store(door):
+    office = door.office
+    await join(office, "w1")
+    await door.ask("PUT", PATH, json={"value": "hunter2"})
+    await office.job(secrets=["TOKEN"])
+    await office.launch((await office.run()).id, node="w1")
+    await door.ask("PUT", PATH, json={"from": REFERENCE})
+    revoke, change = (await door.get("/api/v1/nodes/w1/secrets"))["next_steps"]
+    assert "credentials for Vault" in revoke
+    assert "in their store" in change

@@ -34,6 +34,7 @@ def attachment_of(site, greeting, urls, tls=None):
         active_attempts=list,
         on_members=lambda _: None,
         on_dismissed=lambda _: None,
+        stores=site.stores,
     )
 
 

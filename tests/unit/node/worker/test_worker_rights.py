@@ -31,6 +31,7 @@ from croncord.protocol.worker import (
     ReadOutput,
     RenewKey,
     Report,
+    SecretChecked,
 )
 from croncord.service.cluster.worker_permissions import own_command
 from croncord.state.cluster.nodes import PutNode, RemoveNode
@@ -98,7 +99,7 @@ async def newest_orders(site):
 
 
 def test_every_kind_of_request_has_a_test_here():
-    about_itself = {Attach, RenewKey, CatchUp}
+    about_itself = {SecretChecked, Attach, RenewKey, CatchUp}
     tested = {*WRITES, ReadOutput, Propose, Report}
     assert set(get_args(get_type_hints(NumberedRequest)["question"])) == about_itself | tested
 

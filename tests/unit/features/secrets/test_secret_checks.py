@@ -1,0 +1,122 @@
+"""Which nodes a secret check asks, and how it reports missing results."""
+
+import asyncio
+
+import msgspec
+import pytest
+from builders import node, vitals
+from sample_services import ADMIN
+from waiting import eventually
+from worker_site import ME, Site
+
+from croncord.errors import NotFound, Unreachable
+from croncord.features.secrets import checks
+from croncord.features.secrets.operations import SecretCheck, SecretCheckBody, SecretDefinition
+from croncord.protocol.vitals import NodeReport
+
+
+class Members:
+    """Stands in for the other members, and records the nodes that they are asked about."""
+
+    def __init__(self, office):
+        self.office = office
+        self.asked, self.errors = [], {}
+        self.responds = asyncio.Event()
+        self.responds.set()
+
+    async def check_secret(self, _url, request):
+        self.asked.append(request.node)
+        await self.responds.wait()
+        if request.node in self.errors:
+            raise self.errors[request.node]
+
+    def add_worker(self, name, **fields):
+        office = self.office
+        office.replica.state.nodes[name] = node(
+            name, role="worker", capabilities=("vault",), **fields
+        )
+        own = msgspec.structs.replace(vitals(name, office.clock.now()), member="n2")
+        office.node_reports += (NodeReport(vitals=own, age_seconds=0, clock_offset_ms=0),)
+
+    async def check(self, name=""):
+        request = SecretCheck(secret="DB", body=SecretCheckBody(node=name))
+        report = await self.office.secrets.check(ADMIN, request)
+        return report.ok, {it.node: it.status for it in report.nodes if it.node.startswith("w")}
+
+
+@pytest.fixture
+async def members(office):
+    office.services.peers = Members(office)
+    office.replica.state.nodes["n2"] = node("n2")
+    body = {"from": "vault:kv/db#password", "tags": ["a"]}
+    await office.secrets.put(ADMIN, SecretDefinition(secret="DB", body=body))
+    return office.services.peers
+
+
+async def test_worker_of_another_team_is_never_asked(members):
+    members.add_worker("wa", only_for=("a",))
+    members.add_worker("wb", only_for=("b",))
+    assert await members.check() == (True, {"wa": "ok"})
+    assert await members.check("wb") == (False, {"wb": "not_allowed"})
+    assert members.asked == ["wa"]
+
+
+async def test_jobs_select_the_nodes_and_each_needs_a_configured_one(members, office):
+    members.add_worker("w1")
+    members.add_worker("w2")
+    await office.job("one", tags=["a"], secrets=["DB"], target={"nodes": ["w1"]})
+    assert await members.check() == (True, {"w1": "ok"})
+    await office.job("two", tags=["a"], secrets=["DB"], target={"nodes": ["n1"]})
+    assert await members.check() == (False, {"w1": "ok"})
+    assert await members.check("w2") == (True, {"w2": "ok"})
+
+
+@pytest.mark.parametrize("error", [None, Unreachable("no route"), NotFound("older release")])
+async def test_node_without_a_result_fails_the_check(members, error):
+    members.add_worker("w1")
+    members.add_worker("w2", up=error is not None)
+    members.errors["w2"] = error
+    assert await members.check() == (False, {"w1": "ok", "w2": "unknown"})
+
+
+async def test_thousand_workers_are_asked_once_and_few_at_a_time(members):
+    for index in range(1000):
+        members.add_worker(f"w{index}")
+    members.responds.clear()
+    check = asyncio.create_task(members.check())
+    await eventually(lambda: len(members.asked) == checks.READS_PER_MEMBER)
+    members.responds.set()
+    ok, statuses = await check
+    assert (ok, len(statuses), len(members.asked)) == (True, 1000, 1000)
+
+
+async def test_check_ends_at_its_timeout(members, monkeypatch):
+    monkeypatch.setattr(checks, "CHECK_SECONDS", 0.01)
+    members.add_worker("w1")
+    members.responds.clear()
+    assert await members.check() == (False, {"w1": "unknown"})
+
+
+async def test_disconnect_of_a_worker_ends_its_check(tmp_path):
+    is_reading = asyncio.Event()
+
+    class HangingStores:
+        async def read(self, _reference):
+            is_reading.set()
+            await asyncio.Event().wait()
+
+    site = Site(tmp_path)
+    site.stores = HangingStores()
+    await site.open()
+    try:
+        site.begin()
+        await eventually(lambda: ME in site.desk.reporting)
+        check = asyncio.create_task(site.desk.connection_of(ME).check_secret("command:a:b"))
+        await eventually(is_reading.is_set)
+        await site.end()
+        with pytest.raises(Unreachable, match="disconnected"):
+            await check
+        with pytest.raises(Unreachable, match="not connected"):
+            site.desk.connection_of(ME)
+    finally:
+        await site.close()
