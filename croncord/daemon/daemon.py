@@ -66,6 +66,7 @@ from croncord.net.addresses import split_address
 from croncord.net.peer_auth import PeerVerifier
 from croncord.node.agent.agent import Agent
 from croncord.node.agent.journal import FileJournal
+from croncord.node.executors.container_options import container_settings
 from croncord.node.files.processes import ScanProcesses
 from croncord.node.files.watcher import FileWatcher
 from croncord.node.host.daemon_process import OwnProcess
@@ -335,7 +336,10 @@ class Daemon(BackgroundTasks):
         )
         runs = settings.data_dir / "runs"
         groups = find_home(label_of(runs))
-        runner = ProcessRunner(runs, self._logs, clock.machine, groups=groups)
+        containers = container_settings(settings, os.environ)
+        runner = ProcessRunner(
+            runs, self._logs, clock.machine, groups=groups, containers=containers
+        )
         journal = FileJournal(settings.data_dir / "agent.journal", boot=boot_id())
         journal.open()
         self._stack.callback(journal.close)

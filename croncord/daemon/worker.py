@@ -33,6 +33,7 @@ from croncord.domain.node_model import Node
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, OutcomeUnknown
 from croncord.node.agent.agent import Agent
 from croncord.node.agent.journal import FileJournal
+from croncord.node.executors.container_options import container_settings
 from croncord.node.files.processes import ScanProcesses
 from croncord.node.files.watcher import FileWatcher
 from croncord.node.host.instance import instance_id
@@ -191,7 +192,10 @@ class Worker:
         self._outputs = RemoteLogs(self._attachment)
         runs = settings.data_dir / "runs"
         groups = find_home(label_of(runs))
-        self._runner = ProcessRunner(runs, self._outputs, self._clock, groups=groups)
+        containers = container_settings(settings, os.environ)
+        self._runner = ProcessRunner(
+            runs, self._outputs, self._clock, groups=groups, containers=containers
+        )
         self._journal = FileJournal(settings.data_dir / "agent.journal", boot=boot_id())
         self._scans = ScanProcesses()
         self._files = FileWatcher(

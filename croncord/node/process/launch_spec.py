@@ -12,6 +12,8 @@ The launch spec is a JSON object with these fields:
 - `not_before`: seconds on the host's monotonic clock
 - `files` (the artifacts directory, or null), `files_bytes` (their size limit)
 - `group`: the directories of the run's `Cgroup`, or null
+
+A container job has `container` instead of the fields that set up a process; see its executor.
 """
 
 # No pathlib on the start path: it takes longer than the file operations themselves.
@@ -140,7 +142,7 @@ class Draft(NamedTuple):
     request: LaunchRequest
     account: Account
     script: bytes
-    homes: _Homes
+    homes: _Homes = _Homes()
 
 
 def draw_up(
@@ -158,13 +160,10 @@ def draw_up(
     directory = f"{runs}/{name}"
     homes = _homes(runs, directory, account, request)
     script = f"{homes.script or directory}/{rundir.SCRIPT}"
-    files = {it: f"{homes.files or directory}/{path}" for it, path in _named_files(request).items()}
+    files = {it: f"{homes.files or directory}/{path}" for it, path in named_files(request).items()}
     environment = _environment(request, account) | files
     home = environment["HOME"]
-    order = {
-        "run_id": request.key.run_id,
-        "attempt": request.key.attempt,
-        "prepared_ms": prepared_ms,
+    order = common_fields(request, prepared_ms) | {
         "argv": [*prepared.command, script],
         "script": script,
         "script_sha256": prepared.sha256,
@@ -175,25 +174,34 @@ def draw_up(
         "uid": account.uid if account.is_other else None,
         "gid": account.gid if account.is_other else None,
         "groups": list(account.groups) if account.is_other else None,
+        "open_files": request.open_files,
+        "umask": request.umask,
+        "nice": request.nice,
+        "ionice": request.ionice,
+        "cpu_percent": request.cpu_percent,
+        "files": files.get("CRONCORD_FILES"),
+        "external_secrets": request.external_secrets,
+        "group": groups.places(name, _roles(request)),
+    }
+    return Draft(directory, order, request, account, prepared.content, homes)
+
+
+def common_fields(request: LaunchRequest, prepared_ms: int) -> dict[str, Any]:
+    """Return the part of a launch spec that is the same for every executor."""
+    return {
+        "run_id": request.key.run_id,
+        "attempt": request.key.attempt,
+        "prepared_ms": prepared_ms,
         "timeout_seconds": request.timeout_seconds,
         "kill_grace_seconds": request.kill_grace_seconds,
         "log_bytes": request.log_bytes,
         "on_limit": request.on_limit,
         "memory_bytes": request.memory_bytes,
         "processes": request.processes,
-        "open_files": request.open_files,
-        "umask": request.umask,
-        "nice": request.nice,
-        "ionice": request.ionice,
-        "cpu_percent": request.cpu_percent,
         "not_before": request.not_before,
-        "files": files.get("CRONCORD_FILES"),
         "files_bytes": request.files_bytes,
         "has_secrets": request.has_secrets,
-        "external_secrets": request.external_secrets,
-        "group": groups.places(name, _roles(request)),
     }
-    return Draft(directory, order, request, account, prepared.content, homes)
 
 
 def write(draft: Draft) -> None:
@@ -358,7 +366,7 @@ def _place_script(here: str, account: Account, content: bytes) -> None:
         os.chown(script, account.uid, account.gid)
 
 
-def _named_files(request: LaunchRequest) -> dict[str, str]:
+def named_files(request: LaunchRequest) -> dict[str, str]:
     """Return the environment variables that name files, with their relative paths."""
     if request.files_bytes is None:
         return {}
@@ -407,6 +415,13 @@ def _environment(request: LaunchRequest, account: Account) -> dict[str, str]:
         "LOGNAME": account.name,
         "USER": account.name,
         "LANG": LANG,
+        **job_environment(request),
+    }
+
+
+def job_environment(request: LaunchRequest) -> dict[str, str]:
+    """Return the variables that do not describe this host."""
+    return {
         UNBUFFERED: os.environ.get(UNBUFFERED, "1"),
         **request.environment,
         # These identify the run's processes, so jobs must not override them.

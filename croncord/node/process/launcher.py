@@ -49,7 +49,7 @@ class Launcher:
         """`directory` holds the anonymous file with the shim's code; None for the temp directory."""
         self._directory = directory
         self._logged: set[str] = set()
-        self._forker = Forker([python, "-I", "-S", "-X", "utf8", str(_ZYGOTE)])
+        self._forker = Forker(zygote_command(python, _ZYGOTE))
         self._compiled: Forker | None = None
         self._code: IO[bytes] | None = None
         self._latches = itertools.count()
@@ -147,6 +147,10 @@ class Launcher:
             await compiled.stop()
         if self._code is not None:
             self._code.close()
+
+
+def zygote_command(python: str, script: Path) -> list[str]:
+    return [python, "-I", "-S", "-X", "utf8", str(script)]
 
 
 def plan_of(order: dict[str, Any], *, has_secrets: bool) -> tuple[str, ...]:

@@ -46,32 +46,38 @@ async def conclude(
     shim because it did not respond.
     """
     started_ms = (rundir.read_json(str(directory), rundir.MAIN) or {}).get("started_ms")
-    ending = None
-    outcome = "lost"
-    if (meta or {}).get("boot") != boot_id():
-        detail = "the host rebooted during the run"
-    else:
+    order = rundir.read_json(str(directory), rundir.ORDER) or {}
+    has_rebooted = (meta or {}).get("boot") != boot_id()
+    outcome, detail = "runner_killed", "the run's supervisor process was killed"
+    if has_rebooted:
+        outcome, detail = "lost", "the host rebooted during the run"
+    cleanup: dict[str, Any] = {}
+    if "container" in order:
+        # Nodes without container jobs do not load this code.
+        from croncord.node.executors.container_recovery import end_container  # noqa: PLC0415
+
+        cleanup = await end_container(directory, order, has_rebooted=has_rebooted)
+    elif not has_rebooted:
         group = _group(directory)
         find = _finder(directory, key, group)
-        ending = await _end(find, _grace_seconds(directory), group)
-        outcome, detail = "runner_killed", "the run's supervisor process was killed"
+        ending = await _end(find, order.get("kill_grace_seconds", 0), group)
+        cleanup = {"survivors": list(ending.survivors), "unseen": ending.unseen}
         if ending.asked:
             detail += f"; {ending.asked} of the script's processes were terminated"
     if killed_at is not None:
         detail = "the run's supervisor process did not respond and was killed along with the script"
     result = plain_result(outcome, detail, time.time_ns() // 1_000_000)
-    result["started_ms"] = started_ms
-    if ending is not None:
-        result |= {"survivors": list(ending.survivors), "unseen": ending.unseen}
+    result |= {"started_ms": started_ms, **cleanup}
     if killed_at is not None:
         result |= {"outcome": "killed", "signalled_ms": milliseconds(killed_at)}
     return result
 
 
 async def end_shim(directory: Path, shim: Process, key: LogKey, grace_seconds: int) -> None:
-    """Kill an unresponsive shim and all its descendants."""
-    group = _group(directory)
-    await _end(_finder(directory, key, group, shim), grace_seconds, group)
+    """Kill an unresponsive shim and all its descendants. A container is left to `conclude`."""
+    if "container" not in (rundir.read_json(str(directory), rundir.ORDER) or {}):
+        group = _group(directory)
+        await _end(_finder(directory, key, group, shim), grace_seconds, group)
     send(shim, signal.SIGKILL)
 
 
@@ -97,8 +103,3 @@ def _finder(
 
 def _group(directory: Path) -> Cgroup | None:
     return group_of(rundir.read_json(str(directory), rundir.ORDER) or {})
-
-
-def _grace_seconds(directory: Path) -> float:
-    order = rundir.read_json(str(directory), rundir.ORDER) or {}
-    return float(order.get("kill_grace_seconds", 0))

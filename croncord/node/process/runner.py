@@ -12,23 +12,27 @@ import sys
 from collections.abc import Coroutine, Iterable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from croncord.clock import Clock
 from croncord.domain.runs.record import Run, milliseconds
 from croncord.errors import Conflict, CronCordError, NotFound
+from croncord.node.executors.executor import Executor
+from croncord.node.executors.process import ProcessExecutor
 from croncord.node.pace import FifoThrottle
 from croncord.node.process import launch_spec, upstream_artifacts
 from croncord.node.process.burst import Burst
 from croncord.node.process.cgroup_root import NO_GROUPS, CgroupRoot
-from croncord.node.process.forker import Meta
-from croncord.node.process.launcher import Answer, Launcher, plan_of
+from croncord.node.process.launcher import Launcher
 from croncord.node.process.orphaned_attempt import plain_result
 from croncord.node.process.supervision import Supervision, process_end
 from croncord.node.shim import rundir
 from croncord.node.shim.rundir import StartRefused
 from croncord.protocol.artifacts import StoredFiles
 from croncord.protocol.ports import LaunchRequest, LogKey, ProcessEnd, ScriptOutputs, UpstreamFiles
+
+if TYPE_CHECKING:
+    from croncord.node.executors.container_options import ContainerSettings
 
 log = logging.getLogger(__name__)
 
@@ -66,6 +70,7 @@ class ProcessRunner:
         clock: Clock,
         *,
         groups: CgroupRoot = NO_GROUPS,
+        containers: "ContainerSettings | None" = None,
         python: str = sys.executable,
     ) -> None:
         self._runs = runs
@@ -73,6 +78,13 @@ class ProcessRunner:
         self._clock = clock
         self._groups = groups
         self._forker = Launcher(python, runs)
+        self._processes: Executor = ProcessExecutor(runs, groups, self._forker)
+        self._containers: Executor | None = None
+        if containers is not None:
+            # Nodes without a container runtime do not load this code.
+            from croncord.node.executors.container import ContainerExecutor  # noqa: PLC0415
+
+            self._containers = ContainerExecutor(runs, containers, python, self._unfinished)
         self._attempts: dict[LogKey, _Attempt] = {}
         self._burst = Burst(0.0)
         self._pace = FifoThrottle()
@@ -86,7 +98,7 @@ class ProcessRunner:
     @property
     def running(self) -> int:
         """Number of unfinished attempts."""
-        return sum(1 for attempt in self._attempts.values() if not attempt.end.done())
+        return len(self._unfinished())
 
     @property
     def zygote_pid(self) -> int:
@@ -116,7 +128,7 @@ class ProcessRunner:
     async def start(self) -> list[LogKey]:
         """Start the zygote, then adopt and return the attempts from before a restart."""
         keys = await asyncio.to_thread(self._recover_attempts)
-        await self._forker.start()
+        await self._processes.start()
         if not self._groups.is_used:
             log.info("runs will not use cgroups: %s", self._groups.lacking)
         self._watch = asyncio.create_task(self._keep_awake(), name="shims-awake")
@@ -124,6 +136,8 @@ class ProcessRunner:
             supervision, launched = self._supervision(key), asyncio.Event()
             launched.set()
             self._admit(supervision, launched, supervision.supervise())
+        if self._containers is not None:  # only now, or it would remove the adopted containers
+            await self._containers.start()
         return keys
 
     async def launch(self, request: LaunchRequest) -> None:
@@ -196,12 +210,17 @@ class ProcessRunner:
                 f"these runs have not finished: {', '.join(map(launch_spec.directory_name, running))}"
             )
 
+    def _unfinished(self) -> list[LogKey]:
+        return [key for key, attempt in self._attempts.items() if not attempt.end.done()]
+
     def _is_running(self, key: LogKey) -> bool:
         attempt = self._attempts.get(key)
         return attempt is not None and not attempt.end.done()
 
     async def stop(self) -> None:
         """Stop supervising. Running scripts continue under their shims."""
+        if self._containers is not None:  # first, or it would see its containers as leftovers
+            await self._containers.stop()
         tasks: list[asyncio.Task[Any]] = [attempt.end for attempt in self._attempts.values()]
         if self._watch is not None:
             tasks.append(self._watch)
@@ -209,7 +228,7 @@ class ProcessRunner:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
         self._attempts.clear()
-        await self._forker.stop()
+        await self._processes.stop()
         await asyncio.to_thread(self._groups.close)
 
     def _admit(
@@ -230,7 +249,7 @@ class ProcessRunner:
         burst = self._burst = self._burst.joined_by(request.not_before)
         try:
             try:
-                ordering = partial(self._order, request, now_ms, supervision)
+                ordering = partial(self._executor(request).launch, request, now_ms, supervision)
                 answer = await self._pace.to_thread(ordering)
                 supervision.shim.meta = await answer()
             finally:
@@ -254,21 +273,14 @@ class ProcessRunner:
         await self._pace.turn()
         return await supervision.supervise()
 
-    def _order(self, request: LaunchRequest, now_ms: int, supervision: Supervision) -> Answer:
-        """Write the run directory and request a shim, without a round trip to the event loop."""
-        draft = launch_spec.draw_up(self._runs, request, now_ms, self._groups)
-        cgroup = launch_spec.cgroup_path(request, draft.order)
-        plan = plan_of(draft.order, has_secrets=request.has_secrets)
-        with self._forker.ask_ahead(draft.directory, cgroup, plan) as early:
-            try:
-                launch_spec.write(draft)
-                supervision.order = draft.order
-                supervision.open_spool()
-            except OSError as error:
-                if early is None:
-                    raise
-                return partial(_answer_after_failure, early, error)
-        return early or self._forker.ask(draft.directory, cgroup)
+    def _executor(self, request: LaunchRequest) -> Executor:
+        if not request.container.image:
+            return self._processes
+        if self._containers is None:
+            raise StartRefused(
+                "this node does not run container jobs; set its `container_runtime` setting"
+            )
+        return self._containers
 
     async def _keep_awake(self) -> None:
         while True:
@@ -312,14 +324,6 @@ class ProcessRunner:
 
     def _directory(self, key: LogKey) -> Path:
         return self._runs / launch_spec.directory_name(key)
-
-
-async def _answer_after_failure(answer: Answer, error: OSError) -> Meta:
-    """Raise the write error, unless the shim found a complete run directory anyway."""
-    with contextlib.suppress(StartRefused):
-        if (meta := await answer()) is not None:
-            return meta
-    raise error
 
 
 def _names(key: LogKey) -> tuple[int, str]:

@@ -32,12 +32,12 @@ class PreparedScript(NamedTuple):
     """The interpreter and its argument, if any; the script's path comes after them."""
 
 
-def prepare_script(script: bytes) -> PreparedScript:
+def prepare_script(script: bytes, default_interpreter: str = DEFAULT_INTERPRETER) -> PreparedScript:
     """Normalize the script and determine its interpreter."""
     content = script.removeprefix(codecs.BOM_UTF8)
     first_line = content.partition(b"\n")[0]
     named = _command(first_line)
-    command = named or (DEFAULT_INTERPRETER,)
+    command = named or (default_interpreter,)
     is_broken = bool(named) and first_line.endswith(b"\r")
     if is_broken or (_is_shell(command) and _all_lines_end_in_crlf(content)):
         content = content.replace(b"\r\n", b"\n")

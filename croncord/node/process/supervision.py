@@ -327,6 +327,8 @@ def process_end(
         signalled_at=None if signalled_ms is None else _instant(signalled_ms),
         survivors=tuple(result["survivors"]),
         messages=messages,
+        image_digest=result.get("image_digest", ""),
+        kill_proof=result.get("kill_proof", "tree"),
         detail="; ".join(part for part in notes if part),
     )
 

@@ -89,6 +89,11 @@ class Capture:
         mask = self._masks.get(stream)
         self._keep(stream, mask.feed(data) if mask else data)
 
+    def note(self, message: bytes) -> None:
+        """Log a message that is not the script's, and so does not count toward the limit."""
+        if message:
+            self._write(SYSTEM, message)
+
     def flush(self) -> None:
         """Capture the data that the masks hold back. Call this when the script has ended."""
         for stream, mask in self._masks.items():

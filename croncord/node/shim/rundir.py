@@ -20,6 +20,8 @@ Each file, with its writer:
 - `given` (daemon): input files, in one directory per parameter.
 - `contents` (daemon): the packed artifacts.
 - `packed` (daemon): the artifact count, as JSON. Written when `contents` is complete.
+- `container` (container driver): its latest report, as JSON.
+- `oom` (Podman's conmon): exists if a process of the container ran out of memory.
 
 The shim imports this module, so it uses only the standard library.
 """
@@ -56,6 +58,8 @@ UPSTREAM_RUNS: Final = "upstream.json"
 GIVEN: Final = "given"
 CONTENTS: Final = "contents"
 PACKED: Final = "packed"
+CONTAINER: Final = "container"
+OOM: Final = "oom"
 
 RESULT_BYTES: Final = 16 * 1024
 """Space reserved for the result, so that it can be written even if the disk fills up."""

@@ -48,12 +48,16 @@ _prctl = ctypes.CDLL(None, use_errno=True).prctl
 
 
 def become_shim(
-    directory: str, report: Callable[[str, dict[str, Any]], None], *, is_inside: bool
+    directory: str,
+    report: Callable[[str, dict[str, Any]], None],
+    *,
+    is_inside: bool,
+    kind: "type[Shim] | None" = None,
 ) -> NoReturn:
     """Turn this newly forked process into the shim of `directory`. Never returns.
 
     Ignored signals and the no-op SIGCHLD handler are inherited from the zygote. `is_inside` means
-    that the process was created in the run's cgroup.
+    that the process was created in the run's cgroup. `kind` is an executor's subclass of `Shim`.
 
     `report` is called once: with "" and the shim's `meta` when the script is running or its start
     failure is recorded, or with an error message if no result can be written. If the directory is
@@ -61,14 +65,14 @@ def become_shim(
     """
     os.setsid()
     os.umask(0o077)
-    _prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+    set_subreaper(is_enabled=True)
     set_process_name()
     try:
         os.chdir(directory)
         redirect_descriptors()
         me = look(os.getpid())
         meta = {"boot": boot_id(), "pid": os.getpid(), "started": me.started if me else 0}
-        shim = _new_shim(is_inside=is_inside) if rundir.take(".", meta) else None
+        shim = _new_shim(kind or Shim, is_inside=is_inside) if rundir.take(".", meta) else None
     except OSError as error:
         report(f"cannot use the run directory: {error.strerror}", {})
         os._exit(1)
@@ -77,9 +81,14 @@ def become_shim(
     os._exit(0)
 
 
-def set_process_name() -> None:
+def set_subreaper(*, is_enabled: bool) -> None:
+    """Choose whether this process inherits the orphans among its descendants."""
+    _prctl(_PR_SET_CHILD_SUBREAPER, int(is_enabled), 0, 0, 0)
+
+
+def set_process_name(name: bytes = b"croncord-shim") -> None:
     """Set the process name shown by `ps` and `top`."""
-    _prctl(_PR_SET_NAME, b"croncord-shim", 0, 0, 0)
+    _prctl(_PR_SET_NAME, name, 0, 0, 0)
 
 
 def redirect_descriptors() -> None:
@@ -92,11 +101,11 @@ def redirect_descriptors() -> None:
     os.close(error_file)
 
 
-def _new_shim(*, is_inside: bool) -> "Shim":
+def _new_shim(kind: "type[Shim]", *, is_inside: bool) -> "Shim":
     order = rundir.read_json(".", rundir.ORDER)
     if order is None:
         raise FileNotFoundError(0, "the file with the run's settings is missing or corrupted")
-    return Shim(order, open_files(), is_inside=is_inside)
+    return kind(order, open_files(), is_inside=is_inside)
 
 
 class Files(NamedTuple):
@@ -128,6 +137,7 @@ class Shim:
         self._order = order
         variables, secrets = rundir.take_secrets(".")
         order["environment"] |= variables
+        self._secrets = secrets
         self._marks = marks_of(order["run_id"], order["attempt"])
         self._result = files.result
         tail_bytes = 0 if order["on_limit"] == "kill" else order["log_bytes"] // 2
@@ -274,15 +284,18 @@ class Shim:
         """Read up to one frame from the pipe, and return False at end of file."""
         data = os.read(pipe, _PIPE_BYTES)
         if data:
-            self._capture.take(self._pipes[pipe], data)
-            self._control.notify_listeners()
-            if self._capture.is_over_limit and self._order["on_limit"] == "kill":
-                self._enforce_limit("limit_log", self._order["kill_grace_seconds"])
+            self._take(self._pipes[pipe], data)
         else:
             self._loop.remove(pipe)
             os.close(pipe)
             del self._pipes[pipe]
         return bool(data)
+
+    def _take(self, stream: int, data: bytes) -> None:
+        self._capture.take(stream, data)
+        self._control.notify_listeners()
+        if self._capture.is_over_limit and self._order["on_limit"] == "kill":
+            self._enforce_limit("limit_log", self._order["kill_grace_seconds"])
 
     def _drain_pipes(self) -> None:
         """Drain the pipes without blocking, so that no data is lost if the host stalled."""
@@ -424,10 +437,7 @@ class Shim:
             "unseen": self._ending.unseen if self._ending else "",
             "detail": "; ".join(self._notes)[:_DETAIL_CHARACTERS],
         }
-        if self._status is not None and os.WIFEXITED(self._status):
-            result["exit_code"] = os.WEXITSTATUS(self._status)
-        elif self._status is not None:
-            result["signal"] = os.WTERMSIG(self._status)
+        result |= self._exit_fields()
         if not self._record_outputs():
             result["outputs_lost"] = True
         text = json.dumps(result).encode()
@@ -436,6 +446,13 @@ class Shim:
         self._capture.end(text)
         if self._group is not None:
             self._group.remove()
+
+    def _exit_fields(self) -> dict[str, Any]:
+        if self._status is None:
+            return {}
+        if os.WIFEXITED(self._status):
+            return {"exit_code": os.WEXITSTATUS(self._status)}
+        return {"signal": os.WTERMSIG(self._status)}
 
     def _record_outputs(self) -> bool:
         """Write the outputs unless the log has them unchanged. Return False on failure."""

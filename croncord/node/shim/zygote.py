@@ -37,7 +37,7 @@ from croncord.node.shim.cgroup import make_group
 from croncord.node.shim.cgroup_fork import fork_into
 from croncord.node.shim.kill import boot_id
 from croncord.node.shim.spawn import IGNORED, close_from
-from croncord.node.shim.supervisor import become_shim
+from croncord.node.shim.supervisor import Shim, become_shim
 
 MESSAGE_BYTES: Final = 16 * 1024
 
@@ -45,7 +45,8 @@ MESSAGE_BYTES: Final = 16 * 1024
 class Zygote:
     """Forks one shim per request."""
 
-    def __init__(self, daemon: socket.socket) -> None:
+    def __init__(self, daemon: socket.socket, kind: type[Shim]) -> None:
+        self._kind = kind
         self._daemon = daemon
         self._children: dict[int, str] = {}
 
@@ -103,6 +104,7 @@ class Zygote:
                 directory,
                 functools.partial(self._send_final_event, request_id),
                 is_inside=is_inside,
+                kind=self._kind,
             )
         # The child must never return to the zygote's loop. The traceback goes to the shim's error
         # file.
@@ -137,7 +139,7 @@ def _fork(group: str) -> tuple[int, bool]:
     return os.fork(), False
 
 
-def main() -> None:
+def main(kind: type[Shim] = Shim) -> None:
     """Serve on the file descriptor given as the first argument."""
     # The daemon may have inherited ignored signals, which scripts must not inherit in turn.
     for number in signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}:
@@ -147,7 +149,7 @@ def main() -> None:
     # Freeze existing objects so that their pages stay shared with every shim (copy-on-write).
     gc.collect()
     gc.freeze()
-    Zygote(socket.socket(fileno=int(sys.argv[1]))).serve()
+    Zygote(socket.socket(fileno=int(sys.argv[1])), kind).serve()
 
 
 if __name__ == "__main__":

@@ -1,0 +1,144 @@
+"""The executor for container jobs: the launch spec, the mounted files, and leftover containers.
+
+The run directory is open only to the daemon's user. The files in it that are mounted can therefore
+be open to everyone, which any user in the container needs.
+"""
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Callable, Iterable
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from croncord.domain.jobs.container_rules import Volume
+from croncord.node.executors.container_options import (
+    ContainerSettings,
+    container_name,
+    create_arguments,
+)
+from croncord.node.executors.container_recovery import in_own_thread
+from croncord.node.executors.container_runtime import Runtime, RuntimeFailure
+from croncord.node.process import launch_spec
+from croncord.node.process.forker import Forker
+from croncord.node.process.launcher import Answer, zygote_command
+from croncord.node.process.script import prepare_script
+from croncord.node.process.supervision import Supervision
+from croncord.node.shim import rundir
+from croncord.protocol.ports import LaunchRequest, LogKey
+
+log = logging.getLogger(__name__)
+
+CALL_SECONDS: Final = 30.0
+"""Timeout of the runtime's quick commands, such as `inspect`, `kill` and `rm`."""
+SWEEP_SECONDS: Final = 60.0
+MOUNT_POINT: Final = "/croncord"
+
+_ZYGOTE = Path(__file__).with_name("container_shim.py")
+_READ_ONLY = (rundir.SCRIPT, rundir.UPSTREAM_RUNS)
+
+
+class ContainerExecutor:
+    def __init__(
+        self,
+        runs: Path,
+        settings: ContainerSettings,
+        python: str,
+        unfinished: Callable[[], Iterable[LogKey]],
+    ) -> None:
+        """`unfinished` returns the attempts whose containers must stay."""
+        self._runs = runs.absolute()
+        self._settings = settings
+        self._runtime = Runtime(settings.runtime, dict(settings.cli_environment), CALL_SECONDS)
+        self._unfinished = unfinished
+        self._forker = Forker(zygote_command(python, _ZYGOTE))
+        self._sweeper: asyncio.Task[None] | None = None
+
+    async def start(self) -> None:
+        await self._forker.start()
+        self._sweeper = asyncio.create_task(self._keep_sweeping(), name="leftover-containers")
+
+    def launch(self, request: LaunchRequest, now_ms: int, supervision: Supervision) -> Answer:
+        draft, mounts = self._draw_up(request, now_ms)
+        launch_spec.write(draft)
+        for mount in mounts:
+            _open_to_all(Path(mount.source))
+        supervision.order = draft.order
+        supervision.open_spool()
+        return partial(self._forker.answer, self._forker.ask(draft.directory, ""))
+
+    async def stop(self) -> None:
+        if self._sweeper is not None:
+            self._sweeper.cancel()
+            with contextlib.suppress(asyncio.CancelledError):
+                await self._sweeper
+        await self._forker.stop()
+
+    def _draw_up(
+        self, request: LaunchRequest, now_ms: int
+    ) -> tuple[launch_spec.Draft, list[Volume]]:
+        account = launch_spec.job_account(request.user, needs_own_user=request.needs_own_user)
+        script = prepare_script(request.script, "/bin/sh")
+        directory = f"{self._runs}/{launch_spec.directory_name(request.key)}"
+        files = launch_spec.named_files(request)
+        mounts = [
+            Volume(f"{directory}/{name}", f"{MOUNT_POINT}/{name}", name in _READ_ONLY)
+            for name in sorted({rundir.SCRIPT, *(it.partition("/")[0] for it in files.values())})
+        ]
+        command = request.container.command or (*script.command, f"{MOUNT_POINT}/{rundir.SCRIPT}")
+        paths = {variable: f"{MOUNT_POINT}/{path}" for variable, path in files.items()}
+        order = launch_spec.common_fields(request, now_ms) | {
+            "argv": command,
+            "environment": launch_spec.job_environment(request) | paths,
+            "files": f"{directory}/{rundir.FILES}" if files else None,
+            "uid": None,
+            "container": {
+                "runtime": self._runtime._asdict(),
+                "name": container_name(request.key),
+                "image": request.container.image,
+                "pull": request.container.pull,
+                "arguments": create_arguments(self._settings, request, account, mounts, command),
+                "writable": [mount.source for mount in mounts if not mount.is_read_only],
+            },
+        }
+        owner = launch_spec.find_account("")
+        return launch_spec.Draft(directory, order, request, owner, script.content), mounts
+
+    async def _keep_sweeping(self) -> None:
+        logged: set[str] = set()
+        while True:
+            errors = await self._sweep()
+            for error in errors - logged:
+                log.warning("cannot remove leftover containers, and will keep trying: %s", error)
+            logged = errors
+            await asyncio.sleep(SWEEP_SECONDS)
+
+    async def _sweep(self) -> set[str]:
+        """Remove this node's containers that no attempt owns, and return the errors."""
+        owners = set(self._unfinished())
+        try:
+            names = await in_own_thread(partial(self._runtime.names, self._settings.owner_label))
+        except RuntimeFailure as error:
+            return {str(error)}
+        owners.update(self._unfinished())
+        errors = set()
+        for name in set(names) - set(map(container_name, owners)):
+            try:
+                await in_own_thread(partial(self._remove, name))
+            except RuntimeFailure as error:
+                errors.add(f"{name}: {error}")
+            else:
+                log.info("removed the container %s, which no active run owns", name)
+        return errors
+
+    def _remove(self, name: str) -> None:
+        with contextlib.suppress(RuntimeFailure):  # only saves the 10 s that `podman rm` would wait
+            self._runtime.signal(name, "KILL")
+        self._runtime.remove(name)
+
+
+def _open_to_all(top: Path) -> None:
+    """Give everyone the owner's permissions."""
+    for path in (top, *top.rglob("*")):
+        path.chmod((path.stat().st_mode >> 6 & 0o7) * 0o111)

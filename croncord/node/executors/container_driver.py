@@ -1,0 +1,440 @@
+"""The driver: pulls the image, then creates, starts, stops, inspects and removes one container.
+
+The container shim forks it, so that a slow runtime never blocks logs or kill requests. They share
+a socket. The shim sends a grace period to request a stop, and its exit also requests one. The
+driver sends JSON: a string for the run's log, or its `Report`.
+
+Imported by the container shim: standard library only.
+"""
+
+# Paths are strings because importing pathlib would cost memory in every shim.
+# ruff: noqa: PTH110
+
+import contextlib
+import ctypes
+import json
+import math
+import os
+import select
+import signal
+import socket
+import subprocess
+import time
+from collections.abc import Mapping
+from typing import Any, Final, NamedTuple
+
+from croncord.node.executors.container_limits import check_limits
+from croncord.node.executors.container_runtime import (
+    Runtime,
+    RuntimeFailure,
+    RuntimeTimeout,
+    State,
+    last_error,
+)
+from croncord.node.executors.container_tree import ContainerTree, find_tree
+from croncord.node.executors.container_variables import pass_variables
+from croncord.node.shim import rundir
+
+PULL_SECONDS: Final = 3600.0
+SETUP_SECONDS: Final = 600.0
+"""Timeout of `create` and of the start. Some storage drivers copy the whole image."""
+CALLS_TO_END: Final = 10
+"""An upper bound for the calls and waits between a stop request and the driver's exit."""
+
+_POLL_SECONDS = 0.1
+_INSPECT_SECONDS = 0.5
+_INSPECT_TRIES = 3
+_OUTPUT_BYTES = 4096
+_PR_SET_PDEATHSIG = 1
+_prctl = ctypes.CDLL(None).prctl
+
+
+class Report(NamedTuple):
+    """The driver's findings so far."""
+
+    image_digest: str = ""
+    may_exist: bool = False
+    """Whether this attempt may have a container."""
+    may_run: bool = False
+    """Set before the start, and cleared when the runtime confirms the end."""
+    start_error: str = ""
+    is_start_rejected: bool = False
+    """`start` failed. Its message is at the end of the run's stderr."""
+    is_interrupted: bool = False
+    """A stop request arrived before the container had exited."""
+    limit: str = ""
+    lost: str = ""
+    """Why the run's result or a part of its log is unknown."""
+    exit_code: int | None = None
+    runtime_error: str = ""
+    note: str = ""
+    is_complete: bool = False
+
+
+class _Interrupted(Exception):
+    """A stop was requested before the container started."""
+
+
+class Driver:
+    def __init__(
+        self,
+        order: Mapping[str, Any],
+        directory: str,
+        report: Report,
+        shim: socket.socket | None = None,
+    ) -> None:
+        self.report = report
+        self._order = order
+        self._spec = order["container"]
+        self._name: str = self._spec["name"]
+        self._runtime = Runtime(**self._spec["runtime"])
+        self._directory = directory
+        self._shim = shim
+        self._tree: ContainerTree | None = None
+        self._stop_requested_at = math.inf
+        self._kill_at = math.inf
+
+    def run(self, stdout: int, stderr: int) -> None:
+        try:
+            self._pull()
+            self._create()
+            self._check_interruption()
+            client = self._start(stdout, stderr)
+        except _Interrupted:
+            self._update(is_interrupted=True, note="the container was not started")
+        except (RuntimeFailure, rundir.StartRefused, OSError) as error:
+            self._update(start_error=str(error), may_run=False)
+        else:
+            self._supervise(client)
+        self._remove()
+
+    def recover(self) -> None:
+        """Stop and remove the container of a driver that died."""
+        if self.report.may_run:
+            self._request_stop(self._order["kill_grace_seconds"])
+            try:
+                self._stop()
+            except RuntimeFailure as error:
+                self._update(runtime_error=str(error))
+        self._remove()
+
+    # Before the start
+
+    def _pull(self) -> None:
+        image, policy, program = self._spec["image"], self._spec["pull"], self._runtime.program
+        if policy != "always" and self._runtime.has_image(image):
+            return
+        if policy == "never":
+            raise RuntimeFailure(
+                f'the image {image} is not on this node, and container.pull is "never"; '
+                f"run `{program} pull` there as the daemon's user, or change container.pull"
+            )
+        self._check_interruption()
+        self._send(f"pulling the image {image}\n")
+        if error := self._logged_call(["pull", "--", image], PULL_SECONDS, 0.0):
+            raise RuntimeFailure(
+                f"cannot pull the image {image}: {error}. Check container.image; for a private "
+                f"registry, run `{program} login` on the node as the daemon's user"
+            )
+
+    def _create(self) -> None:
+        self._check_interruption()
+        passed = pass_variables(self._order["environment"])
+        with os.fdopen(os.memfd_create("variables"), "w+b") as file:
+            file.write(passed.env_file)
+            file.seek(0)
+            self._update(may_exist=True)
+            # An interrupted `create` can leave storage behind, so it gets time to finish.
+            error = self._logged_call(
+                ["create", "--env-file=/dev/stdin", *passed.arguments, *self._spec["arguments"]],
+                SETUP_SECONDS,
+                self._runtime.call_seconds,
+                variables=passed.cli_environment,
+                stdin=file,
+                stdout=subprocess.DEVNULL,
+            )
+        if "already in use" in error:
+            self._update(may_exist=False)
+            raise RuntimeFailure(
+                f"a container named {self._name} already exists, so this attempt was not started "
+                "again; check whether a copy of this node uses the same runtime"
+            )
+        if error:
+            raise RuntimeFailure(
+                f"cannot create the container: {error}. Check the job's container settings and limits"
+            )
+        state = self._inspect()
+        self._update(image_digest=self._runtime.image_digest(state))
+        check_limits(self._spec["arguments"], state.host_config)
+
+    def _logged_call(
+        self, arguments: list[str], seconds: float, seconds_after_stop: float, **options: Any
+    ) -> str:
+        """Run a command with its output in the run's log, and return its error message, if any."""
+        deadline, recent = time.monotonic() + seconds, b""
+        source, sink = os.pipe()
+        with contextlib.ExitStack() as stack:
+            stack.callback(os.close, source)
+            with os.fdopen(sink, "wb"):
+                process = self._spawn(*arguments, **({"stdout": sink, "stderr": sink} | options))
+            stack.callback(_end_process, process)
+            while True:
+                has_exited = process.poll() is not None
+                data = os.read(source, _OUTPUT_BYTES) if self._pause(_POLL_SECONDS, source) else b""
+                if data:
+                    self._send(data.decode(errors="surrogateescape"))
+                    recent = (recent + data)[-_OUTPUT_BYTES:]
+                elif has_exited:
+                    break
+                else:
+                    _has_exited(process, _POLL_SECONDS)
+                if time.monotonic() >= self._stop_requested_at + seconds_after_stop:
+                    raise _Interrupted
+                if time.monotonic() >= deadline:
+                    return str(self._runtime.timeout(arguments[0], seconds))
+        if process.returncode < 0:
+            return f"{self._runtime.program} was killed by signal {-process.returncode}"
+        return last_error(recent) or f"exit code {process.returncode}" if process.returncode else ""
+
+    def _start(self, stdout: int, stderr: int) -> subprocess.Popen[bytes]:
+        self._update(may_run=True)
+        # SIGKILL, because the client would forward SIGTERM to the container.
+        return self._spawn(
+            "start", "--attach", self._name, on_death=signal.SIGKILL, stdout=stdout, stderr=stderr
+        )
+
+    def _spawn(
+        self, *arguments: str, on_death: int = signal.SIGTERM, **options: Any
+    ) -> subprocess.Popen[bytes]:
+        """Start a command that receives the signal `on_death` if this process dies."""
+        return self._runtime.spawn(
+            *arguments, preexec_fn=lambda: _prctl(_PR_SET_PDEATHSIG, on_death, 0, 0, 0), **options
+        )
+
+    # From the start to the end
+
+    def _supervise(self, client: subprocess.Popen[bytes]) -> None:
+        try:
+            self._watch(client)
+            if client.poll() is None:
+                self._update(is_interrupted=self._is_stopping)
+            elif self._inspect_after(client).is_running:
+                self._update(
+                    is_interrupted=self._is_stopping,
+                    lost=f"`{self._runtime.program} start --attach`, which carries the logs, "
+                    "ended while the container was running",
+                )
+            else:
+                return
+            self._request_stop(0 if self.report.limit else self._order["kill_grace_seconds"])
+            if self._stop().has_started:
+                _has_exited(client, self._runtime.call_seconds)  # it still copies the last lines
+        except RuntimeFailure as error:
+            self._update(runtime_error=str(error))
+        finally:
+            client.kill()
+
+    def _watch(self, client: subprocess.Popen[bytes]) -> None:
+        """Return when the client has exited or the container must be stopped."""
+        call_seconds, begun = self._runtime.call_seconds, time.monotonic()
+        has_started, inspect_at, ended_at = False, begun + _POLL_SECONDS, math.inf
+        has_limits = self._order["memory_bytes"] or self._order["processes"]
+        while client.poll() is None:
+            now = time.monotonic()
+            if now >= self._stop_requested_at + (0 if has_started else call_seconds):
+                return
+            if limit := self._exceeded_limit():
+                self._update(limit=limit)
+                return
+            if now >= (ended_at + call_seconds if has_started else begun + SETUP_SECONDS):
+                self._update(lost=f"`{self._runtime.program} start --attach` stopped responding")
+                return
+            if now >= inspect_at and not (self._tree and self._tree.is_alive):
+                try:
+                    state = self._inspect()
+                except RuntimeFailure as error:  # no reason to end a job that may be healthy
+                    self._send(f"{error}\n")
+                    has_started = True
+                else:
+                    has_started = state.has_started
+                    if has_started and not state.is_running:
+                        ended_at = min(ended_at, time.monotonic())
+                inspect_at = time.monotonic() + (call_seconds if has_started else (now - begun) / 2)
+            else:
+                self._pause(_POLL_SECONDS if has_limits or now < begun + 10 else _INSPECT_SECONDS)
+
+    def _inspect_after(self, client: subprocess.Popen[bytes]) -> State:
+        """Record the result of a container whose client has exited, unless it still runs."""
+        limit = self._exceeded_limit()
+        state = self._inspect()
+        if state.is_running:
+            return state
+        if state.is_oom_killed or self._has_oom_file():
+            if self._order["memory_bytes"] is None:
+                self._update(note="a process in the container was killed for lack of memory")
+            else:
+                limit = "limit_memory"
+        program, lost = self._runtime.program, ""
+        if not state.has_started and client.returncode >= 0:
+            self._update(is_start_rejected=True)
+        elif state.has_started and not state.has_exit_code:
+            lost = (
+                f"{program} has no exit code for the container, which was removed or lost its "
+                f"monitor process; see `{program} events` on the node"
+            )
+        elif client.returncode < 0 or (client.returncode and not state.exit_code):
+            lost = f"`{program} start --attach` failed, so logs and outputs may be incomplete"
+        self._update(limit=limit, lost=lost)
+        self._record_end(state)
+        return state
+
+    def _exceeded_limit(self) -> str:
+        memory, processes = (self._order[it] is not None for it in ("memory_bytes", "processes"))
+        if memory and self._has_oom_file():
+            return "limit_memory"
+        return self._tree.group.broken(memory=memory, processes=processes) if self._tree else ""
+
+    def _has_oom_file(self) -> bool:
+        """Podman 4.3 never sets `OOMKilled`, but conmon creates a file in its working directory."""
+        return os.path.exists(f"{self._directory}/{rundir.OOM}")
+
+    def _stop(self) -> State:
+        """Send SIGTERM, then SIGKILL after the grace period, and wait for the confirmation."""
+        if self._is_running():
+            if not (self._tree and self._tree.terminate()):
+                self._runtime.signal(self._name, "TERM")
+            while (left := self._kill_at - time.monotonic()) > 0 and self._is_running():
+                self._pause(min(left, _POLL_SECONDS if self._tree else _INSPECT_SECONDS))
+        if self._tree:
+            self._tree.kill()
+        deadline = time.monotonic() + self._runtime.call_seconds
+        while (state := self._inspect()).is_running:
+            if time.monotonic() >= deadline:
+                raise RuntimeFailure(f"the container is still {state.status} after SIGKILL")
+            self._runtime.signal(self._name, "KILL")
+            self._pause(_POLL_SECONDS)
+        self._record_end(state)
+        return state
+
+    def _record_end(self, state: State) -> None:
+        # A start may still be in progress. Only the removal rules that out.
+        exit_code = state.exit_code if state.has_exit_code else None
+        self._update(may_run=not state.has_started, exit_code=exit_code)
+
+    def _is_running(self) -> bool:
+        return self._tree.is_alive if self._tree else self._inspect().is_running
+
+    def _inspect(self, tries: int = _INSPECT_TRIES) -> State:
+        try:
+            state = self._runtime.state(self._name)
+        except RuntimeFailure as error:
+            if tries == 1 or isinstance(error, RuntimeTimeout):
+                raise
+            self._pause(_INSPECT_SECONDS)
+            return self._inspect(tries - 1)
+        if state.is_running and self._tree is None:
+            self._tree = find_tree(state)
+        return state
+
+    def _remove(self) -> None:
+        if self._tree:
+            self._tree.kill()
+        if self.report.may_exist:
+            try:
+                self._runtime.remove(self._name)
+            except RuntimeFailure as error:
+                self._update(runtime_error=str(error))
+            else:
+                self._update(may_exist=False, may_run=False)
+                self._reclaim_files()
+        self._update(is_complete=True)
+
+    def _reclaim_files(self) -> None:
+        """Take back the files that rootless Podman created with subordinate user IDs."""
+        if self._runtime.program == "podman" and os.geteuid() and self._spec["writable"]:
+            try:
+                self._runtime.call("unshare", "chown", "-hR", "0:0", *self._spec["writable"])
+            except RuntimeFailure as error:
+                self._send(f"cannot take ownership of the container's files: {error}\n")
+
+    # The connection to the shim
+
+    @property
+    def _is_stopping(self) -> bool:
+        return self._stop_requested_at < math.inf
+
+    def _request_stop(self, grace_seconds: float) -> None:
+        """Begin to stop, unless the shim has already requested that with its own grace period."""
+        if not self._is_stopping:
+            self._stop_requested_at = time.monotonic()
+            self._kill_at = self._stop_requested_at + grace_seconds
+
+    def _check_interruption(self) -> None:
+        self._pause(0.0)
+        if self._is_stopping:
+            raise _Interrupted
+
+    def _pause(self, seconds: float, *descriptors: int) -> bool:
+        """Wait for a message from the shim, and return whether a descriptor became readable."""
+        shim = [self._shim.fileno()] if self._shim else []
+        ready, _, _ = select.select([*shim, *descriptors], (), (), seconds)
+        if self._shim and shim[0] in ready:
+            try:
+                message = self._shim.recv(64)
+            except ConnectionError:
+                message = b""
+            if message:
+                self._request_stop(float(message))
+                self._kill_at = min(self._kill_at, time.monotonic() + float(message))
+            else:
+                self._shim = None
+                self._request_stop(self._order["kill_grace_seconds"])
+        return any(descriptor in ready for descriptor in descriptors)
+
+    def _update(self, **changes: Any) -> None:
+        self.report = self.report._replace(**changes)
+        self._send(self.report._asdict())
+        # Only needed if the shim dies. `start_error` is left out, since it is not masked yet.
+        with contextlib.suppress(OSError):
+            stored = self.report._replace(start_error="")
+            rundir.write_json(self._directory, rundir.CONTAINER, stored._asdict())
+
+    def _send(self, message: str | dict[str, Any]) -> None:
+        if self._shim:
+            with contextlib.suppress(ConnectionError):  # `_pause` detects that the shim died
+                self._shim.send(json.dumps(message).encode())
+
+
+def cleanup_note(order: Mapping[str, Any], report: Report) -> str:
+    """Describe a container that is left over; empty if there is none."""
+    if not report.may_exist:
+        return ""
+    spec = order["container"]
+    problem = "may still be running" if report.may_run else "was not removed"
+    cause = f" ({report.runtime_error})" if report.runtime_error else ""
+    return (
+        f"the container {spec['name']} {problem}{cause}. The node keeps trying to remove it; "
+        f"check `{spec['runtime']['program']} ps --all` there"
+    )
+
+
+def result_fields(report: Report) -> dict[str, Any]:
+    """Return the fields that a container adds to a shim's result."""
+    return {
+        "image_digest": report.image_digest,
+        "kill_proof": "none" if report.may_run else "runtime",
+    }
+
+
+def _has_exited(process: subprocess.Popen[bytes], seconds: float) -> bool:
+    try:
+        process.wait(seconds)
+    except subprocess.TimeoutExpired:
+        return False
+    return True
+
+
+def _end_process(process: subprocess.Popen[bytes]) -> None:
+    process.terminate()
+    if not _has_exited(process, 2.0):
+        process.kill()

@@ -1,0 +1,68 @@
+"""Cleanup of a container whose shim died. It needs only the run directory, not the settings."""
+
+import asyncio
+import signal
+import threading
+import time
+from collections.abc import Callable, Mapping
+from concurrent.futures import Future
+from pathlib import Path
+from typing import Any, TypeVar
+
+from croncord.node.executors.container_driver import (
+    CALLS_TO_END,
+    Driver,
+    Report,
+    cleanup_note,
+    result_fields,
+)
+from croncord.node.shim import rundir
+from croncord.node.shim.kill import is_running, look, send
+
+_POLL_SECONDS = 0.05
+
+T = TypeVar("T")
+
+
+async def end_container(
+    directory: Path, order: Mapping[str, Any], *, has_rebooted: bool
+) -> dict[str, Any]:
+    """Stop and remove the container, and return the fields for the attempt's result."""
+    if not has_rebooted:
+        await _wait_for_driver(directory, order)
+    stored = rundir.read_json(str(directory), rundir.CONTAINER) or {}
+    report = Report(**{name: stored[name] for name in Report._fields if name in stored})
+    if not report.is_complete:  # the file may be out of date after a power failure or a full disk
+        driver = Driver(order, str(directory), report._replace(may_exist=True, may_run=True))
+        await in_own_thread(driver.recover)
+        report = driver.report
+    return result_fields(report) | {"unseen": cleanup_note(order, report)}
+
+
+async def _wait_for_driver(directory: Path, order: Mapping[str, Any]) -> None:
+    """Wait for a surviving driver, which stops the container when its shim dies."""
+    main = rundir.read_json(str(directory), rundir.MAIN)
+    driver = look(main["pid"]) if main else None
+    if main is None or driver is None or driver.started != main["started"]:
+        return
+    send(driver, signal.SIGCONT)
+    call_seconds = order["container"]["runtime"]["call_seconds"]
+    deadline = time.monotonic() + order["kill_grace_seconds"] + CALLS_TO_END * call_seconds
+    while is_running(driver.pid, driver.started) and time.monotonic() < deadline:
+        await asyncio.sleep(_POLL_SECONDS)
+    send(driver, signal.SIGKILL)
+
+
+async def in_own_thread(call: Callable[[], T]) -> T:
+    """Like `asyncio.to_thread`, but a hung runtime blocks neither the shared pool nor shutdown."""
+    future: Future[T] = Future()
+    future.set_running_or_notify_cancel()
+
+    def run() -> None:
+        try:
+            future.set_result(call())
+        except Exception as error:  # noqa: BLE001  raised in the waiting task
+            future.set_exception(error)
+
+    threading.Thread(target=run, name="container-runtime", daemon=True).start()
+    return await asyncio.wrap_future(future)

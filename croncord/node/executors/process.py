@@ -1,0 +1,49 @@
+"""The default executor, which runs a script as a process tree on the host."""
+
+import contextlib
+from functools import partial
+from pathlib import Path
+
+from croncord.node.process import launch_spec
+from croncord.node.process.cgroup_root import CgroupRoot
+from croncord.node.process.forker import Meta
+from croncord.node.process.launcher import Answer, Launcher, plan_of
+from croncord.node.process.supervision import Supervision
+from croncord.node.shim.rundir import StartRefused
+from croncord.protocol.ports import LaunchRequest
+
+
+class ProcessExecutor:
+    def __init__(self, runs: Path, groups: CgroupRoot, launcher: Launcher) -> None:
+        self._runs = runs
+        self._groups = groups
+        self._launcher = launcher
+
+    async def start(self) -> None:
+        await self._launcher.start()
+
+    def launch(self, request: LaunchRequest, now_ms: int, supervision: Supervision) -> Answer:
+        draft = launch_spec.draw_up(self._runs, request, now_ms, self._groups)
+        cgroup = launch_spec.cgroup_path(request, draft.order)
+        plan = plan_of(draft.order, has_secrets=request.has_secrets)
+        with self._launcher.ask_ahead(draft.directory, cgroup, plan) as early:
+            try:
+                launch_spec.write(draft)
+                supervision.order = draft.order
+                supervision.open_spool()
+            except OSError as error:
+                if early is None:
+                    raise
+                return partial(_answer_after_failure, early, error)
+        return early or self._launcher.ask(draft.directory, cgroup)
+
+    async def stop(self) -> None:
+        await self._launcher.stop()
+
+
+async def _answer_after_failure(answer: Answer, error: OSError) -> Meta:
+    """Raise the write error, unless the shim found a complete run directory anyway."""
+    with contextlib.suppress(StartRefused):
+        if (meta := await answer()) is not None:
+            return meta
+    raise error

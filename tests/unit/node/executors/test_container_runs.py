@@ -1,0 +1,386 @@
+"""The runner with real Podman: results, kills, crashes and cleanup of container jobs."""
+
+import asyncio
+import json
+import os
+import shutil
+import signal
+import socket
+from pathlib import Path
+
+import pytest
+from podman import IMAGE, private_podman
+from waiting import HANG_SECONDS, eventually
+
+import croncord
+from croncord.clock import SystemClock
+from croncord.domain.model import Container
+from croncord.node.executors import container
+from croncord.node.executors.container_options import ContainerSettings, container_name
+from croncord.node.process.runner import ProcessRunner
+from croncord.node.shim.kill import below, look
+
+pytestmark = pytest.mark.heavy
+
+SLEEP = "echo ready; sleep 1000"
+GATED = 'echo ready; until [ -e "$CRONCORD_FILES/go" ]; do sleep 0.05; done; '
+LONG = 1000
+MEMORY = 32 * 1024 * 1024
+
+
+class Node:
+    """A runner whose `podman` is a wrapper, so that a test can break single commands."""
+
+    def __init__(self, directory, podman, logs, request):
+        self.directory, self.logs, self._request = directory, logs, request
+        self.wrapper = directory / "podman"
+        self.wrapper.write_text(
+            f'#!/bin/sh\n[ -e "$0-$1" ] && . "$0-$1"\nexec {shutil.which("podman")} "$@"\n'
+        )
+        self.wrapper.chmod(0o700)
+        environment = podman.variables | {"PATH": f"{directory}:{os.environ['PATH']}"}
+        self.settings = ContainerSettings("podman", {}, environment, directory)
+        self.runner = None
+
+    def before(self, command, script):
+        (self.directory / f"podman-{command}").write_text(script)
+
+    async def restart(self):
+        if self.runner:
+            await self.runner.stop()
+        runs = self.directory / "runs"
+        self.runner = ProcessRunner(runs, self.logs, SystemClock(), containers=self.settings)
+        await self.runner.start()
+
+    def request(self, script, image=IMAGE, pull="missing", command=(), **changes):
+        spec = Container(image=image, pull=pull, command=command, network="none")
+        return self._request(script, container=spec, files_bytes=10_000, **changes)
+
+    async def launch(self, script, **changes):
+        await self.runner.launch(request := self.request(script, **changes))
+        return request.key
+
+    async def ready(self, script=SLEEP, **changes):
+        key = await self.launch(script, **changes)
+        await self.logs.until_output(key, b"ready")
+        return key
+
+    async def end(self, key):
+        return await asyncio.wait_for(self.runner.wait(key), HANG_SECONDS)
+
+    async def run(self, script, **changes):
+        return await self.end(await self.launch(script, **changes))
+
+    async def kill(self, key, grace_seconds=LONG):
+        await self.runner.kill(key, grace_seconds=grace_seconds)
+        return await self.end(key)
+
+    def path(self, key, name=""):
+        return self.directory / "runs" / f"{key.run_id}.{key.attempt}" / name
+
+    def pid(self, key, role):
+        if role == "client":
+            children = below([self.pid(key, "driver")])
+            return next(it.pid for it in children if b"--attach" in command_line(it.pid))
+        return json.loads(self.path(key, "meta" if role == "shim" else "main").read_text())["pid"]
+
+    def crash(self, key, *roles):
+        pids = [self.pid(key, role) for role in roles]
+        for number in (signal.SIGSTOP, signal.SIGKILL):
+            for pid in pids:
+                os.kill(pid, number)
+
+
+def command_line(pid):
+    try:
+        return Path(f"/proc/{pid}/cmdline").read_bytes()
+    except OSError:
+        return b""
+
+
+def is_gone(pid):
+    process = look(pid)
+    return process is None or not process.is_alive
+
+
+@pytest.fixture(scope="module")
+def podman():
+    with private_podman() as it:
+        yield it
+
+
+@pytest.fixture
+async def node(tmp_path, podman, memory_logs, bench_request):
+    it = Node(tmp_path, podman, memory_logs, bench_request)
+    await it.restart()
+    yield it
+    await it.runner.stop()
+    if left := podman.containers():
+        podman("rm", "--all", "--force", "--time=0")
+    assert [path.read_text() for path in tmp_path.glob("runs/*/trouble") if path.read_text()] == []
+    assert left == {}
+
+
+async def test_logs_are_live_masked_and_complete(node, podman):
+    script = f'{GATED} echo "$TOKEN" >&2; seq 100000; echo "::output rows=$ROWS"; printf last'
+    key = await node.ready(script, secrets={"TOKEN": "hunter2-secret"}, environment={"ROWS": "7"})
+    assert podman.containers() == {container_name(key): "running"}
+    stored = [path.read_bytes() for path in node.path(key).iterdir() if path.is_file()]
+    assert b"hunter2" not in b"".join(stored)
+    node.path(key, "files/go").touch()
+    end = await node.end(key)
+    assert (end.outcome, end.exit_code, end.detail) == ("exited", 0, "")
+    numbers = b"".join(b"%d\n" % it for it in range(1, 100_001))
+    assert node.logs.output(key) == b"ready\n" + numbers + b"::output rows=7\nlast"
+    assert node.logs.output(key, 2) == b"***\n"
+    assert end.messages.outputs == {"rows": "7"}
+    assert end.image_digest == podman("image", "inspect", "--format={{.Digest}}", IMAGE)
+    assert (end.cpu_seconds, end.max_rss_bytes) == (None, None)
+
+
+@pytest.mark.parametrize("code", [125, 126, 127, 137])
+async def test_exit_codes_that_the_runtime_also_uses_are_ordinary(node, code):
+    end = await node.run("", command=("sh", "-c", f"exit {code}"), memory_bytes=MEMORY)
+    assert (end.outcome, end.exit_code, end.detail) == ("exited", code, "")
+
+
+@pytest.mark.parametrize(
+    ("script", "changes", "cause"),
+    [
+        ("#!/bin/python\n", {}, "cannot start '/bin/python' in the image"),
+        ("", {"command": ("/etc",)}, "Permission denied"),
+        ("", {"command": ("absent",), "environment": {"A": "1\n2"}}, "cannot start 'absent'"),
+        ("true", {"working_directory": "/absent"}, '"/absent" does not exist'),
+        ("true", {"image": "localhost/absent:1", "pull": "never"}, "is not on this node"),
+    ],
+)
+async def test_start_failure_names_its_cause(node, script, changes, cause):
+    end = await node.run(script, **changes)
+    assert (end.outcome, end.exit_code, end.started_at) == ("start_failed", None, None)
+    assert cause in end.detail
+
+
+async def test_create_error_is_masked(node):
+    node.before("create", 'echo "Error: bad $(grep TOKEN)" >&2; exit 125')
+    end = await node.run("true", secrets={"TOKEN": "hunter2-secret"})
+    assert end.outcome == "start_failed"
+    assert "cannot create the container: bad TOKEN=***" in end.detail
+    assert b"hunter2" not in node.logs.held[end.key]
+
+
+async def test_node_without_a_runtime_does_not_run_the_script_on_the_host(node):
+    node.settings = None
+    await node.restart()
+    end = await node.run("true")
+    assert end.outcome == "start_failed"
+    assert "container_runtime" in end.detail
+
+
+async def test_client_that_starts_nothing_is_no_success(node):
+    node.before("start", "exit 0")
+    assert (await node.run("true")).outcome == "start_failed"
+
+
+async def test_existing_container_is_neither_started_nor_removed(node, podman):
+    request = node.request("true")
+    name = container_name(request.key)
+    podman("create", f"--name={name}", "--network=none", IMAGE, "true")
+    await node.runner.launch(request)
+    assert "already exists" in (await node.end(request.key)).detail
+    assert podman.containers() == {name: "created"}
+    podman("rm", name)
+
+
+async def test_pull_progress_and_errors_are_logged(node, podman):
+    with podman.registry() as address:
+        pulled = await node.run("echo hello", image=f"{address}/busybox:1")
+        absent = await node.run("true", image=f"{address}/absent:1")
+    assert (pulled.exit_code, node.logs.output(pulled.key)) == (0, b"hello\n")
+    assert "Writing manifest" in "".join(node.logs.system(pulled.key))
+    assert absent.outcome == "start_failed"
+    assert "manifest unknown" in absent.detail
+    assert "manifest unknown" in absent.excerpt
+
+
+async def test_timeout_interrupts_a_pull(node):
+    with socket.create_server(("127.0.0.1", 0)) as mute:
+        image = f"127.0.0.1:{mute.getsockname()[1]}/busybox:1"
+        end = await node.run("true", image=image, timeout_seconds=1, kill_grace_seconds=LONG)
+    assert (end.outcome, end.detail) == ("timed_out", "the container was not started")
+
+
+@pytest.mark.parametrize("command", ["create", "start"])
+async def test_kill_during_setup(node, command):
+    held = node.directory / "held"
+    node.before(command, f"touch {held}; while [ -e {held} ]; do sleep 0.05; done")
+    key = await node.launch(SLEEP)
+    await eventually(held.exists, command)
+    await node.runner.kill(key, grace_seconds=0)
+    held.unlink()
+    end = await node.end(key)
+    assert (end.outcome, end.kill_proof) == ("killed", "runtime")
+    assert command == "start" or node.logs.output(key) == b""
+
+
+async def test_files_are_usable_by_the_images_user_only(node, podman, tmp_path):
+    for name in ("given/DATA/in.txt", "upstream/job/up.txt"):
+        (tmp_path / name).parent.mkdir(0o700, parents=True)
+        (tmp_path / name).write_text(f"{name}\n")
+        (tmp_path / name).chmod(0o600)
+    end = await node.run(
+        'set -e; id -u; cat "$DATA" "$CRONCORD_UPSTREAM_FILES"/*/* "$CRONCORD_UPSTREAM_RUNS"\n'
+        f'cd "$CRONCORD_FILES"; echo 12345 > kept; ln -s {node.wrapper} link; mkfifo pipe',
+        image=podman.build("localhost/user:1", "USER 1234"),
+        given_files=tmp_path / "given",
+        upstream_files=tmp_path / "upstream",
+        upstream_runs=b"[]",
+    )
+    assert node.logs.output(end.key) == b"1234\ngiven/DATA/in.txt\nupstream/job/up.txt\n[]"
+    assert (end.exit_code, end.files.count, end.files.bytes, end.files.left_out) == (0, 1, 6, 2)
+    assert node.path(end.key).stat().st_mode & 0o777 == 0o700
+    await node.runner.forget(end.key)
+    assert not node.path(end.key).exists()
+    assert node.wrapper.exists()
+
+
+@pytest.mark.parametrize(
+    ("script", "limits", "outcome"),
+    [
+        ("exec tail /dev/zero", {"memory_bytes": MEMORY}, "limit_memory"),
+        ("tail /dev/zero; exit 0", {"memory_bytes": MEMORY}, "limit_memory"),
+        ("tail /dev/zero; sleep 1000", {"memory_bytes": MEMORY}, "limit_memory"),
+        ("(while :; do sleep 1000 & done); exec sleep 1000", {"processes": 20}, "limit_processes"),
+        ("yes", {"log_bytes": 10_000, "on_limit": "kill"}, "limit_log"),
+    ],
+)
+async def test_limits(node, script, limits, outcome):
+    assert (await node.run(script, **limits)).outcome == outcome
+
+
+async def test_kill_reaches_the_foreground_child_and_logs_the_trap(node):
+    key = await node.ready(f"trap 'echo cleanup; exit 0' TERM; sh -c '{SLEEP}'; exit 9")
+    end = await node.kill(key)
+    assert (end.outcome, end.kill_proof, end.survivors, end.detail) == ("killed", "runtime", (), "")
+    assert node.logs.output(key) == b"ready\ncleanup\n"
+
+
+@pytest.mark.parametrize("is_visible", [True, False])
+async def test_second_kill_shortens_the_grace_period(node, is_visible):
+    if not is_visible:  # as with a runtime in a virtual machine
+        inspect = f'found=$({shutil.which("podman")} "$@") || exit'
+        hide = """sed 's/"Pid": [0-9]*/"Pid": 0/'"""
+        node.before("inspect", f'{inspect}; printf %s "$found" | {hide}; exit')
+    key = await node.ready("trap 'echo term' TERM; echo ready; while :; do sleep 0.05; done")
+    await node.runner.kill(key, grace_seconds=LONG)
+    await node.logs.until_output(key, b"term")
+    end = await node.kill(key, 0)
+    assert (end.outcome, end.exit_code, end.kill_proof) == ("killed", 137, "runtime")
+    assert node.logs.output(key) == b"ready\nterm\n"
+
+
+async def test_kill_after_the_exit_keeps_the_result(node):
+    held = node.directory / "held"
+    node.before("rm", f"touch {held}; while [ -e {held} ]; do sleep 0.05; done")
+    key = await node.launch("exit 3")
+    await eventually(held.exists, "rm")
+    await node.runner.kill(key, grace_seconds=0)
+    held.unlink()
+    end = await node.end(key)
+    assert (end.outcome, end.exit_code) == ("exited", 3)
+
+
+async def test_kill_spares_helpers_of_the_runtime(node):
+    node.before("start", f"(setsid sleep 1000 & echo $! > {node.directory}/helper)")
+    end = await node.kill(await node.ready(), 0)
+    helper = int((node.directory / "helper").read_text())
+    assert not is_gone(helper)
+    os.kill(helper, signal.SIGKILL)
+    assert (end.outcome, end.survivors, end.detail) == ("killed", (), "")
+
+
+async def test_kill_is_unconfirmed_until_the_runtime_works_again(node, podman, monkeypatch):
+    monkeypatch.setattr(container, "SWEEP_SECONDS", 0.5)
+    await node.restart()
+    key = await node.ready()
+    for command in ("inspect", "kill", "rm"):
+        node.before(command, "echo 'Error: database is locked' >&2; exit 125")
+    end = await node.kill(key, 0)
+    assert (end.outcome, end.kill_proof) == ("killed", "none")
+    assert "may still be running" in end.detail
+    assert "database is locked" in end.detail
+    for command in ("inspect", "kill", "rm"):
+        node.before(command, "")
+    await eventually(lambda: not podman.containers(), "the removal")
+
+
+async def test_hung_runtime_fails_the_start(node, monkeypatch):
+    monkeypatch.setattr(container, "CALL_SECONDS", 0.2)
+    for command in ("ps", "inspect"):
+        node.before(command, "exec sleep 5")
+    await node.restart()
+    end = await node.run("true")
+    assert end.outcome == "start_failed"
+    assert "`podman inspect` did not finish within 0.2 s" in end.detail
+
+
+async def test_timeout_needs_neither_the_daemon_nor_its_code(node, podman, monkeypatch, tmp_path):
+    installed = tmp_path / "installed" / "croncord"
+    for name in ("node", "protocol"):
+        shutil.copytree(Path(croncord.__file__).parent / name, installed / name)
+    with monkeypatch.context() as patch:
+        patch.setattr(container, "_ZYGOTE", installed / "node/executors/container_shim.py")
+        await node.restart()
+    key = await node.launch(SLEEP, timeout_seconds=2)
+    await node.runner.stop()
+    shutil.rmtree(installed)
+    await eventually(lambda: is_gone(node.pid(key, "shim")), "the timeout")
+    assert podman.containers() == {}
+    await node.restart()
+    end = await node.end(key)
+    assert (end.outcome, end.kill_proof) == ("timed_out", "runtime")
+
+
+async def test_restart_adopts_its_run_and_removes_only_its_own_leftovers(node, podman):
+    key = await node.ready(f"{GATED} echo done; exit 4")
+    await node.runner.stop()
+    for name, suffix in (("croncord-own-1", ""), ("croncord-other-1", "2")):
+        label = f"--label={node.settings.owner_label}{suffix}"
+        podman("run", "-d", f"--name={name}", label, "--network=none", IMAGE, "sleep", "1000")
+    await node.restart()
+    await eventually(lambda: "croncord-own-1" not in podman.containers(), "the removal")
+    node.path(key, "files/go").touch()
+    end = await node.end(key)
+    assert (end.outcome, end.exit_code, node.logs.output(key)) == ("exited", 4, b"ready\ndone\n")
+    assert podman.containers() == {"croncord-other-1": "running"}
+    podman("rm", "--force", "--time=0", "croncord-other-1")
+
+
+@pytest.mark.parametrize("roles", ["shim", "driver", "client", "client driver shim"])
+async def test_killed_supervisor_ends_the_container(node, roles):
+    script = f"trap 'touch $CRONCORD_FILES/cleaned; exit 0' TERM; sh -c '{SLEEP}'; exit 9"
+    key = await node.ready(script, kill_grace_seconds=LONG)
+    node.crash(key, *roles.split())
+    end = await node.end(key)
+    assert (end.outcome, end.exit_code, end.kill_proof) == ("runner_killed", None, "runtime")
+    assert end.image_digest
+    assert end.files.count == 1
+
+
+async def test_reboot_is_lost_even_if_the_runtime_is_no_longer_configured(node, podman):
+    key = await node.ready()
+    await node.runner.stop()
+    node.crash(key, "client", "driver", "shim")
+    podman("kill", container_name(key))
+    node.path(key, "meta").write_text('{"boot": "earlier"}')
+    node.path(key, "container").write_text("")
+    node.settings = None
+    await node.restart()
+    end = await node.end(key)
+    assert (end.outcome, end.detail) == ("lost", "the host rebooted during the run")
+
+
+async def test_removal_by_an_admin_is_no_success(node, podman):
+    key = await node.ready()
+    podman("rm", "--force", "--time=0", container_name(key))
+    end = await node.end(key)
+    assert (end.outcome, end.exit_code) in (("runner_killed", None), ("exited", 137))
