@@ -69,6 +69,7 @@ from croncord.node.agent.journal import FileJournal
 from croncord.node.executors.container_options import container_settings
 from croncord.node.files.processes import ScanProcesses
 from croncord.node.files.watcher import FileWatcher
+from croncord.node.host.capability_checks import checks_for, watch_capabilities
 from croncord.node.host.daemon_process import OwnProcess
 from croncord.node.host.disk_check import DiskCheck
 from croncord.node.host.freezer import Freezer
@@ -403,8 +404,11 @@ class Daemon(BackgroundTasks):
             ended_run=self._ledger.get,
             instance=instance,
             runs_jobs=settings.run_jobs,
+            capabilities=settings.capabilities,
         )
         self._in_background("agent", agent.run())
+        if checks := checks_for(settings, os.environ):
+            self._in_background("capabilities", watch_capabilities(checks, probe, clock.machine))
         self._agent, self._probe = agent, probe
         self._dispatcher = Dispatcher(
             name=settings.name, replica=replica, clock=clock, node_reports=self._node_reports

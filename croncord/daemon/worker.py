@@ -230,6 +230,7 @@ class Worker:
             instance=instance,
             ended_run=self._attachment.ended_run,
             runs_jobs=settings.run_jobs,
+            capabilities=settings.capabilities,
         )
         self._is_dismissed = asyncio.Event()
         self.starts_again = False
@@ -313,6 +314,11 @@ class Worker:
         ]
         if self._settings.role in _MEMBER_ROLES:
             parts.append(self._become_member())
+        if self._settings.capabilities:
+            from croncord.node.host import capability_checks  # noqa: PLC0415 - keeps others small
+
+            checks = capability_checks.checks_for(self._settings, os.environ)
+            parts.append(capability_checks.watch_capabilities(checks, self._probe, self._clock))
         return parts
 
     async def _become_member(self) -> None:

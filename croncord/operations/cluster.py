@@ -1,6 +1,6 @@
 """API operations for the cluster as a whole."""
 
-from croncord.domain.health import Health
+from croncord.domain.health import Health, HealthCheck
 from croncord.domain.model import Value
 from croncord.operations import Input, Operation, ReadInput, Time, View
 from croncord.operations.nodes import NodeView
@@ -14,6 +14,12 @@ class LabelLimits(Value, frozen=True, kw_only=True):
     """
 
     limits: dict[str, int]
+
+
+class JobChecksView(View, frozen=True, kw_only=True):
+    """Warnings about the visible jobs that are not paused, for the 20 most common causes."""
+
+    items: list[HealthCheck]
 
 
 class NodeKeyPolicy(Value, frozen=True, kw_only=True):
@@ -248,6 +254,12 @@ TRANSFER_LEADER = Operation(
     Leader,
     "Transfer leadership to another voter",
     role="admin",
+)
+GET_JOB_CHECKS = Operation(
+    "GET /api/v1/cluster/job-checks",
+    ReadInput,
+    JobChecksView,
+    "Find jobs that no node can run, and scripts that start their own containers",
 )
 GET_NODE_KEYS = Operation(
     "GET /api/v1/cluster/node-keys",

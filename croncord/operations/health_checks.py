@@ -16,6 +16,7 @@ import msgspec
 from croncord.domain.health import NAMES_SHOWN, Health, HealthCheck, Verdict, named
 from croncord.operations.cluster import ClusterFacts, ClusterView, Elsewhere
 from croncord.operations.nodes import NodeView
+from croncord.protocol.capability_faults import FAULT_CHECKS
 from croncord.text.format import plural
 
 CLOCK_WARNING_MS = 500
@@ -139,10 +140,18 @@ def _checks(cluster: ClusterFacts) -> Iterator[HealthCheck]:
     yield from _stranded(cluster)
     yield from _delay(cluster)
     yield from _jobs(cluster)
-    for node in present:
-        for found_there in node.checks:
-            message = f"{node.name}: {found_there.message}"
-            yield msgspec.structs.replace(found_there, message=message)
+    yield from _own_checks(present)
+
+
+def _own_checks(nodes: Sequence[NodeView]) -> Iterator[HealthCheck]:
+    """Yield what nodes found themselves. A shared fault, such as a sealed Vault, appears once."""
+    names: dict[tuple[HealthCheck, str], list[str]] = {}
+    for node in nodes:
+        for check in node.checks:
+            scope = "" if check.check in FAULT_CHECKS else node.name
+            names.setdefault((check, scope), []).append(node.name)
+    for (check, _), affected in names.items():
+        yield msgspec.structs.replace(check, message=f"{named(affected)}: {check.message}")
 
 
 def _quorum(cluster: ClusterFacts) -> HealthCheck:

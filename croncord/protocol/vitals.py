@@ -41,6 +41,8 @@ class Vitals(msgspec.Struct, frozen=True, kw_only=True):
     """None without a TLS certificate."""
     checks: tuple[HealthCheck, ...] = ()
     """Problems that the node detected in itself."""
+    faults: dict[str, str] = {}
+    """Why each capability does not work now; see `croncord.protocol.capability_faults`."""
     counts: bool = True
     """False for a voter that is out of the quorum because its disk lost data or is unwritable."""
     clock_offset_ms: int | None = None

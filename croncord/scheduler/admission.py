@@ -53,6 +53,8 @@ class Conditions(msgspec.Struct, frozen=True, kw_only=True):
     leader: str = ""
     quiet: Container[str] = frozenset()
     """The nodes that may be down."""
+    faults: Mapping[str, Collection[str]] = {}
+    """By node, the capabilities that fail their health check."""
 
 
 _NO_TARGET: Final = Blocked(Reason.NO_TARGET)
@@ -137,6 +139,7 @@ class Admission:
             without_cpu_limits={it.name for it in vitals if not it.holds_cpu},
             pressure={it.name: it.pressure for it in vitals if it.pressure},
             leader=leader,
+            faults={it.name: it.faults for it in vitals if it.faults},
         )
         return cls(state, known)
 
@@ -162,7 +165,8 @@ class Admission:
     def candidates(self, needs: Requirements, avoid: str = "") -> list[Node] | Blocked:
         """Return the nodes on which the run waits for capacity.
 
-        Quiet nodes, the leader and `avoid` are candidates only if there is no other.
+        Quiet nodes, those with a faulty capability that the run needs, the leader and `avoid` are
+        candidates only if there is no other.
         """
         if needs.node and (node := self._state.nodes.get(needs.node)):
             for rule in RULES[:-1]:  # faster than `_filter`, for jobs that run on every node
@@ -173,7 +177,7 @@ class Admission:
         if key not in self._candidates:
             found = self._filter(self.eligible(needs), needs, RULES[1:-1])
             self._candidates[key] = (
-                found if isinstance(found, Blocked) else self._preferred(found, avoid)
+                found if isinstance(found, Blocked) else self._preferred(found, needs, avoid)
             )
         return self._candidates[key]
 
@@ -228,9 +232,11 @@ class Admission:
                 return Blocked(blocked.reason) if blocked else _NO_TARGET
         return nodes
 
-    def _preferred(self, nodes: list[Node], avoid: str) -> list[Node]:
+    def _preferred(self, nodes: list[Node], needs: Requirements, avoid: str) -> list[Node]:
         leader, quiet = self.known.leader, self.known.quiet
         nodes = [it for it in nodes if it.name == leader or it.name not in quiet] or nodes
+        if (required := needs.capabilities) and (faults := self.known.faults):
+            nodes = [it for it in nodes if required.isdisjoint(faults.get(it.name, ()))] or nodes
         nodes = [it for it in nodes if it.name != leader] or nodes
         return [it for it in nodes if it.name != avoid] or nodes
 

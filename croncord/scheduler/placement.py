@@ -48,6 +48,7 @@ class Placer:
             pressure=facts.pressed,
             leader=facts.leader,
             quiet=facts.quiet,
+            faults=facts.faults,
         )
         self._admission = Admission(state, known)
         self.reserved_tags = self._admission.reserved_tags

@@ -1,6 +1,6 @@
 """Planner inputs other than the replicated state."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from datetime import datetime
 
 import msgspec
@@ -42,6 +42,8 @@ class PlannerInput(msgspec.Struct, frozen=True, kw_only=True):
     """Each node's clock minus the leader's."""
     pressed: Mapping[str, str] = {}
     """Nodes under resource pressure, which take no new runs, and the cause."""
+    faults: Mapping[str, Collection[str]] = {}
+    """By node, the capabilities that fail their health check."""
     holding_cpu: frozenset[str] = frozenset()
     """Nodes that have reported that they can enforce `limits.cpu_percent`."""
     answering: frozenset[str] = frozenset()

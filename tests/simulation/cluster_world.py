@@ -180,6 +180,8 @@ class SimulatedNode:
         self.name = name
         self.labels = labels
         self.max_runs = max_runs
+        self.capabilities: tuple[str, ...] = ()
+        """May change while the daemon is down, at the newest feature level."""
         self.machine = Machine(name, world)
         self.disk = Disk()
         self.clock = ClusterClock(SkewedClock(self.machine))
@@ -243,6 +245,7 @@ class SimulatedNode:
             journal=self.journal,
             offset=self.clock_watch.ahead_of_leader_ms,
             ended_run=self.ledger.get,
+            capabilities=self.capabilities,
         )
         reporter = Reporter(
             name=self.name,
@@ -285,7 +288,8 @@ class SimulatedNode:
             try:
                 await member.barrier()
                 me = member.state.nodes.get(self.name)
-                if me is None or me.boot not in ("", self.machine.boot):
+                is_same_boot = me is not None and me.boot in ("", self.machine.boot)
+                if not is_same_boot or me.capabilities != self.capabilities:
                     await member.propose(PutNode(at=self.clock.now(), node=self._node()))
             except (NoLeader, OutcomeUnknown):
                 await self.clock.sleep(0.5)
@@ -310,6 +314,7 @@ class SimulatedNode:
             raft=f"{self.name}:1",
             labels=self.labels,
             max_runs=self.max_runs,
+            capabilities=self.capabilities,
             version="0.2.0",
             level=1 if is_first_level else LEVEL,
             boot="" if is_first_level else self.machine.boot,

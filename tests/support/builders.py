@@ -2,6 +2,7 @@
 
 from datetime import UTC, datetime, timedelta
 
+from croncord.domain.auth.credentials import Secret
 from croncord.domain.feature_level import LEVEL
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job, JobSpec
@@ -34,6 +35,14 @@ def node(name: str, **fields) -> Node:
     """Return a node that is up."""
     defaults = {"http": f"http://{name}", "raft": f"{name}:1", "joined_at": NOON}
     return Node(name=name, **{"changed_at": NOON, **defaults, **fields})
+
+
+def secret(name: str, reference: str = "", tags: tuple[str, ...] = ()) -> Secret:
+    """Return an external secret, or without a reference one that cannot be decrypted."""
+    stored = {"sealed": b"", "key_id": ""} if reference else {"sealed": b"x", "key_id": "k"}
+    return Secret(
+        name=name, reference=reference, tags=tags, updated_at=NOON, updated_by="", **stored
+    )
 
 
 def vitals(name: str, at: datetime) -> Vitals:
@@ -82,6 +91,7 @@ class Cluster:
         self.offsets_ms: dict[str, int] = {}
         self.quiet: frozenset[str] = frozenset()
         self.pressed: dict[str, str] = {}
+        self.faults: dict[str, tuple[str, ...]] = {}
         self.holding_cpu: frozenset[str] = frozenset()
         self.members_of_workers: dict[str, str] = {}
         self.led_since: datetime | None = None
@@ -141,6 +151,7 @@ class Cluster:
             offsets_ms=self.offsets_ms,
             quiet=self.quiet,
             pressed=self.pressed,
+            faults=self.faults,
             holding_cpu=self.holding_cpu,
             members_of_workers=self.members_of_workers,
             scripts=running_scripts(self.state, self.now) if self.scripts is None else self.scripts,

@@ -20,10 +20,10 @@ from croncord.client.connection import Connection, find_connection, is_this_mach
 from croncord.client.http import Transport
 from croncord.config.last_failure import last_failure
 from croncord.domain.health import HealthCheck
-from croncord.errors import CronCordError
+from croncord.errors import CronCordError, NotFound
 from croncord.net.proxies import Proxy, bypass_hint
 from croncord.operations import ReadInput
-from croncord.operations.cluster import GET_CLUSTER
+from croncord.operations.cluster import GET_CLUSTER, GET_JOB_CHECKS
 from croncord.operations.health_checks import health_of
 from croncord.text.os_errors import os_error_text
 
@@ -71,6 +71,7 @@ async def _checks(
                 *found,
                 *health_of(cluster).checks,
                 *[it for check in feature_checks for it in await check(client)],
+                *await _job_checks(client),
                 *await grant_checks(client),
                 *await worker_checks(client, cluster),
             ]
@@ -80,6 +81,16 @@ async def _checks(
         return found
     # Another program may be using the node's port.
     return _with_local_failure(found, data_dir) or found
+
+
+async def _job_checks(client: Transport) -> list[HealthCheck]:
+    try:
+        return (await client.call(GET_JOB_CHECKS, ReadInput(stale="allow"))).value.items
+    except NotFound:  # a node of an older release
+        return []
+    except CronCordError as error:
+        message = f"could not check the jobs: {error.message}"
+        return [HealthCheck("job targets", "warning", message, error.hint)]
 
 
 async def _check_port(url: URL, proxy: Proxy | None) -> HealthCheck:

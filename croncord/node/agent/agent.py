@@ -73,6 +73,7 @@ class Agent:
         ended_run: Callable[[str], Run | None] = lambda _: None,
         instance: str = "",
         runs_jobs: bool = True,
+        capabilities: Sequence[str] | None = None,
     ) -> None:
         """Create the agent.
 
@@ -80,11 +81,13 @@ class Agent:
         `pressure` describes any resource shortage that prevents new runs. `ended_run` looks up a
         record in the run history. `instance` identifies this process; see
         `croncord.node.host.instance`. Without `runs_jobs`, no script is started, not even for a run
-        that was claimed for this node.
+        that was claimed for this node. While the node is registered with more than its
+        `capabilities`, no run is claimed.
         """
         self._name = name
         self._instance = instance
         self._runs_jobs = runs_jobs
+        self._capabilities = capabilities
         self._replica = replica
         self._runner = runner
         self._clock = clock
@@ -137,7 +140,13 @@ class Agent:
         Until it has caught up, the node cannot distinguish such a run from one that it started
         before a reboot.
         """
-        return self._is_caught_up and self._has_identity() and not self._is_draining
+        return self._takes_runs() and self._has_identity()
+
+    def _takes_runs(self) -> bool:
+        me, own = self._replica.state.nodes.get(self._name), self._capabilities
+        # After a restart with fewer settings, the new registration moves runs to other nodes.
+        is_outdated = me and own is not None and any(it not in own for it in me.capabilities)
+        return self._is_caught_up and not self._is_draining and not is_outdated
 
     async def run(self) -> None:
         """Manage this node's runs until cancelled. Scripts keep running after that."""
@@ -334,7 +343,7 @@ class Agent:
             and not (me is not None and was_given_to_worker(run, me))
         ]
         shortage = self._check_pressure() if due else ""
-        may_claim = self._is_caught_up and not self._is_draining and not shortage
+        may_claim = self._takes_runs() and not shortage
         if due and may_claim and self._claiming is None:
             self._claiming = self._spawn(self._claim(due[:CLAIMS]))
         later = [seconds for seconds in early.values() if seconds > ahead]

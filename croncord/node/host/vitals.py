@@ -63,6 +63,8 @@ class VitalsProbe:
         """A phrase that says why the node takes no new runs, apart from resource pressure."""
         self.pressure = ""
         """Resource pressure at the last measurement, or `withheld` if that is set."""
+        self.faults: dict[str, str] = {}
+        """The latest result of `croncord.node.host.capability_checks`."""
         self._directory = directory
         self._clock = clock
         self._started = clock.monotonic()
@@ -106,6 +108,7 @@ class VitalsProbe:
             certificate_expires_at=self._certificate_end(),
             clock_offset_ms=self._clock_offset_ms(),
             checks=self._checks(),
+            faults=self.faults,
             counts=self._counts(),
         )
 

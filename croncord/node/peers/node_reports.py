@@ -167,6 +167,14 @@ class NodeReports:
         by_key = {name: seen.vitals.pressure for name, (_, seen) in self._latest.items()}
         return {name: pressure for name, pressure in by_key.items() if pressure}
 
+    def faults(self) -> dict[str, Collection[str]]:
+        """Return, by node, the capabilities that fail their health check."""
+        return {
+            name: seen.vitals.faults
+            for name, (_, seen) in self._latest.items()
+            if seen.vitals.faults
+        }
+
     def holding_cpu(self) -> frozenset[str]:
         """Return the nodes that can enforce `limits.cpu_percent`."""
         return frozenset(name for name, (_, seen) in self._latest.items() if seen.vitals.holds_cpu)

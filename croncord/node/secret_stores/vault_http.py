@@ -74,6 +74,9 @@ class VaultHttp:
     async def get(self, path: str, token: str) -> Response:
         return await self._request("GET", path, {"X-Vault-Token": token}, None, [token])
 
+    async def get_without_token(self, path: str) -> Response:
+        return await self._request("GET", path, {}, None, [])
+
     async def post(self, path: str, credentials: Mapping[str, str]) -> Response:
         headers, data = {"Content-Type": "application/json"}, msgspec.json.encode(credentials)
         return await self._request("POST", path, headers, data, credentials.values())

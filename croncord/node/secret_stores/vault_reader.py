@@ -110,7 +110,7 @@ class VaultReader:
     async def _token(self, rejected: str = "") -> str:
         if path := self._settings.vault_token_file:
             return await self._token_requests.join(
-                None, lambda: _read_credential(path, "vault_token_file")
+                None, lambda: read_credential(path, "vault_token_file")
             )
         # A rejected token stays until a login succeeds, because it may be valid for other paths.
         if self._login_token not in ("", rejected):
@@ -120,7 +120,7 @@ class VaultReader:
     async def _log_in(self) -> str:
         path = self._settings.vault_secret_id_file
         assert path is not None, "checked with the settings"
-        secret_id = await _read_credential(path, "vault_secret_id_file")
+        secret_id = await read_credential(path, "vault_secret_id_file")
         credentials = {"role_id": self._settings.vault_role_id, "secret_id": secret_id}
         response = await self._http.post("auth/approle/login", credentials)
         if response.status in (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN):
@@ -136,7 +136,7 @@ class VaultReader:
         return self._login_token
 
 
-async def _read_credential(path: Path, setting: str) -> str:
+async def read_credential(path: Path, setting: str) -> str:
     try:
         text = await asyncio.to_thread(read_key_file, path, setting)
     except ConfigError as error:

@@ -13,6 +13,7 @@ from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import RunState
 from croncord.operations.cluster import Elsewhere
 from croncord.operations.nodes import NodeView, Space
+from croncord.protocol.capability_faults import fault_checks
 from croncord.protocol.peer_status import PeerAnswer
 from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.service.state_client import StateClient
@@ -143,7 +144,7 @@ class NodeWatch:
             holds_cpu=vitals.holds_cpu if vitals else None,
             groups_lack=vitals.groups_lack if vitals else None,
             daemon_user=(vitals and vitals.daemon_user) or None,
-            checks=vitals.checks if vitals else (),
+            checks=(*vitals.checks, *fault_checks(vitals.faults)) if vitals else (),
             certificate_expires_at=iso_or_none(vitals.certificate_expires_at) if vitals else None,
             log_level=None if is_over else node.log_level or None,
             log_level_until=None if is_over else iso_or_none(until),

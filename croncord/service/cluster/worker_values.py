@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from croncord.domain.node_model import Node
 from croncord.errors import Malformed
+from croncord.protocol.capability_faults import bounded_faults
 from croncord.protocol.file_checks import EXCEPTIONS_MAX, STATUS_TEXTS, FileStatuses
 from croncord.protocol.script_outputs import Items
 from croncord.protocol.vitals import Vitals
@@ -80,6 +81,7 @@ def bounded_vitals(vitals: Vitals, now: datetime) -> Vitals:
             for run_id, seconds in vitals.script_seconds.items()
         },
         awaited_files=_if_valid(vitals.awaited_files),
+        faults=bounded_faults(vitals.faults),
         version=vitals.version[:TEXT_CHARACTERS_MAX],
         pressure=vitals.pressure[:TEXT_CHARACTERS_MAX],
         groups_lack=vitals.groups_lack[:TEXT_CHARACTERS_MAX],

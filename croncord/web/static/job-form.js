@@ -11,7 +11,7 @@ const WAIT_MS = 150;
 
 function startPreview(form) {
   const { schedule, timezone } = form.elements;
-  const isRelevant = (name) => /^(schedule|timezone|dst|target|calendars|business|after|container.image)/.test(name);
+  const isRelevant = (name) => /^(schedule|timezone|dst|target|calendars|business|after|tags|secrets|container\.image)/.test(name);
   const box = document.getElementById("preview");
   const reading = document.getElementById("reading");
   const preview = debounce(WAIT_MS, async (signal) => {

@@ -136,3 +136,21 @@ def test_a_bootstrap_token_must_exist_and_be_long(tmp_path, content, word):
         path.write_text(content)
     with pytest.raises(ConfigError, match=word):
         bootstrap_token(path)
+
+
+async def test_capabilities_are_registered_at_level_4_and_follow_the_settings(tmp_path, replica):
+    settings = {"container_runtime": "podman", "secret_command": ("pass=/bin/true",)}
+    registration = introduction(tmp_path, replica, **settings)
+    await registration.run()
+    reporting = asyncio.create_task(registration.report_job_settings())
+    for level in (2, 3, 4):
+        await registration.run()
+        assert replica.state.nodes["n1"].capabilities == ()
+        await replica.propose(
+            RaiseLevel(at=SystemClock().now(), term=replica.state.term, level=level)
+        )
+    assert replica.state.level == 4
+    await reporting
+    assert replica.state.nodes["n1"].capabilities == ("containers", "secret-command:pass")
+    await introduction(tmp_path, replica, vault_address="https://vault.example.com").run()
+    assert replica.state.nodes["n1"].capabilities == ("vault",)

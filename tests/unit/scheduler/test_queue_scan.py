@@ -4,10 +4,10 @@ import random
 from datetime import timedelta
 
 import pytest
-from builders import NOON, Cluster, node
+from builders import NOON, Cluster, node, secret
 
 from croncord.domain.calendar_model import CalendarSpec, Period
-from croncord.domain.model import Dependency, Limits, Misfire, Retries, Target
+from croncord.domain.model import Container, Dependency, Limits, Misfire, Retries, Target
 from croncord.domain.runs.gates import queues
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.scheduler import planner
@@ -23,6 +23,7 @@ from croncord.state.jobs import PauseJob
 from croncord.state.runs.approvals import DecideApproval
 from croncord.state.runs.backfills import Backfill
 from croncord.state.runs.kills import RequestKill
+from croncord.state.secrets import PutSecret
 from croncord.state.snapshot import decode_state, encode_state
 
 NODES = ("n1", "n2", "n3", "n4")
@@ -82,6 +83,7 @@ class History(Cluster):
         self.do(PutCalendar(at=NOON, calendar=CalendarSpec(name="c", periods=closed)))
         for name in NODES:
             self.put_node(name)
+        self.move_secret()
         for name in JOBS:
             self.save_job(name)
 
@@ -116,7 +118,10 @@ class History(Cluster):
         name = name or self.pick(*NODES)
         ephemeral = {"role": "worker", "ephemeral_seconds": 60} if name == "n4" else {}
         labels = {"zone": self.pick("x", "y")}
-        made = node(name, max_runs=self.pick(1, 1, 2), labels=labels, **ephemeral)
+        capabilities = self.pick((), ("vault",), ("containers", "vault"))
+        made = node(
+            name, capabilities=capabilities, max_runs=self.pick(1, 1, 2), labels=labels, **ephemeral
+        )
         self.do(PutNode(at=self.now, node=made))
 
     def save_job(self, name=""):
@@ -140,6 +145,8 @@ class History(Cluster):
             ),
             retries=Retries(count=pick(0, 2), delay_seconds=pick(0, 15), other_node=pick(0, 1) > 0),
             limits=Limits(cpu_percent=pick(None, None, None, None, 50)),
+            container=Container(image=pick("", "", "", "busybox")),
+            secrets=pick((), (), ("KEY",)),
             tags=pick((), ("prod",)),
             calendars=pick((), ("c",)),
             approver=pick(*["none"] * 7, "admin"),
@@ -199,6 +206,9 @@ class History(Cluster):
             )
         )
 
+    def move_secret(self):
+        self.do(PutSecret(at=self.now, secret=secret("KEY", self.pick("", "vault:kv/a#b"))))
+
     def pause(self):
         self.do(PauseJob(at=self.now, job_id=self.job().id, paused=self.pick(True, False, False)))
 
@@ -214,7 +224,7 @@ class History(Cluster):
     def play(self):
         actions = (
             *[self.request, self.wait, self.finish_one, self.claim_all] * 6,
-            *[self.cancel_or_approve, self.change_nodes] * 2,
+            *[self.cancel_or_approve, self.change_nodes, self.move_secret] * 2,
             *[self.backfill, self.put_node, self.save_job, self.pause, self.fail_over],
         )
         for _ in range(STEPS):

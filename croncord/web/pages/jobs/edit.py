@@ -411,7 +411,6 @@ class JobEditor:
     async def _preview(self, caller: Caller, typed: Typed) -> dict[str, Any]:
         timezone, dst = typed.get("timezone"), typed.get("dst")
         fields = fields_from(Typed(typed.values))
-        target = fields.get("target", {})
         lines = [line for line, _ in schedules(Typed(typed.values))][:SCHEDULES_MAX]
         answers: list[dict[str, Any]] = []
         problems: list[FieldError] = []
@@ -445,8 +444,7 @@ class JobEditor:
             "preview_problems": list(dict.fromkeys(problems)),
             "preview_zone": timezone,
             "where": await self._frame.services.jobs.checks.validate(
-                caller,
-                JobFields(body={"target": target, "container": typed.get("container.image")}),
+                caller, JobFields(body=_placement_fields(fields))
             ),
             "crowd": await self._busy_minute(caller, answers),
             "preview_warnings": await self._dependency_warnings(caller, fields),
@@ -517,3 +515,11 @@ def _saved(job: JobAnswer, typed: Typed) -> str:
     chosen = "; ".join(expr for line, expr in schedules(typed) if expr != line)
     schedule = [f"The schedule is stored as {chosen}"] if chosen else []
     return " ".join((f"Saved as version {job.version}.", *typed.notes, *schedule))
+
+
+def _placement_fields(fields: dict[str, Any]) -> dict[str, Any]:
+    """Return the fields that decide which nodes can run a job."""
+    found = {name: fields[name] for name in ("target", "tags", "secrets") if name in fields}
+    if image := fields.get("container", {}).get("image"):
+        found["container"] = {"image": image}
+    return found

@@ -160,11 +160,13 @@ async def test_a_status_report_says_nothing_about_others(site):
         checks=(HealthCheck("quorum", "bad", "x"),),
         applied_index=10**9,
         pressure="x" * 2_000_000,
+        faults={f"secret-command:{it}": "\x1b" + "x" * 1000 for it in range(50)},
     )
     await site.link.ask(Report(vitals=vitals), int)
     (taken,) = site.desk.added_to(lambda *_: site.vitals())(0, 0).workers
     assert (taken.progress, taken.workers, taken.checks) == ({mine: 10.0}, (), ())
     assert (taken.applied_index, len(taken.pressure)) == (0, 300)
+    assert list(taken.faults.values()) == ["x" * 239] * 6
 
 
 @pytest.mark.parametrize("write", WRITES)

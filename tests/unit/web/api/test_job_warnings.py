@@ -65,3 +65,8 @@ async def test_a_job_with_a_hidden_upstream_job_is_not_described_as_manual(visit
         page = await visitor.text(path)
         assert "After a job that you cannot access" in page
         assert "theirs" not in page
+
+
+async def test_the_form_preview_names_the_setting_that_nodes_lack(admin):
+    preview = await admin.text("/jobs/preview?schedule=@manual&container.image=busybox")
+    assert "missing the setting container_runtime" in preview

@@ -1,0 +1,158 @@
+"""Periodic health checks of this node's container runtime, volumes and secret stores."""
+
+import asyncio
+import importlib
+import logging
+import os
+import signal
+import threading
+from asyncio.subprocess import DEVNULL
+from collections.abc import Callable, Coroutine, Iterable, Mapping
+from concurrent.futures import Future
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+from croncord.clock import Clock
+from croncord.config.settings import Settings
+from croncord.domain.capabilities import CONTAINERS, SECRET_COMMAND, VAULT
+from croncord.node.executors.container_options import ContainerSettings, container_settings
+from croncord.node.host.vitals import VitalsProbe
+from croncord.protocol.capability_faults import VOLUMES, bounded_faults
+from croncord.text.os_errors import os_error_text
+
+log = logging.getLogger(__name__)
+
+INTERVAL_SECONDS: Final = 60.0
+RECHECK_SECONDS: Final = 15.0
+"""The interval after a fault."""
+TIMEOUT_SECONDS: Final = 20.0
+_STDERR_BYTES: Final = 16 * 1024
+
+Check = Callable[[], Coroutine[Any, Any, str]]
+"""Returns the fault; empty if there is none."""
+
+
+def checks_for(settings: Settings, environment: Mapping[str, str]) -> dict[str, Check]:
+    """Return the checks by their keys in `Vitals.faults`. `environment` is the daemon's."""
+    checks: dict[str, Check] = {}
+    if containers := container_settings(settings, environment):
+        checks[CONTAINERS] = partial(_runtime_fault, containers)
+        checks[VOLUMES] = _FileCheck("container_volume", _missing, containers.allowed_volumes)
+    if settings.vault_address:
+        checks[VAULT] = partial(_vault_fault, settings)
+    for name, path in settings.secret_commands.items():
+        setting = f"secret_command {name}"
+        checks[SECRET_COMMAND + name] = _FileCheck(setting, _not_executable, [Path(path)])
+    return checks
+
+
+async def watch_capabilities(checks: Mapping[str, Check], probe: VitalsProbe, clock: Clock) -> None:
+    """Keep `probe.faults` current until cancelled. A slow check delays no other."""
+    faults = dict.fromkeys(checks, "")
+
+    async def repeat(key: str) -> None:
+        while True:
+            fault = await checks[key]()
+            if fault and not faults[key]:
+                log.warning("the health check of %s failed: %s", key, fault)
+            elif faults[key] and not fault:
+                log.info("the health check of %s passes again", key)
+            faults[key] = fault
+            probe.faults = bounded_faults({name: it for name, it in faults.items() if it})
+            await clock.sleep(RECHECK_SECONDS if fault else INTERVAL_SECONDS)
+
+    async with asyncio.TaskGroup() as group:
+        for key in checks:
+            group.create_task(repeat(key))
+
+
+async def _runtime_fault(settings: ContainerSettings) -> str:
+    """List this node's containers, which needs podman's storage or the Docker daemon."""
+    runtime = settings.runtime
+    try:
+        # Not a pipe: a background process of the runtime could keep that open.
+        with os.fdopen(os.memfd_create("stderr"), "rb") as errors:
+            status = await _list_containers(settings, errors.fileno())
+            text = os.pread(errors.fileno(), _STDERR_BYTES, 0).decode(errors="replace")
+    except TimeoutError:
+        return f"{runtime} did not respond within {TIMEOUT_SECONDS:g} s"
+    except FileNotFoundError:
+        return f"{runtime} is not installed, or not in the daemon's PATH"
+    except OSError as error:
+        return f"{runtime} cannot be started: {os_error_text(error)}"
+    last_line = text.strip().rpartition("\n")[2]
+    return f"`{runtime} ps` failed: {last_line or f'exit code {status}'}" if status else ""
+
+
+async def _list_containers(settings: ContainerSettings, stderr: int) -> int:
+    process = await asyncio.create_subprocess_exec(
+        settings.runtime,
+        *("ps", "--quiet", f"--filter=label={settings.owner_label}"),
+        stdin=DEVNULL,
+        stdout=DEVNULL,
+        stderr=stderr,
+        env=settings.cli_environment,
+        cwd="/",
+        start_new_session=True,
+    )
+    try:
+        async with asyncio.timeout(TIMEOUT_SECONDS):
+            return await process.wait()
+    finally:
+        if process.returncode is None:
+            with suppress(ProcessLookupError, PermissionError):
+                os.killpg(process.pid, signal.SIGKILL)
+            with suppress(TimeoutError):  # it hangs in the kernel
+                async with asyncio.timeout(1):
+                    await process.wait()
+
+
+async def _vault_fault(settings: Settings) -> str:
+    # The module imports aiohttp, which is slow, and which workers without Vault do not need.
+    await asyncio.to_thread(importlib.import_module, "croncord.node.secret_stores.vault_health")
+    from croncord.node.secret_stores.vault_health import vault_fault  # noqa: PLC0415
+
+    return await vault_fault(settings, TIMEOUT_SECONDS)
+
+
+class _FileCheck:
+    """Examines paths in one daemon thread, so that a hung mount blocks neither runs nor shutdown."""
+
+    def __init__(self, setting: str, examine: Callable[[Path], str], paths: Iterable[Path]) -> None:
+        self._setting = setting
+        self._examine = examine
+        self._paths = tuple(paths)
+        self._result: asyncio.Future[str] | None = None
+
+    async def __call__(self) -> str:
+        if self._result is None or self._result.done():
+            result = Future[str]()
+            try:
+                threading.Thread(target=self._work, args=(result,), daemon=True).start()
+            except RuntimeError as error:
+                return f"{self._setting} cannot be checked: {error}"
+            self._result = asyncio.wrap_future(result)
+        await asyncio.wait([self._result], timeout=TIMEOUT_SECONDS)
+        if not self._result.done():
+            return f"{self._setting}: the file system did not respond within {TIMEOUT_SECONDS:g} s"
+        return self._result.result()
+
+    def _work(self, result: Future[str]) -> None:
+        faults = "; ".join(filter(None, map(self._examine, self._paths)))
+        result.set_result(faults and f"{self._setting}: {faults}")
+
+
+def _missing(path: Path) -> str:
+    try:
+        path.stat()
+    except OSError as error:
+        return f"{path}: {os_error_text(error)}"
+    return ""
+
+
+def _not_executable(path: Path) -> str:
+    if os.access(path, os.X_OK) and path.is_file():
+        return ""
+    return _missing(path) or f"{path} is not an executable file"

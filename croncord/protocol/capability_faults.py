@@ -1,0 +1,51 @@
+"""Faults of a node's container runtime and secret stores, as `Vitals.faults` reports them.
+
+Members add the verdict and the advice, so that a worker cannot choose either.
+"""
+
+from collections.abc import Iterator, Mapping
+from itertools import islice
+from typing import Final
+
+from croncord.domain.capabilities import CONTAINERS, SECRET_COMMAND, VAULT
+from croncord.domain.health import HealthCheck
+
+VOLUMES: Final = "volumes"
+"""The only key that is not a capability: a missing path affects only the jobs that mount it."""
+_FAULTS_MAX: Final = 6
+_KEY_CHARACTERS_MAX: Final = 100
+_TEXT_CHARACTERS_MAX: Final = 240
+_CHECKS: Final = {
+    CONTAINERS: (
+        "container runtime",
+        "Install or start the runtime, and test it as the daemon's user; or remove container_runtime.",
+    ),
+    VOLUMES: (
+        "container volumes",
+        "Create or mount the path on that node, or remove it from the container_volume setting.",
+    ),
+    VAULT: (
+        "vault",
+        "Check `vault status` and the node's vault_* settings, then run `croncord secret check`.",
+    ),
+    SECRET_COMMAND: (
+        "secret commands",
+        "Make the program executable for the daemon's user, or correct the secret_command setting.",
+    ),
+}
+FAULT_CHECKS: Final = frozenset(name for name, _ in _CHECKS.values())
+
+
+def bounded_faults(faults: Mapping[str, str]) -> dict[str, str]:
+    """Return few, short and printable entries: a member forwards all reports in one message."""
+    return {
+        key[:_KEY_CHARACTERS_MAX]: "".join(filter(str.isprintable, text[:_TEXT_CHARACTERS_MAX]))
+        for key, text in islice(faults.items(), _FAULTS_MAX)
+    }
+
+
+def fault_checks(faults: Mapping[str, str]) -> Iterator[HealthCheck]:
+    for key, text in faults.items():
+        if known := _CHECKS.get(SECRET_COMMAND if key.startswith(SECRET_COMMAND) else key):
+            name, advice = known
+            yield HealthCheck(name, "warning", text, advice)

@@ -1,0 +1,80 @@
+"""The `doctor` checks of job definitions. They read every job, so cluster health omits them."""
+
+import re
+import shlex
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from croncord.clock.pacing import paced
+from croncord.domain.health import HealthCheck, named
+from croncord.domain.model import Job
+from croncord.operations import ReadInput
+from croncord.operations.cluster import GET_JOB_CHECKS, JobChecksView
+from croncord.scheduler.admission import Admission, Requirements
+from croncord.service.auth.rbac import Caller
+from croncord.service.implements import implements
+from croncord.service.lookup import seen_jobs
+from croncord.service.state_client import StateClient
+
+_CAUSES_SHOWN: Final = 20
+_CONTAINER_RUN: Final = re.compile(
+    r"^[^#\n]*?(?<![\w.-])(?:docker|podman)[ \t]+(?:container[ \t]+)?run\s", re.MULTILINE
+)
+
+
+class _Cause(NamedTuple):
+    check: str
+    text: str
+    advice: str = ""
+    """Empty to suggest `job why`."""
+
+
+_OWN_CONTAINER: Final = _Cause(
+    "container scripts",
+    "the script calls `docker run` or `podman run`, so kills, timeouts and limits may not reach "
+    "the container",
+    "Set container.image in the job instead; see docs/container-jobs.md.",
+)
+
+
+class JobChecksService:
+    """Finds the jobs that lack nodes or start their own containers."""
+
+    def __init__(self, state_client: StateClient) -> None:
+        self._state_client = state_client
+
+    @implements(GET_JOB_CHECKS)
+    async def checks(self, caller: Caller, given: ReadInput) -> JobChecksView:
+        caller.require("viewer")
+        state = await self._state_client.read(stale=bool(given.stale))
+        admission = Admission.from_reports(state)
+        names: dict[_Cause, list[str]] = {}
+        async for job in paced(seen_jobs(state, caller)):
+            for cause in _causes(job, Requirements.of(state, job), admission):
+                names.setdefault(cause, []).append(job.name)
+        commonest = sorted(names, key=lambda cause: -len(names[cause]))[:_CAUSES_SHOWN]
+        return JobChecksView(items=[_warning(cause, names[cause]) for cause in commonest])
+
+
+def _causes(job: Job, needs: Requirements, admission: Admission) -> Iterator[_Cause]:
+    spec = job.spec
+    if spec.paused:
+        return
+    if not admission.eligible(needs):
+        reason = admission.exclusions(needs) or "no node matches the target"
+        yield _Cause("job targets", f"cannot run on any node, because {reason}")
+    elif spec.target.every_node and (missing := admission.missing_settings(needs)):
+        advice = "Configure and restart those nodes, or narrow the job's target."
+        yield _Cause("job targets", f"does not run on every node, because {missing}", advice)
+    if not spec.container.image and _starts_container(spec.script):
+        yield _OWN_CONTAINER
+
+
+def _starts_container(script: str) -> bool:
+    is_mentioned = "docker" in script or "podman" in script  # much faster than the pattern
+    return is_mentioned and _CONTAINER_RUN.search(script) is not None
+
+
+def _warning(cause: _Cause, jobs: list[str]) -> HealthCheck:
+    advice = cause.advice or f"croncord job why {shlex.quote(jobs[0])}"
+    return HealthCheck(cause.check, "warning", f"{named(jobs)}: {cause.text}", advice)

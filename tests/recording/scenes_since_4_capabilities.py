@@ -1,0 +1,28 @@
+"""Node capabilities, since feature level 4."""
+
+from scene import Scene, node, scene
+
+from croncord.domain.auth.credentials import Secret
+from croncord.domain.model import Container, Target
+from croncord.state.cluster.nodes import PutNode
+from croncord.state.secrets import PutSecret
+
+
+@scene
+def nodes_without_a_capability_lose_unclaimed_runs() -> Scene:
+    """By a secret that moves to Vault, and by a restart; they get no new ones."""
+    capable = node("n1", capabilities=("containers", "vault"))
+    cluster = Scene(capable, node("n2"))
+    stored = {"name": "DB", "updated_at": capable.joined_at, "updated_by": "user:ada"}
+    cluster.do(PutSecret, secret=Secret(sealed=b"x", key_id="k", **stored))
+    run = cluster.assign(cluster.run(cluster.job("a", secrets=("DB",))), "n2")
+    cluster.do(PutSecret, secret=Secret(sealed=b"", key_id="", reference="vault:kv/a#b", **stored))
+    cluster.assign(run, "n2")
+    cluster.assign(run, "n1")
+    target = Target(every_node=True, on_join=True)
+    boxed = cluster.job("b", target=target, container=Container(image="busybox"))
+    cluster.run(boxed)
+    cluster.do(PutNode, node=node("n1"))
+    cluster.do(PutNode, node=node("n3"))
+    cluster.run(boxed, "again")
+    return cluster
