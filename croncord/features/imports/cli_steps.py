@@ -1,6 +1,7 @@
 """Shared steps of the import commands: options and output."""
 
 import argparse
+import shlex
 from collections.abc import Sequence
 from datetime import datetime
 from typing import Any, Final
@@ -110,6 +111,8 @@ def _shared_remarks(items: Sequence[ImportedJob]) -> list[str]:
 
 def _describe_context(spec: JobSpec) -> str:
     parts = {
+        "image": spec.container.image,
+        "command": shlex.join(spec.container.command),
         "user": spec.user,
         "working directory": spec.working_directory,
         "variables": ", ".join(spec.environment),
@@ -176,6 +179,7 @@ def as_json(item: ImportedJob) -> dict[str, Any]:
         "same_runs": None if item.old is None else item.old == item.new,
         "remarks": list(item.remarks),
         "change": item.change,
+        "kept": list(item.kept),
         "refused": item.refusal or None,
     }
 

@@ -6,11 +6,20 @@ from datetime import datetime
 from itertools import islice
 from typing import Any, Final
 
+from msgspec.structs import replace
+
+from croncord.domain.jobs.container_rules import has_image
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.jobs.validation import read_job_without_patterns
-from croncord.domain.model import JobSpec
+from croncord.domain.model import JobSpec, script_sha256
 from croncord.errors import Invalid
-from croncord.features.imports.crontab.origin import digest_of, is_imported, name_conflict
+from croncord.features.imports.container_commands import CONTAINER_NOTE, container_notes
+from croncord.features.imports.crontab.origin import (
+    ExistingJob,
+    digest_of,
+    is_imported,
+    name_conflict,
+)
 from croncord.features.imports.source_job import Found
 from croncord.jobfiles.plan import ChangeKind, Difference, merged
 
@@ -51,6 +60,9 @@ class ImportedJob:
         """Whether the job is paused by --paused, not by the source scheduler."""
         return self.spec is not None and "paused" in self.spec.origin.imported
 
+    def drop_container_note(self) -> None:
+        self.remarks = [it for it in self.remarks if it != CONTAINER_NOTE]
+
     def fields_to_update(self, job: Mapping[str, Any]) -> Sequence[str]:
         """Return the fields to overwrite in an existing job.
 
@@ -88,6 +100,7 @@ def _read(each: Found, prefix: str, paused: bool, now: datetime, count: int) -> 
         item.refusal = error.message
         return item
     item.said = tuple(fields)
+    item.remarks = [*item.remarks, *container_notes(item.spec)]
     item.new = next_runs(item.spec, now, count)
     if each.times is not None:
         item.old = list(islice(each.times.after(now), count))
@@ -113,7 +126,28 @@ def compare(items: Iterable[ImportedJob], current: Mapping[str, dict[str, Any]])
             item.change = "create"
         elif (job.get("origin") or {}).get("crontab") or not is_imported(job):
             item.refusal, item.spec = name_conflict(job), None
+        elif has_image(job):
+            _update_container_job(item, item.spec, job)
+        elif item.spec.container.image:
+            item.spec = None
+            item.refusal = (
+                f"the existing job {job['name']} runs on the host, and an import does not move it "
+                "into a container; set its container field yourself, or delete the job"
+            )
         else:
             item.change, item.spec, item.version = merged(
                 item.spec, item.fields_to_update(job), job
             )
+
+
+def _update_container_job(item: ImportedJob, wanted: JobSpec, job: dict[str, Any]) -> None:
+    """Keep the container and the script: the source's script may not work in that image."""
+    now = ExistingJob(job, None).definition()
+    own = ("script", "container")
+    names = item.fields_to_update(job)
+    listed = replace(wanted, script=script_sha256(wanted.script))
+    item.kept = [it for it in own if it in names and getattr(listed, it) != getattr(now, it)]
+    spec = replace(now, **{it: getattr(wanted, it) for it in names if it not in own})
+    item.change, item.version = "unchanged" if spec == now else "update", job["version"]
+    item.spec = spec if "script" in item.kept else replace(spec, script=wanted.script)
+    item.drop_container_note()

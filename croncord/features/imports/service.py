@@ -443,11 +443,11 @@ def _others(
             job.spec = job.spec and replace(job.spec, origin=Origin())
     compare(jobs, context.jobs)
     for job in jobs:
-        item = _Item(job.label, "", job.spec, job.refusal, job.remarks, old=job.old)
+        item = _Item(job.label, "", job.spec, job.refusal, job.remarks, job.kept, old=job.old)
         item.change, item.version, item.wanted_name = job.change, job.version, job.wanted_name
         if job.spec and job.change == "update":
             [change] = plan([job.spec], context.jobs.named(job.spec.name), prune=False)
-            item.differences = change.differences
+            item.differences = [it for it in change.differences if it.field not in job.kept]
         yield item
 
 

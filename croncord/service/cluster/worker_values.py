@@ -23,7 +23,7 @@ TEXT_CHARACTERS_MAX: Final = 300
 """Longest text in a worker's status report. Members forward all reports in one bounded message."""
 RESULT_TEXT_CHARACTERS_MAX: Final = 4000
 NODE_BYTES_MAX: Final = 64 * 1024
-_IMAGE_DIGEST: Final = re.compile(r"sha256:[0-9a-f]{64}|sha512:[0-9a-f]{128}")
+_IMAGE_DIGEST: Final = re.compile(r"sha256:[0-9a-f]{64}|sha384:[0-9a-f]{96}|sha512:[0-9a-f]{128}")
 _NUMBER_MAX: Final = 2**53
 _CLOCK_OFFSET_MS_MAX: Final = 100 * 366 * 86_400_000
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from croncord.domain.jobs.validation import read_job_without_patterns
 from croncord.domain.model import JobSpec
 from croncord.errors import Invalid
+from croncord.features.imports.container_commands import container_notes
 from croncord.features.imports.crontab import (
     Assignment,
     Entry,
@@ -58,11 +59,12 @@ class ImportedLine:
 
     @property
     def warnings(self) -> tuple[str, ...]:
-        """The remarks that come from the host or the cluster, not from the line itself."""
+        """The remarks that `sentence` does not include."""
+        found = (*self.doubts, *container_notes(self.spec))
         if not self.pam.expiry:
-            return self.doubts
+            return found
         paused = "" if "paused" in self.kept else "; the job is imported paused"
-        return (*self.doubts, f"cron does not run this line, because {self.pam.expiry}{paused}")
+        return (*found, f"cron does not run this line, because {self.pam.expiry}{paused}")
 
     @property
     def remarks(self) -> tuple[str, ...]:

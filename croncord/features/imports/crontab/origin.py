@@ -253,7 +253,8 @@ def _edited_fields(now: JobSpec, wanted: JobSpec, fields: Sequence[str]) -> list
     from_crontab = {
         name for name in ("working_directory", "jitter_seconds") if getattr(wanted, name)
     }
-    return [name for name in changed if name not in _OVERWRITTEN_BY_0_1 | from_crontab]
+    overwritten = _OVERWRITTEN_BY_0_1 - {"script"} if now.container.image else _OVERWRITTEN_BY_0_1
+    return [name for name in changed if name not in overwritten | from_crontab]
 
 
 def name_conflict(job: Mapping[str, Any]) -> str:

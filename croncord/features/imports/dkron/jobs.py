@@ -21,6 +21,7 @@ _OVERLAPS = {"": "allow", "allow": "allow", "forbid": "skip", "replace": "replac
 _CONFIG = frozenset(
     {"shell", "command", "env", "cwd", "timeout", "su", "mem_limit", "mem_limit_kb"}
 )
+_EXECUTORS = {"shell": _CONFIG, "docker": frozenset({"image", "volumes", "command", "env"})}
 _OWN_TAGS = {"server": None, "role": "dkron", "region": "global"}
 """Tags that Dkron sets on its nodes, each with the value to ignore; None ignores any value."""
 _PIECE = re.compile(
@@ -90,7 +91,7 @@ def _read(job: Record, names: Mapping[str, str], timezone: str) -> Found:
     except Refused as why:
         found.refusal, found.times = str(why), None
         return found
-    fields["paused"] = bool(job.get("disabled"))
+    fields["paused"] = bool(job.get("disabled")) or "container" in fields
     shown = str(job.get("displayname") or "").strip()
     origin = f"From Dkron, job {job['name']}"
     fields["description"] = (f"{origin}: {shown}" if shown else origin)[:4000]
@@ -127,14 +128,52 @@ def _remark(job: Record, found: Found) -> None:
 
 def _take_command(job: Record, fields: dict[str, Any], found: Found) -> None:
     executor = str(job.get("executor") or "")
-    if executor != "shell":
+    if executor not in _EXECUTORS:
         raise Refused(
-            f"the job uses the executor {executor or '(none)'}; only the shell executor is supported"
+            f"the job uses the executor {executor or '(none)'}; only the shell and docker executors are supported"
         )
     config = table(job, "executor_config")
-    unsupported = sorted(name for name in config.keys() - _CONFIG if config[name] not in ("", None))
+    unsupported = sorted(
+        name for name in config.keys() - _EXECUTORS[executor] if config[name] not in ("", None)
+    )
     if unsupported:
         raise Refused(f"executor_config has unsupported fields: {', '.join(unsupported)}")
+    take = _take_container if executor == "docker" else _take_script
+    take(config, fields, found)
+    _take_environment(config, fields, found)
+
+
+def _take_container(config: Record, fields: dict[str, Any], found: Found) -> None:
+    """Convert the docker executor of Dkron Pro, whose lists are comma-separated."""
+    command, volumes = (
+        [it.strip() for it in str(config.get(name) or "").split(",") if it.strip()]
+        for name in ("command", "volumes")
+    )
+    if not command:
+        raise Refused(
+            "the job runs the default command of its image, which CronCord does not use; "
+            "create the job with container.image and container.command"
+        )
+    if len(command) == 1:
+        command, operator = _words(command[0])
+        if operator:
+            raise Refused(
+                f"the command contains `{operator}`; create the job with container.image and a script"
+            )
+    fields["script"] = ""
+    fields["container"] = {
+        "image": str(config.get("image") or ""),
+        "volumes": volumes,
+        "command": command,
+    }
+    found.remarks.append(
+        "a new container job is imported paused; before you resume it, put the image's ENTRYPOINT "
+        "(if any) at the start of container.command, check user (the image's USER does not apply), "
+        "and set container_runtime and container_volume on its nodes"
+    )
+
+
+def _take_script(config: Record, fields: dict[str, Any], found: Found) -> None:
     command = str(config.get("command") or "")
     if not command.strip():
         raise Refused("the job has no command")
@@ -149,7 +188,6 @@ def _take_command(job: Record, fields: dict[str, Any], found: Found) -> None:
             fields["timeout_seconds"] = max(1, round(seconds))
     if memory := _bytes(str(config.get("mem_limit") or "")) or whole(config, "mem_limit_kb") * 1024:
         fields["limits"] = {"memory_bytes": memory}
-    _take_environment(config, fields, found)
 
 
 def _take_environment(config: Record, fields: dict[str, Any], found: Found) -> None:

@@ -147,7 +147,6 @@ def _json(item: ImportedJob) -> dict[str, Any]:
         del definition["script"]
     return steps.as_json(item) | {
         "definition": definition,
-        "kept": list(item.kept),
         "stop_command": next(iter(stop_commands([item])), None),
     }
 

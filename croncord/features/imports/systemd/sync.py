@@ -85,6 +85,8 @@ def _update(
     """Update a job. Only a pause that --paused caused is lifted, whatever the timer's state."""
     now = ExistingJob(job, None).definition()
     spec, item.kept = updated(wanted, now, fields)
+    if now.container.image:
+        item.drop_container_note()
     waited = now.paused and "paused" in now.origin.imported
     digests = field_digests(wanted, fields) | (PAUSED_BY_IMPORT if waited and paused else {})
     item.spec = replace(

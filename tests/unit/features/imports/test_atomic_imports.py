@@ -58,6 +58,11 @@ def versions(office):
     return {it.name: it.version for it in office.replica.state.jobs.values()}
 
 
+def with_docker_run(kind, hour):
+    command = "/usr/bin/docker run --rm registry.example.com/a"
+    return re.sub(r"/opt/a\.sh|true", command, text_of(kind, "a", hour))
+
+
 def edit(office, name):
     return office.services.jobs.patch(ADMIN, name, {"tags": ["edited"]})
 
@@ -174,3 +179,36 @@ def test_missing_permission_exits_with_4(run_import, node, monkeypatch):
     )
     assert [run_import("dkron", "a", 1, *it)[0] for it in (["--dry-run"], [])] == [1, 4]
     assert versions(node.office) == {}
+
+
+@pytest.mark.parametrize(("script", "command"), [("report\n", []), ("", ["report"])])
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_job_that_was_moved_into_a_container_stays_there(
+    croncord, node, tmp_path, kind, script, command
+):
+    def by_command(hour):
+        (tmp_path / "x").write_text(with_docker_run(kind, hour))
+        verb = ("crontab", "import") if kind == "crontab" else ("import", kind)
+        status, out, err = croncord(*verb, str(tmp_path / "x"), "--tz", "UTC")
+        assert status == 0, out + err
+        return out
+
+    def by_request(hour):
+        return str(node.do(imported(node.office, with_docker_run(kind, hour))))
+
+    for run in (by_command, by_request):
+        assert "container.image" in run(1)
+        (name,) = versions(node.office)
+        assert not node.state.job_named(name).spec.container.image
+        container = {"image": "registry.example.com/a", "command": command}
+        node.do(
+            node.office.services.jobs.patch(ADMIN, name, {"script": script, "container": container})
+        )
+        before = node.state.job_named(name).spec
+        for _ in range(2):
+            assert "container.image" not in run(2)
+            after = node.state.job_named(name).spec
+            assert (after.script, after.container) == (script, before.container)
+            assert after.schedule != before.schedule
+            assert versions(node.office) == {name: 3}
+        node.do(node.office.services.jobs.delete(ADMIN, name))

@@ -148,7 +148,7 @@ def test_what_dkron_does_and_we_cannot_is_refused_by_name(dry_run):
     items = {item["old"]: item for item in json.loads(out)}
     refused = {name: item["refused"] for name, item in items.items() if item["refused"]}
     assert refused == {
-        "page": "the job uses the executor http; only the shell executor is supported",
+        "page": "the job uses the executor http; only the shell and docker executors are supported",
         "after-page": "the job depends on page, which is not imported",
         "two": "Dkron runs the job on 2 of the matching nodes, but CronCord can run a job only on one node or on all matching nodes",
         "payload": "executor_config has unsupported fields: payload",
