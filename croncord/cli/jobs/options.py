@@ -100,6 +100,9 @@ def fields_of(args: argparse.Namespace) -> dict[str, Any]:
         elif field.name == "wait_for":
             value = [wait_condition(it) for it in value if it]
         set_field(fields, field.name, value)
+    if getattr(args, "container.image") == "":  # probably an unset shell variable
+        hint = "To run an existing job on the host, use `croncord job edit NAME --no-container`."
+        raise Invalid([FieldError("--image", "is empty")], hint=hint)
     if args.no_container:
         if "container" in fields:
             raise Invalid(

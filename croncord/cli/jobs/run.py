@@ -253,6 +253,8 @@ async def try_job(client: Transport, args: argparse.Namespace) -> int:
 
 async def _test_definition(client: Transport, args: argparse.Namespace) -> Json:
     """Return the job definition for a test run. Raises Invalid and ConfigError."""
+    if args.image == "":
+        raise ConfigError("--image is empty", hint="Name an image, or omit --image.")
     if not format_of(args.file):
         job = (await get_job(client, args.job)).json if args.job else {}
         patch = {"script": read_script(args.file)}

@@ -85,6 +85,8 @@ class JobWarnings:
         found += misplaced_field_warnings(spec)
         found += fan_out_warnings(spec)
         found += command_warnings(spec.container.command)
+        if old and old.spec.container.image and not spec.container.image and not invalid_fields:
+            found.append("This change removes the container, so the script will run on the host.")
         found += _code_parameters(spec)
         found += endless_wait_warnings(spec)
         if meaning_of(spec.exit_codes, 0)[0] is RunState.FAILED:

@@ -57,6 +57,12 @@ def test_apply_replaces_a_script_with_a_command(job, node, tmp_path):
     assert node.job("report").container == Container(image="tools:2", command=("a", "-v"))
 
 
+def test_container_is_not_removed_unnoticed(job, croncord, tmp_path):
+    assert "--no-container" in croncord("job", "edit", "report", "--image", "")[2]
+    (tmp_path / "a.toml").write_text('name = "report"\nscript = "true"\n')
+    assert "removes the container" in "".join(croncord("job", "plan", "-f", "a.toml")[1:])
+
+
 def test_audit_log_has_the_image_but_not_the_arguments(job, croncord):
     job("edit", "report", "--image", "tools:2")
     log = str(json.loads(croncord("audit", "--json")[1]))
