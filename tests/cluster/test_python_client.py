@@ -213,6 +213,7 @@ def test_the_examples_of_the_manual_run_without_warnings(tmp_path):
     assert done.stderr == ""
     assert done.stdout == (
         "42 rows\nreport succeeded\nsaved version 2\ncreate sync-eu\ncreate sync-us\nversion 2\nversion 1\n"
+        "Check failed: 1 not configured.\n"
     )
 
 

@@ -80,7 +80,7 @@ FORMS = {
     "POST /settings/tokens/{id}/rotate": f"{SETTINGS}/tokens | press Rotate: nagios | press Rotate | see Copy the token now",
     "POST /settings/tokens/{id}/revoke": f"{SETTINGS}/tokens | press Revoke: nagios | press Revoke | see Token revoked",
     "POST /settings/secrets": f"{SETTINGS}/secrets | open Add or update a secret | fill Name: API_KEY | fill Value: x1y2z3 | press Save secret | see Secret API_KEY saved",
-    "POST /settings/secrets/{name}/check": f"{SETTINGS}/secrets | press Check: API_KEY | see Check of API_KEY",
+    "POST /settings/secrets/{name}/check": f"{SETTINGS}/secrets | open Add or update a secret | fill Name: API_KEY | fill From an external store: vault:kv/api#key | press Save secret | press Check: API_KEY | see Check of API_KEY",
     "POST /settings/secrets/{name}/delete": f"{SETTINGS}/secrets | press Delete: API_KEY | press Delete | see Secret API_KEY deleted",
     "POST /settings/label-limits": f"{SETTINGS} | fill Limits: gpu=a100 2 | press Save limits | see Limits saved",
     "POST /settings/notifications/channels": f"{NOTIFY} | {CHANNEL} | untick Use for all jobs | press Save and test | see webhook: https://hooks.example.com",

@@ -1,4 +1,3 @@
-# Replicated state: CONTRIBUTING.md says how to change it.
 """References to external secrets: `vault:PATH#KEY` and `command:NAME:ARGUMENT`."""
 
 import re

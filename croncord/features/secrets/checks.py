@@ -82,6 +82,8 @@ class SecretChecks:
                 results[name] = NodeSecretCheck(node=name, status="not_configured", detail=detail)
             elif not node.up:
                 results[name] = _unknown(name, "the node is down")
+            elif node.role == "worker" and node.level < 4:  # it decrypts secrets itself
+                results[name] = _unknown(name, _too_old(name))
             else:
                 by_member[member_of.get(name, "") if node.role == "worker" else name].append(name)
 
@@ -110,7 +112,7 @@ class SecretChecks:
             else:
                 return _unknown(node, "no connection to the node is known yet; try again")
         except NotFound:
-            return _unknown(node, f"the release on {member} cannot check secrets; upgrade it")
+            return _unknown(node, _too_old(member))
         except CronCordError as error:
             return _unknown(node, error.message)
         if problem is not None:
@@ -182,6 +184,10 @@ async def _job_targets(state: ClusterState, secret: Secret) -> _Targets:
         if is_blocked[placement]:
             targets.blocked_jobs.append(job.name)
     return targets
+
+
+def _too_old(node: str) -> str:
+    return f"the release on {node} cannot check secrets; upgrade it"
 
 
 def _unknown(node: str, detail: str) -> NodeSecretCheck:

@@ -12,6 +12,7 @@ from worker_site import ME, Site
 from croncord.errors import NotFound, Unreachable
 from croncord.features.secrets import checks
 from croncord.features.secrets.operations import SecretCheck, SecretCheckBody, SecretDefinition
+from croncord.node.vault import SecretVault
 from croncord.protocol.vitals import NodeReport
 
 
@@ -30,10 +31,10 @@ class Members:
         if request.node in self.errors:
             raise self.errors[request.node]
 
-    def add_worker(self, name, **fields):
+    def add_worker(self, name, level=4, **fields):
         office = self.office
         office.replica.state.nodes[name] = node(
-            name, role="worker", capabilities=("vault",), **fields
+            name, role="worker", level=level, capabilities=("vault",), **fields
         )
         own = msgspec.structs.replace(vitals(name, office.clock.now()), member="n2")
         office.node_reports += (NodeReport(vitals=own, age_seconds=0, clock_offset_ms=0),)
@@ -77,6 +78,20 @@ async def test_node_without_a_result_fails_the_check(members, error):
     members.add_worker("w2", up=error is not None)
     members.errors["w2"] = error
     assert await members.check() == (False, {"w1": "ok", "w2": "unknown"})
+
+
+async def test_stored_secret_fails_with_another_key_and_is_unknown_on_an_old_worker(
+    members, office
+):
+    members.add_worker("w1", level=3)
+    await office.secrets.put(ADMIN, SecretDefinition(secret="DB", body={"value": "hunter2"}))
+    office.services.vault = SecretVault(b"another cluster secret")
+    office.services.secret_stores = office.services.workers = object()
+    report = await office.secrets.check(ADMIN, SecretCheck(secret="DB"))
+    assert [(it.node, it.status) for it in report.nodes[:2]] == [
+        ("n1", "failed"),
+        ("w1", "unknown"),
+    ]
 
 
 async def test_thousand_workers_are_asked_once_and_few_at_a_time(members):
