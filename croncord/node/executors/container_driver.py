@@ -21,7 +21,7 @@ import socket
 import subprocess
 import time
 from collections.abc import Mapping
-from typing import Any, Final, NamedTuple
+from typing import Any, BinaryIO, Final, NamedTuple
 
 from croncord.node.executors.container_limits import check_limits
 from croncord.node.executors.container_runtime import (
@@ -32,7 +32,7 @@ from croncord.node.executors.container_runtime import (
     last_error,
 )
 from croncord.node.executors.container_tree import ContainerTree, find_tree
-from croncord.node.executors.container_variables import pass_variables
+from croncord.node.executors.container_variables import Variables, pass_variables
 from croncord.node.shim import rundir
 
 PULL_SECONDS: Final = 3600.0
@@ -96,10 +96,11 @@ class Driver:
 
     def run(self, stdout: int, stderr: int) -> None:
         try:
+            passed = pass_variables(self._order["environment"], self._spec["piped"])
             self._pull()
-            self._create()
+            self._create(passed)
             self._check_interruption()
-            client = self._start(stdout, stderr)
+            client = self._start(passed.stdin, stdout, stderr)
         except _Interrupted:
             self._update(is_interrupted=True, note="the container was not started")
         except (RuntimeFailure, rundir.StartRefused, OSError) as error:
@@ -137,12 +138,9 @@ class Driver:
                 f"registry, run `{program} login` on the node as the daemon's user"
             )
 
-    def _create(self) -> None:
+    def _create(self, passed: Variables) -> None:
         self._check_interruption()
-        passed = pass_variables(self._order["environment"])
-        with os.fdopen(os.memfd_create("variables"), "w+b") as file:
-            file.write(passed.env_file)
-            file.seek(0)
+        with _memory_file(passed.env_file) as file:
             self._update(may_exist=True)
             # An interrupted `create` can leave storage behind, so it gets time to finish.
             error = self._logged_call(
@@ -196,12 +194,15 @@ class Driver:
             return f"{self._runtime.program} was killed by signal {-process.returncode}"
         return last_error(recent) or f"exit code {process.returncode}" if process.returncode else ""
 
-    def _start(self, stdout: int, stderr: int) -> subprocess.Popen[bytes]:
+    def _start(self, stdin: bytes, stdout: int, stderr: int) -> subprocess.Popen[bytes]:
         self._update(may_run=True)
-        # SIGKILL, because the client would forward SIGTERM to the container.
-        return self._spawn(
-            "start", "--attach", self._name, on_death=signal.SIGKILL, stdout=stdout, stderr=stderr
-        )
+        options = ("--interactive", "--detach-keys=") if stdin else ()
+        arguments = ("start", "--attach", *options, self._name)
+        with _memory_file(stdin) as file:
+            # SIGKILL, because the client would forward SIGTERM to the container.
+            return self._spawn(
+                *arguments, on_death=signal.SIGKILL, stdin=file, stdout=stdout, stderr=stderr
+            )
 
     def _spawn(
         self, *arguments: str, on_death: int = signal.SIGTERM, **options: Any
@@ -424,6 +425,13 @@ def result_fields(report: Report) -> dict[str, Any]:
         "image_digest": report.image_digest,
         "kill_proof": "none" if report.may_run else "runtime",
     }
+
+
+def _memory_file(content: bytes) -> BinaryIO:
+    file = os.fdopen(os.memfd_create("variables"), "w+b")
+    file.write(content)
+    file.seek(0)
+    return file
 
 
 def _has_exited(process: subprocess.Popen[bytes], seconds: float) -> bool:

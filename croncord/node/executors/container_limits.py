@@ -1,6 +1,6 @@
 """Verifies a created container's limits. Runtimes drop those that the host cannot enforce.
 
-Imported by the driver: standard library only.
+Imported by the container shim: standard library only.
 """
 
 from collections.abc import Mapping, Sequence

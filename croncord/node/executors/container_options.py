@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from croncord.domain.jobs.container_rules import Volume, image_error
-from croncord.node.executors.container_variables import restoring_commands
+from croncord.node.executors.container_variables import READ_PIPED, needs_shell
 from croncord.node.executors.container_volumes import resolve_volume
 from croncord.node.shim.rundir import StartRefused
 from croncord.protocol.ports import LaunchRequest, LogKey
@@ -32,6 +32,8 @@ _CLI_VARIABLES: Final = frozenset(
     {"PATH", "HOME", "USER", "LOGNAME", "TMPDIR", "DBUS_SESSION_BUS_ADDRESS"}
     | {"REGISTRY_AUTH_FILE", "STORAGE_DRIVER", "STORAGE_OPTS", *_PROXIES}
 )
+_SHELLS: Final = ("/bin/sh", "/bin/bash", "/usr/bin/bash")
+_ENV_SHELLS: Final = (("/usr/bin/env", "sh"), ("/usr/bin/env", "bash"))
 _DOCKER_UMASK: Final = 0o022
 _CPU_PERIOD_MICROSECONDS: Final = 100_000
 
@@ -70,7 +72,7 @@ def container_settings(
 
 
 def container_name(key: LogKey) -> str:
-    """The runtime refuses a second container with this name."""
+    """Return the attempt's container name, which the runtime gives out only once at a time."""
     return f"croncord-{key.run_id}-{key.attempt}"
 
 
@@ -93,7 +95,8 @@ def create_arguments(
         resolve_volume(text, settings.allowed_volumes, settings.data_dir, account)
         for text in container.volumes
     ]
-    program, *arguments = _with_prelude(settings, request, command)
+    reads_stdin = bool(piped_variables(request, command))
+    program, *arguments = *_prelude(settings, request, reads_stdin=reads_stdin), *command
     runtime_options = _podman_options if settings.runtime == "podman" else _docker_options
     options = [
         f"--name={container_name(request.key)}",
@@ -111,6 +114,8 @@ def create_arguments(
         *_limit_options(request),
         *map(_mount_option, (*mounts, *volumes)),
     ]
+    if reads_stdin:
+        options.append("--interactive")
     if container.network != "bridge":
         options.append(f"--network={container.network}")
     if request.working_directory:
@@ -118,20 +123,29 @@ def create_arguments(
     return [*options, "--", container.image, *arguments]
 
 
+def piped_variables(request: LaunchRequest, command: Sequence[str]) -> list[str]:
+    """Return the names of the variables that the container reads from stdin. Raises StartRefused.
+
+    Secrets are among them if the job needs a shell anyway.
+    """
+    names = {name for it in _variables(request) for name in it if needs_shell(name, it[name])}
+    if names or command[0] in _SHELLS or tuple(command[:2]) in _ENV_SHELLS:
+        names.update(request.secrets, request.private_environment)
+    return sorted(names)
+
+
 def _variables(request: LaunchRequest) -> tuple[Mapping[str, str], ...]:
     return request.environment, request.private_environment, request.secrets
 
 
-def _with_prelude(
-    settings: ContainerSettings, request: LaunchRequest, command: Sequence[str]
-) -> Sequence[str]:
+def _prelude(
+    settings: ContainerSettings, request: LaunchRequest, *, reads_stdin: bool
+) -> list[str]:
     """Let the image's shell set up what the runtime has no option for, if there is any."""
-    steps = [step for variables in _variables(request) for step in restoring_commands(variables)]
+    steps = [READ_PIPED] if reads_stdin else []
     if settings.runtime == "docker" and request.umask != _DOCKER_UMASK:
         steps.append(f"umask {request.umask:04o}")
-    if not steps:
-        return command
-    return ["/bin/sh", "-c", "; ".join([*steps, 'exec "$@"']), "sh", *command]
+    return ["/bin/sh", "-c", " && ".join([*steps, 'exec "$@"']), "sh"] if steps else []
 
 
 def _podman_options(request: LaunchRequest, program: str) -> list[str]:
@@ -162,13 +176,9 @@ def _user_options(
         # Root in a rootless container is the daemon's user on the host.
         yield "--user=0:0"
         return
+    # No --group-add: runtimes look up even a number as a name in the image's /etc/group, which can
+    # map it to any group of the host.
     yield f"--user={account.uid}:{account.gid}"
-    groups = sorted(set(account.groups) - {account.gid})
-    # Runtimes first look up even a number as a name in the image's /etc/group, which could map it
-    # to any group. Only podman can be made to read another file.
-    if groups and settings.runtime == "podman":
-        yield _mount_option(Volume("/etc/group", "/etc/group", is_read_only=True))
-        yield from (f"--group-add={group}" for group in groups)
 
 
 def _is_rootless(settings: ContainerSettings, account: "Account") -> bool:
@@ -194,6 +204,10 @@ def _limit_options(request: LaunchRequest) -> Iterator[str]:
     if request.open_files is not None:
         limit = min(request.open_files, resource.getrlimit(resource.RLIMIT_NOFILE)[1])
         yield f"--ulimit=nofile={limit}:{limit}"
+        # Any --ulimit replaces all of podman's configured limits with built-in ones, which can
+        # exceed what the host allows.
+        if (threads := resource.getrlimit(resource.RLIMIT_NPROC)[1]) != resource.RLIM_INFINITY:
+            yield f"--ulimit=nproc={threads}:{threads}"
 
 
 def _mount_option(volume: Volume) -> str:

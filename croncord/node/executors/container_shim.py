@@ -251,7 +251,7 @@ class ContainerShim(Shim):
         advice = "Name a program of the image in the script's #! line or in container.command"
         has_prelude = arguments[arguments.index("--") + 2 :] != self._order["argv"][1:]
         failure = _INIT_FAILURE.fullmatch(self._stderr)
-        if failure and has_prelude:
+        if failure and has_prelude and program != "/bin/sh":
             program = "/bin/sh"
             advice = (
                 "A shell is needed for long or multi-line variables, and for umask with Docker; "

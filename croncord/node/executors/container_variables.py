@@ -1,58 +1,71 @@
 """Passes a job's variables to its container without exposing the runtime's CLI to them.
 
-Values go into an env-file. That format has no quoting, so a long or multi-line value must go
-through the CLI's environment instead. There it has an alias, since its own name could configure
-the CLI or a program that the CLI starts. A shell in the container restores the name.
+There are three routes, because each has a drawback:
 
-Imported by the driver: standard library only.
+- An env-file is the default. It cannot hold long or multi-line values, and the runtime stores its
+  content on disk.
+- The container's stdin has neither problem, but the image needs a shell that reads it.
+- The CLI's environment needs no shell, but is safe only for names that configure no program.
+
+Imported by the container shim: standard library only.
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 
 from croncord.node.shim.rundir import StartRefused
+
+READ_PIPED: Final = (
+    "CRONCORD_LF='\n' && read -r CRONCORD_LINE && eval \"$CRONCORD_LINE\" && exec </dev/null"
+)
+"""The shell command that reads `Variables.stdin`. It fails if the line is incomplete."""
 
 _LINE_BYTES_MAX: Final = 60 * 1024
 """Both runtimes read an env-file with a buffer of 64 KiB."""
 _VARIABLE_BYTES_MAX: Final = 127 * 1024
 """Linux starts no program with a variable of 128 KiB."""
-_ALIAS_PREFIX: Final = "CRONCORD_VALUE_"
-_INERT_SUFFIXES: Final = ("_PEM", "_TEXT")
-"""Names that mean nothing to the runtimes. They need no alias, and so no shell in the image."""
 
 
 class Variables(NamedTuple):
-    """Additions to the `create` command, and to no other."""
+    """Inputs for the runtime's CLI. They contain secrets, so they must not be written to a disk."""
 
     arguments: list[str]
     env_file: bytes
-    """The content of `--env-file`. It contains secrets, so it must not be written to a disk."""
     cli_environment: dict[str, str]
+    """For `create`, like the two fields above."""
+    stdin: bytes
+    """For `start`."""
 
 
-def pass_variables(variables: Mapping[str, str]) -> Variables:
-    """Raises StartRefused for a variable that a runtime would alter."""
-    lines, by_name = [], {}
+def pass_variables(variables: Mapping[str, str], piped: Collection[str]) -> Variables:
+    """Encode the variables. `piped` names those for stdin. Raises StartRefused."""
+    lines, exports, by_name = [], [], {}
     for name, value in variables.items():
-        if _fits_env_file(name, value):
+        fits = _fits_env_file(name, value)
+        if name in piped:
+            quoted = value.replace("'", "'\\''").replace("\n", "'\"$CRONCORD_LF\"'")
+            exports.append(f"{name}='{quoted}'")
+        elif fits:
             lines.append(f"{name}={value}\n")
+        elif _is_inert(name):
+            by_name[name] = value
         else:
-            by_name[_alias(name)] = value
-    return Variables([f"--env={name}" for name in by_name], "".join(lines).encode(), by_name)
+            raise StartRefused(f"the variable {name} must not contain a line break; remove it")
+    return Variables(
+        arguments=[f"--env={name}" for name in by_name],
+        env_file="".join(lines).encode(),
+        cli_environment=by_name,
+        stdin=f"export {' '.join(exports)}\n".encode() if exports else b"",
+    )
 
 
-def restoring_commands(variables: Mapping[str, str]) -> list[str]:
-    """Return the shell commands that undo the aliases of `pass_variables`. Raises StartRefused."""
-    return [
-        f'export {name}="${{{alias}-${name}}}"; unset {alias}'
-        for name, value in variables.items()
-        if not _fits_env_file(name, value) and (alias := _alias(name)) != name
-    ]
+def needs_shell(name: str, value: str) -> bool:
+    """Return whether stdin is the only route for a variable. Raises StartRefused."""
+    return not (_fits_env_file(name, value) or _is_inert(name))
 
 
-def _alias(name: str) -> str:
-    is_inert = name.startswith("CRONCORD_") or name.endswith(_INERT_SUFFIXES)
-    return name if is_inert else _ALIAS_PREFIX + name
+def _is_inert(name: str) -> bool:
+    return name.startswith("CRONCORD_") or name.endswith(("_PEM", "_TEXT"))
 
 
 def _fits_env_file(name: str, value: str) -> bool:

@@ -42,6 +42,10 @@ def resolve_volume(
             f"the volume {text} cannot be mounted: {error.strerror}; "
             "create the path on this node, or correct container.volumes"
         ) from None
+    if _resolved(source) != source:
+        raise StartRefused(
+            f"the volume {text} has a symbolic link that loops or has just changed; check the path"
+        )
     return volume._replace(source=str(source))
 
 
@@ -91,7 +95,7 @@ def _writable_mount_points() -> Iterator[Path]:
 
 
 def _check_reachable(source: Path, account: "Account") -> None:
-    """A mount skips the permissions of the parent directories, so test them as the job's user."""
+    """Test the permissions of the parent directories, which a mount skips, as the job's user."""
     if not account.is_other:
         return
     test = subprocess.run(  # noqa: S603

@@ -162,7 +162,7 @@ async def test_start_failure_names_its_cause(node, script, changes, cause):
 
 async def test_create_error_is_masked(node):
     node.before("create", 'echo "Error: bad $(grep TOKEN)" >&2; exit 125')
-    end = await node.run("true", secrets={"TOKEN": "hunter2-secret"})
+    end = await node.run("", command=("true",), secrets={"TOKEN": "hunter2-secret"})
     assert end.outcome == "start_failed"
     assert "cannot create the container: bad TOKEN=***" in end.detail
     assert b"hunter2" not in node.logs.held[end.key]

@@ -1,0 +1,211 @@
+"""A real node and a real Podman: a container gives a team no more rights than a script has."""
+
+import itertools
+import os
+import pwd
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+
+import pytest
+from fleet import HANG_SECONDS, Fleet
+from podman import IMAGE, private_podman
+
+from croncord.domain.model import Container
+from croncord.node.executors.container_options import ContainerSettings, create_arguments
+from croncord.node.process.launch_spec import Account
+from croncord.protocol.ports import LaunchRequest, LogKey
+
+pytestmark = pytest.mark.cluster
+
+NOBODY = pwd.getpwnam("nobody")
+UID, GID, EXTRA_GID = NOBODY.pw_uid, NOBODY.pw_gid, 54321
+ODD_IMAGE = "localhost/odd:1"
+ODD_ACCOUNTS = {
+    "etc/passwd": f"nobody:x:0:0::/:/bin/sh\n{UID}:x:0:0::/:/bin/sh\nme:x:{UID}:0::/:/bin/sh\n",
+    "etc/group": f"{GID}:x:0:\n{EXTRA_GID}:x:0:\ndisk:x:6:me,nobody\n",
+}
+PEM = "-----BEGIN KEY-----\r\n 'a' \"b\" $(c) \\\n\x10\x11 é\u0081\n-----END KEY-----\n\n"
+
+
+class Team:
+    """An operator whose jobs must run as `nobody` on nodes with the label team=a."""
+
+    def __init__(self, fleet, podman, volumes):
+        self.fleet, self.node, self.podman, self.volumes = fleet, fleet["n1"], podman, volumes
+        self._numbers = itertools.count()
+        self.token = self.new_token(run_as=["nobody"], run_on=["team=a"])
+
+    def new_token(self, **limits):
+        grants = [{"role": "operator", "tags": ["a"], **limits}]
+        body = {"name": f"token-{next(self._numbers)}", "grants": grants}
+        return self.node.post("/api/v1/tokens", body)["token"]
+
+    def save(self, script, *, image=IMAGE, volumes=(), command=(), token=None, **fields):
+        mounts = [f"{self.volumes}/{it}" for it in volumes]
+        container = {"image": image, "network": "none", "volumes": mounts, "command": command}
+        job = {"name": f"job-{next(self._numbers)}", "script": script, "container": container}
+        job |= {"tags": ["a"], "user": "nobody", "target": {"labels": {"team": "a"}}} | fields
+        job["container"]["pull"] = "never"
+        return self.node.call(
+            "POST", "/api/v1/jobs", job, Authorization=f"Bearer {token or self.token}"
+        )
+
+    def run(self, script, *, values=None, **fields):
+        saved = self.save(script, **fields)
+        assert saved.status == 201, saved.body
+        body = {"parameters": values or {}}
+        started = self.node.post(f"/api/v1/jobs/{saved.json()['name']}/run", body)
+        return self.fleet.wait_run(started["id"])
+
+    def output(self, script, **fields):
+        run = self.run(script, **fields)
+        log = self.node.call("GET", f"/api/v1/runs/{run['id']}/log").body.decode()
+        assert run["state"] == "succeeded", (log, run)
+        return log
+
+    def directory(self, name):
+        (path := self.volumes / name).mkdir(0o755, parents=True)
+        os.chown(path, UID, GID)
+        return path
+
+
+@pytest.fixture(scope="module")
+def team(tmp_path_factory):
+    home = tmp_path_factory.mktemp("rights")
+    with private_podman() as podman, tempfile.TemporaryDirectory() as volumes:
+        Path(volumes).chmod(0o755)
+        changes = ("USER 1234", 'ENTRYPOINT ["false"]', 'CMD ["extra"]')
+        podman.build(ODD_IMAGE, *changes, files=ODD_ACCOUNTS)
+        (home / "podman").write_text(
+            f'#!/bin/sh\n(echo "$@"; env) >> {home}/calls\nexec {shutil.which("podman")} "$@"\n'
+        )
+        (home / "podman").chmod(0o700)
+        variables = {"PATH": f"{home}:{os.environ['PATH']}", "ftp_proxy": "proxy-of-the-host"}
+        options = ("--container-runtime=podman", f"--container-volume={volumes}", "--label=team=a")
+        fleet = Fleet(home, 1, *options)
+        fleet["n1"].start(environment=podman.environment | variables)
+        with fleet:
+            yield Team(fleet, podman, Path(volumes))
+        assert podman.containers() == {}
+
+
+def test_grant_limits_the_user_and_nodes_of_a_container_job(team):
+    for fields in ({"user": ""}, {"user": "root"}, {"user": "daemon"}, {"target": {}}):
+        assert team.save("true", **fields).status == 403, fields
+    assert team.save("true", user="", token=team.new_token()).status == 403
+
+
+def test_image_cannot_change_the_user_or_gain_privileges(team):
+    script = (
+        "id -u; id -G; awk '/^(Cap|NoNewPrivs)/ {print $2 ~ /^0+$/ ? 0 : $2}' /proc/self/status"
+    )
+    found = team.output(script, image=ODD_IMAGE).split()
+    assert found == [str(UID), str(GID), *"00000", "1"]
+
+
+def test_user_of_the_image_applies_only_without_a_user(team):
+    fields = {"image": ODD_IMAGE, "token": team.new_token(run_as=["*"])}
+    assert team.output('id -u; touch "$CRONCORD_FILES/a"', user="", **fields) == "1234\n"
+    assert team.output("", command=["id"], user="root", **fields).startswith("uid=0(")
+    assert team.run("true", user="me", **fields)["reason"] == "start_failed"
+
+
+def test_image_cannot_redefine_supplementary_groups(team, tmp_path):
+    request = LaunchRequest(
+        key=LogKey("groups", 1),
+        script=b"",
+        environment={},
+        working_directory="",
+        user="nobody",
+        timeout_seconds=None,
+        kill_grace_seconds=0,
+        log_bytes=0,
+        container=Container(image=ODD_IMAGE, network="none"),
+    )
+    account = Account("nobody", "/", "", UID, GID, (GID, EXTRA_GID), is_other=True)
+    settings = ContainerSettings("podman", {}, {}, tmp_path)
+    arguments = create_arguments(settings, request, account, [], ["id", "-G"])
+    assert team.podman("run", "--rm", *arguments) == str(GID)
+
+
+def test_volume_paths_stay_text_and_keep_their_permissions(team):
+    odd = team.directory('a,source=b,"c":d')
+    (team.volumes / "link").symlink_to(odd)
+    (odd / "private").touch(0o660)
+    script = """touch '/x,"y/made' && ! touch /ro/denied && ! cat /ro/private"""
+    team.output(script, volumes=['link:/x,"y', "link:/ro:ro"], umask="027")
+    made = (odd / "made").stat()
+    assert (made.st_uid, made.st_gid, made.st_mode & 0o777) == (UID, GID, 0o640)
+
+
+def test_volume_cannot_reach_what_the_user_or_node_does_not_allow(team):
+    team.directory("closed/open").parent.chmod(0o750)
+    (team.directory("own") / "data").symlink_to(team.node.data_dir)
+    team.directory("own/replaceable")
+    for path, cause in (
+        ("closed/open", "nobody cannot reach it"),
+        ("own/data", "container_volume"),
+        ("own/replaceable", "another user can replace"),
+    ):
+        run = team.run("true", volumes=[f"{path}:/v"])
+        assert (run["reason"], cause in str(run)) == ("start_failed", True), run
+
+
+def test_artifact_link_does_not_read_a_host_file(team):
+    (private := team.fleet.directory / "private").write_text("only for root")
+    run = team.run(f'cd "$CRONCORD_FILES"; ln -s {private} link; echo a > plain')
+    files = f"/api/v1/runs/{run['id']}/files"
+    assert [team.node.call("GET", f"{files}/{it}").status for it in ("plain", "link")] == [200, 404]
+
+
+def read_environment(path):
+    return dict(it.split("=", 1) for it in path.read_bytes().decode().split("\0") if it)
+
+
+def test_variables_reach_the_container_but_not_the_cli_or_the_disk(team):
+    out = team.directory("variables")
+    plain = dict.fromkeys(("LD_PRELOAD", "HOME", "CONTAINERS_CONF"), "/of-the-job")
+    plain |= {"PATH": "/bin:/of-the-job", "BASH_ENV": "of-the-job\n", "ODD": ' "#$a=\\ ', "NO": ""}
+    secrets = {
+        "KEY": f"classified{PEM}",
+        "LONG": "classified" + "€" * 22_000,
+        "TMPDIR": "/classified",
+    }
+    for name, value in secrets.items():
+        team.node.change("PUT", f"/api/v1/secrets/{name}", {"value": value, "tags": ["a"]})
+    values = {"DOCKER_CONFIG": "/classified", "XDG_RUNTIME_DIR": "/of-the-job"}
+    team.output(
+        "cat /proc/$$/environ - > /out/environment",
+        volumes=["variables:/out"],
+        environment=plain,
+        secrets=list(secrets),
+        parameters=[{"name": "DOCKER_CONFIG", "kind": "secret"}, {"name": "XDG_RUNTIME_DIR"}],
+        values=values,
+    )
+    found, wanted = read_environment(out / "environment"), plain | secrets | values
+    assert {name: found[name] for name in wanted} == wanted
+    assert not found.get("ftp_proxy")
+    calls = (team.fleet.directory / "calls").read_text()
+    assert ("--entrypoint" in calls, "of-the-job" in calls) == (True, False)
+    search = ["grep", "-rl", "classified", team.podman.directory, team.fleet.directory]
+    stored = subprocess.run(search, capture_output=True, check=False, timeout=HANG_SECONDS)
+    assert stored.stdout == b""
+
+
+def test_command_gets_a_pem_key_without_a_shell(team):
+    out = team.directory("pem")
+    command = ["cp", "/proc/self/environ", "/out/environment"]
+    team.output("", command=command, volumes=["pem:/out"], environment={"A_PEM": PEM})
+    found = read_environment(out / "environment")
+    assert (found["A_PEM"], "SHLVL" in found) == (PEM, False)
+
+
+def test_limits_reach_the_kernel(team):
+    script = (
+        "ulimit -Hn; cd /sys/fs/cgroup; if [ -e pids.max ]; then cat memory.max pids.max cpu.max"
+    )
+    script += "; else cat memory/memory.limit_in_bytes pids/pids.max cpu/cpu.cfs_quota_us; fi"
+    limits = {"open_files": 64, "memory_bytes": 2**26, "processes": 30, "cpu_percent": 150}
+    assert team.output(script, limits=limits).split()[:4] == ["64", str(2**26), "31", "150000"]
