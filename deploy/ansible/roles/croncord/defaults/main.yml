@@ -50,6 +50,22 @@ croncord_token_path: "{{ (inventory_dir | default(playbook_dir, true)) ~ '/cronc
 croncord_oidc: {}
 croncord_oidc_client_secret: ""  # store this in a vault
 
+# Container jobs.
+croncord_container_runtime: none  # none, podman or docker
+croncord_container_volumes: []    # host paths that jobs may mount, for example [/srv/out, "/srv/in:ro"]
+croncord_install_podman: false    # install Podman on the hosts whose runtime is podman
+
+# External secrets from Vault or OpenBao. Set a token, or a role ID and a secret ID.
+croncord_vault_address: ""         # for example https://vault.example.com:8200
+croncord_vault_namespace: ""
+croncord_vault_ca_cert: ""         # CA certificate (PEM) of the server; if empty, the system's CAs are used
+croncord_vault_token: ""           # encrypt this with ansible-vault
+croncord_vault_token_file: ""      # instead of croncord_vault_token: a file on the host, such as a Vault Agent sink
+croncord_vault_role_id: ""
+croncord_vault_secret_id: ""       # encrypt this with ansible-vault
+croncord_vault_secret_id_file: ""  # instead of croncord_vault_secret_id: a file on the host
+croncord_secret_commands: {}       # programs on the host that print secrets, for example {pass: /usr/local/bin/read-pass}
+
 # Outbound proxy and private CAs for notifications, calendars and single sign-on. See docs/configuration.md.
 croncord_https_proxy: ""      # for example http://proxy.example.com:3128; store it in a vault if it has a password
 croncord_http_proxy: ""       # the proxy for http:// URLs

@@ -28,6 +28,18 @@ argument_specs:
       croncord_log_format: {type: str, choices: [text, json], description: "Log format"}
       croncord_oidc: {type: dict, description: "OpenID Connect settings, without the oidc_ prefix"}
       croncord_oidc_client_secret: {type: str, description: "OpenID Connect client secret"}
+      croncord_container_runtime: {type: str, choices: [none, podman, docker], description: "Runtime for container jobs"}
+      croncord_container_volumes: {type: list, elements: str, description: "Host paths that jobs may mount, as PATH or PATH:ro"}
+      croncord_install_podman: {type: bool, description: "Install Podman on the hosts whose runtime is podman"}
+      croncord_vault_address: {type: str, description: "URL of the Vault or OpenBao server"}
+      croncord_vault_namespace: {type: str, description: "Vault namespace"}
+      croncord_vault_ca_cert: {type: str, description: "CA certificate (PEM) of the Vault server"}
+      croncord_vault_token: {type: str, no_log: true, description: "Vault token"}
+      croncord_vault_token_file: {type: str, description: "File on the host that contains a Vault token"}
+      croncord_vault_role_id: {type: str, description: "Role ID of a Vault AppRole"}
+      croncord_vault_secret_id: {type: str, no_log: true, description: "Secret ID of the AppRole"}
+      croncord_vault_secret_id_file: {type: str, description: "File on the host that contains the secret ID"}
+      croncord_secret_commands: {type: dict, description: "Paths of the programs that print secrets, by name"}
       croncord_https_proxy: {type: str, no_log: true, description: "Outbound proxy for https:// URLs"}
       croncord_http_proxy: {type: str, no_log: true, description: "Outbound proxy for http:// URLs"}
       croncord_no_proxy: {type: list, elements: str, description: "Domains, IP addresses and networks that bypass the proxy"}

@@ -9,3 +9,4 @@
     shell: /usr/sbin/nologin
     groups: "{{ croncord_user_groups }}"
     append: true
+  register: croncord_user

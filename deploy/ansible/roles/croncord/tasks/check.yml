@@ -32,6 +32,9 @@
       worker, or to voter or observer to make it a member.
     quiet: true
 
+- name: Check the variables for container jobs and external secrets
+  ansible.builtin.import_tasks: check_job_settings.yml
+
 - name: Check the Python version and the venv module
   ansible.builtin.command:
     argv:

@@ -23,6 +23,23 @@
     owner: "{{ croncord_owner }}"
     mode: "0700"
 
+- name: Set up rootless Podman
+  ansible.builtin.include_tasks: rootless.yml
+  when: croncord_is_rootless
+
+# The node reads these files when it needs them, so state.yml does not restart it for a change.
+- name: Write the Vault credential and CA certificate
+  ansible.builtin.copy:
+    content: "{{ croncord_vault_contents[item] | trim }}\n"
+    dest: "{{ croncord_vault_paths[item] }}"
+    owner: "{{ croncord_owner }}"
+    group: root
+    mode: "0600"
+  loop: "{{ croncord_vault_paths | list }}"
+  diff: false
+  no_log: true
+  when: croncord_uses_vault and croncord_vault_contents[item] is truthy
+
 - name: Write the OpenID Connect client secret
   ansible.builtin.copy:
     content: "{{ croncord_oidc_client_secret }}\n"

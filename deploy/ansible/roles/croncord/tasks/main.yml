@@ -17,6 +17,19 @@
 - name: Prepare the release
   ansible.builtin.include_tasks: release.yml
 
+- name: Report the settings that the release does not support
+  ansible.builtin.debug:
+    msg: >-
+      {{ croncord_wanted_release }} supports neither container jobs nor external secrets, so their settings are
+      omitted. They need CronCord 0.4 or newer.
+  when:
+    - croncord_is_before_0_4
+    - croncord_container_runtime != 'none' or croncord_vault_address | length > 0 or croncord_secret_commands | length > 0
+
+- name: Set up the container runtime
+  ansible.builtin.include_tasks: container_runtime.yml
+  when: croncord_runtime != 'none'
+
 - name: Create the configuration directory
   ansible.builtin.file:
     path: "{{ croncord_config_dir }}"

@@ -70,6 +70,17 @@
     daemon_reload: true
   when: croncord_unit_look.stat.exists
 
+# A user that has processes cannot be removed.
+- name: Stop the systemd instance that rootless Podman used
+  ansible.builtin.shell:
+    cmd: >-
+      loginctl disable-linger {{ croncord_run_as | quote }} &&
+      systemctl stop "user@$(id -u {{ croncord_run_as | quote }}).service"
+    removes: /var/lib/systemd/linger/{{ croncord_run_as }}
+  when:
+    - croncord_remove_data | bool
+    - croncord_run_as != 'root'
+
 - name: Remove data, configuration and secrets
   ansible.builtin.file:
     path: "{{ item }}"

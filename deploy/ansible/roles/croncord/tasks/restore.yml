@@ -71,6 +71,13 @@
     owner: "{{ croncord_owner }}"
     mode: "0700"
 
+- name: Keep the images, settings and registry logins of rootless Podman
+  ansible.builtin.command:
+    argv: [mv, --no-target-directory, "{{ croncord_aside }}/{{ item }}", "{{ croncord_data_dir }}/{{ item }}"]
+    removes: "{{ croncord_aside }}/{{ item }}"
+  loop: [.config, .local]
+  when: croncord_container_runtime == 'podman' and croncord_run_as != 'root'
+
 - name: Restore the backup on the first host
   ansible.builtin.command:
     argv: >-

@@ -55,6 +55,9 @@
     - name: Wait until the node is ready
       ansible.builtin.include_tasks: ready.yml
 
+- name: Clean up the Vault files of the previous configuration
+  ansible.builtin.import_tasks: vault_cleanup.yml
+
 - name: Clean up after joining
   ansible.builtin.include_tasks: joined.yml
   when: croncord_needs_token

@@ -40,6 +40,30 @@ croncord_wanted_home: >-
 croncord_owner: "{{ croncord_run_as }}"
 # The package creates its own user, and every installation assigns the configuration to that user's group.
 croncord_account: "{{ 'croncord' if croncord_is_packaged else croncord_run_as }}"
+# Releases before 0.4 do not start with settings for container jobs or external secrets.
+croncord_is_before_0_4: "{{ croncord_wanted_release is match('(croncord[-_=])?0[.][0-3]([^0-9]|$)') }}"
+croncord_runtime: "{{ 'none' if croncord_is_before_0_4 else croncord_container_runtime }}"
+croncord_is_rootless: "{{ croncord_runtime == 'podman' and croncord_run_as != 'root' }}"
+croncord_uses_vault: "{{ croncord_vault_address | length > 0 and not croncord_is_before_0_4 }}"
+# The files that the role writes for Vault, and their contents, by setting.
+croncord_vault_paths:
+  vault_ca: "{{ croncord_config_dir }}/vault-ca.pem"
+  vault_token_file: "{{ croncord_config_dir }}/vault.token"
+  vault_secret_id_file: "{{ croncord_config_dir }}/vault.secret-id"
+croncord_vault_contents:
+  vault_ca: "{{ croncord_vault_ca_cert }}"
+  vault_token_file: "{{ croncord_vault_token }}"
+  vault_secret_id_file: "{{ croncord_vault_secret_id }}"
+croncord_vault_settings:
+  vault_address: "{{ croncord_vault_address }}"
+  vault_namespace: "{{ croncord_vault_namespace }}"
+  vault_ca: "{{ croncord_vault_paths.vault_ca if croncord_vault_ca_cert else '' }}"
+  vault_token_file: "{{ croncord_vault_paths.vault_token_file if croncord_vault_token else croncord_vault_token_file }}"
+  vault_role_id: "{{ croncord_vault_role_id }}"
+  vault_secret_id_file: >-
+    {{ croncord_vault_paths.vault_secret_id_file if croncord_vault_secret_id else croncord_vault_secret_id_file }}
+# In check mode, a new user has no ID yet.
+croncord_uid: "{{ croncord_user.uid | default('UID') }}"
 # The CA file that verifies requests to the nodes. Omitted without TLS.
 croncord_trusted: "{{ croncord_ca_file if croncord_scheme == 'https' else omit }}"
 croncord_join_file: "{{ croncord_config_dir }}/join.env"
