@@ -1,22 +1,4 @@
 ---
-# Podman only recommends the other packages. catatonit is the init process of every job's container.
-- name: Install Podman
-  ansible.builtin.package:
-    name: "{{ croncord_podman_packages.always + (croncord_podman_packages.rootless if croncord_is_rootless else []) }}"
-    state: present
-  register: croncord_podman_installed
-  vars:
-    croncord_podman_packages: "{{ croncord_podman_debs if ansible_facts.os_family == 'Debian' else croncord_podman_rpms }}"
-    croncord_podman_debs:
-      always: [podman, catatonit, iptables, ca-certificates]
-      rootless: >-
-        {{ ['uidmap', 'dbus-user-session', 'fuse-overlayfs', 'slirp4netns']
-           + ([] if ansible_facts.distribution_release in ['bullseye', 'bookworm', 'jammy'] else ['passt']) }}
-    croncord_podman_rpms:
-      always: [podman]
-      rootless: [fuse-overlayfs, slirp4netns]
-  when: croncord_runtime == 'podman' and croncord_install_podman | bool
-
 - name: Look for the programs of the container runtime
   ansible.builtin.shell:
     cmd: >-
@@ -34,4 +16,32 @@
       {{ croncord_missing_programs.stdout_lines | join(', ') }}.
       {{ 'Set croncord_install_podman=true' if croncord_runtime == 'podman' else 'Install Docker first' }}.
     quiet: true
-  when: not (ansible_check_mode and croncord_podman_installed is changed)
+  when: not croncord_installs_podman
+
+- name: Update the package index for Podman
+  ansible.builtin.command:
+    argv: "{{ croncord_package_tool.refresh }}"
+  changed_when: false
+  when: croncord_missing_programs.stdout_lines != []
+
+# Podman only recommends the other packages. catatonit is the init process of every job's container.
+- name: Install Podman
+  ansible.builtin.package:
+    name: "{{ croncord_podman_packages.always + (croncord_podman_packages.rootless if croncord_is_rootless else []) }}"
+    state: present
+  register: croncord_podman_installed
+  # On a minimal Debian host, Ansible first installs python3-apt, which it cannot do in check mode.
+  failed_when:
+    - croncord_podman_installed is failed
+    - not (ansible_check_mode and 'python3-apt' in croncord_podman_installed.msg)
+  vars:
+    croncord_podman_packages: "{{ croncord_podman_debs if ansible_facts.os_family == 'Debian' else croncord_podman_rpms }}"
+    croncord_podman_debs:
+      always: [podman, catatonit, iptables, ca-certificates]
+      rootless: >-
+        {{ ['uidmap', 'dbus-user-session', 'fuse-overlayfs', 'slirp4netns']
+           + ([] if ansible_facts.distribution_release in ['bullseye', 'bookworm', 'jammy'] else ['passt']) }}
+    croncord_podman_rpms:
+      always: [podman]
+      rootless: [fuse-overlayfs, slirp4netns]
+  when: croncord_installs_podman

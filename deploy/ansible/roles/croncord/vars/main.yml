@@ -43,6 +43,7 @@ croncord_account: "{{ 'croncord' if croncord_is_packaged else croncord_run_as }}
 # Releases before 0.4 do not start with settings for container jobs or external secrets.
 croncord_is_before_0_4: "{{ croncord_wanted_release is match('(croncord[-_=])?0[.][0-3]([^0-9]|$)') }}"
 croncord_runtime: "{{ 'none' if croncord_is_before_0_4 else croncord_container_runtime }}"
+croncord_installs_podman: "{{ croncord_runtime == 'podman' and croncord_install_podman | bool }}"
 croncord_is_rootless: "{{ croncord_runtime == 'podman' and croncord_run_as != 'root' }}"
 croncord_uses_vault: "{{ croncord_vault_address | length > 0 and not croncord_is_before_0_4 }}"
 # The files that the role writes for Vault, and their contents, by setting.
