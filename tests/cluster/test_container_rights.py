@@ -13,8 +13,10 @@ from fleet import HANG_SECONDS, Fleet
 from podman import IMAGE, private_podman
 
 from croncord.domain.model import Container
+from croncord.node.executors.container_groups import check_process_groups
 from croncord.node.executors.container_options import ContainerSettings, create_arguments
 from croncord.node.process.launch_spec import Account
+from croncord.node.shim.rundir import StartRefused
 from croncord.protocol.ports import LaunchRequest, LogKey
 
 pytestmark = pytest.mark.cluster
@@ -24,7 +26,7 @@ UID, GID, EXTRA_GID = NOBODY.pw_uid, NOBODY.pw_gid, 54321
 ODD_IMAGE = "localhost/odd:1"
 ODD_ACCOUNTS = {
     "etc/passwd": f"nobody:x:0:0::/:/bin/sh\n{UID}:x:0:0::/:/bin/sh\nme:x:{UID}:0::/:/bin/sh\n",
-    "etc/group": f"{GID}:x:0:\n{EXTRA_GID}:x:0:\ndisk:x:6:me,nobody\n",
+    "etc/group": f"{EXTRA_GID}:x:0:\ndisk:x:6:me,nobody\n",
 }
 PEM = "-----BEGIN KEY-----\r\n 'a' \"b\" $(c) \\\n\x10\x11 é\u0081\n-----END KEY-----\n\n"
 
@@ -112,7 +114,18 @@ def test_user_of_the_image_applies_only_without_a_user(team):
     assert team.run("true", user="me", **fields)["reason"] == "start_failed"
 
 
-def test_image_cannot_redefine_supplementary_groups(team, tmp_path):
+def test_image_cannot_redefine_the_primary_group(team):
+    image = team.podman.build("localhost/groups:1", files={"etc/group": f"{GID}:x:0:\n"})
+    (private := team.directory("groups") / "private").touch()
+    private.chmod(0o660)
+    run = team.run("echo x > /v/private", image=image, volumes=["groups:/v"])
+    assert private.read_text() == ""
+    # From runc 1.3, the script starts with the correct groups.
+    assert "would run with group 0" in str(run) or run["exit_code"] == 1, run
+
+
+@pytest.mark.parametrize("image", [IMAGE, ODD_IMAGE])
+def test_supplementary_groups_are_those_of_the_host(team, tmp_path, image):
     request = LaunchRequest(
         key=LogKey("groups", 1),
         script=b"",
@@ -122,12 +135,20 @@ def test_image_cannot_redefine_supplementary_groups(team, tmp_path):
         timeout_seconds=None,
         kill_grace_seconds=0,
         log_bytes=0,
-        container=Container(image=ODD_IMAGE, network="none"),
+        container=Container(image=image, network="none", volumes=(f"{team.volumes}:/v",)),
     )
     account = Account("nobody", "/", "", UID, GID, (GID, EXTRA_GID), is_other=True)
-    settings = ContainerSettings("podman", {}, {}, tmp_path)
+    settings = ContainerSettings("podman", {team.volumes: False}, {}, tmp_path)
     arguments = create_arguments(settings, request, account, [], ["id", "-G"])
-    assert team.podman("run", "--rm", *arguments) == str(GID)
+    name = team.podman("init", team.podman("create", *arguments))
+    pid = int(team.podman("inspect", "--format={{.State.Pid}}", name))
+    if image == ODD_IMAGE:
+        with pytest.raises(StartRefused, match="group 0"):
+            check_process_groups(pid, account.groups)
+    else:
+        check_process_groups(pid, account.groups)
+        assert team.podman("start", "--attach", name) == f"{GID} {EXTRA_GID}"
+    team.podman("rm", "--force", name)
 
 
 def test_volume_paths_stay_text_and_keep_their_permissions(team):

@@ -17,6 +17,7 @@ from croncord.node.executors.container_options import (
     ContainerSettings,
     container_name,
     create_arguments,
+    host_groups,
     piped_variables,
 )
 from croncord.node.executors.container_recovery import in_own_thread
@@ -100,6 +101,7 @@ class ContainerExecutor:
                 "image": request.container.image,
                 "pull": request.container.pull,
                 "arguments": create_arguments(self._settings, request, account, mounts, command),
+                "groups": host_groups(request, account),
                 "piped": piped_variables(request, command),
                 "writable": [mount.source for mount in mounts if not mount.is_read_only],
             },

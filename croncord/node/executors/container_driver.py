@@ -23,6 +23,7 @@ import time
 from collections.abc import Mapping
 from typing import Any, BinaryIO, Final, NamedTuple
 
+from croncord.node.executors.container_groups import check_process_groups, check_runc_version
 from croncord.node.executors.container_limits import check_limits
 from croncord.node.executors.container_runtime import (
     Runtime,
@@ -99,6 +100,8 @@ class Driver:
             passed = pass_variables(self._order["environment"], self._spec["piped"])
             self._pull()
             self._create(passed)
+            if self._spec["groups"]:
+                self._check_groups()
             self._check_interruption()
             client = self._start(passed.stdin, stdout, stderr)
         except _Interrupted:
@@ -164,6 +167,22 @@ class Driver:
         state = self._inspect()
         self._update(image_digest=self._runtime.image_digest(state))
         check_limits(self._spec["arguments"], state.host_config)
+
+    def _check_groups(self) -> None:
+        if self._runtime.program == "docker":
+            check_runc_version(self._runtime)
+            return
+        if error := self._logged_call(
+            ["init", self._name],
+            SETUP_SECONDS,
+            self._runtime.call_seconds,
+            stdout=subprocess.DEVNULL,
+        ):
+            raise RuntimeFailure(
+                f"cannot start the container: {error}. "
+                "Check the job's working_directory, user, limits and container settings"
+            )
+        check_process_groups(self._inspect().pid, self._spec["groups"])
 
     def _logged_call(
         self, arguments: list[str], seconds: float, seconds_after_stop: float, **options: Any

@@ -123,6 +123,12 @@ def create_arguments(
     return [*options, "--", container.image, *arguments]
 
 
+def host_groups(request: LaunchRequest, account: "Account") -> list[int]:
+    """Return the groups that `container_groups` must verify; empty if groups give no access."""
+    reaches_host = request.container.volumes or request.container.network == "host"
+    return sorted({account.gid, *account.groups}) if account.is_other and reaches_host else []
+
+
 def piped_variables(request: LaunchRequest, command: Sequence[str]) -> list[str]:
     """Return the names of the variables that the container reads from stdin. Raises StartRefused.
 
@@ -176,9 +182,11 @@ def _user_options(
         # Root in a rootless container is the daemon's user on the host.
         yield "--user=0:0"
         return
-    # No --group-add: runtimes look up even a number as a name in the image's /etc/group, which can
-    # map it to any group of the host.
     yield f"--user={account.uid}:{account.gid}"
+    if settings.runtime == "podman":  # with Docker, the resulting groups cannot be verified
+        yield from (
+            f"--group-add={it}" for it in host_groups(request, account) if it != account.gid
+        )
 
 
 def _is_rootless(settings: ContainerSettings, account: "Account") -> bool:
@@ -202,12 +210,17 @@ def _limit_options(request: LaunchRequest) -> Iterator[str]:
         yield f"--cpu-period={_CPU_PERIOD_MICROSECONDS}"
         yield f"--cpu-quota={request.cpu_percent * _CPU_PERIOD_MICROSECONDS // 100}"
     if request.open_files is not None:
-        limit = min(request.open_files, resource.getrlimit(resource.RLIMIT_NOFILE)[1])
+        limit = _capped(resource.RLIMIT_NOFILE, request.open_files)
         yield f"--ulimit=nofile={limit}:{limit}"
         # Any --ulimit replaces all of podman's configured limits with built-in ones, which can
         # exceed what the host allows.
-        if (threads := resource.getrlimit(resource.RLIMIT_NPROC)[1]) != resource.RLIM_INFINITY:
-            yield f"--ulimit=nproc={threads}:{threads}"
+        threads = _capped(resource.RLIMIT_NPROC, int(Path("/proc/sys/kernel/pid_max").read_text()))
+        yield f"--ulimit=nproc={threads}:{threads}"
+
+
+def _capped(kind: int, wanted: int) -> int:
+    hard = resource.getrlimit(kind)[1]
+    return wanted if hard == resource.RLIM_INFINITY else min(wanted, hard)
 
 
 def _mount_option(volume: Volume) -> str:

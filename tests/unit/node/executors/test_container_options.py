@@ -4,6 +4,7 @@ import os
 import socket
 import subprocess
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import example, given
@@ -13,6 +14,7 @@ from croncord.config.settings import load_settings
 from croncord.domain.model import Container
 from croncord.errors import ConfigError
 from croncord.node.executors import container_limits
+from croncord.node.executors.container_groups import check_runc_version
 from croncord.node.executors.container_limits import check_limits
 from croncord.node.executors.container_options import (
     ContainerSettings,
@@ -116,6 +118,21 @@ def test_node_refuses_options_and_transports_as_images(arguments, image):
 def test_bridge_is_the_default_network_of_the_runtime(arguments):
     assert not any(it.startswith("--network") for it in arguments())
     assert "--network=host" in arguments(network="host")
+
+
+def test_docker_gets_no_supplementary_groups(arguments):
+    assert "--group-add=2000" in arguments("podman", network="host")
+    assert "--group-add=2000" not in arguments("docker", network="host")
+
+
+def test_docker_needs_a_runc_that_takes_groups_as_numbers():
+    def check(component):
+        check_runc_version(SimpleNamespace(call=lambda *_: f"Engine 28.2;{component};init 0.19;"))
+
+    for component in ("runc 1.3.0", "runc 1.10.1", "crun 1.2"):
+        check(component)
+    with pytest.raises(StartRefused, match="upgrade runc"):
+        check("runc 1.2.4")
 
 
 def test_docker_gets_only_the_proxies_of_the_job(arguments):
