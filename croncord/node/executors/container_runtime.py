@@ -65,7 +65,8 @@ class Runtime(NamedTuple):
                 [self.program, *arguments],
                 env={**(variables or {}), **self.environment},
                 umask=0o022,
-                **({"stdin": subprocess.DEVNULL} | options),
+                stdin=options.pop("stdin", subprocess.DEVNULL),
+                **options,
             )
         except FileNotFoundError as error:
             raise RuntimeFailure(
