@@ -418,7 +418,7 @@ class ProcessEnd(msgspec.Struct, frozen=True, kw_only=True):
     image_digest: str = ""
     """The image that the container was created from, as `sha256:...`."""
     kill_proof: Literal["tree", "runtime", "none"] = "tree"
-    """What confirmed that the work has ended. `none`: the container runtime did not confirm it."""
+    """What confirmed that the work has ended. `none`: the node could not confirm it."""
 
 
 class UpstreamFiles(msgspec.Struct, frozen=True, kw_only=True):

@@ -60,7 +60,7 @@ def cause_of(run: Run) -> Cause:
     if run.state not in (RunState.FAILED, RunState.TIMED_OUT):
         node = (run.node or run.target) if run.reason is Reason.NODE_DOWN else ""
         return Cause(_digest(*ending, node), "")
-    text = run.detail if run.reason is Reason.START_FAILED else run.excerpt
+    text = run.detail if run.reason is Reason.START_FAILED else _own_output(run)
     lines = [_SCRIPT_PATH.sub("", line) for line in readable(text).splitlines() if line.strip()]
     lines = [line for line in lines if not _is_stack_frame(line)] or lines
     pattern = {line: _pattern(line, run) for line in lines}
@@ -76,6 +76,13 @@ def cause_of(run: Run) -> Cause:
 def unknown_cause(job_id: str, state: RunState) -> Cause:
     """Return the cause of a failure whose run record was deleted."""
     return Cause(_digest(state, job_id), "")
+
+
+def _own_output(run: Run) -> str:
+    """Return the excerpt without the progress of an image pull, which `log` does not count."""
+    if not run.image or (run.reason and run.log.bytes):  # a note on the reason may follow
+        return run.excerpt
+    return "\n".join(run.excerpt.splitlines()[-run.log.lines :]) if run.log.bytes else ""
 
 
 def _concerns_image(run: Run) -> bool:

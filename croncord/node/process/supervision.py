@@ -328,7 +328,7 @@ def process_end(
         survivors=tuple(result["survivors"]),
         messages=messages,
         image_digest=result.get("image_digest", ""),
-        kill_proof=result.get("kill_proof", "tree"),
+        kill_proof=result.get("kill_proof", "none" if unseen else "tree"),
         detail="; ".join(part for part in notes if part),
     )
 

@@ -14,6 +14,8 @@ from croncord.domain.runs.explanation import explain_run
 from croncord.domain.runs.failure_cause import cause_of
 from croncord.domain.runs.lifecycle import Reason
 from croncord.node.agent.result_queue import result_of
+from croncord.node.process.orphaned_attempt import plain_result
+from croncord.node.process.supervision import process_end
 from croncord.protocol.ports import LogKey, ProcessEnd
 from croncord.service.cluster.worker_values import bounded_result
 from croncord.state.cluster.nodes import PutNode
@@ -161,7 +163,7 @@ def test_a_plain_run_stores_nothing_about_containers(croncord, node):
 
 def test_only_errors_of_the_image_are_grouped_by_image(node):
     node.do(create_job(node.office))
-    run = node.state.run(node.do(finished(node.office, "failed")))
+    run = node.state.run(node.do(node.office.ran("backup", b"error\n", state="failed")))
 
     def causes(detail="", **fields):
         images = IMAGE, f"{IMAGE}.1"
@@ -172,6 +174,20 @@ def test_only_errors_of_the_image_are_grouped_by_image(node):
     assert causes("could not pull {}", reason=Reason.START_FAILED) == 2
     assert causes(excerpt="connection refused") == 1
     assert causes("could not read the secret DB: Vault is sealed", reason=Reason.START_FAILED) == 1
+
+
+@pytest.mark.parametrize("output", ["", "Backup failed\n"])
+def test_pull_progress_is_no_failure_cause(node, output):
+    node.do(create_job(node.office))
+    written = [output.encode()] if output else []
+    run = node.state.run(node.do(node.office.ran("backup", *written, state="failed")))
+    pulled = replace(run, excerpt=f"Storing signatures\n{output}")
+    assert cause_of(pulled) == cause_of(replace(run, excerpt=output))
+
+
+def test_a_process_tree_that_could_not_be_listed_is_no_proof():
+    result = plain_result("killed", "", 0) | {"unseen": "could not list the script's processes"}
+    assert process_end(LogKey("run", 1), result).kill_proof == "none"
 
 
 @pytest.mark.parametrize("digest", [OLD, OLD + "a", OLD + "\n", "<b>"])

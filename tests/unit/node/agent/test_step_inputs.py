@@ -22,7 +22,7 @@ from croncord.domain.runs.record import PARAMETER_SEAL, GivenSecret, Messages
 from croncord.errors import NotFound
 from croncord.node.agent import inputs
 from croncord.node.agent.agent import Agent
-from croncord.node.agent.result_queue import ResultQueue
+from croncord.node.agent.result_queue import ResultQueue, result_of
 from croncord.node.vault import SecretVault
 from croncord.protocol.ports import LogKey
 from croncord.service.auth.rbac import Caller
@@ -465,3 +465,13 @@ async def test_warning_lines_count_from_feature_level_4(site, warnings):
     await site.job("a", "echo ::warning low disk >&2")
     run = await site.run("a")
     assert (run.messages.warnings, run.reason) == (warnings, "warning" if warnings else None)
+
+
+@pytest.mark.parametrize("level", [3])
+async def test_a_result_without_kill_proof_is_committed_below_feature_level_4(site, monkeypatch):
+    def without_proof(*args, **options):
+        return msgspec.structs.replace(result_of(*args, **options), kill_proof="none")
+
+    monkeypatch.setattr("croncord.node.agent.agent.result_of", without_proof)
+    await site.job("a", "true")
+    assert (await site.run("a")).state is RunState.SUCCEEDED
