@@ -82,7 +82,7 @@ def test_what_no_node_can_hold_is_told_on_creation_and_by_why(croncord, node, sc
     names = node.state.nodes
     node.office.node_reports = [
         SimpleNamespace(
-            vitals=SimpleNamespace(name=name, holds_cpu=False, progress={}, pressure="")
+            vitals=SimpleNamespace(name=name, holds_cpu=False, progress={}, pressure="", faults={})
         )
         for name in names
     ]
