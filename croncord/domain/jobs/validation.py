@@ -6,7 +6,7 @@ Windows line endings and times in other zones.
 
 import re
 import unicodedata
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
 from itertools import islice
 from typing import Any
@@ -354,7 +354,7 @@ def _wait_until_errors(text: str) -> Iterator[FieldError]:
     return _deadline_errors(text, "wait_until")
 
 
-_CHECKS = {
+_CHECKS: Mapping[str, Callable[[Any], Iterator[FieldError]]] = {
     "name": name_errors,
     "script": _script_errors,
     "environment": environment_errors,

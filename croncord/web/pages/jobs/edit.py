@@ -519,7 +519,9 @@ def _saved(job: JobAnswer, typed: Typed) -> str:
 
 def _placement_fields(fields: dict[str, Any]) -> dict[str, Any]:
     """Return the fields that decide which nodes can run a job."""
-    found = {name: fields[name] for name in ("target", "tags", "secrets") if name in fields}
+    found: dict[str, Any] = {
+        name: fields[name] for name in ("target", "tags", "secrets") if name in fields
+    }
     if image := fields.get("container", {}).get("image"):
         found["container"] = {"image": image}
     return found
