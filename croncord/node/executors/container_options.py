@@ -98,6 +98,7 @@ def create_arguments(
     reads_stdin = bool(piped_variables(request, command))
     program, *arguments = *_prelude(settings, request, reads_stdin=reads_stdin), *command
     runtime_options = _podman_options if settings.runtime == "podman" else _docker_options
+    relabel = ",relabel=private" if settings.runtime == "podman" else ""  # for SELinux
     options = [
         f"--name={container_name(request.key)}",
         f"--label={settings.owner_label}",
@@ -112,7 +113,8 @@ def create_arguments(
         *runtime_options(request, program),
         *_user_options(settings, request, account),
         *_limit_options(request),
-        *map(_mount_option, (*mounts, *volumes)),
+        *(_mount_option(settings, mount) + relabel for mount in mounts),
+        *(_mount_option(settings, volume) for volume in volumes),
     ]
     if reads_stdin:
         options.append("--interactive")
@@ -223,13 +225,18 @@ def _capped(kind: int, wanted: int) -> int:
     return wanted if hard == resource.RLIM_INFINITY else min(wanted, hard)
 
 
-def _mount_option(volume: Volume) -> str:
+def _mount_option(settings: ContainerSettings, volume: Volume) -> str:
     """Both runtimes parse the value as one CSV record."""
     for path in (volume.source, volume.target):
         if not path.isprintable() or path != path.strip():
             raise StartRefused(
                 f"cannot mount {path!r}, which has an unprintable character or ends with a space; "
                 "rename it"
+            )
+        # The server may be Podman's Docker API, which parses the path again without its quotes.
+        if settings.runtime == "docker" and {",", '"'} & set(path):
+            raise StartRefused(
+                f"cannot mount {path!r} with Docker; remove commas and quotes from the path"
             )
     source, target = (path.replace('"', '""') for path in (volume.source, volume.target))
     mode = ",readonly" if volume.is_read_only else ""

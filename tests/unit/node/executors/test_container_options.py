@@ -135,6 +135,16 @@ def test_docker_needs_a_runc_that_takes_groups_as_numbers():
         check("runc 1.2.4")
 
 
+@pytest.mark.parametrize(("runtime", "name"), [("docker", "a,source=b"), ("podman", "a\r\nb")])
+def test_path_that_the_runtime_would_alter_is_refused(bench_request, tmp_path, runtime, name):
+    (tmp_path / name).mkdir()
+    (tmp_path / "link").symlink_to(name)
+    request = bench_request("", container=Container(image="app", volumes=(f"{tmp_path}/link:/v",)))
+    settings = ContainerSettings(runtime, {tmp_path: False}, {}, tmp_path / "data")
+    with pytest.raises(StartRefused, match="cannot mount"):
+        create_arguments(settings, request, find_account(""), [], ["true"])
+
+
 def test_docker_gets_only_the_proxies_of_the_job(arguments):
     found = arguments("docker", environment={"HTTPS_PROXY": "x"})
     assert "--env=http_proxy=" in found
