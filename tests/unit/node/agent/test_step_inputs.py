@@ -54,7 +54,7 @@ class Site:
         self._numbers = itertools.count()
         self._life = None
 
-    async def start(self, vault=VAULT):
+    async def start(self, vault=VAULT, stores=None):
         await self.stop()
         self.bench.runner = self.bench.fresh_runner()
         agent = Agent(
@@ -65,6 +65,7 @@ class Site:
             journal=self._journal,
             offset=lambda: 0,
             vault=vault,
+            stores=stores,
         )
         self._life = asyncio.create_task(agent.run())
 
