@@ -12,7 +12,6 @@ import psutil
 import pytest
 from fleet import Fleet, wait_for
 from growing_fleet import GrowingFleet
-from node_of_release import SMALL_SNAPSHOTS
 from script_probes import EverySecond, Gate
 from tuned_nodes import STEADY, tuned
 from vault_server import VaultServer
@@ -229,9 +228,14 @@ def test_value_is_in_no_file_backup_log_or_process_argument(site, vault, tmp_pat
     backup = site.command("cluster", "backup", "--output", str(site.directory / "backup"))
     assert backup.returncode == 0, backup.stderr
     site.member.kill()
-    site.member.PROGRAM = SMALL_SNAPSHOTS
+    site.member.PROGRAM = tuned(PATIENT | {"raft.applier.SNAPSHOT_ENTRIES": 5})
     site.member.start()
-    wait_for((site.member.data_dir / "raft/snapshot").exists, what="a snapshot")
+
+    def has_new_snapshot():
+        site.refer("command:gated:after-the-runs")  # each change brings the next snapshot closer
+        return b"after-the-runs" in unpacked((site.member.data_dir / "raft/snapshot").read_bytes())
+
+    wait_for(has_new_snapshot)
     found = [*during.items(), *ended.items(), *traces(site).items()]
 
     def places(text):
@@ -240,7 +244,8 @@ def test_value_is_in_no_file_backup_log_or_process_argument(site, vault, tmp_pat
     assert places(control) >= {"arguments", "backup", "n1/raft/snapshot"}
     for directory in ("n1/raft/journal/", "n1/logs/", "w1/runs/"):
         assert any(name.startswith(directory) for name in places(control))
-    assert places("DEBUG") >= {"n1.log", "w1.log"}
+    assert "n1.log" in places("DEBUG")
+    assert "w1.log" in places("connected to")
     secret_id = (vault.directory / "worker.secret-id").read_text().strip()
     for text in (value, vault.token_file.read_text().strip(), secret_id):
         assert not places(text)
