@@ -53,6 +53,8 @@ class Site(GrowingFleet):
         self.worker.PROGRAM = self.member.PROGRAM
         self.give(self.worker, self.make_token(role="worker")["token"])
         self.worker.start()
+        # The process that joins needs the HTTP client, and then replaces itself.
+        wait_for(lambda: ": connected to" in self.worker.log.read_text(), what="its connection")
         wait_for(self._are_both_up, what="the worker")
         self.idle_worker_maps = Path(f"/proc/{self.worker.process.pid}/maps").read_text()
 

@@ -180,7 +180,6 @@ def draw_up(
         "ionice": request.ionice,
         "cpu_percent": request.cpu_percent,
         "files": files.get("CRONCORD_FILES"),
-        "external_secrets": request.external_secrets,
         "group": groups.places(name, _roles(request)),
     }
     return Draft(directory, order, request, account, prepared.content, homes)
@@ -201,6 +200,7 @@ def common_fields(request: LaunchRequest, prepared_ms: int) -> dict[str, Any]:
         "not_before": request.not_before,
         "files_bytes": request.files_bytes,
         "has_secrets": request.has_secrets,
+        "external_secrets": request.external_secrets,
     }
 
 

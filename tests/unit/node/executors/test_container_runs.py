@@ -160,6 +160,13 @@ async def test_start_failure_names_its_cause(node, script, changes, cause):
     assert cause in end.detail
 
 
+async def test_output_with_an_external_secret_is_rejected(node):
+    script = "echo ::output key=$TOKEN"
+    end = await node.run(script, secrets={"TOKEN": "hunter2"}, external_secrets=("TOKEN",))
+    assert "contains the external secret TOKEN" in end.detail
+    assert not end.unmasked_outputs
+
+
 async def test_create_error_is_masked(node):
     node.before("create", 'echo "Error: bad $(grep TOKEN)" >&2; exit 125')
     end = await node.run("", command=("true",), secrets={"TOKEN": "hunter2-secret"})
