@@ -6,7 +6,6 @@ import re
 import signal
 import zlib
 from contextlib import suppress
-from pathlib import Path
 
 import psutil
 import pytest
@@ -53,10 +52,8 @@ class Site(GrowingFleet):
         self.worker.PROGRAM = self.member.PROGRAM
         self.give(self.worker, self.make_token(role="worker")["token"])
         self.worker.start()
-        # The process that joins needs the HTTP client, and then replaces itself.
         wait_for(lambda: ": connected to" in self.worker.log.read_text(), what="its connection")
         wait_for(self._are_both_up, what="the worker")
-        self.idle_worker_maps = Path(f"/proc/{self.worker.process.pid}/maps").read_text()
 
     def _are_both_up(self):
         return [it["state"] for it in self.member.get("/api/v1/nodes")["items"]] == ["up", "up"]
@@ -103,12 +100,6 @@ def site(tmp_path_factory, vault):
 def first_value(site, vault):
     vault.put("shop/db", password="first value")
     site.refer("vault:secret/data/shop/db#password")
-
-
-def test_idle_worker_has_not_loaded_the_http_client(site):
-    site.check_value(site.begin("w1"), "first value")
-    assert "aiohttp" in Path(f"/proc/{site.worker.process.pid}/maps").read_text()
-    assert "aiohttp" not in site.idle_worker_maps
 
 
 @pytest.mark.parametrize("node", NODES)

@@ -1,5 +1,8 @@
 """The `vault_*` and `secret_command` settings."""
 
+import subprocess
+import sys
+
 import pytest
 
 from croncord.errors import ConfigError, StoreError
@@ -42,3 +45,10 @@ def test_token_file_need_not_exist_at_the_start(configured):
 async def test_missing_setting_is_named(configured, reference, setting):
     with pytest.raises(StoreError, match=f"n1 has no {setting}"):
         await configured().read(reference)
+
+
+def test_worker_without_vault_does_not_load_the_http_client():
+    code = "import sys, croncord.daemon.worker; print(*sys.modules)"
+    modules = subprocess.check_output([sys.executable, "-c", code], text=True).split()
+    assert "croncord.node.secret_stores.stores" in modules
+    assert "aiohttp" not in modules
