@@ -79,10 +79,8 @@ def unknown_cause(job_id: str, state: RunState) -> Cause:
 
 
 def _own_output(run: Run) -> str:
-    """Return the excerpt without the progress of an image pull, which `log` does not count."""
-    if not run.image or (run.reason and run.log.bytes):  # a note on the reason may follow
-        return run.excerpt
-    return "\n".join(run.excerpt.splitlines()[-run.log.lines :]) if run.log.bytes else ""
+    """Return the excerpt without the progress of an image pull."""
+    return run.excerpt.rpartition(f"pulled the image {run.image}")[2] if run.image else run.excerpt
 
 
 def _concerns_image(run: Run) -> bool:

@@ -140,6 +140,7 @@ class Driver:
                 f"cannot pull the image {image}: {error}. Check container.image; for a private "
                 f"registry, run `{program} login` on the node as the daemon's user"
             )
+        self._send(f"pulled the image {image}\n")
 
     def _create(self, passed: Variables) -> None:
         self._check_interruption()

@@ -20,7 +20,7 @@ import socket
 import sys
 import time
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any
 
 if not __package__:  # run as a script, so the package is not on sys.path
     sys.path.append(os.path.abspath(os.path.join(__file__, "../../../..")))
@@ -40,9 +40,6 @@ from croncord.node.shim.secret_masking import Mask
 from croncord.node.shim.spawn import IGNORED, boottime, wait_for_start_time
 from croncord.node.shim.supervisor import Files, Shim, set_process_name, set_subreaper
 from croncord.protocol.log_frames import STDERR
-
-RUNTIME_LOG_BYTES: Final = 256 * 1024
-"""Limit for pull progress and other messages of the runtime, which `log_bytes` does not count."""
 
 _MESSAGE_BYTES = 65_536
 _STDERR_BYTES = 4096
@@ -126,8 +123,6 @@ class ContainerShim(Shim):
         self._kill_at = math.inf
         self._stderr = b""
         self._output_bytes = 0
-        self._runtime_log_bytes = 0
-        self._runtime_mask = Mask(self._secrets)
 
     def _launch(self) -> Launched:
         wait_for_start_time(self._order)
@@ -154,10 +149,14 @@ class ContainerShim(Shim):
             self._report = Report(**message)
             if self._report.exit_code is not None and self._ended is None:
                 self._ended = boottime()
-        elif self._runtime_log_bytes < RUNTIME_LOG_BYTES:
-            self._runtime_log_bytes += len(message)
-            self._capture.note(self._runtime_mask.feed(message.encode(errors="surrogateescape")))
-            self._control.notify_listeners()
+            return
+        data = message.encode(errors="surrogateescape")
+        # After the start, a message in stderr could split a secret that is being masked.
+        if self._report.may_run or self._output_bytes:
+            self._capture.note(self._masked(data))
+        else:
+            self._capture.take(STDERR, data)
+        self._control.notify_listeners()
 
     def _take(self, stream: int, data: bytes) -> None:
         super()._take(stream, data)
@@ -183,7 +182,6 @@ class ContainerShim(Shim):
         if not self._report.is_complete:
             self._replace_driver()
         self._drain_pipes()
-        self._capture.note(self._runtime_mask.end())
         self._conclude()
         self._write_result()
 

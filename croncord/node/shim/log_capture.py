@@ -90,9 +90,8 @@ class Capture:
         self._keep(stream, mask.feed(data) if mask else data)
 
     def note(self, message: bytes) -> None:
-        """Log a message that is not the script's, and so does not count toward the limit."""
-        if message:
-            self._write(SYSTEM, message)
+        """Log a message in the system stream, which does not count toward the limit."""
+        self._write(SYSTEM, message)
 
     def flush(self) -> None:
         """Capture the data that the masks hold back. Call this when the script has ended."""

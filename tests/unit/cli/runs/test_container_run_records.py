@@ -181,7 +181,7 @@ def test_pull_progress_is_no_failure_cause(node, output):
     node.do(create_job(node.office))
     written = [output.encode()] if output else []
     run = node.state.run(node.do(node.office.ran("backup", *written, state="failed")))
-    pulled = replace(run, excerpt=f"Storing signatures\n{output}")
+    pulled = replace(run, excerpt=f"Storing signatures\npulled the image {IMAGE}\n{output}")
     assert cause_of(pulled) == cause_of(replace(run, excerpt=output))
 
 
