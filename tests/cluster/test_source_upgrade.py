@@ -1,12 +1,9 @@
 """Git sources are refused during an upgrade from 0.3.0, and then take over the existing jobs."""
 
-import subprocess
-import sys
-
 import pytest
 from fleet import TOKEN, wait_for
 from git_servers import Repository
-from mixed_fleet import PATIENCE, MixedFleet
+from mixed_fleet import PATIENCE, MixedFleet, old_cli
 from notice_servers import http_sink
 from releases import releases
 from tls_fleet import croncord
@@ -15,15 +12,6 @@ pytestmark = pytest.mark.cluster
 
 LOAD = 'name = "load"\nscript = "echo load"\n'
 SHOP = "/api/v1/sources/shop"
-
-
-def old_cli(release, node, *arguments):
-    return subprocess.check_output(
-        [sys.executable, "-m", "croncord", *arguments, "--url", node.url, "--token", TOKEN],
-        cwd=release.source,
-        env=release.environment(None),
-        text=True,
-    )
 
 
 def test_a_job_file_applies_during_the_upgrade_and_becomes_a_source_after_it(tmp_path):

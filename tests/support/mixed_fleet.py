@@ -2,12 +2,14 @@
 
 import re
 import signal
+import subprocess
+import sys
 from collections import Counter
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import life_since_2
-from fleet import Fleet, FleetNode, wait_for
+from fleet import TOKEN, Fleet, FleetNode, wait_for
 from node_of_release import PASSWORD, SMALL_SNAPSHOTS, whole
 from notice_servers import HttpSink
 from releases import Release
@@ -280,6 +282,15 @@ class MixedFleet(Fleet):
         first, *others = map(tables, _states(self.nodes))
         for node, other in zip(self.nodes[1:], others, strict=True):
             assert [*differences(first, other, node.name)] == []
+
+
+def old_cli(release, node, *arguments):
+    return subprocess.check_output(
+        [sys.executable, "-m", "croncord", *arguments, "--url", node.url, "--token", TOKEN],
+        cwd=release.source,
+        env=release.environment(None),
+        text=True,
+    )
 
 
 def _put(node: FleetNode, path: str, body: dict) -> None:

@@ -1,0 +1,54 @@
+"""Container jobs and external secrets are refused during an upgrade from 0.3.0, and work after it."""
+
+import pytest
+from fleet import wait_for
+from mixed_fleet import PATIENCE, MixedFleet, old_cli
+from notice_servers import http_sink
+from podman import IMAGE, private_podman
+from releases import releases
+
+pytestmark = pytest.mark.cluster
+
+CONTAINER = {"container": {"image": IMAGE, "network": "none"}}
+REFERENCE = {"from": "command:echo:hunter22"}
+JOB, SECRET = "/api/v1/jobs/uses", "/api/v1/secrets/DB_PASSWORD"
+
+
+def test_an_existing_job_and_secret_move_to_a_container_and_a_store(tmp_path, monkeypatch):
+    release = next(it for it in releases() if it.level == 3)
+    with (
+        private_podman() as podman,
+        http_sink() as sink,
+        MixedFleet(tmp_path, release, sink) as fleet,
+    ):
+        fleet.settle()
+        leader, first, last = fleet.leader_first()
+        with monkeypatch.context() as settings:
+            for name, value in podman.variables.items():
+                settings.setenv(name, value)
+            settings.setenv("CRONCORD_CONTAINER_RUNTIME", "podman")
+            settings.setenv("CRONCORD_SECRET_COMMAND", "echo=/bin/echo")
+            fleet.restart(first, None)
+        fleet.restart(leader, None)
+        refused = first.change("PATCH", JOB, CONTAINER, expect=[409])
+        assert last.name in refused["detail"]
+        first.change("PUT", SECRET, REFERENCE, expect=[409])
+        fleet.use(first)
+
+        fleet.restart(last, None)
+        wait_for(lambda: last.get("/api/v1/cluster")["level"]["agreed"] >= 4, PATIENCE, "level 4")
+        wait_for(lambda: last.get(f"/api/v1/nodes/{first.name}").get("capabilities"), PATIENCE)
+        last.change("PUT", SECRET, REFERENCE)
+        last.change("PATCH", JOB, CONTAINER)
+        run = fleet.wait_run(last.post(f"{JOB}/run")["id"])
+        assert (run["state"], run["node"]) == ("succeeded", first.name)
+        assert run["image_digest"].startswith("sha256:")
+        assert podman.containers() == {}
+
+        assert "succeeded" in old_cli(release, last, "run", "show", run["id"])
+        assert "DB_PASSWORD" in old_cli(release, last, "secret", "list")
+        assert "uses" in old_cli(release, last, "job", "list")
+        assert first.name in old_cli(release, last, "node", "list")
+        fleet.check_on_time(*fleet.nodes)
+        fleet.finish()
+        fleet.check_states()
