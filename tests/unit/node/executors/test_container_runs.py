@@ -202,8 +202,8 @@ async def test_pull_progress_and_errors_are_logged(node, podman):
     with podman.registry() as address:
         pulled = await node.run("echo hello", image=f"{address}/busybox:1")
         absent = await node.run("true", image=f"{address}/absent:1")
-    assert (pulled.exit_code, node.logs.output(pulled.key, STDOUT)) == (0, b"hello\n")
-    assert b"Writing manifest" in node.logs.output(pulled.key, STDERR)
+    assert (pulled.exit_code, node.logs.output(pulled.key)) == (0, b"hello\n")
+    assert b"Writing manifest" in node.logs.output(pulled.key, stream=2)
     assert absent.outcome == "start_failed"
     assert "manifest unknown" in absent.detail
     assert "manifest unknown" in absent.excerpt
