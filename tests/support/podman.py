@@ -23,6 +23,9 @@ USER, PASSWORD = "reader", "registry-password"
 _PROGRAMS = ("podman", "runc", "catatonit", "busybox", "docker-registry", "htpasswd")
 _PACKAGES = "podman runc catatonit netavark busybox-static docker-registry apache2-utils"
 
+Files = dict[str, str | Path]
+"""By path in an image: the text of a file, or the target of a symbolic link."""
+
 
 class Podman:
     """One Podman installation. `environment` selects it; pass that to nodes."""
@@ -71,7 +74,7 @@ class Podman:
         listed = json.loads(self("ps", "--all", "--external", "--format", "json"))
         return {it["Names"][0]: it["State"] for it in listed}
 
-    def build(self, name: str, *changes: str, files: dict[str, str] | None = None) -> str:
+    def build(self, name: str, *changes: str, files: Files | None = None) -> str:
         """Create a BusyBox image. `changes` are instructions such as `USER 1234`."""
         options = [f"--change={it}" for it in ("ENV PATH=/bin", *changes)]
         self("import", "--quiet", *options, "-", name, stdin=_root_file_system(files or {}))
@@ -131,7 +134,7 @@ def _accepts(port: int) -> bool:
         return True
 
 
-def _root_file_system(files: dict[str, str]) -> bytes:
+def _root_file_system(files: Files) -> bytes:
     busybox, data = shutil.which("busybox"), io.BytesIO()
     applets = set(subprocess.check_output([busybox, "--list"], text=True).split()) - {"busybox"}
     accounts = {"etc/passwd": "root:x:0:0::/:/bin/sh\n", "etc/group": "root:x:0:\n"}
@@ -146,8 +149,10 @@ def _root_file_system(files: dict[str, str]) -> bytes:
         for name, mode in (("bin", 0o755), ("etc", 0o755), ("tmp", 0o1777)):
             add(name, type=tarfile.DIRTYPE, mode=mode)
         add("bin/busybox", Path(busybox).read_bytes())
-        for applet in sorted(applets):
-            add(f"bin/{applet}", type=tarfile.SYMTYPE, linkname="busybox")
-        for name, text in (accounts | files).items():
-            add(name, text.encode())
+        links = {f"bin/{applet}": Path("busybox") for applet in sorted(applets)}
+        for name, content in (links | accounts | files).items():
+            if isinstance(content, Path):
+                add(name, type=tarfile.SYMTYPE, linkname=str(content))
+            else:
+                add(name, content.encode())
     return data.getvalue()
