@@ -99,6 +99,19 @@ def test_grant_limits_the_user_and_nodes_of_a_container_job(team):
     assert team.save("true", user="", token=team.new_token()).status == 403
 
 
+def test_grant_applies_to_test_runs_and_to_changes_of_only_the_container(team):
+    limited = {"Authorization": f"Bearer {team.token}"}
+    unlimited = team.new_token(run_as=["*"])
+    change = {"container": {"image": ODD_IMAGE, "network": "none", "pull": "never"}}
+    job = {"name": "trial", "script": "true", "tags": ["a"], "user": "nobody", **change}
+    job["target"] = {"labels": {"team": "a"}}
+    for fields in ({"user": ""}, {"user": "root"}, {"target": {}}):
+        assert team.node.call("POST", "/api/v1/jobs:try", job | fields, **limited).status == 403
+        path = f"/api/v1/jobs/{team.save('true', token=unlimited, **fields).json()['name']}"
+        for patch in (change, {"container": None}):
+            assert team.node.call("PATCH", path, patch, **limited).status == 403
+
+
 def test_image_cannot_change_the_user_or_gain_privileges(team):
     script = (
         "id -u; id -G; awk '/^(Cap|NoNewPrivs)/ {print $2 ~ /^0+$/ ? 0 : $2}' /proc/self/status"
@@ -172,6 +185,23 @@ def test_volume_cannot_reach_what_the_user_or_node_does_not_allow(team):
     ):
         run = team.run("true", volumes=[f"{path}:/v"])
         assert (run["reason"], cause in str(run)) == ("start_failed", True), run
+
+
+@pytest.mark.parametrize(
+    ("name", "changes", "files", "fields"),
+    [
+        ("start", [], {}, {"working_directory": "/v/new"}),
+        ("workdir", ["WORKDIR /v/new"], {}, {}),
+        ("volume", ["VOLUME /v/new"], {}, {}),
+        ("linked", [], {"croncord": Path("/v")}, {}),
+    ],
+)
+def test_runtime_creates_nothing_in_a_volume(team, name, changes, files, fields):
+    (team.volumes / name).mkdir(0o755)
+    image = team.podman.build(f"localhost/{name}:1", *changes, files=files)
+    run = team.run("true", image=image, volumes=[f"{name}:/v"], **fields)
+    assert list((team.volumes / name).iterdir()) == []
+    assert (run["reason"], "is inside /v" in run["detail"]) == ("start_failed", True)
 
 
 def test_artifact_link_does_not_read_a_host_file(team):

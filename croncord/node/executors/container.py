@@ -12,13 +12,15 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from croncord.domain.jobs.container_rules import Volume
+from croncord.domain.jobs.container_rules import Volume, parse_volume
 from croncord.node.executors.container_options import (
     ContainerSettings,
     container_name,
     create_arguments,
     host_groups,
+    is_shell_optional,
     piped_variables,
+    shell_test_arguments,
 )
 from croncord.node.executors.container_recovery import in_own_thread
 from croncord.node.executors.container_runtime import Runtime, RuntimeFailure
@@ -90,6 +92,13 @@ class ContainerExecutor:
         ]
         command = request.container.command or (*script.command, f"{MOUNT_POINT}/{rundir.SCRIPT}")
         paths = {variable: f"{MOUNT_POINT}/{path}" for variable, path in files.items()}
+        arguments = partial(create_arguments, self._settings, request, account, mounts, command)
+        shell_test = None
+        if is_shell_optional(request, command):
+            shell_test = {
+                "arguments": shell_test_arguments(self._settings, request, account),
+                "fallback": arguments(has_shell=False),
+            }
         order = launch_spec.common_fields(request, now_ms) | {
             "argv": command,
             "environment": launch_spec.job_environment(request) | paths,
@@ -100,9 +109,16 @@ class ContainerExecutor:
                 "name": container_name(request.key),
                 "image": request.container.image,
                 "pull": request.container.pull,
-                "arguments": create_arguments(self._settings, request, account, mounts, command),
+                "arguments": arguments(),
+                "shell_test": shell_test,
+                "is_limited_user": account.is_other and account.uid != 0,
+                "paths": {
+                    "volumes": [parse_volume(it).target for it in request.container.volumes],
+                    "own_mounts": [mount.target for mount in mounts],
+                    "working_directory": request.working_directory,
+                },
                 "groups": host_groups(request, account),
-                "piped": piped_variables(request, command),
+                "piped": piped_variables(request),
                 "writable": [mount.source for mount in mounts if not mount.is_read_only],
             },
         }

@@ -24,6 +24,7 @@ from collections.abc import Mapping
 from typing import Any, BinaryIO, Final, NamedTuple
 
 from croncord.node.executors.container_groups import check_process_groups, check_runc_version
+from croncord.node.executors.container_image import check_image, check_paths
 from croncord.node.executors.container_limits import check_limits
 from croncord.node.executors.container_runtime import (
     Runtime,
@@ -33,7 +34,11 @@ from croncord.node.executors.container_runtime import (
     last_error,
 )
 from croncord.node.executors.container_tree import ContainerTree, find_tree
-from croncord.node.executors.container_variables import Variables, pass_variables
+from croncord.node.executors.container_variables import (
+    SHELL_TEST_EXIT_CODE,
+    Variables,
+    pass_variables,
+)
 from croncord.node.shim import rundir
 
 PULL_SECONDS: Final = 3600.0
@@ -46,6 +51,7 @@ _POLL_SECONDS = 0.1
 _INSPECT_SECONDS = 0.5
 _INSPECT_TRIES = 3
 _OUTPUT_BYTES = 4096
+_SIGNAL_EXIT_CODES = 128
 _PR_SET_PDEATHSIG = 1
 _prctl = ctypes.CDLL(None).prctl
 
@@ -58,6 +64,7 @@ class Report(NamedTuple):
     """Whether this attempt may have a container."""
     may_run: bool = False
     """Set before the start, and cleared when the runtime confirms the end."""
+    lacks_shell: bool = False
     start_error: str = ""
     is_start_rejected: bool = False
     """`start` failed. Its message is at the end of the run's stderr."""
@@ -99,7 +106,16 @@ class Driver:
         try:
             passed = pass_variables(self._order["environment"], self._spec["piped"])
             self._pull()
-            self._create(passed)
+            arguments, test = self._spec["arguments"], self._spec["shell_test"]
+            if test and not self._has_shell(test["arguments"]):
+                self._update(lacks_shell=True)
+                self._send(
+                    f"the image has no usable /bin/sh, so {self._runtime.program} stores the values "
+                    f"of {', '.join(self._spec['piped'])} unencrypted on this node's disk; "
+                    "to avoid that, use an image with a shell\n"
+                )
+                arguments, passed = test["fallback"], pass_variables(self._order["environment"], ())
+            self._create(arguments, passed)
             if self._spec["groups"]:
                 self._check_groups()
             self._check_interruption()
@@ -142,13 +158,40 @@ class Driver:
             )
         self._send(f"pulled the image {image}\n")
 
-    def _create(self, passed: Variables) -> None:
+    def _has_shell(self, arguments: list[str]) -> bool:
+        """Try /bin/sh in a container of its own. A failure of the runtime is not a "no"."""
+        self._create(arguments, pass_variables({}, ()))
+        self._check_interruption()
+        error = self._logged_call(
+            ["start", self._name],
+            SETUP_SECONDS,
+            self._runtime.call_seconds,
+            stdout=subprocess.DEVNULL,
+        )
+        if error:
+            raise RuntimeFailure(
+                f"cannot start the container: {error}. Check the job's user, limits and image"
+            )
+        deadline = time.monotonic() + self._runtime.call_seconds
+        while (state := self._inspect()).is_running and time.monotonic() < deadline:
+            self._pause(_POLL_SECONDS)
+            self._check_interruption()
+        if not state.has_exit_code or state.exit_code > _SIGNAL_EXIT_CODES:
+            raise RuntimeFailure(
+                "the test of the image's /bin/sh, which passes secrets to the job, hung or was "
+                "killed; check the image and the job's limits"
+            )
+        self._runtime.remove(self._name)
+        self._tree = None
+        return state.exit_code == SHELL_TEST_EXIT_CODE
+
+    def _create(self, arguments: list[str], passed: Variables) -> None:
         self._check_interruption()
         with _memory_file(passed.env_file) as file:
             self._update(may_exist=True)
             # An interrupted `create` can leave storage behind, so it gets time to finish.
             error = self._logged_call(
-                ["create", "--env-file=/dev/stdin", *passed.arguments, *self._spec["arguments"]],
+                ["create", "--env-file=/dev/stdin", *passed.arguments, *arguments],
                 SETUP_SECONDS,
                 self._runtime.call_seconds,
                 variables=passed.cli_environment,
@@ -167,7 +210,23 @@ class Driver:
             )
         state = self._inspect()
         self._update(image_digest=self._runtime.image_digest(state))
-        check_limits(self._spec["arguments"], state.host_config)
+        check_limits(arguments, state.host_config)
+        if self._spec["is_limited_user"]:
+            self._check_image(state)
+
+    def _check_image(self, state: State) -> None:
+        image = self._runtime.image(state)
+        check_image(image)
+        if self._spec["paths"]["volumes"]:
+            root = None
+            if self._runtime.program == "podman":  # `rm` unmounts it
+                root = self._runtime.call("mount", self._name).strip()
+                if not os.path.exists(root):
+                    raise RuntimeFailure(
+                        "cannot read the image's files to check the job's volumes; "
+                        "run podman on the same host and file system as the daemon"
+                    )
+            check_paths(image["Config"], root, **self._spec["paths"])
 
     def _check_groups(self) -> None:
         if self._runtime.program == "docker":

@@ -12,8 +12,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from msgspec.structs import replace
+
 from croncord.domain.jobs.container_rules import Volume, image_error
-from croncord.node.executors.container_variables import READ_PIPED, needs_shell
+from croncord.node.executors.container_variables import (
+    READ_PIPED,
+    SHELL_TEST_EXIT_CODE,
+    needs_shell,
+)
 from croncord.node.executors.container_volumes import resolve_volume
 from croncord.node.shim.rundir import StartRefused
 from croncord.protocol.ports import LaunchRequest, LogKey
@@ -82,6 +88,8 @@ def create_arguments(
     account: "Account",
     mounts: Sequence[Volume],
     command: Sequence[str],
+    *,
+    has_shell: bool = True,
 ) -> list[str]:
     """Return what follows `RUNTIME create` and the options of `pass_variables`.
 
@@ -95,7 +103,7 @@ def create_arguments(
         resolve_volume(text, settings.allowed_volumes, settings.data_dir, account)
         for text in container.volumes
     ]
-    reads_stdin = bool(piped_variables(request, command))
+    reads_stdin = has_shell and bool(piped_variables(request))
     program, *arguments = *_prelude(settings, request, reads_stdin=reads_stdin), *command
     runtime_options = _podman_options if settings.runtime == "podman" else _docker_options
     relabel = ",relabel=private" if settings.runtime == "podman" else ""  # for SELinux
@@ -131,15 +139,35 @@ def host_groups(request: LaunchRequest, account: "Account") -> list[int]:
     return sorted({account.gid, *account.groups}) if account.is_other and reaches_host else []
 
 
-def piped_variables(request: LaunchRequest, command: Sequence[str]) -> list[str]:
-    """Return the names of the variables that the container reads from stdin. Raises StartRefused.
+def piped_variables(request: LaunchRequest) -> list[str]:
+    """Return the names of the variables that a shell reads from stdin. Raises StartRefused."""
+    return sorted({*_shell_variables(request), *request.secrets, *request.private_environment})
 
-    Secrets are among them if the job needs a shell anyway.
-    """
-    names = {name for it in _variables(request) for name in it if needs_shell(name, it[name])}
-    if names or command[0] in _SHELLS or tuple(command[:2]) in _ENV_SHELLS:
-        names.update(request.secrets, request.private_environment)
-    return sorted(names)
+
+def is_shell_optional(request: LaunchRequest, command: Sequence[str]) -> bool:
+    """Return whether a shell would only serve to keep secrets from the runtime."""
+    runs_shell = command[0] in _SHELLS or tuple(command[:2]) in _ENV_SHELLS
+    return bool(piped_variables(request)) and not (runs_shell or _shell_variables(request))
+
+
+def shell_test_arguments(
+    settings: ContainerSettings, request: LaunchRequest, account: "Account"
+) -> list[str]:
+    """Return `create_arguments` for a container that only shows whether /bin/sh works."""
+    isolated = replace(
+        request,
+        container=replace(request.container, volumes=(), network="none"),
+        working_directory="/",
+        environment={},
+        private_environment={},
+        secrets={},
+    )
+    command = ("/bin/sh", "-c", f"exit {SHELL_TEST_EXIT_CODE}")
+    return create_arguments(settings, isolated, account, (), command)
+
+
+def _shell_variables(request: LaunchRequest) -> set[str]:
+    return {name for it in _variables(request) for name in it if needs_shell(name, it[name])}
 
 
 def _variables(request: LaunchRequest) -> tuple[Mapping[str, str], ...]:

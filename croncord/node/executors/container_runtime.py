@@ -111,6 +111,12 @@ class Runtime(NamedTuple):
     def has_image(self, image: str) -> bool:
         return self._inspect("image", image) is not None
 
+    def image(self, state: State) -> dict[str, Any]:
+        """Inspect a container's image by its ID, since a tag can move."""
+        if found := self._inspect("image", state.image_id):
+            return found
+        raise RuntimeFailure("the image was removed from this node; run the job again")
+
     def image_digest(self, state: State) -> str:
         """Return the digest of a container's image, or its ID if no registry has seen it."""
         if state.image_digest or not state.image_id:

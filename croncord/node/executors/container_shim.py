@@ -246,6 +246,8 @@ class ContainerShim(Shim):
     def _exec_error(self) -> str:
         """Recognize a log that has nothing but the error of executing the command."""
         program, arguments = self._order["argv"][0], self._spec["arguments"]
+        if self._report.lacks_shell:
+            arguments = self._spec["shell_test"]["fallback"]
         advice = "Name a program of the image in the script's #! line or in container.command"
         has_prelude = arguments[arguments.index("--") + 2 :] != self._order["argv"][1:]
         failure = _INIT_FAILURE.fullmatch(self._stderr)

@@ -20,6 +20,9 @@ READ_PIPED: Final = (
 )
 """The shell command that reads `Variables.stdin`. It fails if the line is incomplete."""
 
+SHELL_TEST_EXIT_CODE: Final = 42
+"""Not 0, which a placeholder for /bin/sh could return too."""
+
 _LINE_BYTES_MAX: Final = 60 * 1024
 """Both runtimes read an env-file with a buffer of 64 KiB."""
 _VARIABLE_BYTES_MAX: Final = 127 * 1024

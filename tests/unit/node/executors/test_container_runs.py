@@ -6,6 +6,7 @@ import os
 import shutil
 import signal
 import socket
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -167,8 +168,49 @@ async def test_output_with_an_external_secret_is_rejected(node):
     assert not end.unmasked_outputs
 
 
+def files_with(text, *directories):
+    return subprocess.run(
+        ["grep", "-rl", text, *directories], capture_output=True, check=False
+    ).stdout
+
+
+@pytest.mark.parametrize("shell", ["busybox", "absent"])
+async def test_runtime_stores_secrets_only_for_an_image_without_a_shell(node, podman, shell):
+    image = podman.build(f"localhost/shell:{shell}", files={"bin/sh": Path(shell)})
+    value, is_stored = f"classified-{shell}", shell == "absent"
+    key = await node.ready(
+        f"#!/bin/ash\n{GATED} echo $TOKEN", image=image, secrets={"TOKEN": value}
+    )
+    assert bool(files_with(value, podman.directory, node.directory)) == is_stored
+    node.path(key, "files/go").touch()
+    assert ((await node.end(key)).exit_code, node.logs.output(key)) == (0, b"ready\n***\n")
+    assert (b"podman stores the values of TOKEN" in node.logs.output(key, 2)) == is_stored
+    assert is_stored or not files_with(value, podman.directory, node.directory)
+
+
+async def test_placeholder_for_the_shell_is_no_success(node, podman):
+    image = podman.build("localhost/placeholder:1", files={"bin/sh": "#!/bin/true\n"})
+    end = await node.run("", command=("absent",), image=image, secrets={"TOKEN": "hunter2"})
+    assert (end.outcome, "cannot start 'absent'" in end.detail) == ("start_failed", True)
+
+
+@pytest.mark.parametrize("code", [0, 125])
+async def test_failed_shell_test_stores_no_secret(node, podman, code):
+    node.before("start", f"exit {code}")
+    end = await node.run("", command=("true",), secrets={"TOKEN": "never-stored"})
+    assert (end.outcome, files_with("never-stored", podman.directory)) == ("start_failed", b"")
+
+
+async def test_kill_ends_a_hung_shell_test(node, podman):
+    image = podman.build("localhost/hung:1", files={"bin/sh": "#!/bin/ash\nsleep 1000"})
+    key = await node.launch("", command=("true",), image=image, secrets={"TOKEN": "hunter2"})
+    await eventually(lambda: "running" in podman.containers().values(), "the shell")
+    end = await node.kill(key)
+    assert (end.outcome, end.kill_proof) == ("killed", "runtime")
+
+
 async def test_create_error_is_masked(node):
-    node.before("create", 'echo "Error: bad $(grep TOKEN)" >&2; exit 125')
+    node.before("create", 'echo "Error: bad TOKEN=hunter2-secret" >&2; exit 125')
     end = await node.run("", command=("true",), secrets={"TOKEN": "hunter2-secret"})
     assert end.outcome == "start_failed"
     assert "cannot create the container: bad TOKEN=***" in end.detail
