@@ -26,7 +26,7 @@ _CHECKS: Final = {
     ),
     VAULT: (
         "vault",
-        "Check `vault status` and the node's vault_* settings, then run `croncord secret check`.",
+        "Check `vault status` and the node's vault_* settings, then run `croncord secret check NAME`.",
     ),
     SECRET_COMMAND: (
         "secret commands",
