@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import msgspec
 
-from croncord.domain.capabilities import required_capabilities
+from croncord.domain.capabilities import NO_CAPABILITIES
 from croncord.domain.jobs.eligibility import accepts
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
@@ -106,13 +106,12 @@ def _has_same_nodes(state: ClusterState, upstream: Job, job: Job) -> bool:
     is_same = first.labels == second.labels and set(first.nodes) == set(second.nodes)
     if not (first.every_node and second.every_node and is_same) or job.spec.has_groups:
         return False
-    before, after = (required_capabilities(it.spec, state.secrets) for it in (upstream, job))
-    needs_differ = before != after
-    return not any(
-        accepts(node, upstream.trusted_tags, before) != accepts(node, job.trusted_tags, after)
-        and matches(first, node)
+    # Capabilities do not count, or one unconfigured node would make each run start all nodes' steps.
+    return all(
+        accepts(node, upstream.trusted_tags, NO_CAPABILITIES)
+        == accepts(node, job.trusted_tags, NO_CAPABILITIES)
         for node in state.nodes.values()
-        if node.only_for or needs_differ
+        if node.only_for and matches(first, node)
     )
 
 

@@ -144,17 +144,24 @@ def test_only_capable_nodes_check_file_conditions(cluster, needs):
     assert [name for name in ("n1", "n2") if list(watches_of(cluster.state, name))] == ["n1"]
 
 
-@pytest.mark.parametrize(("needy", "expected"), [("first", {"n1", "n2"}), ("step", {"n1"})])
-def test_each_workflow_step_runs_on_its_own_nodes(cluster, needs, needy, expected):
+@pytest.mark.parametrize(
+    ("needy", "on_n2"), [("first", []), ("step", [("n2", "missed", "no_target")])]
+)
+def test_each_node_continues_with_only_its_own_workflow_step(cluster, needs, needy, on_n2):
+    configure(cluster, "n3", *ALL)
     fields = {"first": {}, "step": {}, needy: needs}
-    first = cluster.add_job("first", "@manual", target=EVERY_NODE, **fields["first"])
-    after = (Dependency(job="first"),)
-    cluster.add_job("step", "@manual", target=EVERY_NODE, after=after, **fields["step"])
+    common = {"target": EVERY_NODE, "misfire": Misfire(window_seconds=5)}
+    first = cluster.add_job("first", "@manual", **common, **fields["first"])
+    cluster.add_job("step", "@manual", after=(Dependency(job="first"),), **common, **fields["step"])
     cluster.trigger(first)
-    cluster.decide()
-    for run in cluster.claim_all():
-        cluster.finish(run)
-    assert {run.target for run in cluster.open_runs()} == expected
+    for _ in range(2):
+        cluster.decide()
+        for run in cluster.claim_all():
+            cluster.finish(run, RunState.FAILED if run.node == "n3" else RunState.SUCCEEDED)
+    cluster.run_until(at(60))
+    steps = sorted((it.target, it.state, it.reason) for it in cluster.rows if it.job == "step")
+    assert steps == [("n1", "succeeded", None), *on_n2, ("n3", "skipped", "dependency_failed")]
+    assert cluster.open_runs() == []
 
 
 def test_a_failure_on_a_node_that_is_no_longer_a_target_stops_counting(cluster, needs):
