@@ -8,8 +8,8 @@ import msgspec
 from croncord.errors import StoreError
 from croncord.protocol.ports import SecretStores
 
-WORKER_SECONDS: Final = 15.0
-"""How long a member waits for a worker's result; longer than the timeout of a store."""
+WORKER_SECONDS: Final = 25.0
+"""How long a member waits for a worker's result; longer than two consecutive reads from a store."""
 
 
 class SecretCheckRequest(msgspec.Struct, frozen=True, kw_only=True):

@@ -67,7 +67,7 @@ class ExternalStores:
                 f"{self._settings.name} has no secret_command named {reference.name}",
                 hint=f"Start that node with --secret-command {reference.name}=PATH.",
             )
-        return await self._commands.join(
+        return await self._commands.join_fresh(
             reference, lambda: read_command(path, reference, TIMEOUT_SECONDS, VALUE_BYTES_MAX)
         )
 

@@ -63,7 +63,7 @@ class VaultReader:
         """Return a text value as it is, and any other value as JSON. Raises StoreError."""
         path, key = reference
         # One request per path, so that a user name and its password are of the same version.
-        fields = await self._reads.join(path, lambda: self._read_path(path))
+        fields = await self._reads.join_fresh(path, lambda: self._read_path(path))
         if key not in fields:
             raise StoreError(
                 f"the Vault secret {path} has no key {key}",

@@ -95,3 +95,19 @@ async def test_concurrent_reads_share_a_call_that_outlives_its_first_caller(prog
     gate.open()
     assert set(await asyncio.gather(*others)) == {"call 1"}
     assert await read() == "call 2"
+
+
+async def test_reads_after_a_rotation_share_a_new_call(program, tmp_path):
+    gate, value = Gate(tmp_path / "gate"), tmp_path / "value"
+    read = program(f"cat value; echo >>calls; {gate.wait}")
+    value.write_text("old value")
+    early = read()
+    await eventually((tmp_path / "calls").exists)
+    value.write_text("new value")
+    late = []
+    for _ in range(3):
+        late.append(read())
+        await asyncio.sleep(0)
+    gate.open()
+    assert await asyncio.gather(early, *late) == ["old value", *["new value"] * 3]
+    assert (tmp_path / "calls").read_text() == "\n\n"

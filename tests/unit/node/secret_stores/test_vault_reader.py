@@ -151,6 +151,20 @@ async def test_one_request_per_path_and_no_cache(mock):
     assert [each.headers["X-Vault-Namespace"] for each in it.requests] == ["admin/shop"] * 2
 
 
+async def test_read_after_a_rotation_does_not_get_an_earlier_response(mock):
+    class Delayed(web.Response):
+        async def prepare(self, request):
+            await may_respond.wait()
+            return await super().prepare(request)
+
+    may_respond = asyncio.Event()
+    it = await mock(Delayed(body=b'{"data": {"password": "old value"}}'))
+    early = asyncio.create_task(it.read(MOCKED))
+    await eventually(lambda: it.requests)
+    may_respond.set()
+    assert (await it.read(MOCKED), await early) == ("hunter2", "old value")
+
+
 async def test_unknown_ca_names_the_setting(mock, files):
     assert "set vault_ca" in await failure(await mock(tls=True), MOCKED)
     assert "PEM" in await failure(await mock(tls=True, vault_ca=files.key), MOCKED)
