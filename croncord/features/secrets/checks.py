@@ -162,27 +162,46 @@ class _Targets(NamedTuple):
     """The nodes that could run a job with the secret if they were configured for its store."""
     blocked_jobs: list[str]
     """The jobs for which none of those nodes is configured."""
+    partial_jobs: list[str]
+    """The every-node jobs for which only some are."""
+
+
+async def placement_warning(state: ClusterState, secret: Secret) -> str:
+    """Name the jobs that lack nodes with the store of an external secret; empty if none do."""
+    targets = await _job_targets(state, secret)
+    setting = setting_for(capability_for(secret.reference))
+    problems = {
+        "these jobs have no eligible node with": targets.blocked_jobs,
+        "these every-node jobs leave out nodes without": targets.partial_jobs,
+    }
+    return "; ".join(
+        f"{text} the setting {setting}: {join_names(jobs)}"
+        for text, jobs in problems.items()
+        if jobs
+    )
 
 
 async def _job_targets(state: ClusterState, secret: Secret) -> _Targets:
     store = {capability_for(secret.reference)} if secret.reference else set()
-    targets = _Targets({}, [])
-    is_blocked: dict[object, bool] = {}
+    targets = _Targets({}, [], [])
+    has_store: dict[object, set[bool]] = {}
     async for job in paced(list(state.jobs.values())):
         if secret.name not in job.spec.secrets or not secret.is_for(tags := job.trusted_tags):
             continue
         target, needs = job.spec.target, required_capabilities(job.spec, state.secrets) - store
         placement = msgspec.json.encode(target), tuple(tags), needs
-        if placement not in is_blocked:
+        if placement not in has_store:
             nodes = [
                 it
                 for it in state.nodes.values()
                 if matches(target, it) and accepts(it, tags, needs)
             ]
             targets.nodes.update((it.name, it) for it in nodes)
-            is_blocked[placement] = not any(store.issubset(it.capabilities) for it in nodes)
-        if is_blocked[placement]:
+            has_store[placement] = {store.issubset(it.capabilities) for it in nodes}
+        if not any(has_store[placement]):
             targets.blocked_jobs.append(job.name)
+        elif target.every_node and not all(has_store[placement]):
+            targets.partial_jobs.append(job.name)
     return targets
 
 

@@ -114,7 +114,7 @@ def _print_saved(secret: ops.SecretView) -> None:
     jobs = f"jobs tagged {fmt.cell(' or '.join(secret.tags))}" if secret.tags else "all jobs"
     echo(f"Saved secret {fmt.cell(secret.name)}. It is available to {jobs}.")
     if secret.warning:
-        note(f"Warning: {fmt.cell(secret.warning)}, so jobs with this secret cannot run yet.")
+        note(f"Warning: {fmt.cell(secret.warning)}. Add the setting and restart the nodes.")
     elif secret.reference:
         note(f"To test the reference, run `croncord secret check {fmt.cell(secret.name)}`.")
 

@@ -48,7 +48,7 @@ class SecretView(View, frozen=True, kw_only=True, omit_defaults=True):
 
     An external secret has a `source`. Its reference, `from`, is returned only to admins. For such a
     secret, `is_readable` means only that some node is configured for its store; if none is, `warning`
-    names the missing setting.
+    names the missing setting. When you set a secret, it also names the jobs that lack such nodes.
     """
 
     name: str

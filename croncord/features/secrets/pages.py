@@ -56,6 +56,8 @@ class SecretPages:
         secret = await self._secrets.put(caller, SecretDefinition(secret=name, body=body))
         jobs = f"jobs tagged {' or '.join(secret.tags)}" if secret.tags else "all jobs"
         advice = "Select Check to test it." if reference else "New runs will use this value."
+        if secret.warning:
+            advice = f"Warning: {secret.warning}."
         return see_other(HERE, f"Secret {name} saved for {jobs}. {advice}")
 
     async def check(self, request: web.Request) -> web.Response:

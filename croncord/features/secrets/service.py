@@ -14,7 +14,7 @@ from croncord.domain.fields import read_fields
 from croncord.domain.jobs.validation import environment_errors
 from croncord.errors import FieldError, Invalid, NotReady
 from croncord.features.secrets import operations as ops
-from croncord.features.secrets.checks import SecretChecks
+from croncord.features.secrets.checks import SecretChecks, placement_warning
 from croncord.features.secrets.key_rotation import reseal
 from croncord.operations import Input
 from croncord.service import Services
@@ -80,7 +80,11 @@ class SecretService:
             return PutSecret(at=at, by=caller.name, secret=secret)
 
         secret: Secret = await self._state_client.propose(command)
-        return (await self._views(caller, secret))[0]
+        (view,) = await self._views(caller, secret)
+        if not secret.reference or view.warning:
+            return view
+        warning = await placement_warning(self._state_client.state, secret)
+        return msgspec.structs.replace(view, warning=warning)
 
     @implements(ops.CHECK_SECRET)
     async def check(self, caller: Caller, request: ops.SecretCheck) -> ops.SecretCheckReport:

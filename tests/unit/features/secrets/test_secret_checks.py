@@ -72,6 +72,23 @@ async def test_jobs_select_the_nodes_and_each_needs_a_configured_one(members, of
     assert await members.check("w2") == (True, {"w2": "ok"})
 
 
+@pytest.mark.parametrize(
+    ("only_for", "every_node", "warning"),
+    [
+        ("a", False, ""),
+        ("b", False, "these jobs have no eligible node with the setting vault_address: one"),
+        ("a", True, "these every-node jobs leave out nodes without the setting vault_address: one"),
+    ],
+)
+async def test_setting_a_reference_names_the_jobs_that_lose_nodes(
+    members, office, only_for, every_node, warning
+):
+    members.add_worker("w1", only_for=(only_for,))
+    await office.job("one", tags=["a"], secrets=["DB"], target={"every_node": every_node})
+    definition = SecretDefinition(secret="DB", body={"from": "vault:kv/db#new"})
+    assert (await office.secrets.put(ADMIN, definition)).warning == warning
+
+
 @pytest.mark.parametrize("error", [None, Unreachable("no route"), NotFound("older release")])
 async def test_node_without_a_result_fails_the_check(members, error):
     members.add_worker("w1")
