@@ -2,10 +2,12 @@
 
 import hashlib
 import itertools
+import os
 import re
 import signal
 import zlib
 from contextlib import suppress
+from pathlib import Path
 
 import psutil
 import pytest
@@ -192,7 +194,8 @@ def unpacked(data):
 def traces(site):
     """Return the content of each file of the nodes, and the arguments of their processes."""
     found = {"arguments": b""}
-    for path in site.directory.rglob("*"):
+    # `rglob` fails if a node removes a run directory during the walk.
+    for path in (Path(root, it) for root, _, names in os.walk(site.directory) for it in names):
         with suppress(FileNotFoundError):
             if path.is_file() and path.name != "reserve":  # preallocated, and never written
                 found[str(path.relative_to(site.directory))] = unpacked(path.read_bytes())
