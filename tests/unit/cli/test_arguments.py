@@ -29,7 +29,7 @@ WRONG = [
     (["job", "list", "--limit", "many"], "'many' is not a positive integer"),
     (["job", "show"], "required: NAME"),
     (["--url", "http://127.0.0.1:9", "job", "show", "K\udcf6ln"], "'K\\udcf6ln' is not UTF-8"),
-    (["job", "create", "a"], "required: --script"),
+    (["job", "create", "a"], "--script is required"),
     (["job", "create", "--script", "x"], "required: NAME"),
     ([*CREATE, "--env", "NOVALUE"], "'NOVALUE' is not in KEY=VALUE format"),
     ([*CREATE, "--label", "=x"], "'=x' is not in KEY=VALUE format"),

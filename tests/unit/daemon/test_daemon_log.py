@@ -11,8 +11,8 @@ from croncord.daemon import daemon_log
 from croncord.daemon.daemon_log import SIMILAR_MAX, WINDOWS_MAX, LimitedHandler
 
 
-@pytest.fixture
-def _journal(monkeypatch, capfd):
+def connect_journal(monkeypatch):
+    """Not a fixture, because `capfd` replaces its file between the setup and the test."""
     found = os.fstat(2)
     monkeypatch.setenv("JOURNAL_STREAM", f"{found.st_dev}:{found.st_ino}")
 
@@ -34,15 +34,15 @@ def said(capfd):
     root.setLevel(level)
 
 
-@pytest.mark.usefixtures("_journal")
-def test_each_line_of_the_journal_has_its_priority_and_no_second_time(said):
+def test_each_line_of_the_journal_has_its_priority_and_no_second_time(said, monkeypatch):
+    connect_journal(monkeypatch)
     lines = said("text")
     assert lines[:2] == ["<7>DEBUG   root: one", "<4>WARNING root: two"]
     assert lines[2:] == ["<3>ERROR   root: three", "<3>ValueError: gone"]
 
 
-@pytest.mark.usefixtures("_journal")
-def test_json_lines_have_it_too(said):
+def test_json_lines_have_it_too(said, monkeypatch):
+    connect_journal(monkeypatch)
     priorities = [(line[:3], json.loads(line[3:])["level"]) for line in said("json")]
     assert priorities == [("<7>", "debug"), ("<4>", "warning"), ("<3>", "error")]
 
