@@ -29,7 +29,7 @@ from croncord.client.waiting import (
     with_wait_begun,
 )
 from croncord.domain.fields import merge_patch, write_compatible
-from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.errors import ConfigError
 from croncord.jobfiles.formats import format_of
 from croncord.operations import Json
@@ -185,7 +185,7 @@ async def run_job(client: Transport, args: argparse.Namespace) -> int:
     if args.json and not args.follow:
         print_json(reply.json)
     else:
-        for line in _result_lines(reply.value):
+        for line in _result_lines(reply.value, is_followed=args.follow):
             (note if args.follow else echo)(line)
     return 0 if reply.value.outcome.state == RunState.SUCCEEDED else 1
 
@@ -201,11 +201,19 @@ async def _follow_all_nodes(client: Transport, run: RunView) -> None:
             await follow_run(client, other.id, 1)
 
 
-def _result_lines(run: RunWithOutcome) -> list[str]:
+def _result(run: RunView, *, is_followed: bool) -> str:
+    """Summarize a run, with the cause of a failed start unless its logs have shown it."""
+    cause = run.detail if run.reason == Reason.START_FAILED else ""
+    if not cause or (is_followed and cause in (run.excerpt or "")):
+        return summary(run)
+    return f"{summary(run)}\n  {fmt.printable(cause)}"
+
+
+def _result_lines(run: RunWithOutcome, *, is_followed: bool) -> list[str]:
     """Describe a finished run; for several nodes, name each one on which it did not succeed."""
     outcome = run.outcome
     if run.shard_count == len(outcome.runs) == 1:
-        return [summary(run)]
+        return [_result(run, is_followed=is_followed)]
     if run.group:
         return [f"{fmt.cell(run.job)} {outcome.summary}.", *failed_members(run)]
     return [
@@ -247,7 +255,7 @@ async def try_job(client: Transport, args: argparse.Namespace) -> int:
     with contextlib.redirect_stdout(sys.stderr if args.json else sys.stdout):
         await follow_run(client, run.id, run.attempt)
     reply = await wait_until_ended(client, run.id)
-    print_reply(args, reply, lambda run: note(summary(run)))
+    print_reply(args, reply, lambda run: note(_result(run, is_followed=True)))
     return 0 if reply.value.state == RunState.SUCCEEDED else 1
 
 

@@ -131,6 +131,26 @@ def test_a_test_run_with_json_sends_its_logs_to_standard_error(croncord, node, t
     assert "out\n" in err
 
 
+@pytest.mark.usefixtures("job")
+@pytest.mark.parametrize("logged", ["", "no such volume"])
+@pytest.mark.parametrize("command", ["run backup --wait", "run backup --follow", "try {}"])
+def test_the_cause_of_a_failed_start_is_printed_once(croncord, node, tmp_path, command, logged):
+    (tmp_path / "t.sh").write_text("true")
+
+    async def refuse():
+        run = await next_run(node.office)
+        await node.office.launch(run)
+        await node.office.write(run, f"{logged}\n".encode())
+        await node.office.finish(
+            run, "failed", reason="start_failed", detail="no such volume", excerpt=logged
+        )
+
+    playing = node.start(refuse())
+    status, out, err = croncord("job", *command.format(tmp_path / "t.sh").split())
+    playing.result()
+    assert (status, (out + err).count("no such volume")) == (1, 1)
+
+
 def test_only_one_job_is_tried_at_a_time(croncord, tmp_path):
     path = tmp_path / "jobs.json"
     path.write_text('{"jobs": [{"name": "a", "script": "1"}, {"name": "b", "script": "1"}]}')
