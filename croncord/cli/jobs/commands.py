@@ -25,7 +25,7 @@ from croncord.cli.output import (
 from croncord.cli.parser import Nouns, Verbs, add_noun, add_verb, at_least_one
 from croncord.cli.runs.commands import add_run_filters, find_runs, print_runs
 from croncord.client.http import Transport
-from croncord.domain.jobs.container_rules import has_command
+from croncord.domain.jobs.container_rules import has_command, has_image
 from croncord.domain.jobs.field_table import unusual
 from croncord.errors import ConfigError
 from croncord.operations import jobs as ops
@@ -289,6 +289,11 @@ def _describe_target(target: JobTarget) -> str:
 async def create_job(client: Transport, args: argparse.Namespace) -> None:
     fields = {"name": args.name, **fields_of(args)}
     if args.script is None and not has_command(fields):
+        if has_image(fields):
+            raise ConfigError(
+                "--image needs --script or --command",
+                hint="The image's ENTRYPOINT and CMD are not used. To run them, pass them in --command.",
+            )
         raise ConfigError(
             "--script is required", hint="Add `--script FILE`, or `--image` with `--command`."
         )

@@ -9,6 +9,9 @@ from croncord.errors import FieldError
 
 MEMORY_BYTES_MIN: Final = 6 * 2**20
 """Docker refuses a lower limit, and runc needs about this much to start a process."""
+NOTHING_TO_RUN_HINT: Final = (
+    "add a script or set container.command, because the image's ENTRYPOINT and CMD are not used"
+)
 
 _OWN_MOUNTS: Final = "/croncord"
 _EXAMPLE: Final = "registry.example.com/team/report:1.4"
@@ -178,6 +181,8 @@ def container_conflicts(spec: JobSpec) -> Iterator[FieldError]:
         yield FieldError(
             "container.command", "cannot be combined with a script; remove one of them"
         )
+    elif re.fullmatch(r"#!\S*sh", spec.script.strip()):
+        yield FieldError("script", f"has no commands; {NOTHING_TO_RUN_HINT}")
     if spec.nice:
         yield FieldError(
             "nice", "does not apply in a container; set it to 0 and use limits.cpu_percent"

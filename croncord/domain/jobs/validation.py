@@ -17,6 +17,7 @@ from croncord.domain.calendars import business_calendar
 from croncord.domain.fields import ERRORS_MAX, utc_milliseconds, wrong_fields
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.container_rules import (
+    NOTHING_TO_RUN_HINT,
     container_conflicts,
     container_errors,
     has_command,
@@ -132,7 +133,7 @@ def read_job_fields(fields: Mapping[str, Any]) -> JobSpec:
 
 def _with_command_hint(error: FieldError, fields: Mapping[str, Any]) -> FieldError:
     if has_image(fields) and error.field == "script" and not fields.get("script"):
-        return FieldError("script", f"{error.message}; add a script, or set container.command")
+        return FieldError("script", f"{error.message}; {NOTHING_TO_RUN_HINT}")
     return error
 
 

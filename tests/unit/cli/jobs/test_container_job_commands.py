@@ -69,3 +69,9 @@ def test_audit_log_has_the_image_but_not_the_arguments(job, croncord):
     assert "image tools:1 → tools:2" in log
     assert "volumes /a:/b" in log
     assert "a, b" not in log
+
+
+def test_image_alone_is_refused_with_the_reason(croncord):
+    status, _, err = croncord("job", "create", "idle", "--image", "tools:1")
+    assert status == 2
+    assert "ENTRYPOINT" in err

@@ -71,3 +71,10 @@ async def test_script_check_does_not_assume_the_interpreters_of_the_host(office)
     body = {"name": "a", "container": "tools", "script": "a=(1 2)\n"}
     report = await office.services.jobs.checks.validate(ADMIN, JobFields(body=body))
     assert (report.script.interpreter, report.script.findings) == ("/bin/sh", [])
+
+
+@pytest.mark.parametrize("script", ["", "#!/bin/bash\r\n", "#!/bin/sh\r\n\r\n"])
+async def test_image_without_anything_to_run_is_refused(visitor, office, script):
+    typed = {"name": "idle", "script": script, "container.image": "tools:1"}
+    assert "ENTRYPOINT" in await (await visitor.post("/jobs/new", FORM | typed)).text()
+    assert len(office.services.replica.state.jobs) == 1
