@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
 from typing import Final
+from weakref import WeakValueDictionary
 
 from croncord.domain.jobs.container_rules import Volume, parse_volume
 from croncord.node.executors.container_options import (
@@ -24,6 +25,7 @@ from croncord.node.executors.container_options import (
 )
 from croncord.node.executors.container_recovery import in_own_thread
 from croncord.node.executors.container_runtime import Runtime, RuntimeFailure
+from croncord.node.pace import FifoThrottle
 from croncord.node.process import launch_spec
 from croncord.node.process.forker import Forker
 from croncord.node.process.launcher import Answer, zygote_command
@@ -36,11 +38,13 @@ log = logging.getLogger(__name__)
 
 CALL_SECONDS: Final = 30.0
 """Timeout of the runtime's quick commands, such as `inspect`, `kill` and `rm`."""
+VOLUME_SECONDS: Final = 30.0
 SWEEP_SECONDS: Final = 60.0
 MOUNT_POINT: Final = "/croncord"
 
 _ZYGOTE = Path(__file__).with_name("container_shim.py")
 _READ_ONLY = (rundir.SCRIPT, rundir.UPSTREAM_RUNS)
+_Prepared = tuple[launch_spec.Draft, list[Volume]]
 
 
 class ContainerExecutor:
@@ -49,6 +53,7 @@ class ContainerExecutor:
         runs: Path,
         settings: ContainerSettings,
         python: str,
+        pace: FifoThrottle,
         unfinished: Callable[[], Iterable[LogKey]],
     ) -> None:
         """`unfinished` returns the attempts whose containers must stay."""
@@ -56,6 +61,10 @@ class ContainerExecutor:
         self._settings = settings
         self._runtime = Runtime(settings.runtime, dict(settings.cli_environment), CALL_SECONDS)
         self._unfinished = unfinished
+        self._pace = pace
+        self._volume_checks: WeakValueDictionary[tuple[str, ...], asyncio.Lock] = (
+            WeakValueDictionary()
+        )
         self._forker = Forker(zygote_command(python, _ZYGOTE))
         self._sweeper: asyncio.Task[None] | None = None
 
@@ -63,8 +72,16 @@ class ContainerExecutor:
         await self._forker.start()
         self._sweeper = asyncio.create_task(self._keep_sweeping(), name="leftover-containers")
 
-    def launch(self, request: LaunchRequest, now_ms: int, supervision: Supervision) -> Answer:
-        draft, mounts = self._draw_up(request, now_ms)
+    async def launch(self, request: LaunchRequest, now_ms: int, supervision: Supervision) -> Answer:
+        if request.container.volumes:
+            draft, mounts = await self._draw_up_with_volumes(request, now_ms)
+        else:
+            draft, mounts = await self._pace.to_thread(partial(self._draw_up, request, now_ms))
+        return await self._pace.to_thread(partial(self._launch, draft, mounts, supervision))
+
+    def _launch(
+        self, draft: launch_spec.Draft, mounts: list[Volume], supervision: Supervision
+    ) -> Answer:
         launch_spec.write(draft)
         for mount in mounts:
             _open_to_all(Path(mount.source))
@@ -79,9 +96,25 @@ class ContainerExecutor:
                 await self._sweeper
         await self._forker.stop()
 
-    def _draw_up(
-        self, request: LaunchRequest, now_ms: int
-    ) -> tuple[launch_spec.Draft, list[Volume]]:
+    async def _draw_up_with_volumes(self, request: LaunchRequest, now_ms: int) -> _Prepared:
+        """Let a hung file system block one thread per list of volumes, outside the shared pool."""
+        volumes = request.container.volumes
+        lock = self._volume_checks.setdefault(volumes, asyncio.Lock())
+        try:
+            async with asyncio.timeout(VOLUME_SECONDS):
+                await lock.acquire()
+                check = in_own_thread(partial(self._draw_up, request, now_ms))
+                check.add_done_callback(lambda _: lock.release())
+                check.add_done_callback(asyncio.Future.exception)  # obsolete after the timeout
+                return await asyncio.shield(check)
+        except TimeoutError:
+            raise rundir.StartRefused(
+                f"the check of the volumes {', '.join(volumes)} did not finish within "
+                f"{VOLUME_SECONDS:g} s; look for a hung file system among them and in the node's "
+                "container_volume setting"
+            ) from None
+
+    def _draw_up(self, request: LaunchRequest, now_ms: int) -> _Prepared:
         account = launch_spec.job_account(request.user, needs_own_user=request.needs_own_user)
         script = prepare_script(request.script, "/bin/sh")
         directory = f"{self._runs}/{launch_spec.directory_name(request.key)}"

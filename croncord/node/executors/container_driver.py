@@ -33,7 +33,7 @@ from croncord.node.executors.container_runtime import (
     State,
     last_error,
 )
-from croncord.node.executors.container_tree import ContainerTree, find_tree
+from croncord.node.executors.container_tree import ChangeWatch, ContainerTree, find_tree
 from croncord.node.executors.container_variables import (
     SHELL_TEST_EXIT_CODE,
     Variables,
@@ -99,6 +99,7 @@ class Driver:
         self._directory = directory
         self._shim = shim
         self._tree: ContainerTree | None = None
+        self._process_limit: ChangeWatch | None = None
         self._stop_requested_at = math.inf
         self._kill_at = math.inf
 
@@ -116,8 +117,7 @@ class Driver:
                 )
                 arguments, passed = test["fallback"], pass_variables(self._order["environment"], ())
             self._create(arguments, passed)
-            if self._spec["groups"]:
-                self._check_groups()
+            self._initialize()
             self._check_interruption()
             client = self._start(passed.stdin, stdout, stderr)
         except _Interrupted:
@@ -228,9 +228,12 @@ class Driver:
                     )
             check_paths(image["Config"], root, **self._spec["paths"])
 
-    def _check_groups(self) -> None:
-        if self._runtime.program == "docker":
+    def _initialize(self) -> None:
+        """Verify the groups and watch the process limit before the job's command can run."""
+        groups, processes = self._spec["groups"], self._order["processes"]
+        if groups and self._runtime.program == "docker":
             check_runc_version(self._runtime)
+        if self._runtime.program == "docker" or not (groups or processes):
             return
         if error := self._logged_call(
             ["init", self._name],
@@ -242,7 +245,11 @@ class Driver:
                 f"cannot start the container: {error}. "
                 "Check the job's working_directory, user, limits and container settings"
             )
-        check_process_groups(self._inspect().pid, self._spec["groups"])
+        state = self._inspect()
+        if groups:
+            check_process_groups(state.pid, groups)
+        if processes and (tree := find_tree(state)):
+            self._process_limit = tree.watch_process_limit()
 
     def _logged_call(
         self, arguments: list[str], seconds: float, seconds_after_stop: float, **options: Any
@@ -278,18 +285,14 @@ class Driver:
         options = ("--interactive", "--detach-keys=") if stdin else ()
         arguments = ("start", "--attach", *options, self._name)
         with _memory_file(stdin) as file:
-            # SIGKILL, because the client would forward SIGTERM to the container.
-            return self._spawn(
-                *arguments, on_death=signal.SIGKILL, stdin=file, stdout=stdout, stderr=stderr
-            )
+            return self._spawn(*arguments, stdin=file, stdout=stdout, stderr=stderr)
 
-    def _spawn(
-        self, *arguments: str, on_death: int = signal.SIGTERM, **options: Any
-    ) -> subprocess.Popen[bytes]:
-        """Start a command that receives the signal `on_death` if this process dies."""
-        return self._runtime.spawn(
-            *arguments, preexec_fn=lambda: _prctl(_PR_SET_PDEATHSIG, on_death, 0, 0, 0), **options
-        )
+    def _spawn(self, command: str, *arguments: str, **options: Any) -> subprocess.Popen[bytes]:
+        # An interrupted start leaves processes that Podman does not know about, so it outlives a
+        # killed driver. It ends when the container is removed.
+        if command not in ("init", "start"):
+            options["preexec_fn"] = lambda: _prctl(_PR_SET_PDEATHSIG, signal.SIGTERM, 0, 0, 0)
+        return self._runtime.spawn(command, *arguments, **options)
 
     # From the start to the end
 
@@ -372,6 +375,8 @@ class Driver:
         memory, processes = (self._order[it] is not None for it in ("memory_bytes", "processes"))
         if memory and self._has_oom_file():
             return "limit_memory"
+        if self._process_limit and self._process_limit.has_changed():
+            return "limit_processes"
         return self._tree.group.broken(memory=memory, processes=processes) if self._tree else ""
 
     def _has_oom_file(self) -> bool:

@@ -53,8 +53,8 @@ async def _wait_for_driver(directory: Path, order: Mapping[str, Any]) -> None:
     send(driver, signal.SIGKILL)
 
 
-async def in_own_thread(call: Callable[[], T]) -> T:
-    """Like `asyncio.to_thread`, but a hung runtime blocks neither the shared pool nor shutdown."""
+def in_own_thread(call: Callable[[], T]) -> asyncio.Future[T]:
+    """Like `asyncio.to_thread`, but a hung call blocks neither the shared pool nor shutdown."""
     future: Future[T] = Future()
     future.set_running_or_notify_cancel()
 
@@ -65,4 +65,4 @@ async def in_own_thread(call: Callable[[], T]) -> T:
             future.set_exception(error)
 
     threading.Thread(target=run, name="container-runtime", daemon=True).start()
-    return await asyncio.wrap_future(future)
+    return asyncio.wrap_future(future)

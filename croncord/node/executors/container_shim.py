@@ -229,7 +229,9 @@ class ContainerShim(Shim):
             cause = report.lost or f"the container's exit code is unknown: {report.runtime_error}"
         else:
             self._outcome = "exited"
-        notes = (cause, cleanup_note(self._order, report), report.note)
+        if leftover := cleanup_note(self._order, report):  # a retry replaces the run's `detail`
+            self._capture.note(self._masked(f"{leftover}\n".encode()))
+        notes = (cause, leftover, report.note)
         self._notes += [self._masked(it.encode()).decode(errors="replace") for it in notes if it]
         self._has_children = False
 

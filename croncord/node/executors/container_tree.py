@@ -6,24 +6,58 @@ can do both, unless the container runs in a virtual machine or belongs to anothe
 Imported by the container shim: standard library only.
 """
 
+import contextlib
+import ctypes
 import os
 import signal
+import struct
 
 from croncord.node.executors.container_runtime import State
 from croncord.node.shim.cgroup import MEMORY, PROCESSES, Cgroup
 from croncord.node.shim.kill import Process, below, is_running, look, send
 
 _INIT_NAMES = ("podman-init", "docker-init", "init")
+_IN_MODIFY = 2
+_EVENT = struct.Struct("iIII")
+_libc = ctypes.CDLL(None)
+
+
+class ChangeWatch:
+    """An inotify watch on one file, which reports a change even after the file is removed."""
+
+    def __init__(self, descriptor: int) -> None:
+        self._descriptor = descriptor
+        self._events = 0
+
+    def has_changed(self) -> bool:
+        with contextlib.suppress(BlockingIOError):
+            for _, mask, _, _ in _EVENT.iter_unpack(os.read(self._descriptor, 4096)):
+                self._events |= mask
+        return bool(self._events & _IN_MODIFY)
 
 
 class ContainerTree:
-    def __init__(self, init: Process, group: Cgroup) -> None:
+    def __init__(self, init: Process, places: dict[str, str]) -> None:
         self._init = init
-        self.group = group
+        self._places = places
+        self.group = Cgroup(places)
 
     @property
     def is_alive(self) -> bool:
         return is_running(self._init.pid, self._init.started)
+
+    def watch_process_limit(self) -> ChangeWatch | None:
+        """Watch the count of refused forks, which the runtime removes when the container exits.
+
+        Returns None if the host allows no watch, which leaves only polling.
+        """
+        place = self._places.get(PROCESSES)
+        if not place or (descriptor := _libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)) < 0:
+            return None
+        if _libc.inotify_add_watch(descriptor, os.fsencode(f"{place}/pids.events"), _IN_MODIFY) < 0:
+            os.close(descriptor)
+            return None
+        return ChangeWatch(descriptor)
 
     def terminate(self) -> bool:
         """Send SIGTERM to every process except init, which would forward a second one.
@@ -59,7 +93,7 @@ def find_tree(state: State) -> ContainerTree | None:
         for role in (MEMORY, PROCESSES):
             if state.id in path and controller in ("", role):
                 places[role] = f"/sys/fs/cgroup/{controller}{path}"
-    return ContainerTree(init, Cgroup(places)) if places else None
+    return ContainerTree(init, places) if places else None
 
 
 def _read(pid: int, name: str) -> str:

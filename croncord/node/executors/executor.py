@@ -15,8 +15,8 @@ class Executor(Protocol):
     async def start(self) -> None:
         """Start the zygote and any background work. Raises OSError."""
 
-    def launch(self, request: LaunchRequest, now_ms: int, supervision: Supervision) -> Answer:
-        """Write the run directory and request a shim. Blocks. Raises StartRefused, OSError."""
+    async def launch(self, request: LaunchRequest, now_ms: int, supervision: Supervision) -> Answer:
+        """Write the run directory and request a shim. Raises StartRefused, OSError."""
 
     async def stop(self) -> None:
         """Release all resources. Running attempts continue."""

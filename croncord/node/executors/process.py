@@ -4,6 +4,7 @@ import contextlib
 from functools import partial
 from pathlib import Path
 
+from croncord.node.pace import FifoThrottle
 from croncord.node.process import launch_spec
 from croncord.node.process.cgroup_root import CgroupRoot
 from croncord.node.process.forker import Meta
@@ -14,15 +15,21 @@ from croncord.protocol.ports import LaunchRequest
 
 
 class ProcessExecutor:
-    def __init__(self, runs: Path, groups: CgroupRoot, launcher: Launcher) -> None:
+    def __init__(
+        self, runs: Path, groups: CgroupRoot, launcher: Launcher, pace: FifoThrottle
+    ) -> None:
         self._runs = runs
         self._groups = groups
         self._launcher = launcher
+        self._pace = pace
 
     async def start(self) -> None:
         await self._launcher.start()
 
-    def launch(self, request: LaunchRequest, now_ms: int, supervision: Supervision) -> Answer:
+    async def launch(self, request: LaunchRequest, now_ms: int, supervision: Supervision) -> Answer:
+        return await self._pace.to_thread(partial(self._launch, request, now_ms, supervision))
+
+    def _launch(self, request: LaunchRequest, now_ms: int, supervision: Supervision) -> Answer:
         draft = launch_spec.draw_up(self._runs, request, now_ms, self._groups)
         cgroup = launch_spec.cgroup_path(request, draft.order)
         plan = plan_of(draft.order, has_secrets=request.has_secrets)

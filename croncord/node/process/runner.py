@@ -10,7 +10,6 @@ import logging
 import shutil
 import sys
 from collections.abc import Coroutine, Iterable, Sequence
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -77,17 +76,19 @@ class ProcessRunner:
         self._logs = logs
         self._clock = clock
         self._groups = groups
+        self._pace = FifoThrottle()
         self._forker = Launcher(python, runs)
-        self._processes: Executor = ProcessExecutor(runs, groups, self._forker)
+        self._processes: Executor = ProcessExecutor(runs, groups, self._forker, self._pace)
         self._containers: Executor | None = None
         if containers is not None:
             # Nodes without a container runtime do not load this code.
             from croncord.node.executors.container import ContainerExecutor  # noqa: PLC0415
 
-            self._containers = ContainerExecutor(runs, containers, python, self._unfinished)
+            self._containers = ContainerExecutor(
+                runs, containers, python, self._pace, self._unfinished
+            )
         self._attempts: dict[LogKey, _Attempt] = {}
         self._burst = Burst(0.0)
-        self._pace = FifoThrottle()
         self._watch: asyncio.Task[None] | None = None
 
     def active_attempts(self) -> list[LogKey]:
@@ -249,8 +250,7 @@ class ProcessRunner:
         burst = self._burst = self._burst.joined_by(request.not_before)
         try:
             try:
-                ordering = partial(self._executor(request).launch, request, now_ms, supervision)
-                answer = await self._pace.to_thread(ordering)
+                answer = await self._executor(request).launch(request, now_ms, supervision)
                 supervision.shim.meta = await answer()
             finally:
                 launched.set()

@@ -7,6 +7,8 @@ import shutil
 import signal
 import socket
 import subprocess
+import threading
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -16,10 +18,11 @@ from waiting import HANG_SECONDS, eventually
 import croncord
 from croncord.clock import SystemClock
 from croncord.domain.model import Container
-from croncord.node.executors import container
+from croncord.node.executors import container, container_options
 from croncord.node.executors.container_options import ContainerSettings, container_name
 from croncord.node.process.runner import ProcessRunner
 from croncord.node.shim.kill import below, look
+from croncord.node.shim.rundir import StartRefused
 
 pytestmark = pytest.mark.heavy
 
@@ -53,8 +56,8 @@ class Node:
         self.runner = ProcessRunner(runs, self.logs, SystemClock(), containers=self.settings)
         await self.runner.start()
 
-    def request(self, script, image=IMAGE, pull="missing", command=(), **changes):
-        spec = Container(image=image, pull=pull, command=command, network="none")
+    def request(self, script, image=IMAGE, pull="missing", command=(), volumes=(), **changes):
+        spec = Container(image=image, pull=pull, command=command, volumes=volumes, network="none")
         return self._request(script, container=spec, files_bytes=10_000, **changes)
 
     async def launch(self, script, **changes):
@@ -306,6 +309,35 @@ async def test_limits(node, script, limits, outcome):
     assert (await node.run(script, **limits)).outcome == outcome
 
 
+@pytest.mark.parametrize(("children", "outcome"), [(18, "exited"), (19, "limit_processes")])
+async def test_process_limit_is_detected_after_the_control_group_is_gone(node, children, outcome):
+    run = f'{shutil.which("podman")} "$@"'
+    node.before("start", f"kill -STOP $PPID; {run}; kill -CONT $PPID; exit")
+    end = await node.run(f"({'sleep 1000 & ' * children}); exit 0", processes=20)
+    assert (end.outcome, end.exit_code) == (outcome, 0)
+
+
+async def test_hung_volume_fails_only_its_own_runs(node, monkeypatch, bench_request):
+    responds, checks = threading.Event(), []
+
+    def resolve_volume(text, *_):
+        checks.append(text)
+        responds.wait(HANG_SECONDS)
+        raise StartRefused("responded")
+
+    monkeypatch.setattr(container_options, "resolve_volume", resolve_volume)
+    monkeypatch.setattr(container, "VOLUME_SECONDS", 0.1)
+    run = partial(node.run, "true", volumes=("/hung:/hung",))
+    for end in await asyncio.gather(*(run() for _ in range(40))):
+        assert (end.outcome, "/hung" in end.detail) == ("start_failed", True)
+    await node.runner.launch(plain := bench_request("true"))
+    assert (await node.end(plain.key)).exit_code == (await node.run("true")).exit_code == 0
+    assert ("/hung" in (await run()).detail, len(checks)) == (True, 1)
+    monkeypatch.setattr(container, "VOLUME_SECONDS", HANG_SECONDS)
+    responds.set()
+    assert (await run()).detail == "responded"
+
+
 async def test_kill_reaches_the_foreground_child_and_logs_the_trap(node):
     key = await node.ready(f"trap 'echo cleanup; exit 0' TERM; sh -c '{SLEEP}'; exit 9")
     end = await node.kill(key)
@@ -357,6 +389,7 @@ async def test_kill_is_unconfirmed_until_the_runtime_works_again(node, podman, m
     assert (end.outcome, end.kill_proof) == ("killed", "none")
     assert "may still be running" in end.detail
     assert "database is locked" in end.detail
+    assert b"may still be running" in node.logs.output(key, 3)
     for command in ("inspect", "kill", "rm"):
         node.before(command, "")
     await eventually(lambda: not podman.containers(), "the removal")
@@ -413,6 +446,25 @@ async def test_killed_supervisor_ends_the_container(node, roles):
     assert (end.outcome, end.exit_code, end.kill_proof) == ("runner_killed", None, "runtime")
     assert end.image_digest
     assert end.files.count == 1
+
+
+@pytest.mark.parametrize("processes", [None, 20])
+async def test_driver_killed_during_the_start_leaves_no_process(node, processes):
+    runc, held = node.directory / "runc", node.directory / "held"
+    runc.write_text(
+        f'#!/bin/sh\n{shutil.which("runc")} "$@" || exit\ncase "$*" in *"create --bundle"*)\n'
+        f"echo $PPID > {held}; while [ -e {held} ]; do /bin/sleep 0.05; done;; esac"
+    )
+    runc.chmod(0o700)
+    node.before("create", f'set -- --runtime={runc} "$@"')
+    key = await node.launch(SLEEP, processes=processes, kill_grace_seconds=0)
+    await eventually(lambda: held.exists() and held.read_text(), "the container's first process")
+    monitor, driver = int(held.read_text()), node.pid(key, "driver")
+    node.crash(key, "driver")
+    await eventually(lambda: is_gone(driver), "the driver's exit")
+    held.unlink()
+    assert (await node.end(key)).outcome == "runner_killed"
+    await eventually(lambda: is_gone(monitor), "the exit of conmon")
 
 
 async def test_reboot_is_lost_even_if_the_runtime_is_no_longer_configured(node, podman):
