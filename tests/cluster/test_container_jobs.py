@@ -152,8 +152,15 @@ def test_a_kill_is_confirmed_by_the_runtime_although_the_script_ignores_sigterm(
 
 
 def test_a_timeout_removes_the_container_while_the_daemon_is_down(site):
-    site.define("endless", WAITS, timeout_seconds=8, kill_grace_seconds=1)
-    run = site.running("endless")
+    def launched(seconds):
+        site.define(f"endless-{seconds}", WAITS, timeout_seconds=seconds, kill_grace_seconds=1)
+        launch = site.shared / site.start(f"endless-{seconds}")
+        path = f"/api/v1/runs/{launch.name}"
+        wait_for(lambda: launch.exists() or site.api.get(path)["finished_at"], what="the launch")
+        run = site.api.get(path)
+        return run if processes_of(run) else None
+
+    run = launched(5) or launched(60)  # on a busy host, the start can use up the timeout
     worker = site.workers[run["node"]]
     worker.kill()
     wait_for(lambda: not processes_of(run) and not site.podman.containers(), what="the timeout")
