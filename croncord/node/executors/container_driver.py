@@ -287,7 +287,7 @@ class Driver:
         with _memory_file(stdin) as file:
             return self._spawn(*arguments, stdin=file, stdout=stdout, stderr=stderr)
 
-    def _spawn(self, command: str, *arguments: str, **options: Any) -> subprocess.Popen[bytes]:
+    def _spawn(self, command: str, /, *arguments: str, **options: Any) -> subprocess.Popen[bytes]:
         # An interrupted start leaves processes that Podman does not know about, so it outlives a
         # killed driver. It ends when the container is removed.
         if command not in ("init", "start"):
