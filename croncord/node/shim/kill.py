@@ -61,8 +61,8 @@ class Process(NamedTuple):
 
     @property
     def is_alive(self) -> bool:
-        """Whether it is neither dead nor a zombie."""
-        return self.state not in _DEAD
+        """Whether any thread is left. `state` is that of the main thread, which can exit first."""
+        return self.state not in _DEAD or self.threads > 1
 
 
 @functools.cache
@@ -133,7 +133,9 @@ def below(roots: Iterable[int]) -> Iterator[Process]:
     A caller that stops each process as it is yielded therefore misses no children.
     """
     children_of = _children_lookup()
-    todo, seen = list(roots), set(roots)
+    seen = set(roots)
+    # List the roots again at the end: they inherit the children of processes that exit meanwhile.
+    todo = [*seen, *seen]
     while todo:
         for pid in children_of(todo.pop()):
             process = None if pid in seen else look_at_own(pid)
@@ -296,7 +298,8 @@ class KillSequence:
 
     `find` yields the run's live processes, and `group` is its cgroup, if any. `first` returns the
     PID of the script's first process, or 0 once it has been reaped; its process group is killed
-    even if the search fails. Times are from `time.monotonic`.
+    even if the search fails. A search is not atomic, so a subreaper also passes `has_children`,
+    its last result of `wait`. Times are from `time.monotonic`.
     """
 
     def __init__(
@@ -305,10 +308,12 @@ class KillSequence:
         grace_seconds: float,
         group: Cgroup | None = None,
         first: Callable[[], int] = int,
+        has_children: Callable[[], bool] = bool,
     ) -> None:
         self._find = find
         self._group = group
         self._first = first
+        self._has_children = has_children
         self._kill_at = time.monotonic() + grace_seconds
         self._give_up_at = self._kill_at + KILL_SECONDS
         self.survivors: tuple[int, ...] = ()
@@ -331,7 +336,7 @@ class KillSequence:
         """Advance the kill. Call it again at `next_step_at` until `is_over`."""
         begun = time.monotonic()
         left = list(self._search())
-        is_done = not left and not self.unseen
+        is_done = not left and not self.unseen and not self._has_children()
         if not is_done and begun >= self._kill_at:
             self._force()
         if is_done:
@@ -339,6 +344,8 @@ class KillSequence:
             self.is_over = True
         elif begun >= self._give_up_at:
             self.survivors = tuple(sorted(process.pid for process in left))
+            if not left and not self.unseen:
+                self.unseen = "a process of the script is still running but could not be identified"
             self.is_over = True
         # Searching is expensive on a host with very many processes: limit it to a tenth of the
         # time.

@@ -407,7 +407,9 @@ class Shim:
         if self._status is None:
             self._outcome = outcome
         self._signalled_ms = self._milliseconds(boottime())
-        self._ending = KillSequence(self._find, grace_seconds, self._group, self._first)
+        self._ending = KillSequence(
+            self._find, grace_seconds, self._group, self._first, lambda: self._has_children
+        )
 
     def _milliseconds(self, at: float) -> int:
         """Convert `boottime` to Unix milliseconds, so that clock changes do not skew durations."""

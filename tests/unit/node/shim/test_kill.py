@@ -2,6 +2,7 @@
 
 import asyncio
 import errno
+import fcntl
 import os
 import signal
 import subprocess
@@ -88,6 +89,60 @@ async def test_a_kill_leaves_no_process_of(bench, family):
     assert end.signalled_at is not None
     assert not {pid for pid in family_pids if (p := kill.look(pid)) and p.is_alive}
     assert bench.processes_of(key) == []
+
+
+def is_locked(path) -> bool:
+    with path.open() as file:
+        try:
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return True
+    return False
+
+
+async def test_a_kill_ends_a_process_whose_main_thread_has_exited(bench, tmp_path):
+    lock = tmp_path / "lock"
+    key = await bench.launch(
+        PYTHON + "import ctypes, fcntl, os, threading, time\n"
+        f"fcntl.flock(os.open('{lock}', os.O_CREAT), fcntl.LOCK_EX)\n"
+        f"threading.Thread(target=time.sleep, args=({HANG_SECONDS},)).start()\n"
+        "print(os.getpid(), flush=True)\n"
+        "ctypes.CDLL(None).pthread_exit(0)\n"
+    )
+    await bench.logs.until_output(key, b"\n")
+    await eventually(lambda: kill.look(int(bench.logs.output(key))).state == "Z")
+    assert is_locked(lock)
+    await bench.runner.kill(key, grace_seconds=5)
+    assert (await bench.runner.wait(key)).outcome == "killed"
+    assert not is_locked(lock)
+
+
+async def test_a_child_is_found_if_its_parent_exits_during_the_search(bench, monkeypatch):
+    key = await bench.launch("(sleep 1000 & echo $!; wait) & exec sleep 1000")
+    await bench.logs.until_output(key, b"\n")
+    child, shim = kill.look(int(bench.logs.output(key))), shim_pid(bench, key)
+
+    def end_parent_and_look(pid):
+        if pid == child.parent:
+            os.kill(pid, signal.SIGKILL)
+            wait_until(lambda: kill.look(child.pid).parent == shim)
+        return kill.look(pid)
+
+    monkeypatch.setattr(kill, "look_at_own", end_parent_and_look)
+    assert child.pid in below(shim)
+
+
+@pytest.mark.parametrize("has_exited", [True, False])
+def test_an_empty_search_confirms_no_kill_while_the_shim_has_children(has_exited):
+    has_children = True
+    ending = kill.KillSequence(lambda: iter(()), 600, has_children=lambda: has_children)
+    ending.step()
+    assert not ending.is_over
+    has_children = not has_exited
+    ending.hasten(-kill.KILL_SECONDS)
+    ending.step()
+    assert ending.is_over
+    assert bool(ending.unseen) == has_children
 
 
 async def test_term_lets_a_script_clean_up_within_the_grace(bench, tmp_path):
