@@ -29,7 +29,9 @@ def test_an_existing_job_and_secret_move_to_a_container_and_a_store(tmp_path, mo
             settings.setenv("CRONCORD_CONTAINER_RUNTIME", "podman")
             settings.setenv("CRONCORD_SECRET_COMMAND", "echo=/bin/echo")
             fleet.restart(first, None)
+        fleet.check_on_time(leader, last)
         fleet.restart(leader, None)
+        fleet.check_on_time(first, leader)
         refused = first.change("PATCH", JOB, CONTAINER, expect=[409])
         assert last.name in refused["detail"]
         first.change("PUT", SECRET, REFERENCE, expect=[409])
