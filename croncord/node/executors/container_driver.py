@@ -50,6 +50,7 @@ CALLS_TO_END: Final = 10
 _POLL_SECONDS = 0.1
 _INSPECT_SECONDS = 0.5
 _INSPECT_TRIES = 3
+_BUSY_PERIODS = 20
 _OUTPUT_BYTES = 4096
 _SIGNAL_EXIT_CODES = 128
 _PR_SET_PDEATHSIG = 1
@@ -95,7 +96,7 @@ class Driver:
         self._order = order
         self._spec = order["container"]
         self._name: str = self._spec["name"]
-        self._runtime = Runtime(**self._spec["runtime"])
+        self._runtime = Runtime(**self._spec["runtime"])._replace(keeps_waiting=self._keeps_waiting)
         self._directory = directory
         self._shim = shim
         self._tree: ContainerTree | None = None
@@ -122,6 +123,9 @@ class Driver:
             client = self._start(passed.stdin, stdout, stderr)
         except _Interrupted:
             self._update(is_interrupted=True, note="the container was not started")
+        except RuntimeTimeout as error:
+            advice = f"check that `{self._runtime.program} ps` responds on the node"
+            self._update(start_error=f"{error}; {advice}", is_interrupted=self._is_stopping)
         except (RuntimeFailure, rundir.StartRefused, OSError) as error:
             self._update(start_error=str(error), may_run=False)
         else:
@@ -453,6 +457,15 @@ class Driver:
         if not self._is_stopping:
             self._stop_requested_at = time.monotonic()
             self._kill_at = self._stop_requested_at + grace_seconds
+
+    def _keeps_waiting(self, periods: int) -> bool:
+        """Wait for a busy runtime until a stop request. Podman locks its storage during a pull."""
+        self._pause(0.0)
+        if self._is_stopping or periods >= _BUSY_PERIODS:
+            return False
+        if periods == 1:
+            self._send(f"{self._runtime.program} is busy, possibly with a large pull; waiting\n")
+        return True
 
     def _check_interruption(self) -> None:
         self._pause(0.0)

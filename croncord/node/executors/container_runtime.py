@@ -3,9 +3,10 @@
 Imported by the container shim: standard library only.
 """
 
+import itertools
 import json
 import subprocess
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
 _MESSAGE_CHARACTERS: Final = 400
@@ -56,6 +57,8 @@ class Runtime(NamedTuple):
     program: str
     environment: Mapping[str, str]
     call_seconds: float
+    keeps_waiting: Callable[[int], bool] | None = None
+    """Gets the number of times that a call has used up `call_seconds`, and may extend it."""
 
     def spawn(
         self, *arguments: str, variables: Mapping[str, str] | None = None, **options: Any
@@ -79,11 +82,14 @@ class Runtime(NamedTuple):
     def call(self, *arguments: str) -> str:
         pipe = subprocess.PIPE
         with self.spawn(*arguments, stdout=pipe, stderr=pipe, cwd="/") as process:
-            try:
-                output, errors = process.communicate(timeout=self.call_seconds)
-            except subprocess.TimeoutExpired:
-                process.kill()
-                raise self.timeout(arguments[0], self.call_seconds) from None
+            for periods in itertools.count(1):
+                try:
+                    output, errors = process.communicate(timeout=self.call_seconds)
+                    break
+                except subprocess.TimeoutExpired:
+                    if not (self.keeps_waiting and self.keeps_waiting(periods)):
+                        process.kill()
+                        raise self.timeout(arguments[0], periods * self.call_seconds) from None
         if process.returncode:
             cause = last_error(errors) or f"exit code {process.returncode}"
             raise RuntimeFailure(f"`{self.program} {arguments[0]}` failed: {cause}")

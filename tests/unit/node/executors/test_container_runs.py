@@ -1,6 +1,7 @@
 """The runner with real Podman: results, kills, crashes and cleanup of container jobs."""
 
 import asyncio
+import fcntl
 import json
 import os
 import shutil
@@ -8,6 +9,7 @@ import signal
 import socket
 import subprocess
 import threading
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
@@ -396,13 +398,36 @@ async def test_kill_is_unconfirmed_until_the_runtime_works_again(node, podman, m
 
 
 async def test_hung_runtime_fails_the_start(node, monkeypatch):
-    monkeypatch.setattr(container, "CALL_SECONDS", 0.2)
+    monkeypatch.setattr(container, "CALL_SECONDS", 0.05)
     for command in ("ps", "inspect"):
-        node.before(command, "exec sleep 5")
+        node.before(command, f"exec sleep {LONG}")
     await node.restart()
     end = await node.run("true")
     assert end.outcome == "start_failed"
-    assert "`podman inspect` did not finish within 0.2 s" in end.detail
+    assert "`podman inspect` did not finish within 1 s; check" in end.detail
+
+
+@contextmanager
+def locked_storage(podman):
+    """Hold the lock that Podman holds while it unpacks a layer."""
+    layers = podman("info", "--format={{.Store.GraphRoot}}/{{.Store.GraphDriverName}}-layers")
+    with Path(layers, "layers.lock").open("r+") as file:
+        fcntl.lockf(file, fcntl.LOCK_EX)
+        yield
+
+
+async def test_busy_runtime_delays_runs_without_failing_them(node, podman, monkeypatch):
+    monkeypatch.setattr(container, "CALL_SECONDS", 5)
+    await node.restart()
+    ending = await node.ready(f"{GATED} exit 3")
+    with locked_storage(podman):
+        node.path(ending, "files/go").touch()
+        starting, killed = await node.launch("exit 4"), await node.launch("echo started")
+        await eventually(lambda: b"is busy" in node.logs.output(starting, 2), "the notice")
+        assert (await node.kill(killed)).outcome == "killed"
+    ends = [await node.end(key) for key in (ending, starting)]
+    assert [(it.outcome, it.exit_code) for it in ends] == [("exited", 3), ("exited", 4)]
+    assert node.logs.output(killed) == b""
 
 
 async def test_timeout_needs_neither_the_daemon_nor_its_code(node, podman, monkeypatch, tmp_path):
