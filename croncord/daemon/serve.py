@@ -14,8 +14,10 @@ from typing import Any, get_args
 from croncord.cli.errors import report
 from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import Nouns
+from croncord.config.loading import load_settings
 from croncord.config.security_policy import PING_RATE_LIMIT, WEBHOOK_RATE_LIMIT
-from croncord.config.settings import Settings, check_worker, load_settings
+from croncord.config.settings import Settings
+from croncord.config.validation import check_worker
 from croncord.daemon.container_init import start_as_child
 from croncord.daemon.daemon_log import configure_log, is_journal
 from croncord.daemon.data_dir import DataDir, reexec_process

@@ -9,7 +9,7 @@ import yaml
 from container_engine import CONTAINER_FILES, DATA_DIR, header_commands, run
 
 from croncord.client.connection import local_data_dir
-from croncord.config.settings import load_settings
+from croncord.config.loading import load_settings
 from croncord.daemon.container_init import EXIT_DELAY
 
 COMPOSE = CONTAINER_FILES / "compose.yaml"

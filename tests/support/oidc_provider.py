@@ -21,7 +21,7 @@ from jwt.algorithms import RSAAlgorithm
 from yarl import URL
 
 from croncord.clock import SystemClock
-from croncord.config.settings import load_settings
+from croncord.config.loading import load_settings
 from croncord.features.sso.oidc import OidcProvider
 
 CLIENT, CLIENT_SECRET = "croncord", "what only the client knows"

@@ -17,8 +17,9 @@ from yarl import URL
 
 from croncord.cli.output import echo
 from croncord.cli.parser import Verbs
+from croncord.config.loading import load_settings
 from croncord.config.node_identity import StoredIdentity
-from croncord.config.settings import Settings, load_settings
+from croncord.config.settings import Settings
 from croncord.daemon.data_dir import DataDir
 from croncord.daemon.recovery.restore import add_restore
 from croncord.daemon.setup.cluster_init import add_init

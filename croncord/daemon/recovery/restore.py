@@ -24,7 +24,8 @@ from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import Verbs
 from croncord.cli.progress import Progress
 from croncord.clock import SystemClock, to_milliseconds
-from croncord.config.settings import Settings, load_settings, read_secret
+from croncord.config.loading import load_settings
+from croncord.config.settings import Settings, read_secret
 from croncord.daemon.auto_tls import store_ca
 from croncord.daemon.data_dir import RESTORING, DataDir
 from croncord.daemon.recovery.unpack import Unpacking, check_backup, clean, open_backup, used_parts

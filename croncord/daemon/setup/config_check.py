@@ -10,7 +10,8 @@ from pathlib import Path
 from typing import Literal
 
 from croncord.clock import SystemClock
-from croncord.config.settings import Settings, check_worker, read_secret
+from croncord.config.settings import Settings, read_secret
+from croncord.config.validation import check_worker
 from croncord.daemon.auto_tls import certificate_hosts, load_ca
 from croncord.daemon.bootstrap import bootstrap_token
 from croncord.daemon.data_dir import DataDir, cluster_secret

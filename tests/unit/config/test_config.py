@@ -3,8 +3,9 @@ from pathlib import Path
 
 import pytest
 
+from croncord.config.loading import load_settings
 from croncord.config.node_identity import NodeIdentity, StoredIdentity
-from croncord.config.settings import Settings, load_settings, read_secret
+from croncord.config.settings import Settings, read_secret
 from croncord.errors import ConfigError
 
 PEERS = [

@@ -2,8 +2,8 @@
 
 import pytest
 
+from croncord.config.loading import load_settings
 from croncord.config.security_policy import SecurityPolicy
-from croncord.config.settings import load_settings
 from croncord.errors import ConfigError
 
 

@@ -7,7 +7,8 @@ import pytest
 from cryptography import x509
 from manual_clock import ManualClock
 
-from croncord.config.settings import Settings, load_settings
+from croncord.config.loading import load_settings
+from croncord.config.settings import Settings
 from croncord.daemon.auto_tls import AutoTls
 from croncord.daemon.data_dir import ClusterRecord, DataDir
 from croncord.daemon.renewal import Renewal, load_tls

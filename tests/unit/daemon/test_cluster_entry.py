@@ -12,7 +12,8 @@ from sample_services import ADMIN, CLUSTER_SECRET, Office, fast_directory
 from web_clients import door_to
 
 from croncord.clock import SystemClock
-from croncord.config.settings import Settings, load_settings
+from croncord.config.loading import load_settings
+from croncord.config.settings import Settings
 from croncord.daemon.cluster_entry import join, resolve_membership
 from croncord.daemon.data_dir import ClusterRecord, DataDir
 from croncord.daemon.joining import Joiner, cluster_id_at

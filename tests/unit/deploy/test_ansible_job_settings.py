@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from croncord.config.settings import load_settings
+from croncord.config.loading import load_settings
 
 DEPLOY = Path(__file__).parents[3] / "deploy"
 ROLE = DEPLOY / "ansible/roles/croncord"

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from croncord.config.settings import load_settings
+from croncord.config.loading import load_settings
 from croncord.domain.model import Container
 from croncord.errors import ConfigError
 from croncord.node.executors import container_limits

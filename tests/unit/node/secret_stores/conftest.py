@@ -1,6 +1,6 @@
 import pytest
 
-from croncord.config.settings import load_settings
+from croncord.config.loading import load_settings
 from croncord.node.secret_stores import stores
 
 
