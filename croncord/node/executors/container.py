@@ -23,9 +23,8 @@ from croncord.node.executors.container_options import (
     piped_variables,
     shell_test_arguments,
 )
-from croncord.node.executors.container_recovery import in_own_thread
 from croncord.node.executors.container_runtime import Runtime, RuntimeFailure
-from croncord.node.pace import FifoThrottle
+from croncord.node.pace import FifoThrottle, in_own_thread
 from croncord.node.process import launch_spec
 from croncord.node.process.forker import Forker
 from croncord.node.process.launcher import Answer, zygote_command

@@ -2,12 +2,10 @@
 
 import asyncio
 import signal
-import threading
 import time
-from collections.abc import Callable, Mapping
-from concurrent.futures import Future
+from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from croncord.node.executors.container_driver import (
     CALLS_TO_END,
@@ -16,12 +14,11 @@ from croncord.node.executors.container_driver import (
     cleanup_note,
     result_fields,
 )
+from croncord.node.pace import in_own_thread
 from croncord.node.shim import rundir
 from croncord.node.shim.kill import is_running, look, send
 
 _POLL_SECONDS = 0.05
-
-T = TypeVar("T")
 
 
 async def end_container(
@@ -51,18 +48,3 @@ async def _wait_for_driver(directory: Path, order: Mapping[str, Any]) -> None:
     while is_running(driver.pid, driver.started) and time.monotonic() < deadline:
         await asyncio.sleep(_POLL_SECONDS)
     send(driver, signal.SIGKILL)
-
-
-def in_own_thread(call: Callable[[], T]) -> asyncio.Future[T]:
-    """Like `asyncio.to_thread`, but a hung call blocks neither the shared pool nor shutdown."""
-    future: Future[T] = Future()
-    future.set_running_or_notify_cancel()
-
-    def run() -> None:
-        try:
-            future.set_result(call())
-        except Exception as error:  # noqa: BLE001  raised in the waiting task
-            future.set_exception(error)
-
-    threading.Thread(target=run, name="container-runtime", daemon=True).start()
-    return asyncio.wrap_future(future)

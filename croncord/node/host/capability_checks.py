@@ -5,10 +5,8 @@ import importlib
 import logging
 import os
 import signal
-import threading
 from asyncio.subprocess import DEVNULL
 from collections.abc import Callable, Coroutine, Iterable, Mapping
-from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -19,6 +17,7 @@ from croncord.config.settings import Settings
 from croncord.domain.capabilities import CONTAINERS, SECRET_COMMAND, VAULT
 from croncord.node.executors.container_options import ContainerSettings, container_settings
 from croncord.node.host.vitals import VitalsProbe
+from croncord.node.pace import in_own_thread
 from croncord.protocol.capability_faults import VOLUMES, bounded_faults
 from croncord.text.os_errors import os_error_text
 
@@ -128,20 +127,18 @@ class _FileCheck:
 
     async def __call__(self) -> str:
         if self._result is None or self._result.done():
-            result = Future[str]()
             try:
-                threading.Thread(target=self._work, args=(result,), daemon=True).start()
+                self._result = in_own_thread(self._fault)
             except RuntimeError as error:
                 return f"{self._setting} cannot be checked: {error}"
-            self._result = asyncio.wrap_future(result)
         await asyncio.wait([self._result], timeout=TIMEOUT_SECONDS)
         if not self._result.done():
             return f"{self._setting}: the file system did not respond within {TIMEOUT_SECONDS:g} s"
         return self._result.result()
 
-    def _work(self, result: Future[str]) -> None:
+    def _fault(self) -> str:
         faults = "; ".join(filter(None, map(self._examine, self._paths)))
-        result.set_result(faults and f"{self._setting}: {faults}")
+        return faults and f"{self._setting}: {faults}"
 
 
 def _missing(path: Path) -> str:
