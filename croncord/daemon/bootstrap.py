@@ -20,7 +20,7 @@ from croncord.clock import Clock, to_milliseconds
 from croncord.config.settings import Settings, read_key_file
 from croncord.daemon.data_dir import DataDir, write_private
 from croncord.domain.auth.credentials import Token
-from croncord.domain.feature_level import LEVEL
+from croncord.domain.feature_level import LEVEL, Rule
 from croncord.domain.node_model import Node, NodeRole
 from croncord.domain.workers import as_admitted
 from croncord.errors import ConfigError, NoLeader, OutcomeUnknown, StartBlocked
@@ -206,7 +206,7 @@ class NodeRegistration:
         is_supported = asyncio.Event()
 
         def check_level(*_: object) -> None:
-            if self._replica.state.level >= 4:
+            if self._replica.state.has(Rule.NODE_CAPABILITIES):
                 is_supported.set()
 
         with contextlib.ExitStack() as subscriptions:
@@ -262,12 +262,14 @@ class NodeRegistration:
             disk=self._replica.status().disk,
             labels=settings.labels,
             version=__version__,
-            level=LEVEL if self._replica.state.level > 1 else 1,
-            boot=self._boot if self._replica.state.level > 1 else "",
+            level=LEVEL if self._replica.state.has(Rule.NODES_REPORT_LEVEL) else 1,
+            boot=self._boot if self._replica.state.has(Rule.NODES_REPORT_LEVEL) else "",
             tzdata=tzdata_version(),
             max_runs=settings.max_runs,
-            runs_jobs=settings.run_jobs or self._replica.state.level < 4,
-            capabilities=settings.capabilities if self._replica.state.level >= 4 else (),
+            runs_jobs=settings.run_jobs or not self._replica.state.has(Rule.NODE_CAPABILITIES),
+            capabilities=settings.capabilities
+            if self._replica.state.has(Rule.NODE_CAPABILITIES)
+            else (),
             joined_at=now,
             changed_at=now,
         )
@@ -294,5 +296,5 @@ def matches_stored_node(node: Node, known: Node, level: int) -> bool:
     state = {name: getattr(known, name) for name in _SET_BY_CLUSTER}
     if known.joining:
         return False
-    reported = as_admitted(known, node) if level >= 4 else node
+    reported = as_admitted(known, node) if Rule.ADMISSION_TERMS.applies_at(level) else node
     return msgspec.structs.replace(reported, **state) == known

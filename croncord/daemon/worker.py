@@ -28,7 +28,7 @@ from croncord.daemon.data_dir import DataDir, cluster_secret, reexec_process, re
 from croncord.daemon.log_level import LogLevelControl
 from croncord.daemon.sd_notify import ServiceManager
 from croncord.daemon.watchdog import Watchdog
-from croncord.domain.feature_level import LEVEL
+from croncord.domain.feature_level import LEVEL, Rule
 from croncord.domain.node_model import Node
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, OutcomeUnknown
 from croncord.node.agent.agent import Agent
@@ -351,7 +351,9 @@ class Worker:
                     level=LEVEL,
                     boot=boot_id(),
                     max_runs=settings.max_runs,
-                    capabilities=settings.capabilities if level >= 4 else (),
+                    capabilities=settings.capabilities
+                    if Rule.NODE_CAPABILITIES.applies_at(level)
+                    else (),
                     joined_at=now,
                     changed_at=now,
                 )

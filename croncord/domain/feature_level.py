@@ -9,23 +9,99 @@ release that supports the next one (`croncord.state.cluster.feature_level`). Lev
 - New value of a field: `kind: Annotated[Kind, since(3, "slack")]`
 - New syntax in a text field: a property `syntax_level`, as in `JobSpec`
 - New command: `needs_level = 2` in its class
-- Changed rule: `if state.level >= 2: ...`
+- Changed rule: a row in `Rule`, and `if state.has(Rule.JOIN_LANES): ...`
 
 A request that needs a higher level is rejected with the names of the nodes that hold the level
 back. `CONTRIBUTING.md` explains how to raise the level.
 """
 
+from enum import Enum, unique
 from functools import cache
 from typing import Any, Final
 
 import msgspec
 from msgspec import inspect
 
-LEVEL: Final = 4
+LEVEL: Final = 5
 """The highest feature level that this release supports."""
 
-FIRST_RELEASES: Final = ("0.1.0", "0.2.0", "0.3.0", "0.4.0")
+FIRST_RELEASES: Final = ("0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0")
 """The first release that supports each feature level, starting at 1."""
+
+
+@unique
+class Rule(Enum):
+    """A behavior that starts at a feature level. Never change the level of a released rule."""
+
+    LEVEL_MARKS = 2, "The Raft journal and handshake carry the feature level"
+    NODES_REPORT_LEVEL = 2, "Nodes report their feature level and boot ID"
+    KEEP_ENDED_SESSIONS = 2, "The newest ended sessions outlast their expiry"
+    TOKEN_CLEANUP = 2, "Revoking a token deletes what its name owns"
+    TRIMMED_LABELS = 2, "Targets ignore whitespace around labels"
+    REMAINING_ALERTS = 2, "A recovery counts the alerts that remain open"
+    REPORT_PERIOD = 2, "Saving notification settings keeps the report's period"
+    DELIVERY_RETRIES = 2, "Deliveries are retried in order, and per recipient"
+    ANOMALY_ALERTS = 2, "Unusual runs cause an alert"
+    SORTED_BLOCKERS = 2, "The blocking run is the one with the lowest ID"
+    ACTIVE_RUNS_FIRST = 2, "Active runs are stored before finished ones"
+    LOST_RUNS_RECONNECT = 2, "A lost run continues when its node returns"
+    RETRY_RESETS_LOG = 2, "A retry starts without the previous attempt's log details"
+    WORKFLOW_IDS = 2, "Runs record their workflow run"
+    ARTIFACTS = 2, "Runs can store artifacts"
+    CLOCK_RESCHEDULING = 2, "Jobs are rescheduled after the clock is set back"
+    JOB_ORIGINS = 2, "Imported jobs record their origin"
+
+    CLAIM_MANUAL_RUNS = 3, "The leader claims a manual run when it assigns it"
+    SAVE_CHECKS_PROGRESS = 3, "Saving a job checks which scheduled times are decided"
+
+    STANDARD_WORDING = 4, "Stored text uses the terms of the glossary"
+    AUDIT_CHAIN = 4, "Audit entries form a hash chain"
+    AUDIT_DETAILS = 4, "Audit entries are longer, and name inputs, access and nodes"
+    AUDIT_UNESCAPED = 4, "Audit text does not depend on Python's Unicode tables"
+    TOKEN_OWNERS = 4, "Tokens record the users who created or rotated them"
+    TOKEN_USAGE = 4, "Tokens record the day of their last use"
+    JOB_RIGHTS = 4, "Jobs record their trusted tags and suspended dependencies"
+    REQUEST_DIGESTS = 4, "An idempotency key is bound to its request"
+    ATOMIC_PLANS = 4, "A plan changes all of its jobs in one command"
+    CALENDAR_REVISIONS = 4, "Each change of a calendar has a revision"
+    CALENDAR_AT_START = 4, "A calendar is checked again when a queued run starts"
+    BUSINESS_DATES = 4, "Runs have a business date"
+    JOIN_TOKEN_REVOCATION = 4, "Join tokens can be revoked, and end with their creator"
+    ADMISSION_TERMS = 4, "A node keeps the disk and the terms that it was admitted with"
+    WORKER_KEYS = 4, "Each worker has its own key and identity"
+    WORKER_SECRETS = 4, "Members decrypt secrets for workers, and record which"
+    NODE_CAPABILITIES = 4, "Nodes report their capabilities and whether they run jobs"
+    JOB_RESULTS = 4, "Each job has a stored result, which users can acknowledge"
+    MISSED_RUN_ALERTS = 4, "Dropped runs and unmet dependencies cause alerts"
+    DELAY_ALERTS = 4, "Runs that the cluster delayed cause an alert"
+    DEADLINES_WITHOUT_RUNS = 4, "A deadline also applies if no run is active"
+    UNCONFIRMED_DELIVERIES = 4, "Deliveries record that they were sent without a reply"
+    HEARTBEAT_MONITORING = 4, "Pings are stored per ping URL"
+    WEBHOOKS_RESPECT_PAUSES = 4, "A webhook trigger can respect pauses"
+    THROTTLING_ALERTS = 4, "A throttled webhook trigger is reported"
+    APPROVAL_PER_REQUEST = 4, "An approval is for one request, with its inputs and owners"
+    CANCEL_REFUSES_APPROVAL = 4, "Canceling an unapproved run skips it"
+    PERMISSION_WHEN_DUE = 4, "A delayed run needs its requester's permission when due"
+    NODES_CONFIRM_KILLS = 4, "Only a node's result confirms a kill"
+    EXTENDED_RESULTS = 4, "Nodes report the result fields of release 0.4.0"
+    QUEUE_LIMITS = 4, "A job's queued and unapproved runs are limited"
+    END_IN_QUEUE_ORDER = 4, "Runs that end together do so in queue order"
+    CLAIM_DUE_RUNS = 4, "The leader claims any due run when it assigns it"
+    OVERLAP_BY_SCRIPT_TIMES = 4, "Concurrency policies use the times that scripts ran"
+    RENAME_UPSTREAM_JOBS = 4, "A job with downstream jobs can be renamed"
+    CYCLES_BY_NEW_DEPENDENCIES = 4, "Only new dependencies are checked for cycles"
+    STEPS_STAY_ON_NODE = 4, "An every-node step follows its upstream run per node"
+    STEP_INHERITANCE = 4, "Steps inherit the inputs of their workflow run"
+    JOIN_LANES = 4, "Joins track each upstream result, and wait for indirect steps"
+    RERUNS_SUPERSEDE = 4, "A rerun replaces the run that it repeats"
+
+    SORTED_DIGEST = 5, "The state digest does not depend on the layout of structs"
+
+    def __init__(self, level: int, _summary: str) -> None:
+        self.level = level
+
+    def applies_at(self, level: int) -> bool:
+        return level >= self.level
 
 
 def since(level: int, *values: str) -> msgspec.Meta:
@@ -39,7 +115,7 @@ def reworded(level: int, text: str, *, before: str) -> str:
     Rejections, run records, notifications and audit entries are stored, so their text must be the
     same on every node.
     """
-    return text if level >= 4 else before
+    return text if Rule.STANDARD_WORDING.applies_at(level) else before
 
 
 _Marks = tuple[tuple[int, tuple[str, ...]], ...]

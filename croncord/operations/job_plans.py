@@ -14,8 +14,6 @@ JOBS_MAX: Final = 10_000
 _PER_DEFINITION: Final = msgspec.Meta(max_length=JOBS_MAX)
 _PER_NAME: Final = msgspec.Meta(max_length=2 * JOBS_MAX)
 
-ATOMIC_LEVEL: Final = 4
-"""The feature level that atomic changes need."""
 CHANGES_MAX: Final = 2000
 """The maximum number of jobs that one atomic change creates, updates or deletes."""
 CHANGE_BYTES_MAX: Final = 16 * 2**20

@@ -9,7 +9,7 @@ import logging
 import msgspec
 
 from croncord.clock import Clock, to_milliseconds
-from croncord.domain.feature_level import LEVEL
+from croncord.domain.feature_level import LEVEL, Rule
 from croncord.errors import CronCordError
 from croncord.state.cluster.feature_level import RaiseLevel, next_level
 from croncord.state.cluster.nodes import PutNode, RemoveNode
@@ -64,7 +64,7 @@ class LevelKeeper:
     def _is_record_outdated(self) -> bool:
         state = self._replica.state
         me = state.nodes.get(self._name)
-        if state.level == 1 or me is None or me.joining:
+        if not state.has(Rule.NODES_REPORT_LEVEL) or me is None or me.joining:
             return False
         return me.level != LEVEL or (not me.boot and bool(self._boot))
 

@@ -2,6 +2,7 @@
 
 from datetime import datetime, timedelta
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs import start_window
 from croncord.domain.runs.business_date import date_for_command
@@ -245,7 +246,9 @@ class PendingRuns:
         gates, job = gates_of(run), self._state.jobs.get(run.job_id)
         if gates.calendar != "start_time" or run.attempt > 1 or job is None:
             return True
-        if self._state.level < 4:  # older releases would not send the notification
+        if not self._state.has(
+            Rule.CALENDAR_AT_START
+        ):  # older releases would not send the notification
             return True
         try:
             cause = skip_cause(self._state, job, gates, self._facts.now)

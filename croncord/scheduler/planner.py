@@ -12,6 +12,7 @@ from typing import Final
 
 import msgspec
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.deferral import is_scheduled
 from croncord.scheduler.deferral import Deferrals
@@ -132,7 +133,7 @@ def assign_along(
     assign = AssignRuns(at=facts.now, by=facts.by, term=facts.term, assignments=(assignment,))
     # A lost run may still be running. Only its node knows, and would wait for it.
     is_sure = spec.overlap == "allow" or all(run.job_id != job.id for run in state.lost.values())
-    if state.level < 3 or node not in facts.answering or not is_sure:
+    if not state.has(Rule.CLAIM_MANUAL_RUNS) or node not in facts.answering or not is_sure:
         return (assign,)
     claims = (Claim(run_id=run_id, attempt=1),)
     return assign, ClaimRuns(at=facts.now, by=facts.by, node=node, claims=claims)
@@ -171,7 +172,9 @@ def early_claims(state: ClusterState, command: Command, facts: PlannerInput) -> 
     runs every second cannot afford them.
     """
     claims: dict[str, list[Claim]] = defaultdict(list)
-    for job, run_id, node in _due_assignments(state, command) if state.level >= 4 else ():
+    for job, run_id, node in (
+        _due_assignments(state, command) if state.has(Rule.CLAIM_DUE_RUNS) else ()
+    ):
         if node in facts.answering and not _may_still_run(state, job, node):
             claims[node].append(Claim(run_id=run_id, attempt=1))
     return [

@@ -8,6 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
 from croncord.errors import ScheduleError
@@ -23,7 +24,7 @@ REPEATED_HOURS: Final = 3
 
 def reschedule(state: ClusterState, facts: PlannerInput, limit: int) -> RescheduleJobs | None:
     """Return the command that reschedules up to `limit` jobs; None if none is needed."""
-    if facts.set_back_at is None or state.level < 2:
+    if facts.set_back_at is None or not state.has(Rule.CLOCK_RESCHEDULING):
         return None
     now = facts.now
     ahead = tuple(islice(_next_ticks(state, now), limit))

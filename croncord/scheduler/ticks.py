@@ -11,6 +11,7 @@ from itertools import chain, count, islice, takewhile
 
 import msgspec
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.scheduled_times import (
     due_at,
@@ -306,7 +307,7 @@ class _JobTicks:
             verdict, detail = Reason.LOCK_HELD, blocker
         elif skip := self._skip(tick, target, verdict=verdict, is_late=is_late):
             verdict, detail = skip
-        elif verdict is Reason.OVERLAP and self._state.level >= 4:
+        elif verdict is Reason.OVERLAP and self._state.has(Rule.OVERLAP_BY_SCRIPT_TIMES):
             verdict, is_deferred = False, True
         elif verdict is True and blocker:
             placed, detail = Reason.LOCK_HELD, blocker
@@ -340,7 +341,7 @@ class _JobTicks:
     ) -> Skip | None:
         """Return the skip based on actual script times; None keeps the policy's verdict."""
         job, deferrals = self._job, self._deferrals
-        if self._state.level < 4:
+        if not self._state.has(Rule.OVERLAP_BY_SCRIPT_TIMES):
             return None
         if verdict is Reason.QUEUE_FULL:
             return self._delay(target) if self._is_queue_delayed(target) else None

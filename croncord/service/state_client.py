@@ -18,6 +18,7 @@ import msgspec
 from croncord.clock import Clock, to_milliseconds
 from croncord.clock.pacing import checkpoint
 from croncord.domain.audit.entry import ADMIN_TOKEN_ACTOR
+from croncord.domain.feature_level import Rule
 from croncord.errors import (
     Conflict,
     CronCordError,
@@ -124,7 +125,7 @@ class StateClient:
 
     def admin_token_of(self, by: str) -> str:
         """Return this node's name if `by` is its local admin token (feature level 4 and up)."""
-        is_named = by == ADMIN_TOKEN_ACTOR and self.state.level >= 4
+        is_named = by == ADMIN_TOKEN_ACTOR and self.state.has(Rule.AUDIT_DETAILS)
         return self.replica.status().name if is_named else ""
 
     async def read(self, *, stale: bool = False, for_change: bool = False) -> ClusterState:
@@ -215,7 +216,7 @@ class StateClient:
         variants = [with_content(plain, digest) for digest in digests]
         applied = self.replica.applied_variant(plain)
         if applied is None:
-            return variants[0] if variants and self.state.level >= 4 else plain
+            return variants[0] if variants and self.state.has(Rule.REQUEST_DIGESTS) else plain
         if applied not in (plain, *variants):
             raise key_reused()
         return applied

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from croncord.domain.audit.entry import ADMIN_TOKEN_ACTOR, AuditEntry
 from croncord.domain.audit.hash_chain import append
 from croncord.domain.auth.credentials import Token, User
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Container, JobSpec, script_sha256
 from croncord.state.command import AuditText, Command
 from croncord.state.state import ClusterState, Outcome
@@ -72,14 +73,14 @@ def _entry(
         action=text.action,
         subject=text.subject,
         job_id=text.job_id,
-        detail=shorten(detail, _DETAIL_MAX if state.level >= 4 else 4 * _TEXT_MAX),
+        detail=shorten(detail, _DETAIL_MAX if state.has(Rule.AUDIT_DETAILS) else 4 * _TEXT_MAX),
         outcome="" if outcome.refusal is None else _reason(state, outcome.refusal.message),
     )
 
 
 def chained(state: ClusterState, entry: AuditEntry) -> AuditEntry:
     """Return the entry as it is stored: from feature level 4 on, as the new head of the chain."""
-    if state.level >= 4:
+    if state.has(Rule.AUDIT_CHAIN):
         state.audit_head, entry = append(state.audit_head, entry)
     return entry
 
@@ -90,7 +91,7 @@ def _reason(state: ClusterState, message: str) -> str:
     The hash chain depends on this, and `repr` escapes the characters that its version's Unicode
     tables do not know.
     """
-    if state.level >= 4:
+    if state.has(Rule.AUDIT_UNESCAPED):
         message = _ESCAPED_CHARACTER.sub(lambda found: chr(int(found[1] or found[2], 16)), message)
     return shorten(message)
 

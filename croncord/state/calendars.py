@@ -14,7 +14,7 @@ from croncord.domain.calendar_model import (
     CalendarSpec,
     Period,
 )
-from croncord.domain.feature_level import since
+from croncord.domain.feature_level import Rule, since
 from croncord.domain.model import Name, join_names
 from croncord.domain.notifications.model import Notice
 from croncord.state.business_days import OUTDATED, JobMove, are_current, move_jobs
@@ -148,4 +148,4 @@ class RecordCalendar(LeaderCommand, frozen=True, kw_only=True, tag="RecordCalend
 
 def _next_revision(state: ClusterState, name: str) -> int:
     old = state.calendars.get(name)
-    return old.revision + 1 if old is not None and state.level >= 4 else 0
+    return old.revision + 1 if old is not None and state.has(Rule.CALENDAR_REVISIONS) else 0

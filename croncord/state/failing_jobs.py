@@ -3,6 +3,7 @@
 from datetime import datetime
 from typing import NamedTuple
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.result import JobResult, RunEntry, is_current_scope, worst_entry
 from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -50,7 +51,7 @@ def blocked_steps(state: ClusterState, result: JobResult) -> list[tuple[RunEntry
 def dropped_runs(state: ClusterState, job: Job, result: JobResult) -> list[RunEntry]:
     """Return the unintended skips that caused an alert. A paused job has none."""
     watch = state.watches.get(job.id)
-    if watch is None or job.spec.paused or state.level < 4:
+    if watch is None or job.spec.paused or not state.has(Rule.MISSED_RUN_ALERTS):
         return []
     return [
         entry

@@ -7,7 +7,7 @@ from typing import Annotated
 
 import msgspec
 
-from croncord.domain.feature_level import reworded, since
+from croncord.domain.feature_level import Rule, reworded, since
 from croncord.domain.jobs.after_end import after_end_delay, is_replaced_by_edit
 from croncord.domain.model import (
     Instant,
@@ -272,7 +272,7 @@ def _check_names(state: ClusterState, command: PutJob, old: Job | None) -> Outco
         return refuse("invalid", unknown[1], unknown[0])
     if error := secret_reference_error(state, spec):
         return refuse("invalid", error, "secrets")
-    former = old.name if old is not None and state.level >= 4 else ""
+    former = old.name if old is not None and state.has(Rule.RENAME_UPSTREAM_JOBS) else ""
     if found := circle(state, command.job_id, spec, former):
         return refuse(
             "invalid",
@@ -281,7 +281,12 @@ def _check_names(state: ClusterState, command: PutJob, old: Job | None) -> Outco
             before=f"jobs would wait for each other: {' after '.join(found)}",
         )
     is_renamed = old is not None and old.name != spec.name
-    if old is not None and is_renamed and state.level < 4 and (jobs := _dependents(state, old)):
+    if (
+        old is not None
+        and is_renamed
+        and not state.has(Rule.RENAME_UPSTREAM_JOBS)
+        and (jobs := _dependents(state, old))
+    ):
         return refuse("conflict", f"{jobs}; change them before its name")
     return None
 

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from croncord.client.http import Transport
+from croncord.domain.feature_level import Rule
 from croncord.domain.health import HealthCheck, named
 from croncord.errors import CronCordError
 from croncord.operations import ReadInput
@@ -44,7 +45,7 @@ def _key_checks(
         yield _warning(
             f"these workers have no key and use the cluster secret: {named(without_key)}",
             "A worker gets its key when it connects. Start these workers, or remove them."
-            if level >= 4
+            if Rule.WORKER_KEYS.applies_at(level)
             else "Finish the upgrade. Workers get their keys at cluster feature level 4.",
         )
     if holders:

@@ -13,6 +13,7 @@ from croncord.cli.jobs.plan import plan_error
 from croncord.cli.jobs.plan_output import note_errors
 from croncord.cli.output import note
 from croncord.client.http import Transport
+from croncord.domain.feature_level import Rule
 from croncord.domain.fields import write_compatible
 from croncord.domain.jobs.validation import composed
 from croncord.errors import Conflict, Forbidden, Invalid, NotFound, TooLarge
@@ -41,11 +42,10 @@ async def _why_not_atomic(client: Transport, plan: plans.Plan) -> str:
     changes = sum(it.change != "unchanged" for it in plan.items)
     if changes > plans.CHANGES_MAX:
         return f"more than {plans.CHANGES_MAX:,} jobs change"
-    if (
-        changes
-        and (await client.call(GET_CLUSTER, ReadInput())).value.level.agreed < plans.ATOMIC_LEVEL
+    if changes and not Rule.ATOMIC_PLANS.applies_at(
+        (await client.call(GET_CLUSTER, ReadInput())).value.level.agreed
     ):
-        return f"the cluster has not been upgraded to feature level {plans.ATOMIC_LEVEL}"
+        return f"the cluster has not been upgraded to feature level {Rule.ATOMIC_PLANS.level}"
     return next((it.message for it in plan.errors if _is_over_limit(it)), "")
 
 

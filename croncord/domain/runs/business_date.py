@@ -9,6 +9,7 @@ from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from typing import Final
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.record import Run
 from croncord.errors import FieldError, Invalid, ScheduleError
@@ -47,7 +48,7 @@ def date_of_run(run: Run, spec: JobSpec) -> date | None:
 
 def date_for_command(level: int, spec: JobSpec, at: datetime) -> date | None:
     """Return the date for a command that creates a run; None below feature level 4."""
-    return _if_zone_is_known(spec, at) if level >= 4 else None
+    return _if_zone_is_known(spec, at) if Rule.BUSINESS_DATES.applies_at(level) else None
 
 
 def _if_zone_is_known(spec: JobSpec, at: datetime) -> date | None:

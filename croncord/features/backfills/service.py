@@ -5,6 +5,7 @@ import secrets
 from datetime import datetime
 from itertools import islice
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.fields import utc_milliseconds
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.eligibility import is_leaving, may_run
@@ -185,7 +186,7 @@ def _id_for(state: ClusterState, job_id: str, key: str, request: object) -> str:
     prefix = f"{job_id}/backfill:{stem}"
     known = next((it for name, it in state.keys.items() if name.startswith(prefix)), None)
     if known is None:
-        return of_both if state.level >= 4 else of_key
+        return of_both if state.has(Rule.REQUEST_DIGESTS) else of_key
     if known not in (of_key, of_both):
         raise key_reused(f"backfill {known}")
     return known

@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from croncord.domain.auth.credentials import JobAddress
+from croncord.domain.feature_level import Rule
 from croncord.domain.runs.business_date import date_for_command
 from croncord.domain.runs.external import MESSAGE_CHARACTERS_MAX
 from croncord.domain.runs.log_replicas import choose_replicas
@@ -108,7 +109,7 @@ class PingService:
         """Commit a ping. Returns the record of the run that it ended, if that can have a log."""
         token = caller_check.set(lambda: self._webhooks.confirm(ping.job_id, address))
         try:
-            if self._state_client.state.level < 4:
+            if not self._state_client.state.has(Rule.HEARTBEAT_MONITORING):
                 await self._record_below_level_4(ping)
                 return None
             run: Run | None = await self._state_client.propose(lambda _at: ping)

@@ -4,7 +4,7 @@ import argparse
 import os
 from collections.abc import Callable, Sequence
 from copy import copy
-from typing import Any, Final
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -13,6 +13,7 @@ from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import Nouns, Verbs, add_noun, add_verb
 from croncord.client.http import Transport
 from croncord.clock import SystemClock
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Origin
 from croncord.errors import CronCordError
 from croncord.features.imports import cli_steps as steps
@@ -27,8 +28,6 @@ from croncord.features.imports.sources import Found, read_cronicle, read_dkron
 from croncord.features.imports.systemd.cli import add_systemd
 from croncord.schedule import zone_info
 from croncord.text.files import name_of, read_bytes
-
-_LEVEL_OF_ORIGINS: Final = 2
 
 Reader = Callable[..., list[Found]]
 
@@ -126,7 +125,7 @@ async def _compare(client: Transport, items: Sequence[ImportedJob]) -> None:
     """Record the planned change in each item."""
     level = await feature_level(client)
     for item in items:
-        if item.spec and level < _LEVEL_OF_ORIGINS:
+        if item.spec and not Rule.JOB_ORIGINS.applies_at(level):
             item.spec = replace(item.spec, origin=Origin())
     compare(items, await current_jobs(client))
 

@@ -3,12 +3,13 @@
 from collections.abc import Sequence
 
 from croncord.clock.pacing import paced
+from croncord.domain.feature_level import Rule
 from croncord.domain.fields import write_fields
 from croncord.domain.jobs.validation import composed
 from croncord.errors import Conflict, TooLarge
 from croncord.features.imports.changes import Change, ChangeSet, nothing_imported
 from croncord.operations import Json
-from croncord.operations.job_plans import ATOMIC_LEVEL, DesiredJobs, PlanRequest
+from croncord.operations.job_plans import DesiredJobs, PlanRequest
 from croncord.service import Services
 from croncord.service.auth.rbac import Caller
 from croncord.service.jobs.check import REJECTIONS
@@ -22,7 +23,7 @@ class NodePlan:
     def __init__(self, services: Services, caller: Caller, changes: ChangeSet) -> None:
         self._services, self._caller = services, caller
         self._changes = changes
-        self._is_atomic = services.state_client.state.level >= ATOMIC_LEVEL
+        self._is_atomic = services.state_client.state.has(Rule.ATOMIC_PLANS)
         self.refused: dict[str, str] = {}
         self.notes: list[str] = []
 
@@ -43,7 +44,7 @@ class NodePlan:
         if planned.changes and not self._is_atomic:
             self.notes.append(
                 "this import is not atomic: the jobs are saved one at a time, because the cluster "
-                f"has not been upgraded to feature level {ATOMIC_LEVEL}"
+                f"has not been upgraded to feature level {Rule.ATOMIC_PLANS.level}"
             )
         return planned
 
@@ -93,9 +94,8 @@ def _fields(change: Change) -> Json:
 
 
 async def _reject_renames(comparison: Comparison) -> None:
-    message = (
-        f"a rename needs feature level {ATOMIC_LEVEL}; rename the job first, then import again"
-    )
+    level = Rule.ATOMIC_PLANS.level
+    message = f"a rename needs feature level {level}; rename the job first, then import again"
     for step in comparison.steps:
         if step.renamed_from:
             step.reject(Conflict(message))

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
 from croncord.domain.calendar_model import Calendar
+from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.jobs.validation import composed
@@ -74,7 +75,6 @@ from croncord.text.files import normalize_newlines
 JOBS_MAX: Final = 500
 """Maximum jobs or crontab lines per import. A typical host has a few dozen."""
 _TIMES: Final = 3
-_LEVEL_OF_ORIGINS: Final = 2
 _NOTES: Final[Mapping[TextKind, str]] = {
     "crontab": NOT_CONSIDERED,
     "system-crontab": NOT_CONSIDERED,
@@ -382,7 +382,7 @@ def _crontab(
         is_bound=bool(request.node),
         paused=request.paused,
     )
-    if context.level < _LEVEL_OF_ORIGINS:
+    if not Rule.JOB_ORIGINS.applies_at(context.level):
         for line in lines:
             if line.spec and isinstance(line.line, Entry):
                 line.spec = as_0_1(line.spec, crontab.path, line.line)
@@ -438,7 +438,7 @@ def _others(
     jobs = read_found(
         found, prefix=request.prefix, paused=request.paused, now=context.now, count=_TIMES
     )
-    if context.level < _LEVEL_OF_ORIGINS:
+    if not Rule.JOB_ORIGINS.applies_at(context.level):
         for job in jobs:
             job.spec = job.spec and replace(job.spec, origin=Origin())
     compare(jobs, context.jobs)

@@ -12,6 +12,7 @@ from datetime import datetime
 from itertools import islice
 
 from croncord.clock import Clock
+from croncord.domain.feature_level import Rule
 from croncord.domain.notifications.channel_kinds import KINDS
 from croncord.domain.notifications.model import Channel, Delivery, Watch
 from croncord.domain.notifications.routing import (
@@ -279,7 +280,7 @@ class Notifier:
             )
 
         def on_sent() -> None:
-            if self._replica.state.level >= 4:
+            if self._replica.state.has(Rule.UNCONFIRMED_DELIVERIES):
                 self._sent.add(delivery.id)
                 self._wakeup.set()
 
@@ -290,7 +291,7 @@ class Notifier:
         self._sent.discard(delivery.id)
         is_unconfirmed = failure is not None and failure.is_unconfirmed
         left = failure.left if failure else ()
-        if self._replica.state.level < 2:
+        if not self._replica.state.has(Rule.DELIVERY_RETRIES):
             if left or receipt.refused:
                 # Below feature level 2, the remaining recipients cannot be recorded. Skip the retry
                 # so that the others get no duplicate.
@@ -305,7 +306,7 @@ class Notifier:
             left=left,
             refused=receipt.refused,
             answer=receipt.answer,
-            is_unconfirmed=is_unconfirmed and self._replica.state.level >= 4,
+            is_unconfirmed=is_unconfirmed and self._replica.state.has(Rule.UNCONFIRMED_DELIVERIES),
         )
         self._wakeup.set()
 

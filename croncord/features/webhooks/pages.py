@@ -2,6 +2,7 @@
 
 from aiohttp import web
 
+from croncord.domain.feature_level import Rule
 from croncord.errors import Conflict, CronCordError, Invalid
 from croncord.features.webhooks import operations as ops
 from croncord.features.webhooks.repository_events import FORGE_NAMES
@@ -66,7 +67,7 @@ class WebhooksPage:
         errors: dict[str, list[str]] = {}
         for each in error.errors if isinstance(error, Invalid) else ():
             errors.setdefault(each.field, []).append(each.message)
-        can_respect_pauses = self._frame.services.replica.state.level >= 4
+        can_respect_pauses = self._frame.services.replica.state.has(Rule.WEBHOOKS_RESPECT_PAUSES)
         context = {
             "job": await self._frame.services.jobs.get(caller, ref),
             "webhooks": (await self._webhooks.list_all(caller, ops.JobWebhooks(job=ref))).items,

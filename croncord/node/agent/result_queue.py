@@ -9,7 +9,7 @@ from typing import Final
 import msgspec
 
 from croncord.clock import Clock
-from croncord.domain.feature_level import needed_level
+from croncord.domain.feature_level import Rule, needed_level
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.errors import CronCordError
 from croncord.node.agent.encrypted_outputs import sealed_messages
@@ -157,9 +157,13 @@ class ResultQueue:
 
     async def _supported(self, batch: tuple[RunResult, ...]) -> tuple[RunResult, ...]:
         """Remove what the cluster's feature level does not support. Raises CronCordError."""
-        if self._replica.state.level < 4 and any(map(_needs_level_4, batch)):
+        if not self._replica.state.has(Rule.EXTENDED_RESULTS) and any(map(_needs_level_4, batch)):
             await self._replica.barrier()  # after a restart, this node may not know the level yet
-        return batch if self._replica.state.level >= 4 else tuple(map(_below_level_4, batch))
+        return (
+            batch
+            if self._replica.state.has(Rule.EXTENDED_RESULTS)
+            else tuple(map(_below_level_4, batch))
+        )
 
 
 def _needs_level_4(result: RunResult) -> bool:

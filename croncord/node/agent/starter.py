@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 
 from croncord.clock import Clock
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs import start_window
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -149,7 +150,9 @@ class Starter:
         request = msgspec.structs.replace(
             _request(run, job, self._name, inputs),
             secrets=self._inputs.secrets(run, job.spec, inputs),
-            files_bytes=job.spec.limits.files_bytes if self._replica.state.level >= 2 else None,
+            files_bytes=job.spec.limits.files_bytes
+            if self._replica.state.has(Rule.ARTIFACTS)
+            else None,
             not_before=self._instant_of(run),
         )
         await self._launch(request)

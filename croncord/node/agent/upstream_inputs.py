@@ -5,6 +5,7 @@ from typing import Final
 
 import msgspec
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
@@ -109,5 +110,5 @@ def _result(run: Run) -> dict[str, object]:
 
 def _may_have_secrets(state: ClusterState, run: Run) -> bool:
     job = state.job_version(run.job_id, run.job_version)
-    may_inherit = state.level >= 4 and bool(run.upstream)
+    may_inherit = state.has(Rule.STEP_INHERITANCE) and bool(run.upstream)
     return job is None or may_inherit or bool(job.spec.secrets or run.secrets)

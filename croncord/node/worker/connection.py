@@ -17,6 +17,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from croncord.clock import Clock
+from croncord.domain.feature_level import Rule
 from croncord.domain.runs.record import Run, milliseconds
 from croncord.errors import CronCordError, NoLeader, Unreachable
 from croncord.node.worker.credentials import WorkerCredentials
@@ -308,7 +309,7 @@ class Attachment:
         """Ask for the next key until the member issues one, then store it and reconnect with it."""
         while True:
             wait_seconds = RETRY_SECONDS
-            if self._state.level >= 4:
+            if self._state.has(Rule.WORKER_KEYS):
                 try:
                     received = (await link.ask(RenewKey(), NextKey)).key
                     if received is not None:

@@ -7,6 +7,7 @@ suspended when the upstream job leaves a team and an editor of the downstream jo
 from collections.abc import Collection
 from functools import cached_property
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.fan_out import HIDDEN_SOURCE
 from croncord.domain.model import Job, JobSpec
 from croncord.errors import FieldError, Invalid
@@ -60,7 +61,7 @@ class DependencyRights:
 
     def kept_downstream(self, spec: JobSpec, old: Job | None) -> tuple[str, ...] | None:
         """Return the IDs of the jobs that stay downstream if the job leaves a team; else None."""
-        if old is None or self._state.level < 4:
+        if old is None or not self._state.has(Rule.JOB_RIGHTS):
             return None
         lost = set(old.spec.tags).difference(spec.tags)
         if not lost or all(lost.isdisjoint(it.tags) for each in self._teams for it in each.grants):
@@ -91,5 +92,7 @@ def _references(spec: JobSpec) -> dict[tuple[str, str], None]:
 def suspended_by_deletion(state: ClusterState, caller: Caller, job_id: str) -> tuple[str, ...]:
     """Return the IDs of the downstream jobs that the caller cannot edit."""
     job = state.jobs.get(job_id)
-    downstream = state.downstream_jobs(job.name) if job is not None and state.level >= 4 else []
+    downstream = (
+        state.downstream_jobs(job.name) if job is not None and state.has(Rule.JOB_RIGHTS) else []
+    )
     return tuple(it.id for it in downstream if not caller.may_job("edit", it.spec.tags))

@@ -7,6 +7,7 @@ decided when the job is saved is stored in `JobRights`, and nodes enforce it whe
 from msgspec.structs import replace
 
 from croncord.domain.auth.credentials import JobAddress
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job, JobRights, JobSpec
 from croncord.domain.runs.placement import matches
 from croncord.errors import FieldError, Invalid
@@ -36,7 +37,7 @@ def require_definition(
         )
         raise Invalid([FieldError("tags", message)])
     _require_secrets(state, caller, spec, old)
-    if state.level < 4:
+    if not state.has(Rule.JOB_RIGHTS):
         return JobRights()
     had = old.trusted_tags if old is not None else ()
     foreign = (tag for tag in spec.tags if tag not in had and not caller.may_job("edit", [tag]))

@@ -5,6 +5,7 @@ import logging
 from datetime import UTC
 from typing import Final
 
+from croncord.domain.feature_level import Rule
 from croncord.errors import CronCordError
 from croncord.service.state_client import StateClient
 from croncord.state.auth.tokens import RecordTokenUse
@@ -54,4 +55,4 @@ class TokenUsage:
     def _is_new(self, token_id: str, day: str) -> bool:
         state = self._state_client.state
         token = state.tokens.get(token_id)
-        return state.level >= 4 and token is not None and token.last_used_on < day
+        return state.has(Rule.TOKEN_USAGE) and token is not None and token.last_used_on < day

@@ -7,6 +7,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from croncord import __version__
+from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.validation import name_errors
 from croncord.domain.node_model import Node, NodeRole
@@ -137,7 +138,7 @@ class AdmissionService:
         return msgspec.structs.replace(opened, request=as_worker)
 
     def _gets_key(self, request: JoinRequest) -> bool:
-        return request.role == "worker" and self._state_client.state.level >= 4
+        return request.role == "worker" and self._state_client.state.has(Rule.WORKER_KEYS)
 
     def _first_key(self, keys: WorkerKeys, opened: OpenedRequest) -> OwnKey:
         """Return the key that was issued for this request, which may be a retry."""

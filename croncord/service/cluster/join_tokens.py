@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 
 import msgspec
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.validation import name_errors
 from croncord.domain.node_model import JoinToken, Node
@@ -181,7 +182,9 @@ class JoinTokenService:
 
     def _needs_certificate(self, token: JoinToken) -> bool:
         is_provided = (
-            self._state_client.state.level >= 4 if token.role == "worker" else self._tls_auto
+            self._state_client.state.has(Rule.WORKER_KEYS)
+            if token.role == "worker"
+            else self._tls_auto
         )
         return bool(self._authority()) and not is_provided
 

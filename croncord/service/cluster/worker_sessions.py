@@ -15,6 +15,7 @@ from typing import Final, NamedTuple, Protocol
 import msgspec
 
 from croncord.clock import Clock, to_milliseconds
+from croncord.domain.feature_level import Rule
 from croncord.domain.health import HealthCheck
 from croncord.domain.runs.record import Run, milliseconds
 from croncord.errors import (
@@ -273,7 +274,12 @@ class ConnectedWorker:
         node = sessions.replica.state.nodes[self._name]
         is_free = not is_held_by_other(node, greeting.instance, sessions.now())
         is_wanted = greeting.wants_orders and node.instance != greeting.instance
-        if is_free and is_wanted and self._has_credential() and sessions.replica.state.level >= 4:
+        if (
+            is_free
+            and is_wanted
+            and self._has_credential()
+            and sessions.replica.state.has(Rule.WORKER_KEYS)
+        ):
             await sessions.replica.propose(
                 TakeIdentity(
                     at=sessions.now(),

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from datetime import datetime
 from typing import Any, Protocol
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.parameters import preset_values
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job, JobRights, JobSpec
@@ -66,7 +67,9 @@ async def save_job(
             job_id=job_id,
             spec=spec,
             next_due=timetable.job.next_due,
-            decided_until=old.decided_until if old and store.state.level >= 3 else None,
+            decided_until=old.decided_until
+            if old and store.state.has(Rule.SAVE_CHECKS_PROGRESS)
+            else None,
             calendar_revision=calendar_revision(store.state, spec),
             move=move,
             expect_version=expect_version,

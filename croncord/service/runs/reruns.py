@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.validation import environment_errors
 from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import RunState
@@ -138,7 +139,7 @@ class RerunService:
         if (run.upstream or run.group) and has_lost_its_node:
             raise _node_is_gone(run)
         is_past = not run.is_open and run.nominal_time <= now and not has_lost_its_node
-        supersedes = bool(run.upstream) or (state.level >= 4 and is_past)
+        supersedes = bool(run.upstream) or (state.has(Rule.RERUNS_SUPERSEDE) and is_past)
         key = f"manual:{secrets.token_hex(8)}"
         new_id = id_of_run(run.job_id, run.nominal_time if supersedes else now, key, target)
         inputs = self._inputs(caller, job, run, new_id, _Changes(run.environment))
@@ -186,7 +187,7 @@ class RerunService:
                 "cannot repeat this step: it was skipped because an upstream job had nothing to do",
                 hint="Rerun the upstream job, or start this job with `croncord job run`.",
             )
-        return with_business_date(state, run) if state.level >= 4 else run, job
+        return with_business_date(state, run) if state.has(Rule.BUSINESS_DATES) else run, job
 
     @asynccontextmanager
     async def _inputs(
@@ -221,7 +222,7 @@ class RerunService:
         state = self._state_client.state
         inherited, ends, new_files = NOTHING_INHERITED, None, {}
         listed, members = None, run.upstream_members
-        if state.level >= 4:
+        if state.has(Rule.STEP_INHERITANCE):
             rows = workflow_runs(state, self._ledger, run.flow_id)
             new_files = _new_files(run, group, rows)
             generation = 1 + max(it.inherited.generation for it in (run, *rows))

@@ -4,6 +4,7 @@
 import msgspec
 
 from croncord.domain.auth.credentials import Link
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Instant, Name
 from croncord.state.command import AuditText, Command
 from croncord.state.state import ClusterState, Outcome, refuse
@@ -25,7 +26,7 @@ class EndSession(Command, frozen=True, kw_only=True, tag="EndSession"):
         them look expired.
         """
         expired = [key for key, until in state.ended_sessions.items() if until <= self.at]
-        kept = ENDED_KEPT if state.level >= 2 else 0
+        kept = ENDED_KEPT if state.has(Rule.KEEP_ENDED_SESSIONS) else 0
         for key in expired[: max(0, len(state.ended_sessions) - kept)]:
             del state.ended_sessions[key]
         state.ended_sessions[self.session] = self.until

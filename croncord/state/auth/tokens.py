@@ -4,6 +4,7 @@
 import msgspec
 
 from croncord.domain.auth.credentials import Token
+from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.state.audit import permissions_text
 from croncord.state.auth.accounts import owners_of
@@ -19,7 +20,7 @@ class PutToken(Command, frozen=True, kw_only=True, tag="PutToken"):
 
     def apply(self, state: ClusterState) -> Outcome:
         token = self.token
-        if state.level >= 4 and token.created_by:
+        if state.has(Rule.TOKEN_OWNERS) and token.created_by:
             token = msgspec.structs.replace(token, owners=owners_of(state, token.created_by))
         state.tokens[token.id] = token
         return Outcome(token)
@@ -37,7 +38,9 @@ class RevokeToken(Command, frozen=True, kw_only=True, tag="RevokeToken"):
         token = state.tokens.pop(self.token_id, None)
         if token is None:
             return refuse("not_found", "no such token")
-        if state.level >= 2 and all(other.name != token.name for other in state.tokens.values()):
+        if state.has(Rule.TOKEN_CLEANUP) and all(
+            other.name != token.name for other in state.tokens.values()
+        ):
             # A future token with this name must not inherit them.
             state.views.pop(f"token:{token.name}", None)
         drop_join_tokens_of(state, f"token:{token.name}")
@@ -60,7 +63,7 @@ class RotateToken(Command, frozen=True, kw_only=True, tag="RotateToken"):
         token = state.tokens.get(self.token_id)
         if token is None:
             return refuse("not_found", "no such token")
-        if state.level >= 4:
+        if state.has(Rule.TOKEN_OWNERS):
             owners = {*owners_of(state, f"token:{token.name}"), *owners_of(state, self.by)}
             token = msgspec.structs.replace(token, owners=tuple(sorted(owners)))
         token = msgspec.structs.replace(

@@ -5,7 +5,7 @@ import re
 from datetime import datetime
 from typing import Final
 
-from croncord.domain.feature_level import FIRST_RELEASES, LEVEL, needed_level
+from croncord.domain.feature_level import FIRST_RELEASES, LEVEL, Rule, needed_level
 from croncord.domain.model import SavedView, join_names
 from croncord.domain.node_model import Node
 from croncord.errors import Conflict
@@ -48,7 +48,11 @@ def nodes_to_upgrade(state: ClusterState, level: int) -> list[Node]:
     """
     first = _numbers(FIRST_RELEASES[level - 1])
     below = nodes_below(state, level)
-    return [node for node in below if node.level > 1 or _numbers(node.version) < first]
+    return [
+        node
+        for node in below
+        if Rule.NODES_REPORT_LEVEL.applies_at(node.level) or _numbers(node.version) < first
+    ]
 
 
 def _numbers(version: str) -> list[int]:

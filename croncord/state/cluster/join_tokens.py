@@ -6,7 +6,7 @@ from typing import Annotated
 
 import msgspec
 
-from croncord.domain.feature_level import reworded, since
+from croncord.domain.feature_level import Rule, reworded, since
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Name
 from croncord.domain.node_model import JoinToken, JoinUse, Node, NodeRole
@@ -69,7 +69,7 @@ class RevokeJoinToken(Command, frozen=True, kw_only=True, tag="RevokeJoinToken")
 
 def drop_join_tokens_of(state: ClusterState, creator: str) -> None:
     """Delete the join tokens of a user or API token that is no longer an admin."""
-    if state.level >= 4:
+    if state.has(Rule.JOIN_TOKEN_REVOCATION):
         for token in [it for it in state.join_tokens.values() if it.created_by == creator]:
             del state.join_tokens[token.id]
 
@@ -106,7 +106,9 @@ class AdmitNode(Command, frozen=True, kw_only=True, tag="AdmitNode"):
             if refusal := _refuse_if_used_up(token):
                 return refusal
         old = state.nodes.get(self.name)
-        if state.level >= 4 and (refusal := _refuse_admission(state, self, token, old)):
+        if state.has(Rule.ADMISSION_TERMS) and (
+            refusal := _refuse_admission(state, self, token, old)
+        ):
             return refusal
         if old is not None and old.up and not old.joining:
             return refuse(
@@ -134,7 +136,9 @@ class AdmitNode(Command, frozen=True, kw_only=True, tag="AdmitNode"):
             joined_at=self.at,
             changed_at=self.at,
         )
-        state.nodes[node.name] = _with_terms(node, token, old) if state.level >= 4 else node
+        state.nodes[node.name] = (
+            _with_terms(node, token, old) if state.has(Rule.ADMISSION_TERMS) else node
+        )
         _put_identity(state, self)
         unassign_refused(state, state.runs_of_node(node.name))
         for run in state.runs_of_node(node.name):  # the previous node of that name left them

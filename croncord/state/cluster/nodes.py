@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 import msgspec
 
 from croncord.domain.capabilities import required_capabilities
-from croncord.domain.feature_level import reworded, since
+from croncord.domain.feature_level import Rule, reworded, since
 from croncord.domain.jobs.eligibility import accepts
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Instant, Job, Name
@@ -71,7 +71,7 @@ class PutNode(Command, frozen=True, kw_only=True, tag="PutNode"):
                 log_level=old.log_level,
                 log_level_until=old.log_level_until,
             )
-            if state.level >= 4:
+            if state.has(Rule.ADMISSION_TERMS):
                 if refusal := _refuse_other_disk(state, old, node):
                     return refusal
                 node = as_admitted(old, node)
@@ -123,7 +123,7 @@ def _run_once(
 ) -> list[Run]:
     rows: list[Run] = []
     for job in sorted(jobs, key=lambda job: job.id):
-        if not matches(job.spec.target, node, exactly=state.level < 2):
+        if not matches(job.spec.target, node, exactly=not state.has(Rule.TRIMMED_LABELS)):
             continue
         if not accepts(node, job.trusted_tags, required_capabilities(job.spec, state.secrets)):
             continue
@@ -258,7 +258,7 @@ class RemoveNode(Command, frozen=True, kw_only=True, tag="RemoveNode"):
         details = []
         if self.force and not self.deregisters:
             details.append(reworded(state.level, "forced", before="with runs in hand"))
-        if outcome.refusal is None and state.level >= 4:
+        if outcome.refusal is None and state.has(Rule.AUDIT_DETAILS):
             details += _removal_details(state, self)
         action = "node.deregister" if self.deregisters else "node.remove"
         return AuditText(action, f"node:{self.name}", "; ".join(details))

@@ -7,6 +7,7 @@ from typing import Final
 
 import msgspec
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Label, Name, join_names
 from croncord.domain.node_model import Node, RemovedNode
 from croncord.domain.runs.lifecycle import RunState
@@ -283,7 +284,7 @@ class TakeIdentity(Command, frozen=True, kw_only=True, tag="TakeIdentity"):
 def note_secrets(state: ClusterState, run: Run) -> None:
     """Record the secrets of a run that was just assigned, if its node is a worker."""
     node = state.nodes.get(run.node or "")
-    if state.level < 4 or node is None or node.role != "worker":
+    if not state.has(Rule.WORKER_SECRETS) or node is None or node.role != "worker":
         return
     job = state.job_version(run.job_id, run.job_version) or state.jobs.get(run.job_id)
     secrets = set(job.spec.secrets if job else ())

@@ -11,7 +11,7 @@ from itertools import chain, count
 
 import msgspec
 
-from croncord.domain.feature_level import reworded
+from croncord.domain.feature_level import Rule, reworded
 from croncord.domain.model import Instant, Job
 from croncord.domain.notifications.alert_rules import (
     judge_run,
@@ -56,7 +56,7 @@ def notify_run_finished(
     wanted = kinds_of(job, state.notify_rule)
     if is_tolerated and "failure" in wanted:  # the group's failed members sent nothing
         wanted = (*wanted, "warning")
-    if state.level >= 4:
+    if state.has(Rule.MISSED_RUN_ALERTS):
         for job_id, unmet in unmet_after(state, job, row):
             watch = state.watches.get(job_id, _EMPTY_WATCH)
             store_watch(state, job_id, watch, msgspec.structs.replace(watch, unmet=unmet))
@@ -70,7 +70,7 @@ def notify_run_finished(
     store_watch(state, job.id, before, judged.watch)
     for kind in judged.kinds:
         notice = _run_notice(_without_foreign_names(state, job, row), job, at, kind=kind)
-        if kind in ("recovery", "success") and state.level >= 2:
+        if kind in ("recovery", "success") and state.has(Rule.REMAINING_ALERTS):
             still = sum(trouble in wanted for trouble in judged.watch.trouble.values())
             notice = msgspec.structs.replace(
                 notice, still=still, leaves_alert_open=judged.leaves_alert_open
@@ -78,7 +78,7 @@ def notify_run_finished(
         if kind == "warning" and row.messages.warnings and not is_tolerated:
             detail = "; ".join(row.messages.warnings)[:_DETAIL_CHARACTERS]
             notice = msgspec.structs.replace(notice, detail=detail)
-        if kind == "missed" and state.level >= 4:
+        if kind == "missed" and state.has(Rule.MISSED_RUN_ALERTS):
             # The upstream job may belong to a team that this job's channels are not for.
             detail = "" if notice.detail.startswith(f"run {row.upstream} of ") else notice.detail
             notice = msgspec.structs.replace(notice, source=str(source_of(row)), detail=detail)
@@ -258,7 +258,7 @@ def notify_approval_needed(state: ClusterState, job: Job, run: Run, at: datetime
     if run.approval is None or job.spec.notify.muted:
         return
     until = f"{run.approval.until:%Y-%m-%d %H:%M} UTC"
-    describe = _approval_request if state.level >= 4 else _old_approval_request
+    describe = _approval_request if state.has(Rule.APPROVAL_PER_REQUEST) else _old_approval_request
     notice = _run_notice(run, job, at, kind="approval")
     notify_job(state, job, msgspec.structs.replace(notice, detail=describe(run, until)), at)
 

@@ -3,7 +3,7 @@
 
 import msgspec
 
-from croncord.domain.feature_level import reworded
+from croncord.domain.feature_level import Rule, reworded
 from croncord.domain.model import join_names
 from croncord.domain.notifications.model import Channel, NotifySettings
 from croncord.state.command import AuditText, Command
@@ -85,7 +85,7 @@ class SetNotifySettings(Command, frozen=True, kw_only=True, tag="SetNotifySettin
         if unknown := unknown_channel(state, self.settings.report.channels):
             return refuse("invalid", f"no channel is named {unknown!r}", "report.channels")
         settings, before = self.settings, state.notify_rule
-        if state.level >= 2:
+        if state.has(Rule.REPORT_PERIOD):
             since = before.reported_at if before.report.channels else self.at
             reported_at = since if settings.report.channels else None
             settings = msgspec.structs.replace(settings, reported_at=reported_at)

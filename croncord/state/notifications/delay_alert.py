@@ -3,6 +3,7 @@
 
 from datetime import datetime
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.notifications.delay_alert import delayed_at
 from croncord.domain.notifications.model import Notice
 from croncord.domain.runs.record import Run
@@ -13,7 +14,7 @@ from croncord.state.tables.notify_tables import NOTIFY_KEY
 
 def record_delay(state: ClusterState, run: Run, now: datetime) -> None:
     """Count a finished run if the cluster delayed it."""
-    at = delayed_at(run) if state.level >= 4 else None
+    at = delayed_at(run) if state.has(Rule.DELAY_ALERTS) else None
     if at is None:
         return
     before = state.cluster_delays

@@ -5,7 +5,7 @@ from typing import Annotated
 
 import msgspec
 
-from croncord.domain.feature_level import reworded, since
+from croncord.domain.feature_level import Rule, reworded, since
 from croncord.domain.model import Instant
 from croncord.domain.notifications.model import Delivery, DeliveryAttempt, Notice
 from croncord.domain.notifications.routing import (
@@ -148,7 +148,9 @@ def _record(
     elif result.is_unconfirmed:
         next_at = command.at + UNCONFIRMED_DELAYS[delivery.unconfirmed]
         state.deliveries[delivery.id] = msgspec.structs.replace(tried, next_at=next_at)
-    elif command.at - delivery.created_at > KEPT_FOR and (tries >= TRIES_MIN or state.level < 2):
+    elif command.at - delivery.created_at > KEPT_FOR and (
+        tries >= TRIES_MIN or not state.has(Rule.DELIVERY_RETRIES)
+    ):
         finish(
             state,
             tried,
@@ -159,7 +161,7 @@ def _record(
                 before="nobody took it for 24 hours",
             ),
         )
-    elif state.level >= 2 and not result.reached:
+    elif state.has(Rule.DELIVERY_RETRIES) and not result.reached:
         # The leader backs off the whole channel. A per-delivery delay would let later ones overtake
         # this one.
         state.deliveries[delivery.id] = msgspec.structs.replace(tried, next_at=command.at)

@@ -5,6 +5,7 @@ from collections.abc import Iterable
 
 import msgspec
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
 from croncord.state.audit import run_audit
@@ -48,7 +49,7 @@ class DecideApproval(Command, frozen=True, kw_only=True, tag="DecideApproval"):
                 "the approval request has expired; start the run again",
                 before="the run has waited too long: start it again",
             )
-        is_own = state.level >= 4 and is_own_request(state, run, self.by)
+        is_own = state.has(Rule.APPROVAL_PER_REQUEST) and is_own_request(state, run, self.by)
         if self.is_approved and (is_own or self.by == run.approval.asked_by):
             return _refuse_own(self.by, run.approval.asked_by)
         together = [
@@ -56,7 +57,7 @@ class DecideApproval(Command, frozen=True, kw_only=True, tag="DecideApproval"):
             for each in state.runs_of_job(run.job_id)
             if each.awaits_approval
             and (each.flow_id, each.decided_at, each.by) == (run.flow_id, run.decided_at, run.by)
-            and (state.level < 4 or _inputs(each) == _inputs(run))
+            and (not state.has(Rule.APPROVAL_PER_REQUEST) or _inputs(each) == _inputs(run))
         ]
         rows: list[Run] = []
         for each in state.in_order(together):

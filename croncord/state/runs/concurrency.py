@@ -3,6 +3,7 @@
 
 from collections.abc import Callable, Iterable
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.placement import overlap_scope
@@ -47,7 +48,9 @@ def blocking_run(state: ClusterState, job: Job, run_id: str, target: str) -> str
     if job.spec.overlap == "allow":
         return ""
     active = [other.id for other in overlapping_active_runs(state, job, run_id, target)]
-    if state.level >= 2:  # the index order differs on a node that restored a snapshot
+    if state.has(
+        Rule.SORTED_BLOCKERS
+    ):  # the index order differs on a node that restored a snapshot
         active.sort()
     return next(iter(active), "")
 

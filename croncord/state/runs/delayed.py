@@ -6,6 +6,7 @@ from typing import ClassVar
 
 import msgspec
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job, join_names, script_sha256
 from croncord.domain.runs.gates import pause_when_due
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -44,7 +45,7 @@ class BeginLaterRuns(LeaderCommand, frozen=True, kw_only=True, tag="BeginLaterRu
 
 def _when_due(state: ClusterState, job: Job, run: Run, command: BeginLaterRuns) -> list[Run]:
     """Return the run records, active or finished, that a delayed run becomes."""
-    must_ask = state.level >= 4 and needs_approval(job, run)
+    must_ask = state.has(Rule.APPROVAL_PER_REQUEST) and needs_approval(job, run)
     is_approved = run.approval is not None and not must_ask
     approved = state.job_version(job.id, run.job_version) if is_approved else None
     defined = approved or job  # an approved run keeps the definition that was approved
@@ -55,7 +56,7 @@ def _when_due(state: ClusterState, job: Job, run: Run, command: BeginLaterRuns) 
         fresh = as_requested(state, fresh, run.by)
     if reason := pause_when_due(run, job, is_cluster_paused=state.paused):
         return [not_launched(fresh, RunState.SKIPPED, reason, command)]
-    if state.level >= 4:
+    if state.has(Rule.PERMISSION_WHEN_DUE):
         cause = lost_permission(state, run.by, job, since=run.decided_at, now=command.at)
         if cause := cause or _lost_variables(state, defined, run):
             return [

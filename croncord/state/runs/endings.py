@@ -9,6 +9,7 @@ from collections.abc import Iterable
 
 import msgspec
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.gates import gates_of
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -96,7 +97,7 @@ def store_runs(state: ClusterState, runs: Iterable[Run], command: Command) -> li
     From feature level 2 on, active runs are stored first, so that joins see them as active.
     """
     rows: list[Run] = []
-    for run in sorted(runs, key=lambda run: state.level >= 2 and not run.is_open):
+    for run in sorted(runs, key=lambda run: state.has(Rule.ACTIVE_RUNS_FIRST) and not run.is_open):
         if run.is_open:
             state.put_run(run)
         else:

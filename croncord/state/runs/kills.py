@@ -5,6 +5,7 @@ from collections.abc import Iterable
 
 import msgspec
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Instant
 from croncord.domain.runs.lifecycle import KnownReason, Reason, RunState
 from croncord.domain.runs.record import Kill, Run
@@ -36,7 +37,7 @@ class RequestKill(Command, frozen=True, kw_only=True, tag="RequestKill"):
             )
         if run.kill is not None:
             return Outcome(run)
-        if state.level >= 4 and run.awaits_approval:
+        if state.has(Rule.CANCEL_REFUSES_APPROVAL) and run.awaits_approval:
             detail = "the run was canceled before it was approved"
             row = not_launched(run, RunState.SKIPPED, Reason.REFUSED, self, detail)
             return Outcome(row, rows=tuple(end_run(state, row, self)))

@@ -8,7 +8,7 @@ from typing import Annotated, Final
 
 import msgspec
 
-from croncord.domain.feature_level import reworded, since
+from croncord.domain.feature_level import Rule, reworded, since
 from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Instant, Job
 from croncord.domain.runs.gates import QUEUE_MAX, gates_of, outside_dates, stopping_pause
@@ -142,7 +142,11 @@ def refuse_request(
             "the job has too many runs queued for a later time; cancel some first",
             before="too many runs of the job wait for their time: take some back",
         )
-    if state.level >= 4 and run.is_later and has_expired(find_account(state, run.by), run.due_at):
+    if (
+        state.has(Rule.PERMISSION_WHEN_DUE)
+        and run.is_later
+        and has_expired(find_account(state, run.by), run.due_at)
+    ):
         return refuse(
             "conflict",
             f"{run.by} expires before the run is due; use a token that is still valid then",

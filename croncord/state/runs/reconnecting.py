@@ -11,6 +11,7 @@ from datetime import datetime
 
 import msgspec
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.runs.lifecycle import Reason, RunEvent, RunState, move
 from croncord.domain.runs.record import LogInfo, Reconnected, Run
 from croncord.state.command import Command
@@ -85,6 +86,6 @@ def as_reconnected(state: ClusterState, run: Run, at: datetime) -> Run:
 
 def may_still_run(state: ClusterState, run_id: str) -> Run | None:
     """Return a lost run whose script may still be running on an unreachable node."""
-    run = state.lost.get(run_id) if state.level >= 2 else None
+    run = state.lost.get(run_id) if state.has(Rule.LOST_RUNS_RECONNECT) else None
     is_away = run is not None and run.reason is Reason.NODE_DOWN and run.node in state.nodes
     return run if is_away else None

@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from croncord.domain.feature_level import since
+from croncord.domain.feature_level import Rule, since
 from croncord.domain.model import ExitCodes, Instant
 from croncord.domain.runs.exit_codes import with_meaning
 from croncord.domain.runs.lifecycle import (
@@ -96,10 +96,14 @@ class FinishRuns(Command, frozen=True, kw_only=True, tag="FinishRuns"):
             if state_after is None:
                 continue
             by = self.by or f"node:{self.node}"
-            if run.state is RunState.LOST and state.level >= 2 and by.startswith("node:"):
+            if (
+                run.state is RunState.LOST
+                and state.has(Rule.LOST_RUNS_RECONNECT)
+                and by.startswith("node:")
+            ):
                 run = as_reconnected(state, run, self.at)
             # A user who closes a lost run does not confirm its kill.
-            is_from_node = by.startswith("node:") or state.level < 4
+            is_from_node = by.startswith("node:") or not state.has(Rule.NODES_CONFIRM_KILLS)
             kill = _kill_after(run, result) if is_from_node else run.kill
             ended = _with_result(run, result, state_after, by, kill)
             ended = with_checked_items(state, with_meaning(ended, _exit_codes(state, run)))

@@ -5,6 +5,7 @@ from datetime import datetime, timedelta
 
 import msgspec
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.exit_codes import forbids_retry
 from croncord.domain.runs.gates import gates_of, stopping_pause
@@ -58,7 +59,7 @@ def queue_retry(state: ClusterState, run: Run, at: datetime) -> bool:
         exit_code=None,
         signal=None,
         excerpt="",
-        log=LogInfo() if state.level >= 2 else run.log,
+        log=LogInfo() if state.has(Rule.RETRY_RESETS_LOG) else run.log,
         messages=Messages(),
         files=NO_FILES,
         image_digest="",

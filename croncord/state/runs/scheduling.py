@@ -7,7 +7,7 @@ from typing import Annotated
 
 import msgspec
 
-from croncord.domain.feature_level import reworded, since
+from croncord.domain.feature_level import Rule, reworded, since
 from croncord.domain.model import Instant, Job, script_sha256
 from croncord.domain.runs.gates import GATES, Source, stopping_pause
 from croncord.domain.runs.lifecycle import KnownTrigger, MaybeReason, Reason, RunState
@@ -93,14 +93,18 @@ class DecideTicks(LeaderCommand, frozen=True, kw_only=True, tag="DecideTicks"):
             for decision in sorted(
                 # Active runs first, as in `store_runs`.
                 batch.decisions,
-                key=lambda made: state.level >= 2 and made.state is not RunState.PENDING,
+                key=lambda made: (
+                    state.has(Rule.ACTIVE_RUNS_FIRST) and made.state is not RunState.PENDING
+                ),
             ):
                 first = firsts.setdefault(decision.nominal_time, decision.run_id)
                 if state.has_row(job.id, decision.run_id):
                     continue
                 row = _decided_row(state, job, decision, self)
                 row = as_first_step(state, job, row, decision.environment)
-                if first != row.id and state.level >= 2:  # same scheduled time, another node
+                if first != row.id and state.has(
+                    Rule.WORKFLOW_IDS
+                ):  # same scheduled time, another node
                     row = msgspec.structs.replace(row, flow=first)
                 if not row.is_open:
                     rows += end_run(state, row, self)

@@ -5,6 +5,7 @@ from datetime import datetime
 
 import msgspec
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.eligibility import is_leaving, job_exclusions, may_run
 from croncord.domain.model import Job, script_sha256
 from croncord.domain.node_model import Node
@@ -61,7 +62,7 @@ def is_delayed_limit_reached(state: ClusterState, job: Job) -> bool:
 
 def is_queue_full(state: ClusterState, job: Job) -> bool:
     """Whether the job can take no more runs."""
-    return state.level >= 4 and state.count_runs(job.id) >= QUEUE_MAX
+    return state.has(Rule.QUEUE_LIMITS) and state.count_runs(job.id) >= QUEUE_MAX
 
 
 def is_approval_limit_reached(state: ClusterState, job: Job, run: Run, by: str) -> bool:
@@ -69,7 +70,11 @@ def is_approval_limit_reached(state: ClusterState, job: Job, run: Run, by: str) 
 
     The runs of an every-node job count once. A backfill has its own limit.
     """
-    if state.level < 4 or run.inherited.is_backfill or not needs_approval(job, run):
+    if (
+        not state.has(Rule.QUEUE_LIMITS)
+        or run.inherited.is_backfill
+        or not needs_approval(job, run)
+    ):
         return False
     waiting = (it for it in state.runs_of_job(job.id) if it.awaits_approval and it.by == by)
     return len({(it.flow_id, it.decided_at) for it in waiting}) >= APPROVALS_MAX
@@ -175,7 +180,7 @@ def _for_each_node(state: ClusterState, job: Job, run: Run) -> list[Run]:
         return [run]
     nodes = _nodes(state, job)
     if not nodes:
-        end = skipped if state.level >= 4 and run.awaits_approval else missed
+        end = skipped if state.has(Rule.MISSED_RUN_ALERTS) and run.awaits_approval else missed
         detail = job_exclusions(job, state.nodes.values(), state.secrets) or run.detail
         return [end(msgspec.structs.replace(run, detail=detail), Reason.NO_TARGET)]
     if job.spec.has_groups:  # a node that is down may be back at its turn
@@ -186,7 +191,7 @@ def _for_each_node(state: ClusterState, job: Job, run: Run) -> list[Run]:
         row = msgspec.structs.replace(
             run,
             id=run_id(job.id, run.nominal_time, key, node.name) if index else run.id,
-            flow=run.flow_id if index and state.level >= 2 else run.flow,
+            flow=run.flow_id if index and state.has(Rule.WORKFLOW_IDS) else run.flow,
             target=node.name,
             shard_index=index,
             shard_count=len(nodes),

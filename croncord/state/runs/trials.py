@@ -6,7 +6,7 @@ from typing import Annotated, ClassVar
 
 import msgspec
 
-from croncord.domain.feature_level import since
+from croncord.domain.feature_level import Rule, since
 from croncord.domain.model import Job, JobRights, JobSpec
 from croncord.domain.runs.lifecycle import Trigger
 from croncord.state.audit import code_text
@@ -55,7 +55,7 @@ class TryJob(Command, frozen=True, kw_only=True, tag="TryJob"):
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         detail = f"run {self.run_id}; {code_text(self.spec)}"
-        if state.level >= 4:
+        if state.has(Rule.AUDIT_DETAILS):
             detail += f"; {_describe_access(self.spec)}"
         return AuditText("job.try", f"job:{self.spec.name}", detail, self.job_id)
 

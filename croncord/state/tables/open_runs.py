@@ -12,6 +12,7 @@ from typing import Any, Generic, TypeVar
 
 from sortedcontainers import SortedList
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.locks import has_room, parse_lock
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import Run
@@ -155,7 +156,7 @@ class OpenRuns(RecentRuns):
 
         From feature level 4 on, the order in which runs end decides which of them an alert names.
         """
-        return sorted(runs, key=queue_order) if self.level >= 4 else list(runs)
+        return sorted(runs, key=queue_order) if self.has(Rule.END_IN_QUEUE_ORDER) else list(runs)
 
     def runs_of_job(self, job_id: str, target: str = "") -> list[Run]:
         """Return a copy of the job's active runs, optionally only those for one target node."""

@@ -7,6 +7,7 @@ from datetime import datetime
 from sortedcontainers import SortedList
 
 from croncord.domain.auth.credentials import Secret
+from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.result import (
     Acknowledgment,
     JobResult,
@@ -54,6 +55,10 @@ class RecentRuns(NotifyTables):
         self._filed: dict[str, str] = {}
         """The job id of each run in `recent`."""
 
+    def has(self, rule: Rule) -> bool:
+        """Check whether the rule applies at the cluster's feature level."""
+        return rule.applies_at(self.level)
+
     def result_of(self, job_id: str) -> JobResult:
         """Return a job's result. Before feature level 4, it covers only the runs in `recent`."""
         if (result := self.results.get(job_id)) is not None:
@@ -95,7 +100,7 @@ class RecentRuns(NotifyTables):
             self._result_changed(job.id)
 
     def _add_recent(self, job: Job, run: Run) -> None:
-        if self.level >= 4 and not run.group:
+        if self.has(Rule.JOB_RESULTS) and not run.group:
             self.results[job.id] = with_run(self.result_of(job.id), run, job, self)
         rows = [row for row in self.recent.get(job.id, ()) if row.id != run.id]
         self._set_recent(job.id, sorted([*rows, run], key=lambda row: row.id)[-RECENT_KEPT:])

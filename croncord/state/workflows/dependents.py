@@ -11,6 +11,7 @@ from collections.abc import Iterator
 import msgspec
 
 from croncord.domain.capabilities import NO_CAPABILITIES
+from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.eligibility import accepts
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
@@ -50,7 +51,7 @@ def rows_after(state: ClusterState, ended: Run, command: Command) -> Iterator[Ru
             row, detail=f"run {ended.id} of {ended.job} ended as {ended.state}"
         )
         is_handler = wanted == {"failure"}  # such as a rollback, which concerns all nodes
-        stays_on_node = state.level >= 4 and not is_handler and bool(ended.target)
+        stays_on_node = state.has(Rule.STEPS_STAY_ON_NODE) and not is_handler and bool(ended.target)
         if stays_on_node and _has_same_nodes(state, upstream, job):
             row = msgspec.structs.replace(
                 row,
@@ -131,9 +132,9 @@ def new_step(
         upstream=ended.id,
         upstream_members=ended.messages.members,
         business_date=ended.business_date,
-        flow=ended.flow_id if state.level >= 2 else "",
+        flow=ended.flow_id if state.has(Rule.WORKFLOW_IDS) else "",
     )
-    return with_inheritance(job, row, inherited) if state.level >= 4 else row
+    return with_inheritance(job, row, inherited) if state.has(Rule.STEP_INHERITANCE) else row
 
 
 def decide_step(
@@ -174,7 +175,7 @@ def circle(state: ClusterState, job_id: str, spec: JobSpec, former: str = "") ->
 def _may_close_cycle(state: ClusterState, job_id: str, spec: JobSpec, former: str) -> bool:
     """Rule out the usual cases without a search, so that saving a chain of jobs takes linear time."""
     upstream, old = set(spec.upstream_jobs), state.jobs.get(job_id)
-    if state.level >= 4 and old is not None and old.name == spec.name:
+    if state.has(Rule.CYCLES_BY_NEW_DEPENDENCIES) and old is not None and old.name == spec.name:
         upstream -= set(old.spec.upstream_jobs)
     names = (spec.name, former)
     return bool(upstream) and any(

@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import msgspec
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.approval import Request
 from croncord.domain.runs.record import Inherited, Run, backfill_key
@@ -19,7 +20,11 @@ from croncord.state.state import ClusterState
 
 def as_first_step(state: ClusterState, job: Job, run: Run, values: Mapping[str, str]) -> Run:
     """Return a run that begins a workflow run, with what its downstream steps inherit."""
-    if state.level < 4 or not run.fire_dependents or not state.jobs_after(job.name):
+    if (
+        not state.has(Rule.STEP_INHERITANCE)
+        or not run.fire_dependents
+        or not state.jobs_after(job.name)
+    ):
         return run
     inherited = Inherited(
         values=dict(values),

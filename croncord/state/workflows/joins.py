@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.outcome import (
@@ -50,9 +51,9 @@ def note_end(state: ClusterState, ended: Run) -> list[str]:
     """Record a run's result for its joins. Return the IDs of the joins that may be ready."""
     upstream, flow = state.jobs.get(ended.job_id), state.flows.get(ended.flow_id, WorkflowState())
     joins = joins_after(state, upstream) if upstream and ended.fire_dependents else []
-    if joins and (state.level >= 4 or result_of(ended) != "skipped"):
+    if joins and (state.has(Rule.JOIN_LANES) or result_of(ended) != "skipped"):
         before = flow.ends.get(ended.job_id)
-        end = with_end(before, [ended]) if state.level >= 4 else _old_end(before, ended)
+        end = with_end(before, [ended]) if state.has(Rule.JOIN_LANES) else _old_end(before, ended)
         ends = {**flow.ends, ended.job_id: end}
         remember(state, ended.flow_id, msgspec.structs.replace(flow, ends=ends))
     if omitted := unneeded_ends(state, flow.ends, ended):
@@ -134,7 +135,9 @@ def remember(state: ClusterState, flow_id: str, flow: WorkflowState) -> None:
     state.flows.pop(flow_id, None)
     state.flows[flow_id] = flow
     while len(state.flows) > FLOWS_KEPT:
-        inactive = (it for it in state.flows if state.level < 4 or not state.runs_of_flow(it))
+        inactive = (
+            it for it in state.flows if not state.has(Rule.JOIN_LANES) or not state.runs_of_flow(it)
+        )
         oldest = next((it for it in inactive if it != flow_id), None)
         if oldest is None:
             return
@@ -151,7 +154,7 @@ def rows_of_join(state: ClusterState, job_id: str, ended: Run, command: Command)
         return []
     others = tuple(it for it in flow.waiting if it != job.id)
     if _is_active(state, upstream, ended.flow_id):
-        if state.level >= 4 and job.id not in flow.waiting:
+        if state.has(Rule.JOIN_LANES) and job.id not in flow.waiting:
             state.flows[ended.flow_id] = msgspec.structs.replace(flow, waiting=(*others, job.id))
         return []
     steps = {each.name: _steps(flow.ends[each.id]) for each in upstream}
@@ -209,7 +212,7 @@ def _is_active(state: ClusterState, upstream: Collection[Job], flow_id: str) -> 
         job = todo.pop()
         if job.id in active:
             return True
-        for name in conditions(job) if state.level >= 4 else ():
+        for name in conditions(job) if state.has(Rule.JOIN_LANES) else ():
             found = state.job_named(name)
             if found is not None and found.id not in seen:
                 seen.add(found.id)
@@ -224,7 +227,7 @@ def _with_joined(state: ClusterState, row: Run, ends: Sequence[UpstreamResult]) 
         for run in [it.run for it in sorted(_steps(end), key=lambda it: it.slot) if end.steps]
         or [end.run]
     )
-    is_direct = state.level < 4 or row.upstream in joined
+    is_direct = not state.has(Rule.JOIN_LANES) or row.upstream in joined
     return msgspec.structs.replace(
         row, joined=joined, upstream=row.upstream if is_direct else joined[-1]
     )

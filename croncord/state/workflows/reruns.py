@@ -7,7 +7,7 @@ from typing import Annotated, ClassVar
 
 import msgspec
 
-from croncord.domain.feature_level import since
+from croncord.domain.feature_level import Rule, since
 from croncord.domain.model import Instant, Job
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import (
@@ -98,7 +98,7 @@ class ContinueFlow(Command, frozen=True, kw_only=True, tag="ContinueFlow"):
         # Downstream steps follow a whole group, and stay valid if it does not start them again.
         step = msgspec.structs.replace(run, target="", item="") if run.group else run
         supersedes = run.fire_dependents or not run.group
-        if state.level >= 4 and (run.upstream or state.jobs_after(job.name)):
+        if state.has(Rule.RERUNS_SUPERSEDE) and (run.upstream or state.jobs_after(job.name)):
             if is_being_repeated(state, step):
                 return refuse(
                     "conflict",
@@ -120,7 +120,7 @@ class ContinueFlow(Command, frozen=True, kw_only=True, tag="ContinueFlow"):
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         inputs = (
             describe_inputs(state, self.job_id, self.environment, self.secrets, self.given)
-            if state.level >= 4
+            if state.has(Rule.AUDIT_DETAILS)
             else ""
         )
         inputs = inputs and f"; {inputs}"
@@ -165,5 +165,5 @@ def _repetition(state: ClusterState, job: Job, command: ContinueFlow, new_id: st
         flow=command.flow,
         fire_dependents=command.fire_dependents,
         inherited=command.inherited,
-        rerun_of=command.failed_run if state.level >= 4 else "",
+        rerun_of=command.failed_run if state.has(Rule.RERUNS_SUPERSEDE) else "",
     )

@@ -6,6 +6,7 @@ from typing import Any, Final
 import msgspec
 from aiohttp import web
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.fields import read_fields
 from croncord.errors import Conflict, FieldError, Invalid
 from croncord.operations.join_tokens import USES_MAX, JoinTokenCreation, NewJoinToken
@@ -52,7 +53,7 @@ class AddNodePage:
         own_labels: dict[str, str] = {}
         try:
             wanted = _token_from(post)
-            if wanted.role != "worker" or services.replica.state.level < 4:
+            if wanted.role != "worker" or not services.replica.state.has(Rule.ADMISSION_TERMS):
                 # The token cannot assign the labels, so the node sets them itself.
                 own_labels, wanted = wanted.labels, msgspec.structs.replace(wanted, labels={})
             token = await services.join_tokens.create(caller, JoinTokenCreation(body=wanted))

@@ -4,6 +4,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from croncord.clock.pacing import paced
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import join_names
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.outcome import StepOutcome, WorkflowOutcome
@@ -51,7 +52,9 @@ async def attention(
         step = next(steps, None)
         workflow = _workflow(services, caller, step, outcomes) if step else None
         run = _run(services, caller, group.failures[0].run)
-        rows.append(Attention(group, run, workflow, group.may_change and state.level >= 4))
+        rows.append(
+            Attention(group, run, workflow, group.may_change and state.has(Rule.JOB_RESULTS))
+        )
     return rows
 
 

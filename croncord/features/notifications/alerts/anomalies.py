@@ -11,6 +11,7 @@ from typing import Final
 import msgspec
 
 from croncord.clock import Clock
+from croncord.domain.feature_level import Rule
 from croncord.domain.notifications.anomalies import (
     ENOUGH,
     HISTORY,
@@ -66,7 +67,7 @@ class UnusualRuns(LeaderTask):
     async def step(self, status: ReplicaStatus) -> None:
         now = self._clock.now()
         self._forget_old(now)
-        if self._replica.state.level < 2:
+        if not self._replica.state.has(Rule.ANOMALY_ALERTS):
             return
         ended, self._ended = self._ended, []
         found = []

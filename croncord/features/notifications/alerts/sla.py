@@ -9,6 +9,7 @@ from functools import partial
 from statistics import median
 from typing import Final, NamedTuple
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
 from croncord.domain.notifications.anomalies import seconds_of
@@ -61,7 +62,7 @@ class Deadlines:
         active: defaultdict[str, list[Run]] = defaultdict(list)
         for run in state.open_runs.values():
             active[run.job_id].append(run)
-        causes = self._causes(state, active) if state.level >= 4 else {}
+        causes = self._causes(state, active) if state.has(Rule.DEADLINES_WITHOUT_RUNS) else {}
         found = Found([], [])
         for job_id in {**active, **causes}:
             job = state.jobs.get(job_id)
@@ -73,7 +74,7 @@ class Deadlines:
                     found.of_runs.extend(
                         _of_runs(state, job, runs, partial(self._instant, job), now)
                     )
-                if state.level >= 4:
+                if state.has(Rule.DEADLINES_WITHOUT_RUNS):
                     reported = state.watches.get(job_id, _NOTHING).deadlines
                     own = {run.nominal_time: run for run in runs if not reported.get(run.id)}
                     found.missed.extend(self._missed(state, job, causes.get(job_id, {}) | own, now))
@@ -218,7 +219,7 @@ def _of_runs(
         if not needs_deadline_alert(run.id, at, watch, now):
             continue
         if now >= at:
-            if state.level < 4:
+            if not state.has(Rule.DEADLINES_WITHOUT_RUNS):
                 yield Deadline(run_id=run.id, at=at)
         elif usual:
             began = run.started_at or run.claimed_at or now

@@ -8,6 +8,7 @@ from typing import Any, Final
 import msgspec
 from aiohttp import web
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.parameters import read_value
 from croncord.domain.model import Parameter
 from croncord.errors import FieldError, Invalid
@@ -52,7 +53,7 @@ class StartFormPage:
         if earlier := part or query.get("run", ""):
             run = await self._frame.services.runs.get(caller, earlier)
             given, no_dependents = run.environment | given, not run.fire_dependents
-            if self._frame.services.replica.state.level >= 4:
+            if self._frame.services.replica.state.has(Rule.BUSINESS_DATES):
                 day = run.business_date or ""
         values = {name: given.get(name, value) for name, value in job.environment.items()}
         parameter_values = {it.name: given.get(it.name, it.default) for it in job.parameters}
