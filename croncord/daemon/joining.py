@@ -13,7 +13,7 @@ from yarl import URL
 from croncord.clock import Clock
 from croncord.domain.runs.record import milliseconds
 from croncord.errors import ConfigError, CronCordError, StartBlocked, Unreachable
-from croncord.net.addresses import HTTP_PORT
+from croncord.net.addresses import DNS_CACHE_SECONDS, HTTP_PORT
 from croncord.protocol.join import JoinAnswer, JoinRequest
 from croncord.raft.invitation import JoinCall
 from croncord.text.os_errors import os_error_text
@@ -109,7 +109,7 @@ class Joiner:
 
 def _unverified_session(seconds: float) -> aiohttp.ClientSession:
     return aiohttp.ClientSession(
-        connector=aiohttp.TCPConnector(ssl=False),
+        connector=aiohttp.TCPConnector(ssl=False, ttl_dns_cache=DNS_CACHE_SECONDS),
         timeout=aiohttp.ClientTimeout(total=seconds),
         trust_env=False,
     )

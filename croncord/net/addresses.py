@@ -8,6 +8,8 @@ from urllib.parse import urlsplit
 
 from croncord.errors import ConfigError
 
+DNS_CACHE_SECONDS: Final = 1
+"""How long a node's resolved addresses are reused. A restarted container has new ones."""
 HTTP_PORT: Final = 8470
 RAFT_PORT: Final = 8471
 

@@ -19,6 +19,7 @@ from croncord.errors import (
     Unauthenticated,
     Unreachable,
 )
+from croncord.net.addresses import DNS_CACHE_SECONDS
 from croncord.net.peer_auth import PeerSigner
 from croncord.protocol.peers import LOG_PATH, READ_SECONDS, PeerCall, Peers, R
 from croncord.protocol.ports import LogKey
@@ -52,7 +53,9 @@ class HttpPeers(Peers):
         self._tls = tls
         self._idle_seconds = idle_seconds
         self._session = aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(limit=0), auto_decompress=False, trust_env=False
+            connector=aiohttp.TCPConnector(limit=0, ttl_dns_cache=DNS_CACHE_SECONDS),
+            auto_decompress=False,
+            trust_env=False,
         )
 
     async def stop(self) -> None:

@@ -11,6 +11,7 @@ import secrets
 import ssl
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar
 from urllib.parse import quote, urlsplit
 
@@ -215,12 +216,14 @@ async def _open(route: Route) -> tuple[asyncio.StreamReader, asyncio.StreamWrite
     place = urlsplit(route.url)
     host, port = place.hostname, place.port or _PORTS[place.scheme]
     tls = route.tls or (True if place.scheme == "https" else None)
+    # Without the delay, one address that drops packets hides the other addresses of the name.
+    connect = partial(asyncio.open_connection, host, port, ssl=tls, happy_eyeballs_delay=0.25)
     try:
-        return await asyncio.open_connection(host, port, ssl=tls)
+        return await connect()
     except ssl.SSLCertVerificationError:
         for name in route.member_hosts:
             with suppress(ssl.SSLCertVerificationError):
-                return await asyncio.open_connection(host, port, ssl=tls, server_hostname=name)
+                return await connect(server_hostname=name)
         raise
 
 

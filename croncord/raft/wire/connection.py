@@ -88,6 +88,11 @@ class Connection:
         return self._stream.peer_names
 
     @property
+    def was_established(self) -> bool:
+        """Whether the TCP connection was established."""
+        return not self._connecting
+
+    @property
     def peer_host(self) -> str:
         """The peer's IP address."""
         try:

@@ -1,15 +1,16 @@
 """Host name resolution that does not block the engine thread."""
 
 import ipaddress
-import queue
+import math
 import socket
 import threading
 import time
-from typing import Any, Final
+from collections import deque
+from typing import Any
 
 from croncord.errors import ConfigError
+from croncord.net.addresses import DNS_CACHE_SECONDS
 
-FRESH_SECONDS: Final = 30.0
 Target = tuple[socket.AddressFamily, Any]
 
 
@@ -33,49 +34,53 @@ def is_loopback(address: str) -> bool:
 
 
 class Resolver:
-    """Resolves host names on a background thread. IP addresses need no lookup."""
+    """Returns the addresses of a host name in turn, and looks the name up again while it is dialed."""
 
     def __init__(self) -> None:
-        self._known: dict[str, tuple[float, Target | None]] = {}
-        self._asked: queue.SimpleQueue[str | None] = queue.SimpleQueue()
-        self._pending: set[str] = set()
-        self._thread: threading.Thread | None = None
+        self._lock = threading.Lock()
+        self._targets: dict[str, deque[Target]] = {}
+        self._look_up_at: dict[str, float] = {}
 
     def resolve(self, address: str) -> Target | None:
-        """Return the address family and socket address, or None if not resolved yet."""
+        """Return the address family and socket address to try next, or None if not resolved yet."""
         host, port = split_address(address)
         try:
             version = ipaddress.ip_address(host).version
         except ValueError:
-            return self._look_up(address)
+            return self._next_target(address)
         family = socket.AF_INET6 if version == 6 else socket.AF_INET
         return family, (host, port)
 
-    def _look_up(self, address: str) -> Target | None:
-        at, target = self._known.get(address, (0.0, None))
-        if (target is None or time.monotonic() - at > FRESH_SECONDS) and (
-            address not in self._pending
-        ):
-            self._pending.add(address)
-            if self._thread is None:
-                self._thread = threading.Thread(target=self._work, name="raft-dns", daemon=True)
-                self._thread.start()
-            self._asked.put(address)
-        return target
+    def _next_target(self, address: str) -> Target | None:
+        with self._lock:
+            if time.monotonic() >= self._look_up_at.get(address, 0.0):
+                self._start_lookup(address)
+            targets = self._targets.get(address)
+            if not targets:
+                return None
+            targets.rotate(-1)
+            return targets[-1]
 
-    def _work(self) -> None:
-        while (address := self._asked.get()) is not None:
-            host, port = split_address(address)
-            target: Target | None = None
-            try:
-                found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-                target = (found[0][0], found[0][4])
-            except OSError:
-                pass  # retried on the next connection attempt
-            self._known[address] = (time.monotonic(), target)
-            self._pending.discard(address)
+    def _start_lookup(self, address: str) -> None:
+        """Use one thread per name, so that a lookup that hangs delays no other name."""
+        thread = threading.Thread(
+            target=self._look_up, args=[address], name="raft-dns", daemon=True
+        )
+        try:
+            thread.start()
+        except RuntimeError:
+            return  # the host has no free threads; the next connection attempt tries again
+        self._look_up_at[address] = math.inf
 
-    def close(self) -> None:
-        """Stop the resolver thread."""
-        if self._thread is not None:
-            self._asked.put(None)
+    def _look_up(self, address: str) -> None:
+        try:
+            answers = socket.getaddrinfo(*split_address(address), type=socket.SOCK_STREAM)
+        except (OSError, UnicodeError):
+            answers = []  # the last known addresses stay in use while DNS is down
+        found = dict.fromkeys((answer[0], answer[4]) for answer in answers)
+        with self._lock:
+            self._look_up_at[address] = time.monotonic() + DNS_CACHE_SECONDS
+            if found:
+                # Known addresses keep their turn, because DNS servers shuffle their answers.
+                known = [it for it in self._targets.get(address, ()) if it in found]
+                self._targets[address] = deque([*(it for it in found if it not in known), *known])

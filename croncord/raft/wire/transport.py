@@ -4,7 +4,9 @@ Each pair of nodes keeps one connection. The node with the greater name opens it
 also tries after a delay, because the first may not know about it yet.
 """
 
+import errno
 import logging
+import os
 import socket
 import time
 from collections import Counter, deque
@@ -24,7 +26,7 @@ from croncord.raft.wire.connection import Connection
 from croncord.raft.wire.duplicates import DuplicateGuard, Process, decode_process
 from croncord.raft.wire.handshake import Handshake, Hello
 from croncord.raft.wire.messages import Message
-from croncord.raft.wire.resolve import Resolver, split_address
+from croncord.raft.wire.resolve import Resolver, Target, split_address
 from croncord.raft.wire.stream import EitherStream, PlainStream, Stream, TlsStream
 from croncord.state.port import RefusedCopy
 from croncord.text.os_errors import cannot_listen, os_error_text
@@ -142,7 +144,6 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         for connection in [*self._connections.values(), *self._handshaking]:
             connection.flush()
             connection.close("this node is stopping")
-        self._resolver.close()
 
     # Extensions
 
@@ -249,15 +250,9 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         if target is None:
             self._note_unreached(node.id, f"it cannot be reached: cannot resolve {address}")
             return
-        family, place = target
-        sock = socket.socket(family, socket.SOCK_STREAM)
         try:
-            sock.setblocking(False)
-            sock.connect(place)
-        except BlockingIOError:
-            pass  # connection in progress
+            sock = _start_connecting(target)
         except OSError as error:
-            sock.close()
             self._log_failure(node.id, f"it cannot be reached: {os_error_text(error)}")
             return
         self._dialling[node.id] = self._wrap(
@@ -436,7 +431,8 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
             if dialled is connection:
                 del self._dialling[name]
                 self._log_failure(name, reason)
-                self._without_tls ^= {name}
+                if connection.was_established:  # otherwise the address failed, not the protocol
+                    self._without_tls ^= {name}
         node = connection.node
         if node is None and not connection.is_client and reason != _HAS_RIVAL:
             self._log_failure("an unidentified client", reason, "from")
@@ -471,3 +467,15 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
             return False
         self._logged_at[subject] = now
         return True
+
+
+def _start_connecting(target: Target) -> socket.socket:
+    """Return a socket whose connection is in progress. Raises OSError."""
+    family, place = target
+    sock = socket.socket(family, socket.SOCK_STREAM)
+    sock.setblocking(False)
+    number = sock.connect_ex(place)
+    if number not in (0, errno.EINPROGRESS):
+        sock.close()
+        raise OSError(number, os.strerror(number))
+    return sock

@@ -297,4 +297,3 @@ def test_names_are_looked_up_without_waiting():
     resolver = Resolver()
     assert resolver.resolve("127.0.0.1:80")[1] == ("127.0.0.1", 80)
     wait_until(lambda: resolver.resolve("localhost:80"))
-    resolver.close()
