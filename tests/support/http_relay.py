@@ -41,11 +41,13 @@ class HttpRelay:
             back.join()
 
 
-def pump(source: socket.socket, sink: socket.socket) -> None:
-    """Carry bytes until one end closes, then close both."""
+def pump(source: socket.socket, sink: socket.socket, wait=lambda: None) -> None:
+    """Carry bytes until one end closes, then close both. `wait` can delay each step."""
     with contextlib.suppress(OSError):
         while data := source.recv(65536):
+            wait()
             sink.sendall(data)
+    wait()
     for end in (source, sink):
         with contextlib.suppress(OSError):
             end.shutdown(socket.SHUT_RDWR)
