@@ -20,7 +20,7 @@ TEST        := not slow and $(BASIC)
 INTEGRATION := not slow and not $(BASIC)
 
 # Each core takes whole files, in the order that tests/conftest.py gives them.
-PYTEST  := CRONCORD_REQUIRE_BROWSER=1 $(BIN)/python -m pytest
+PYTEST  := $(BIN)/python -m pytest
 ABREAST := -n $$(nproc) --dist loadfile --no-loadscope-reorder
 # A thousand runs at once, and the comparisons of CPU time, need the whole machine.
 ALONE   := tests/cluster/test_thousand_at_once.py tests/guard
@@ -29,7 +29,7 @@ ALONE   := tests/cluster/test_thousand_at_once.py tests/guard
 QUICK := $(addprefix tests/,house $(addprefix unit/,domain schedule state scheduler service jobfiles text))
 
 .PHONY: bench bench-long check demo test test-integration test-long lint types units simulation cluster guard hostile \
-        pages slow soaks test-containers chromium browser-tools wheel wheelhouse deb rpm clean help
+        pages slow linearizability go soaks test-containers chromium browser-tools wheel wheelhouse deb rpm clean help
 
 help:  ## show this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 18
@@ -51,8 +51,11 @@ test-integration: $(VENV)/.tested browser-tools  ## all other deterministic test
 test-long: slow soaks  ## random seeds, timed fuzzing, planted bugs, packages and soaks: hours
 	$(PYTEST) $(ABREAST) --hypothesis-profile=fresh -m hypothesis
 
-slow: $(VENV)/.tested browser-tools
+slow: $(VENV)/.tested browser-tools go
 	$(PYTEST) -m slow
+
+linearizability: $(VENV)/.tested go
+	$(PYTEST) -m slow -raP tests/linearizability
 
 soaks: $(VENV)/.tested
 	$(BIN)/python tests/soak/ledger_soak.py --minutes 30
@@ -99,12 +102,15 @@ types: $(VENV)/.tested  ## types only
 # $(call need,PROGRAMS,PACKAGES): as root, install the packages if a program is missing; else say what to install.
 need = for it in $(1); do \
 	  command -v $$it >/dev/null && continue; \
-	  if [ "$$(id -u)" != 0 ]; then echo "The page tests need browsers: sudo apt-get install $(2)" >&2; exit 1; fi; \
+	  if [ "$$(id -u)" != 0 ]; then echo "These tests need $$it: sudo apt-get install $(2)" >&2; exit 1; fi; \
 	  apt-get update -q && DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends $(2); exit; \
 	done
 
-chromium:
-	@$(call need,chromium,chromium chromium-headless-shell fonts-dejavu-core)
+chromium:  # other users cannot install it; without it, the browser smoke test is skipped
+	@[ "$$(id -u)" != 0 ] || $(call need,chromium,chromium chromium-headless-shell fonts-dejavu-core)
+
+go:
+	@$(call need,go,golang-go)
 
 browser-tools:  # the pages are tested in Chromium, Firefox and WebKit, which needs a screen: Xvfb
 	@$(call need,chromium chromedriver firefox-esr WebKitWebDriver Xvfb,$(BROWSERS))

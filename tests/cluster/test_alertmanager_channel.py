@@ -8,6 +8,7 @@ from http.client import HTTPConnection
 
 import pytest
 from fleet import Fleet, free_ports, wait_for
+from prerequisites import require
 
 pytestmark = pytest.mark.cluster
 
@@ -29,7 +30,7 @@ def alertmanager(directory, port):
     (directory / "config.yml").write_text(json.dumps(config))
     (directory / "web.yml").write_text(json.dumps({"basic_auth_users": {"ada": BCRYPT}}))
     command = [
-        "prometheus-alertmanager",
+        require("prometheus-alertmanager"),
         f"--config.file={directory}/config.yml",
         f"--web.config.file={directory}/web.yml",
         f"--storage.path={directory}/alertmanager",

@@ -11,6 +11,7 @@ import pytest
 from fake_clocks import FAKETIME, SleepyMachine, needs_faketime
 from fleet import TOKEN, wait_for
 from growing_fleet import GrowingFleet
+from prerequisites import require
 from system_cron import can_run, finish_commands, isolated, system_cron
 from waiting import HANG_SECONDS
 
@@ -58,7 +59,7 @@ def test_commands_find_what_they_find_under_cron(tmp_path, place):
         # Both clocks are set shortly before the next minute. A slow start only costs one more minute.
         ahead = max(0, 57 - int(time.time()) % 60)
         machine.sleep(ahead)
-        clock = {"LD_PRELOAD": str(FAKETIME[0]), "FAKETIME": f"+{ahead}s"}
+        clock = {"LD_PRELOAD": require(FAKETIME), "FAKETIME": f"+{ahead}s"}
         with system_cron(tmp_path / "cron", text, **clock) as cron:
             files = 2 * (JOBS - 1)
             wait_for(lambda: len(list(place.iterdir())) == files, what="both to have run all")

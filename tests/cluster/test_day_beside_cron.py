@@ -16,6 +16,7 @@ import pytest
 from fake_clocks import FAKETIME, SleepyMachine, needs_faketime
 from fleet import wait_for
 from growing_fleet import GrowingFleet
+from prerequisites import require
 from system_cron import can_run, system_cron
 from test_beside_cron import facts, place  # noqa: F401  # a fixture
 
@@ -70,7 +71,7 @@ def run_crons(day: datetime, directory: Path, found: Path) -> None:
     with contextlib.ExitStack() as crons:
         for n in range(timedelta(days=1) // APART):
             off = round((day + n * APART - AHEAD - datetime.now(UTC)).total_seconds())
-            clock = {"LD_PRELOAD": str(FAKETIME[0]), "FAKETIME": f"+{off}s"}
+            clock = {"LD_PRELOAD": require(FAKETIME), "FAKETIME": f"+{off}s"}
             text = crontab(f"{found}/{off}-$(date +\\%s)")
             crons.enter_context(system_cron(directory / str(n), text, **clock))
         time.sleep((AHEAD + APART).total_seconds() - 5)

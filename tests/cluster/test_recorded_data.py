@@ -18,6 +18,7 @@ import pytest
 from fake_clocks import FAKETIME
 from fleet import Fleet
 from node_of_release import LEFT_OPEN, PASSWORD, answers
+from prerequisites import require
 from releases import releases
 from test_access_everywhere import ask
 
@@ -45,7 +46,7 @@ def recorded(release) -> dict:
 def then(told) -> dict[str, str]:
     """Return an environment whose processes see the time of the recording."""
     away = round(told["stopped_at"] + 60 - time.time())
-    return {**os.environ, "LD_PRELOAD": str(FAKETIME[0]), "FAKETIME": f"{away:+d}"}
+    return {**os.environ, "LD_PRELOAD": require(FAKETIME), "FAKETIME": f"{away:+d}"}
 
 
 def missing(was, now, path="") -> list[str]:

@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 from fake_clocks import FAKETIME, needs_faketime
 from fleet import Fleet, wait_for
+from prerequisites import require
 
 pytestmark = pytest.mark.cluster
 
@@ -96,7 +97,7 @@ def shifted(by: timedelta) -> dict[str, str]:
     """Return an environment whose processes see another time."""
     return {
         **os.environ,
-        "LD_PRELOAD": str(FAKETIME[0]),
+        "LD_PRELOAD": require(FAKETIME),
         "FAKETIME": f"+{by.total_seconds():.0f}s",
     }
 

@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 
 import pytest
 from nginx import NAME
+from prerequisites import require
 from waiting import HANG_SECONDS
 
 try:
@@ -47,13 +48,11 @@ WIDE = {"width": 1280, "height": 860}
 @asynccontextmanager
 async def chromium():
     """Start the system's Chromium; its headless shell, where installed, needs much less CPU."""
-    installed = shutil.which("chromium-headless-shell") or shutil.which("chromium")
-    program = os.environ.get("CRONCORD_CHROMIUM") or installed
-    if program is None:
-        message = "no Chromium: apt-get install chromium, or set CRONCORD_CHROMIUM"
-        if os.environ.get("CRONCORD_REQUIRE_BROWSER"):
-            pytest.fail(message)
-        pytest.skip(message)
+    program = (
+        os.environ.get("CRONCORD_CHROMIUM")
+        or shutil.which("chromium-headless-shell")
+        or require("chromium")
+    )
     expect.set_options(timeout=HANG_MS)
     async with async_playwright() as playwright:
         browser = await playwright.chromium.launch(executable_path=program, args=FLAGS)

@@ -4,26 +4,18 @@
 """
 
 import os
-import shutil
 import subprocess
 import time
 from email.utils import parsedate_to_datetime
 from pathlib import Path
 
-import pytest
 from fleet import Fleet, FleetNode, wait_for
+from prerequisites import needs, require
 
-LIBRARIES = (
-    "/usr/lib/*/faketime/libfaketimeMT.so.1",
-    "/usr/lib64/faketime/libfaketimeMT.so.1",
-    "/usr/local/lib/faketime/libfaketimeMT.so.1",
-)
-FAKETIME = [path for pattern in LIBRARIES for path in Path("/").glob(pattern[1:])]
+FAKETIME = "libfaketimeMT.so.1"
 LOOK_SECONDS = 1  # how often a program reads how far off its clock is
 _UNIT_SECONDS = {"m": 60, "h": 3600, "d": 86400}
-needs_faketime = pytest.mark.skipif(
-    not FAKETIME, reason="needs libfaketime: apt-get install libfaketime"
-)
+needs_faketime = needs(FAKETIME)
 
 
 class ClockFleet(Fleet):
@@ -41,7 +33,7 @@ class ClockFleet(Fleet):
     def clock_of(self, name: str) -> dict[str, str]:
         """Return variables with which a program sees a node's clock."""
         return {
-            "LD_PRELOAD": str(FAKETIME[0]),
+            "LD_PRELOAD": require(FAKETIME),
             "FAKETIME_TIMESTAMP_FILE": str(self.directory / f"{name}.clock"),
             # Read anew at each look, the file would cost a busy node's threads 0.2 ms a look.
             "FAKETIME_CACHE_DURATION": str(LOOK_SECONDS),
@@ -72,9 +64,7 @@ class SleepyMachine:
     """The machine of the processes that were started with its environment."""
 
     def __init__(self, directory: Path) -> None:
-        compiler = shutil.which("cc")
-        if compiler is None:
-            pytest.skip("needs a C compiler")
+        compiler = require("cc")
         library, source = (
             directory / "sleepy_machine.so",
             Path(__file__).parent / "sleepy_machine.c",

@@ -12,14 +12,13 @@ import threading
 from dataclasses import dataclass
 from pathlib import Path
 
-import pytest
 from certificates import write_files
+from prerequisites import require
 
 HOST = "git.example.test"
 """A second name of the servers, for a proxy that resolves it to loopback."""
 PASSWORD = 'token-4f9c "é\\:@'
 COMMITTED_AT = "2026-03-01T12:00:00+00:00"
-_SSHD = Path("/usr/sbin/sshd")
 _ENVIRONMENT = {
     "PATH": os.environ["PATH"],
     "GIT_CONFIG_NOSYSTEM": "1",
@@ -60,7 +59,7 @@ class Repository:
 
 def new_key(path: Path, *options: str, passphrase="") -> str:
     """Create an SSH key pair, and return the public key."""
-    command = ["ssh-keygen", "-q", "-t", "ed25519", *options, "-N", passphrase, "-f", path]
+    command = [require("ssh-keygen"), "-q", "-t", "ed25519", *options, "-N", passphrase, "-f", path]
     subprocess.run(command, check=True)
     return path.with_suffix(".pub").read_text()
 
@@ -83,8 +82,7 @@ class SshServer:
 @contextlib.contextmanager
 def sshd(directory: Path):
     """Serve git commands to one new key, with one sshd process for each connection."""
-    if not _SSHD.exists():
-        pytest.skip("sshd is missing: apt-get install openssh-server")
+    program = require("sshd")
     if os.geteuid() == 0:
         Path("/run/sshd").mkdir(mode=0o755, exist_ok=True)
     directory.mkdir(parents=True, exist_ok=True)
@@ -99,7 +97,7 @@ def sshd(directory: Path):
 
     class Handler(socketserver.BaseRequestHandler):
         def handle(self):
-            command = [_SSHD, "-i", "-f", settings, "-E", directory / "sshd.log"]
+            command = [program, "-i", "-f", settings, "-E", directory / "sshd.log"]
             subprocess.run(command, stdin=self.request, stdout=self.request, check=False)
 
     with _serving(Handler) as port:

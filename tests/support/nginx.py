@@ -2,14 +2,13 @@
 
 import contextlib
 import re
-import shutil
 import socket
 import subprocess
 from pathlib import Path
 
-import pytest
 from certificates import write_files
 from fleet import free_ports, wait_for
+from prerequisites import require
 
 NAME = "cron.example.com"
 DOCS = Path(__file__).parents[2] / "docs" / "proxy.md"
@@ -18,8 +17,6 @@ DOCS = Path(__file__).parents[2] / "docs" / "proxy.md"
 @contextlib.contextmanager
 def nginx_before(fleet, directory, path=""):
     """Run nginx with TLS; gives the port on loopback where it answers as NAME."""
-    if shutil.which("nginx") is None:
-        pytest.skip("nginx is missing: apt-get install nginx-light")
     directory.mkdir()
     files = write_files(directory / "tls", NAME, hosts=(NAME,))
     (port,) = free_ports(1)
@@ -41,7 +38,15 @@ def nginx_before(fleet, directory, path=""):
         f"daemon off;\nmaster_process off;\npid {directory}/pid;\nerror_log {directory}/log;\n"
         f"events {{}}\nhttp {{\naccess_log off;\n{places}{lines}}}\n"
     )
-    command = ["nginx", "-p", str(directory), "-c", "nginx.conf", "-e", str(directory / "log")]
+    command = [
+        require("nginx"),
+        "-p",
+        str(directory),
+        "-c",
+        "nginx.conf",
+        "-e",
+        str(directory / "log"),
+    ]
     with subprocess.Popen(command) as process:
         try:
             wait_for(lambda: _answers(process, port), what="nginx to answer")

@@ -2,14 +2,13 @@
 
 import contextlib
 import re
-import shutil
 import socket
 import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
-import pytest
 from fleet import free_ports, wait_for
+from prerequisites import require
 
 USER, PASSWORD = "cron", "proxy-pass.7"
 BLOCKED_HOST = "blocked.example.test"
@@ -31,19 +30,14 @@ class Tinyproxy:
 
 def resolving(hosts_file: Path, *names: str) -> dict[str, str]:
     """Return variables with which a process resolves these names to 127.0.0.1."""
-    libraries = sorted(Path("/usr/lib").glob("*/libnss_wrapper.so"))
-    if not libraries:
-        pytest.skip("nss_wrapper is missing: apt-get install libnss-wrapper")
     hosts_file.write_text("".join(f"127.0.0.1 {name}\n" for name in names))
-    return {"LD_PRELOAD": str(libraries[0]), "NSS_WRAPPER_HOSTS": str(hosts_file)}
+    return {"LD_PRELOAD": require("libnss_wrapper.so"), "NSS_WRAPPER_HOSTS": str(hosts_file)}
 
 
 @contextlib.contextmanager
 def tinyproxy(directory: Path, *names: str):
     """Run a proxy that resolves these names to 127.0.0.1 and refuses all other hosts."""
-    program = shutil.which("tinyproxy")
-    if program is None:
-        pytest.skip("tinyproxy is missing: apt-get install tinyproxy-bin")
+    program = require("tinyproxy")
     (port,) = free_ports(1)
     proxy = Tinyproxy(f"127.0.0.1:{port}", directory / "tinyproxy.log")
     allowed, settings = directory / "allowed", directory / "tinyproxy.conf"

@@ -17,11 +17,11 @@ from pathlib import Path
 
 import pytest
 from fleet import HANG_SECONDS, free_ports, wait_for
+from prerequisites import require
 
 IMAGE = "localhost/busybox:1"
 USER, PASSWORD = "reader", "registry-password"
 _PROGRAMS = ("podman", "runc", "catatonit", "busybox", "docker-registry", "htpasswd")
-_PACKAGES = "podman runc catatonit netavark busybox-static docker-registry apache2-utils"
 
 Files = dict[str, str | Path]
 """By path in an image: the text of a file, or the target of a symbolic link."""
@@ -117,8 +117,10 @@ class Podman:
 @contextlib.contextmanager
 def private_podman():
     """Yield a `Podman` that has IMAGE and no containers."""
-    if os.geteuid() or not all(map(shutil.which, _PROGRAMS)):
-        pytest.skip(f"needs root and: apt-get install {_PACKAGES}")
+    if os.geteuid():
+        pytest.skip("container tests need root")
+    for program in _PROGRAMS:
+        require(program)
     # Not pytest's directory: Podman limits the length of these paths to 50 characters.
     with tempfile.TemporaryDirectory(prefix="podman-", ignore_cleanup_errors=True) as directory:
         podman = Podman(Path(directory))

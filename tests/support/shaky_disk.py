@@ -1,10 +1,9 @@
 """Disks that fail once, are full or slow, for real processes: see `shaky_disk.c`."""
 
-import shutil
 import subprocess
 from pathlib import Path
 
-import pytest
+from prerequisites import require
 
 SOURCE = Path(__file__).with_suffix(".c")
 
@@ -20,9 +19,7 @@ class ShakyDisk:
     """The faults of the processes that were started with its environment."""
 
     def __init__(self, directory):
-        compiler = shutil.which("cc")
-        if compiler is None:
-            pytest.skip("needs a C compiler")
+        compiler = require("cc")
         library = directory / "shaky_disk.so"
         subprocess.run([compiler, "-shared", "-fPIC", "-o", library, SOURCE, "-ldl"], check=True)
         self._wishes = directory / "faults"

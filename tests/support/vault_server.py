@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Self
 
 from fleet import HANG_SECONDS, free_ports, wait_for
+from prerequisites import require
 
 ROOT_TOKEN = "root-token-for-tests"
 READABLE = ("secret/data/shop/*", "kv1/*")
@@ -32,7 +33,7 @@ class VaultServer:
         self._log = directory / "vault.log"
 
     def __enter__(self) -> Self:
-        command = ["vault", "server", "-dev", "-dev-no-store-token"]
+        command = [require("vault"), "server", "-dev", "-dev-no-store-token"]
         command += [f"-dev-listen-address={self.url.removeprefix('http://')}"]
         command += [f"-dev-root-token-id={ROOT_TOKEN}"]
         environment = {"PATH": os.environ["PATH"], "HOME": str(self.directory)}

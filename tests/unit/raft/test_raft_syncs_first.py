@@ -1,16 +1,16 @@
 """What the kernel saw: a node syncs its journal before it answers an append. Needs strace."""
 
 import re
-import shutil
 from collections import defaultdict
 
 import pytest
+from prerequisites import needs
 from raft_group import group
 
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.cluster,
-    pytest.mark.skipif(shutil.which("strace") is None, reason="needs strace"),
+    needs("strace"),
 ]
 COMMANDS = 100
 TRACED = "pwrite64,fdatasync,sendto,recvfrom"

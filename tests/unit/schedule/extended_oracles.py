@@ -13,6 +13,7 @@ from unittest.mock import patch
 
 import numpy as np
 from dateutil import rrule
+from prerequisites import require
 
 from croncord.schedule import (
     POLICIES,
@@ -281,7 +282,7 @@ def systemd_times(event, tz, after):
     zones = str(resources.files("tzdata") / "zoneinfo")
     done = subprocess.run(
         [
-            "systemd-analyze",
+            require("systemd-analyze"),
             "calendar",
             f"--base-time=@{after.timestamp():.0f}",
             "--iterations=5",

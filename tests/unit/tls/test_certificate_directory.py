@@ -6,6 +6,7 @@ import stat
 import subprocess
 
 import pytest
+from prerequisites import needs
 
 from croncord.__main__ import main
 
@@ -114,7 +115,7 @@ def test_a_certificate_of_another_authority_is_not_overwritten(init_tls, tmp_pat
     assert "was not issued by this CA" in err
 
 
-@pytest.mark.skipif(shutil.which("openssl") is None, reason="needs openssl to ask a second opinion")
+@needs("openssl")
 def test_openssl_accepts_what_was_made_by_its_strict_rules(init_tls, tmp_path):
     init_tls("--name", "n1", "--host", "n1.example.com", "2001:db8::1")
     directory = tmp_path / "tls"

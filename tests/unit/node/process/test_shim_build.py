@@ -3,6 +3,7 @@
 import subprocess
 
 import pytest
+from prerequisites import require
 
 from croncord.node.process.launcher import PROGRAM
 
@@ -12,7 +13,8 @@ def test_the_shim_builds_without_kernel_headers(tmp_path):
     sources = sorted(PROGRAM.parent.glob("*.c"))
     program = tmp_path / "zygote"
     subprocess.run(
-        ["musl-gcc", "-std=gnu11", "-Werror", "-static", "-o", program, *sources], check=True
+        [require("musl-gcc"), "-std=gnu11", "-Werror", "-static", "-o", program, *sources],
+        check=True,
     )
     usage = subprocess.run([program], capture_output=True, check=False)
     assert usage.returncode == 2

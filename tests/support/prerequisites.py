@@ -1,0 +1,59 @@
+"""Programs and libraries that tests need besides git, make and Python.
+
+A test that lacks one is skipped with the command that installs it. `.ci/run` fails on any skip.
+"""
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+_DEBIAN_PACKAGES = {
+    "busybox": "busybox-static",
+    "cc": "gcc libc6-dev",
+    "chromium": "chromium fonts-dejavu-core",
+    "go": "golang-go",
+    "htpasswd": "apache2-utils",
+    "libfaketimeMT.so.1": "libfaketime",
+    "libnss_wrapper.so": "libnss-wrapper",
+    "musl-gcc": "musl-tools",
+    "nginx": "nginx-light",
+    "podman": "podman netavark",
+    "ssh-keygen": "openssh-client",
+    "sshd": "openssh-server",
+    "systemd-analyze": "systemd",
+    "tinyproxy": "tinyproxy-bin",
+}
+"""Only those whose names differ from the program's."""
+_OTHER_SOURCES = {"vault": "install HashiCorp Vault and add it to PATH"}
+_LIBRARY_DIRECTORIES = (
+    "usr/lib/*",
+    "usr/lib/*/faketime",
+    "usr/lib64/faketime",
+    "usr/local/lib/faketime",
+)
+
+
+def require(name: str) -> str:
+    """Return the path of a program or shared library, or skip the test."""
+    path = _find(name)
+    if path is None:
+        pytest.skip(_reason(name))
+    return path
+
+
+def needs(name: str) -> pytest.MarkDecorator:
+    """Like `require`, as a mark that skips the test before its fixtures start."""
+    return pytest.mark.skipif(_find(name) is None, reason=_reason(name))
+
+
+def _find(name: str) -> str | None:
+    if ".so" not in name:
+        return shutil.which(name) or shutil.which(name, path="/usr/sbin")
+    paths = (it for place in _LIBRARY_DIRECTORIES for it in Path("/").glob(f"{place}/{name}"))
+    return next(map(str, paths), None)
+
+
+def _reason(name: str) -> str:
+    from_debian = f"sudo apt-get install {_DEBIAN_PACKAGES.get(name, name)}"
+    return f"needs {name}: {_OTHER_SOURCES.get(name, from_debian)}"
