@@ -1,4 +1,4 @@
-"""Supervision of a node's background tasks: the node stops if one fails."""
+"""A node's core background tasks: the node stops if one fails."""
 
 import asyncio
 import contextlib

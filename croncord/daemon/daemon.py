@@ -96,6 +96,7 @@ from croncord.scheduler.level_keeper import LevelKeeper
 from croncord.service import Services
 from croncord.service.cluster.worker_sessions import WorkerSessions
 from croncord.service.plans.staging import StagingCleaner
+from croncord.service.supervisor import Supervisor, TaskFactory
 from croncord.state.cluster.worker_orders import members_of
 from croncord.tls.node_certificate import NodeTls
 from croncord.web.api.metrics import MEASURES
@@ -174,7 +175,8 @@ class Daemon(BackgroundTasks):
         self._say = echo
         self._clock = ClusterClock(SystemClock())
         self._node_reports = NodeReports(self._clock)
-        self._measures: list[Measure] = []
+        self._supervisor = Supervisor(self._clock)
+        self._measures: list[Measure] = [self._supervisor.metric_families]
         self._admin_token = admin_token(settings.data_dir)
         self._node_dir = DataDir(settings.data_dir)
         self._tls = self._find_certificate()
@@ -210,6 +212,9 @@ class Daemon(BackgroundTasks):
         self._replica.watch_event_loop()
         self.liveness.serving(self._services.cluster.status_summary)
         self._in_background("introduction", self._introduce(), endless=False)
+
+    def _supervise(self, name: str, start: TaskFactory) -> None:
+        self._in_background(name, self._supervisor.run(name, start))
 
     def _start_tls(self) -> None:
         """Load the certificate, now that the cluster has provided its CA."""
@@ -385,6 +390,7 @@ class Daemon(BackgroundTasks):
                 *outputs.health.checks(),
                 *identity.checks(),
                 *programs.checks(),
+                *self._supervisor.checks(),
             ),
             counts=lambda: replica.status().counts,
             certificate_end=lambda: self._tls.expires_at if self._tls else None,
@@ -416,7 +422,7 @@ class Daemon(BackgroundTasks):
         self._in_background("dispatcher", self._dispatcher.run())
         levels = LevelKeeper(name=settings.name, replica=replica, clock=clock, boot=boot_id())
         self._in_background("level", levels.run())
-        self._in_background("staged parts", StagingCleaner(replica, clock).run())
+        self._supervise("staged-parts", StagingCleaner(replica, clock).run)
         reporter = Reporter(
             name=settings.name,
             replica=replica,
@@ -465,10 +471,10 @@ class Daemon(BackgroundTasks):
             policy=settings.security_policy,
         )
         self._node_reports.on_progress(self._services.publish_progress)
-        self._in_background("token-usage", self._services.access.token_usage.run())
+        self._supervise("token-usage", self._services.access.token_usage.run)
         for module in feature_modules("tasks"):
             for name, task in module.tasks(self._services, settings):
-                self._in_background(name, task)
+                self._supervise(name, task)
         self._in_background("audit-events", self._services.audit_events.run())
         app = create_app(
             self._services,

@@ -1,6 +1,6 @@
 """Service container for one replica, built once by the daemon."""
 
-from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, TypeVar, cast
 
 from croncord.clock import Clock
@@ -51,8 +51,6 @@ from croncord.service.state_client import StateClient
 from croncord.state.port import Replica
 
 T = TypeVar("T")
-Tasks = Iterator[tuple[str, Coroutine[Any, Any, None]]]
-"""Background tasks with their names."""
 
 
 class Services:

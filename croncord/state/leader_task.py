@@ -24,7 +24,7 @@ class LeaderTask(ABC):
         self._clock = clock
 
     async def run(self) -> None:
-        """Repeat until cancelled. An error other than CronCordError ends the task."""
+        """Repeat until cancelled. The supervisor handles errors other than CronCordError."""
         while True:
             try:
                 await self.run_once()

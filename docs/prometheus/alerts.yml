@@ -163,6 +163,13 @@ groups:
         annotations:
           summary: '{{ $value }} notifications are pending, and the queue has not been empty for 15 minutes'
 
+      - alert: CronCordTaskFailing
+        expr: croncord_task_failing == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: The background task {{ $labels.task }} is failing on {{ $labels.instance }}
+
       - alert: CronCordCertificateEnds
         expr: croncord_certificate_expires_seconds < 14 * 86400
         for: 1h

@@ -3,8 +3,8 @@
 from croncord.config.settings import Settings
 from croncord.features.calendars.feeds import CalendarFeeds
 from croncord.service import Services
-from croncord.service.services import Tasks
+from croncord.service.supervisor import Tasks
 
 
 def tasks(services: Services, _settings: Settings) -> Tasks:
-    yield "calendar-feeds", services.get(CalendarFeeds).run()
+    yield "calendar-feeds", services.get(CalendarFeeds).run

@@ -26,6 +26,7 @@ from croncord.features.notifications.alerts.external_runs import ping_url_checks
 from croncord.features.notifications.alerts.missed_runs import Expectations
 from croncord.features.notifications.alerts.sla import Deadlines
 from croncord.features.notifications.channels.webhook import DeliveryError, Receipt
+from croncord.service.supervisor import report_failure
 from croncord.state.command import Command
 from croncord.state.heartbeats import CheckExternalRuns
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries
@@ -253,10 +254,8 @@ class Notifier:
             receipt = await self._attempt(channel, delivery)
         except DeliveryError as error:
             receipt, failure = Receipt(refused=error.refused), error
-        except Exception:
-            # A bug must not block other deliveries. Record this one as failed so that it is
-            # retried.
-            log.exception("internal error while sending a notification to %s", name)
+        except Exception as bug:  # noqa: BLE001 - a restart would delay the other channels
+            report_failure(f"sending a notification to {name}", bug)
             message = "internal error while sending the notification; see the daemon log"
             failure = DeliveryError(message, reached=True)
         for problem in filter(None, (receipt.refused, failure and (str(failure) or "unknown"))):
@@ -344,6 +343,7 @@ class Notifier:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+        self._busy.clear()
         self._results.clear()
         self._sent.clear()
         self._backoff.clear()

@@ -13,7 +13,7 @@ from croncord.features.notifications.cluster_heartbeat import Heartbeat
 from croncord.features.notifications.notifier import Notifier
 from croncord.features.notifications.weekly_report import WeeklyReport
 from croncord.service import Services
-from croncord.service.services import Tasks
+from croncord.service.supervisor import Tasks
 from croncord.state.state import ClusterState
 
 
@@ -33,11 +33,11 @@ def tasks(services: Services, settings: Settings) -> Tasks:
             return await alertmanagers.send(state, channel, delivery)
         return await sinks.send(state, channel, delivery, on_sent)
 
-    yield "notifier", Notifier(name=name, replica=replica, clock=clock, send=send).run()
-    yield "alertmanager", alertmanagers.run()
-    yield "heartbeat", Heartbeat(replica=replica, clock=clock, beat=sinks.beat).run()
+    yield "notifier", Notifier(name=name, replica=replica, clock=clock, send=send).run
+    yield "alertmanager", alertmanagers.run
+    yield "heartbeat", Heartbeat(replica=replica, clock=clock, beat=sinks.beat).run
     report = WeeklyReport(name=name, replica=replica, clock=clock, ledger=ledger)
-    yield "weekly-report", report.run()
+    yield "weekly-report", report.run
     unusual = UnusualRuns(name=name, replica=replica, clock=clock, ledger=ledger)
-    yield "unusual-runs", unusual.run()
-    yield "quorum-alarm", QuorumAlarm(name=name, replica=replica, clock=clock, send=send).run()
+    yield "unusual-runs", unusual.run
+    yield "quorum-alarm", QuorumAlarm(name=name, replica=replica, clock=clock, send=send).run

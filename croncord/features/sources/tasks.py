@@ -11,7 +11,7 @@ from croncord.errors import CronCordError, NotFound, VersionChanged
 from croncord.features.sources.git import GitError
 from croncord.features.sources.sync import SourceSync
 from croncord.service import Services
-from croncord.service.services import Tasks
+from croncord.service.supervisor import Tasks, report_failure
 from croncord.state.leader_task import LeaderTask
 from croncord.state.port import ReplicaStatus
 from croncord.state.sources.table import SOURCES
@@ -26,7 +26,7 @@ _CLEANUP_SECONDS: Final = 300
 
 def tasks(services: Services, settings: Settings) -> Tasks:
     services.get(SourceSync).use_cache(settings.data_dir / "sources")
-    yield "git-sources", SourcePoller(services).run()
+    yield "git-sources", SourcePoller(services).run
 
 
 class _Poll(NamedTuple):
@@ -49,6 +49,7 @@ class SourcePoller(LeaderTask):
         self._cleanup_at = -math.inf
 
     async def run(self) -> None:
+        self._tasks, self._polls = asyncio.TaskGroup(), {}
         async with self._tasks:
             await super().run()
 
@@ -103,8 +104,8 @@ class SourcePoller(LeaderTask):
             await self._sync.poll(source.name)
         except CronCordError:
             raise
-        except Exception:  # otherwise one commit would stop each new leader in turn
-            log.exception("the sync of source %s failed", source.name, extra={"action": "source"})
+        except Exception as bug:  # noqa: BLE001 - a restart would delay the other sources
+            report_failure(f"syncing source {source.name}", bug)
             error = GitError("the sync failed with an internal error", "See the node's daemon log.")
             await self._sync.record_failure(source, error)
 

@@ -3,8 +3,8 @@
 from croncord.config.settings import Settings
 from croncord.features.waiting.history import ResultSearch
 from croncord.service import Services
-from croncord.service.services import Tasks
+from croncord.service.supervisor import Tasks
 
 
 def tasks(services: Services, _settings: Settings) -> Tasks:
-    yield "wait-history", ResultSearch(services.replica, services.clock, services.ledger).run()
+    yield "wait-history", ResultSearch(services.replica, services.clock, services.ledger).run

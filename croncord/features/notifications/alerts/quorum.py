@@ -43,6 +43,8 @@ class QuorumAlarm:
     async def run(self) -> None:
         """Monitor the quorum until cancelled. A slow channel does not delay the others."""
         async with asyncio.TaskGroup() as tasks:
+            for name in self._waiting:  # left over from before a restart
+                tasks.create_task(self._send_queue(name))
             while True:
                 sending = set(self._waiting)
                 self._check()
@@ -69,8 +71,8 @@ class QuorumAlarm:
         at = self._clock.now()
         for channel in channels:
             queue = self._waiting.setdefault(channel, deque())
-            if len(queue) >= _WAITING_MAX:
-                queue.popleft()
+            if len(queue) > _WAITING_MAX:
+                del queue[1]  # the first is being sent
                 log.error("channel %s was not notified of the loss of quorum", channel)
             queue.append(
                 Delivery(
@@ -85,7 +87,8 @@ class QuorumAlarm:
     async def _send_queue(self, name: str) -> None:
         queue = self._waiting[name]
         while queue:
-            await self._deliver(queue.popleft())
+            await self._deliver(queue[0])
+            queue.popleft()
         del self._waiting[name]
 
     async def _deliver(self, delivery: Delivery) -> None:

@@ -11,6 +11,7 @@ from croncord.domain.notifications.model import Heartbeat as HeartbeatRule
 from croncord.domain.notifications.model import NotifySettings
 from croncord.features.notifications.alerts.quorum import QuorumAlarm
 from croncord.features.notifications.cluster_heartbeat import Heartbeat
+from croncord.service.supervisor import Supervisor
 from croncord.state.notifications.channels import SetNotifySettings
 
 
@@ -103,3 +104,17 @@ async def test_only_a_leader_with_a_majority_gives_signs_of_life(caplog):
         assert len(beats) == 4
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
+
+
+async def test_restarted_alarm_sends_the_notification_on_which_it_failed(stage):
+    seat, sink = Seat(stage.replica, "n2"), Sink()
+    seat.has_quorum, sink.fault = False, KeyError()
+    alarm = QuorumAlarm(name="n2", replica=seat, clock=stage.clock, send=sink.send)
+    async with asyncio.TaskGroup() as group:
+        task = group.create_task(Supervisor(stage.clock).run("quorum-alarm", alarm.run))
+        await stage.passes(30)
+        assert sink.calls > 1
+        sink.fault = None
+        await stage.passes(30)
+        assert sink.kinds() == ["no_quorum"]
+        task.cancel()
