@@ -8,7 +8,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager, nullcontext
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -24,7 +24,7 @@ from croncord.state.outcomes import decode_outcome, encode_outcome
 from croncord.state.port import AppliedListener
 from croncord.state.requests import AppliedRequests
 from croncord.state.snapshot import copy_state
-from croncord.state.state import ClusterState, Outcome
+from croncord.state.state import ClusterState, Outcome, R_co
 from croncord.state.tables.packed_table import Store, in_memory
 
 _log = logging.getLogger(__name__)
@@ -48,6 +48,11 @@ class Unappliable(CronCordError):
     title = "Cannot apply Raft entry"
 
 
+class _Waiter(NamedTuple):
+    future: asyncio.Future[Outcome]
+    command_type: type[Command]
+
+
 class Applier:
     """Holds the state as of `applied_index`, and the listeners and futures that wait on it."""
 
@@ -59,7 +64,7 @@ class Applier:
         self._digests: dict[int, str] = {}
         self._expected: dict[int, str] = {}
         self._requests = AppliedRequests()
-        self._waiting: dict[bytes, asyncio.Future[Outcome]] = {}
+        self._waiting: dict[bytes, _Waiter] = {}
         self._indexes: list[tuple[int, asyncio.Future[None]]] = []
         self._listeners: list[AppliedListener] = []
         self._restored: list[Callable[[], None]] = []
@@ -74,10 +79,12 @@ class Applier:
         self._restored.append(listener)
         return lambda: self._restored.remove(listener)
 
-    def expect(self, request_id: bytes) -> asyncio.Future[Outcome]:
+    def expect(
+        self, request_id: bytes, command_type: type[Command[R_co]]
+    ) -> asyncio.Future[Outcome[R_co]]:
         """Return a future for the outcome of a request that is about to be proposed."""
         future: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
-        self._waiting[request_id] = future
+        self._waiting[request_id] = _Waiter(future, command_type)
         return future
 
     def applied_variant(self, request_id: bytes) -> bytes | None:
@@ -123,9 +130,9 @@ class Applier:
         if index % DIGEST_EVERY == 0:
             self._note_digest(index)
         self._notify_listeners(index, command, audited)
-        future = self._waiting.pop(request_id, None)
-        if future is not None and not future.done():
-            future.set_result(outcome)
+        waiter = self._waiting.pop(request_id, None)
+        if waiter is not None and not waiter.future.done():
+            waiter.future.set_result(outcome)
 
     def _with_audit_entries(self, index: int, command: Command, outcome: Outcome) -> Outcome:
         try:
@@ -148,19 +155,27 @@ class Applier:
 
     def _replay_outcome(self, request_id: bytes) -> None:
         """Resolve a repeated request with its original outcome."""
-        future = self._waiting.pop(request_id, None)
-        if future is None or future.done():
+        waiter = self._waiting.pop(request_id, None)
+        if waiter is None or waiter.future.done():
             return
-        kept = self._requests.outcome(request_id)
-        if kept is None:
-            future.set_exception(
-                OutcomeUnknown(
-                    "The change was already applied, but its result has expired and cannot be returned",
-                    hint="Check the current state. If you still need to repeat the request, use a different idempotency key.",
-                )
-            )
-        else:
-            future.set_result(decode_outcome(kept))
+        try:
+            waiter.future.set_result(self.stored_outcome(request_id, waiter.command_type))
+        except OutcomeUnknown as error:
+            waiter.future.set_exception(error)
+
+    def stored_outcome(self, request_id: bytes, command_type: type[Command[R_co]]) -> Outcome[R_co]:
+        """Return the outcome of an applied request. Raises OutcomeUnknown."""
+        problem = "has expired"
+        if (stored := self._requests.outcome(request_id)) is not None:
+            try:
+                return decode_outcome(stored, command_type)
+            except Exception:  # noqa: BLE001 - fails this request, and not the apply loop
+                _log.exception("could not decode the stored result of %s", command_type.__name__)
+                problem = "is unreadable"
+        raise OutcomeUnknown(
+            f"The change was already applied, but its result {problem} and cannot be returned",
+            hint="Check the current state. If you still need to repeat the request, use a different idempotency key.",
+        )
 
     def _notify_listeners(self, index: int, command: Command, outcome: Outcome) -> None:
         for listener in tuple(self._listeners):
@@ -237,7 +252,7 @@ class Applier:
 
     def give_up(self) -> None:
         """Fail all waiters with TimeoutError, because no more entries will be applied."""
-        waiting: list[asyncio.Future[Any]] = [*self._waiting.values()]
+        waiting: list[asyncio.Future[Any]] = [it.future for it in self._waiting.values()]
         waiting += [future for _index, future in self._indexes]
         self._waiting, self._indexes = {}, []
         for future in waiting:

@@ -45,7 +45,7 @@ from croncord.state.port import (
 )
 from croncord.state.runs.claims import ClaimRuns
 from croncord.state.runs.manual import TriggerRun
-from croncord.state.state import ClusterState, Outcome
+from croncord.state.state import ClusterState, Outcome, R_co
 from croncord.tls.node_certificate import NodeTls
 
 _log = logging.getLogger(__name__)
@@ -181,12 +181,12 @@ class RaftReplica:
 
     async def propose(
         self,
-        command: Command,
+        command: Command[R_co],
         *,
         timeout_seconds: float = 5.0,
         request_id: bytes | None = None,
         own_term: int = 0,
-    ) -> Outcome:
+    ) -> Outcome[R_co]:
         """Commit the command, wait until this node has applied it, and return its outcome.
 
         A `request_id` (16 bytes) is applied only once, and repeats return the first outcome.
@@ -199,7 +199,7 @@ class RaftReplica:
         check_level(self.state, command)
         request_id = os.urandom(REQUEST_ID_BYTES) if request_id is None else request_id
         entry = seal(request_id, encode_command(command))
-        loop, future = asyncio.get_running_loop(), self._applier.expect(request_id)
+        loop, future = asyncio.get_running_loop(), self._applier.expect(request_id, type(command))
         proposal = Proposal(
             request_id,
             entry,
@@ -240,6 +240,9 @@ class RaftReplica:
                 )
 
         catching_up.add_done_callback(on_caught_up)
+
+    def stored_outcome(self, request_id: bytes, command_type: type[Command[R_co]]) -> Outcome[R_co]:
+        return self._applier.stored_outcome(request_id, command_type)
 
     def applied_variant(self, request_id: bytes) -> bytes | None:
         """Return the request ID or its variant, if one was applied; see `requests.with_content`."""

@@ -11,7 +11,7 @@ from contextlib import suppress
 from contextvars import ContextVar
 from datetime import datetime, timedelta
 from types import MappingProxyType
-from typing import Any, Final, ParamSpec, TypeVar
+from typing import Final, ParamSpec, TypeVar
 
 import msgspec
 
@@ -40,7 +40,7 @@ from croncord.state.command import Command
 from croncord.state.commands import COMMAND_BYTES_MAX, encode_command
 from croncord.state.port import Replica
 from croncord.state.requests import with_content
-from croncord.state.state import ClusterState, Refusal
+from croncord.state.state import ClusterState, R_co, Refusal
 
 _Given = ParamSpec("_Given")
 _Made = TypeVar("_Made")
@@ -154,11 +154,11 @@ class StateClient:
 
     async def propose(
         self,
-        build: Callable[[datetime], Command],
+        build: Callable[[datetime], Command[R_co]],
         *,
         draws_secret: bool = False,
         waits_for_scheduler: bool = True,
-    ) -> Any:
+    ) -> R_co:
         """Propose the command that `build` returns for the current time and return its result.
 
         A retry with the same idempotency key gets the original outcome, unless `draws_secret` is

@@ -7,7 +7,7 @@ from croncord.domain.feature_level import reworded
 from croncord.state.command import Command, LeaderCommand
 from croncord.state.groups.handover import evict_finished
 from croncord.state.groups.turns import advance_groups
-from croncord.state.state import ClusterState, Outcome, refuse
+from croncord.state.state import ClusterState, Outcome, R_co, refuse
 from croncord.state.waiting.job_conditions import advance_waits
 
 _FIRST_YEAR, _END_YEAR = 1970, 2200
@@ -32,7 +32,7 @@ def apply(state: ClusterState, command: Command) -> Outcome:
     return as_worded(state, outcome)
 
 
-def as_worded(state: ClusterState, outcome: Outcome) -> Outcome:
+def as_worded(state: ClusterState, outcome: Outcome[R_co]) -> Outcome[R_co]:
     """Return the outcome with the rejection message of the cluster's feature level."""
     if outcome.refusal is None or not outcome.old_message:
         return outcome

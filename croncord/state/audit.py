@@ -23,7 +23,7 @@ _ESCAPED_CHARACTER: Final = re.compile(
 )
 
 
-class RecordEvent(Command, frozen=True, kw_only=True, tag="RecordEvent"):
+class RecordEvent(Command[None], frozen=True, kw_only=True, tag="RecordEvent"):
     """Add an audit entry for an event that changes nothing, such as a sign-in or a download."""
 
     needs_level = 4
@@ -33,7 +33,7 @@ class RecordEvent(Command, frozen=True, kw_only=True, tag="RecordEvent"):
     job_id: str = ""
     detail: str = ""
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[None]:
         return Outcome()
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:

@@ -30,14 +30,14 @@ ALERT_AFTER_FAILURES: Final = 2
 _ERROR_CHARACTERS = 300
 
 
-class PutCalendar(Command, frozen=True, kw_only=True, tag="PutCalendar"):
+class PutCalendar(Command[Calendar], frozen=True, kw_only=True, tag="PutCalendar"):
     """Create or replace a calendar. Runs that are already scheduled are not affected."""
 
     calendar: CalendarSpec
     source: Annotated[CalendarSource | None, since(2)] = None
     moves: Annotated[tuple[JobMove, ...], since(4)] = ()
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Calendar]:
         name = self.calendar.name
         if name not in state.calendars and len(state.calendars) >= CALENDARS_MAX:
             return refuse(
@@ -66,12 +66,12 @@ class PutCalendar(Command, frozen=True, kw_only=True, tag="PutCalendar"):
         return [{"kind": "calendar", "name": self.calendar.name, "change": "saved"}]
 
 
-class DeleteCalendar(Command, frozen=True, kw_only=True, tag="DeleteCalendar"):
+class DeleteCalendar(Command[Calendar], frozen=True, kw_only=True, tag="DeleteCalendar"):
     """Delete a calendar. Rejected while a job uses it."""
 
     name: Name
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Calendar]:
         calendar = state.calendars.get(self.name)
         if calendar is None:
             return refuse("not_found", f"no calendar is named {self.name!r}")
@@ -88,7 +88,7 @@ class DeleteCalendar(Command, frozen=True, kw_only=True, tag="DeleteCalendar"):
         return [{"kind": "calendar", "name": self.name, "change": "deleted"}]
 
 
-class RecordCalendar(LeaderCommand, frozen=True, kw_only=True, tag="RecordCalendar"):
+class RecordCalendar(LeaderCommand[Calendar], frozen=True, kw_only=True, tag="RecordCalendar"):
     """Record the result of fetching a calendar's URL."""
 
     needs_level = 2
@@ -101,7 +101,7 @@ class RecordCalendar(LeaderCommand, frozen=True, kw_only=True, tag="RecordCalend
     error: str = ""
     moves: Annotated[tuple[JobMove, ...], since(4)] = ()
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Calendar]:
         """Store the periods fetched from a calendar's URL.
 
         On failure the old periods stay, and the second consecutive failure raises an alert.

@@ -3,7 +3,7 @@
 
 import re
 from collections.abc import Iterable
-from typing import Annotated, ClassVar
+from typing import Annotated, Any, ClassVar, Generic, get_args
 
 import msgspec
 
@@ -11,16 +11,24 @@ from croncord.domain.audit.entry import AuditText as AuditText  # noqa: PLC0414 
 from croncord.domain.feature_level import since
 from croncord.domain.model import Instant
 from croncord.domain.runs.record import Run
-from croncord.state.state import ClusterState, Outcome
+from croncord.state.state import ClusterState, Outcome, R_co
 
 Event = dict[str, object]
 """See `croncord.service.events`."""
 
 
 class Command(
-    msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True
+    msgspec.Struct,
+    Generic[R_co],
+    frozen=True,
+    kw_only=True,
+    forbid_unknown_fields=True,
+    omit_defaults=True,
 ):
-    """Base class of all commands. Each has a unique tag that is stored and must never change."""
+    """Base class of all commands. Each has a unique tag that is stored and must never change.
+
+    The type argument is the type of its result, as in `Command[Job]`.
+    """
 
     needs_level: ClassVar[int] = 1
     """The minimum feature level at which it may be proposed; see
@@ -39,7 +47,12 @@ class Command(
     admin_token_of: Annotated[str, since(4)] = ""
     """The node whose local admin token made the request, for the audit log."""
 
-    def apply(self, state: ClusterState) -> Outcome:
+    @classmethod
+    def result_type(cls) -> Any:
+        (base,) = vars(cls)["__orig_bases__"]
+        return get_args(base)[0]
+
+    def apply(self, state: ClusterState) -> Outcome[R_co]:
         """Change the state, or reject the command and change nothing. Must never raise."""
         raise NotImplementedError
 
@@ -73,7 +86,7 @@ class Command(
         return bool(self.by) and not self.by.startswith("node:")
 
 
-class LeaderCommand(Command, frozen=True, kw_only=True):
+class LeaderCommand(Command[R_co], frozen=True, kw_only=True):
     """Base class of commands that only the leader of the newest term may propose."""
 
     is_audited = False

@@ -56,7 +56,7 @@ def find_ping_url(state: ClusterState, job_id: str, address_id: str) -> PingUrl 
 PingEvent = Literal["start", "log", "success", "failure"]
 
 
-class RecordPing(Command, frozen=True, kw_only=True, tag="RecordPing"):
+class RecordPing(Command[Run | None], frozen=True, kw_only=True, tag="RecordPing"):
     """Record a request to a ping URL."""
 
     needs_level = 4
@@ -72,7 +72,7 @@ class RecordPing(Command, frozen=True, kw_only=True, tag="RecordPing"):
     """The end of the request body."""
     business_date: date | None = None
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Run | None]:
         """Record a ping. The value is the run record, if the ping ended a run."""
         url = find_ping_url(state, self.job_id, self.address_id)
         if url is None:
@@ -89,7 +89,7 @@ class RecordPing(Command, frozen=True, kw_only=True, tag="RecordPing"):
         return Outcome(row, rows=tuple(tracker.rows))
 
 
-class AttachPingLog(Command, frozen=True, kw_only=True, tag="AttachPingLog"):
+class AttachPingLog(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="AttachPingLog"):
     """Add the log that a node has stored to the record of an external run."""
 
     needs_level = 4
@@ -98,7 +98,7 @@ class AttachPingLog(Command, frozen=True, kw_only=True, tag="AttachPingLog"):
     run: Run
     """The whole record, with `log` and `replicas`: the state holds only the last few of a job."""
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[tuple[str, ...]]:
         """Add a log to the record of an external run that has none."""
         known = state.run(self.run.id)
         row = replace(known or self.run, log=self.run.log, replicas=self.run.replicas)
@@ -117,14 +117,14 @@ class PingUrlCheck(Part, frozen=True, kw_only=True):
     """The missed deadlines by run ID. The leader computes them, because that needs time zones."""
 
 
-class CheckExternalRuns(LeaderCommand, frozen=True, kw_only=True, tag="CheckExternalRuns"):
+class CheckExternalRuns(LeaderCommand[None], frozen=True, kw_only=True, tag="CheckExternalRuns"):
     """Send the alerts of overdue external runs, and end those that have timed out."""
 
     needs_level = 4
 
     checks: tuple[PingUrlCheck, ...]
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[None]:
         """Alert on overdue runs and time them out, once each. Drop runs of revoked ping URLs."""
         rows: list[Run] = []
         for check in self.checks:
@@ -308,7 +308,7 @@ def _excerpt(text: str) -> str:
     return "\n".join(text.splitlines()[-_EXCERPT_LINES:])[-_EXCERPT_CHARACTERS:]
 
 
-class ReportRun(Command, frozen=True, kw_only=True, tag="ReportRun"):
+class ReportRun(Command[Run | None], frozen=True, kw_only=True, tag="ReportRun"):
     """Report the start or result of an external job."""
 
     needs_level = 2
@@ -319,7 +319,7 @@ class ReportRun(Command, frozen=True, kw_only=True, tag="ReportRun"):
     event: Literal["start", "success", "failure"]
     exit_code: int | None = None
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Run | None]:
         """Record a ping below feature level 4, where only the last start is remembered."""
         url = find_ping_url(state, self.job_id, self.address_id)
         if url is None:

@@ -3,7 +3,7 @@
 
 from collections.abc import Collection, Iterable
 from datetime import datetime
-from typing import Annotated
+from typing import Annotated, Never
 
 import msgspec
 
@@ -45,7 +45,7 @@ _AUDITED_VALUES = frozenset(
 """Job fields whose values are logged. For the others, only the field name is logged."""
 
 
-class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
+class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
     """Create a job or replace its definition.
 
     `expect_version` 0 means that the job must not exist; None accepts any version.
@@ -75,11 +75,11 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
     keeps_paused: Annotated[bool, since(4)] = False
     """Ignore `spec.paused` for an existing job."""
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Job]:
         """Create or replace a job. Its timing cannot change while a due run is undecided."""
         return self.check(state) or self.check_times(state) or self.store(state)
 
-    def check(self, state: ClusterState) -> Outcome | None:
+    def check(self, state: ClusterState) -> Outcome[Never] | None:
         """Reject an invalid change. This also runs on a `DraftState`, which has few tables."""
         old = state.jobs.get(self.job_id)
         if old is None and self.must_exist:
@@ -89,7 +89,7 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
         managed = refuse_managed(state, old, self.spec, self.by, self.override)
         return managed or _check_names(state, self, old) or self.check_version(state)
 
-    def check_version(self, state: ClusterState) -> Outcome | None:
+    def check_version(self, state: ClusterState) -> Outcome[Never] | None:
         old = state.jobs.get(self.job_id)
         if self.expect_version is not None:
             version = old.version if old else 0
@@ -104,7 +104,7 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
     def is_retiming(self, old: Job | None) -> bool:
         return old is None or timing(old.spec) != timing(self.spec)
 
-    def store(self, state: ClusterState) -> Outcome:
+    def store(self, state: ClusterState) -> Outcome[Job]:
         """Make the checked change. This must not reject it: a batch would be half applied."""
         old = state.jobs.get(self.job_id)
         retimed, spec = self.is_retiming(old), self.spec
@@ -158,7 +158,7 @@ class PutJob(Command, frozen=True, kw_only=True, tag="PutJob"):
             update_next_due(state, state.jobs[old.id].with_last_end(None), self.at)
         return rows
 
-    def check_times(self, state: ClusterState) -> Outcome | None:
+    def check_times(self, state: ClusterState) -> Outcome[Never] | None:
         """Reject a `next_due` that was computed from an earlier state."""
         old = state.jobs.get(self.job_id)
         if not self.is_retiming(old):
@@ -257,7 +257,7 @@ def _is_behind(old: Job, command: PutJob) -> bool:
     return command.move is None and due is not None and due <= decided
 
 
-def _check_names(state: ClusterState, command: PutJob, old: Job | None) -> Outcome | None:
+def _check_names(state: ClusterState, command: PutJob, old: Job | None) -> Outcome[Never] | None:
     """Reject name conflicts, references to missing objects and dependency cycles."""
     spec = command.spec
     taken = state.job_named(spec.name)
@@ -332,13 +332,13 @@ def _dependents(state: ClusterState, job: Job, ignored_ids: Collection[str] = ()
     return f"{noun}{join_names(names)} {verb} {job.name!r}"
 
 
-class PauseJob(Command, frozen=True, kw_only=True, tag="PauseJob"):
+class PauseJob(Command[Job], frozen=True, kw_only=True, tag="PauseJob"):
     """Pause or resume a job. While it is paused, its scheduled runs are recorded as skipped."""
 
     job_id: str
     paused: bool
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Job]:
         """Pause or resume a job. Pausing skips runs that are scheduled but not yet claimed."""
         job = state.jobs.get(self.job_id)
         if job is None:
@@ -357,7 +357,7 @@ class PauseJob(Command, frozen=True, kw_only=True, tag="PauseJob"):
         return [job_event(outcome.value, "saved")]
 
 
-class DeleteJob(Command, frozen=True, kw_only=True, tag="DeleteJob"):
+class DeleteJob(Command[Job], frozen=True, kw_only=True, tag="DeleteJob"):
     """Delete a job and skip its queued runs. With `kill`, also kill its running ones."""
 
     job_id: str
@@ -368,10 +368,10 @@ class DeleteJob(Command, frozen=True, kw_only=True, tag="DeleteJob"):
     override: Annotated[str, since(4)] = ""
     """The reason for deleting a job that a source manages."""
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Job]:
         return self.check(state) or self.check_times(state) or self.store(state)
 
-    def check_version(self, state: ClusterState) -> Outcome | None:
+    def check_version(self, state: ClusterState) -> Outcome[Never] | None:
         job = state.jobs.get(self.job_id)
         if job is None:
             return refuse("not_found", "no such job")
@@ -379,7 +379,7 @@ class DeleteJob(Command, frozen=True, kw_only=True, tag="DeleteJob"):
             return refuse("version", f"the job is at version {job.version}")
         return None
 
-    def check(self, state: ClusterState) -> Outcome | None:
+    def check(self, state: ClusterState) -> Outcome[Never] | None:
         """See `PutJob.check`."""
         if refusal := self.check_version(state):
             return refusal
@@ -395,7 +395,7 @@ class DeleteJob(Command, frozen=True, kw_only=True, tag="DeleteJob"):
             )
         return None
 
-    def check_times(self, state: ClusterState) -> Outcome | None:
+    def check_times(self, state: ClusterState) -> Outcome[Never] | None:
         if is_due(state.jobs[self.job_id], self.at):
             return refuse(
                 "behind",
@@ -404,7 +404,7 @@ class DeleteJob(Command, frozen=True, kw_only=True, tag="DeleteJob"):
             )
         return None
 
-    def store(self, state: ClusterState) -> Outcome:
+    def store(self, state: ClusterState) -> Outcome[Job]:
         """See `PutJob.store`."""
         job = state.jobs[self.job_id]
         rows = skip_pending(state, state.runs_of_job(job.id), Reason.DELETED, self)

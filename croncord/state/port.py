@@ -11,7 +11,7 @@ import msgspec
 
 from croncord.state.command import Command
 from croncord.state.runs.manual import TriggerRun
-from croncord.state.state import ClusterState, Outcome
+from croncord.state.state import ClusterState, Outcome, R_co
 
 
 class DisconnectedNode(msgspec.Struct, frozen=True):
@@ -105,11 +105,11 @@ class ReplicatedState(Protocol):
 
     async def propose(
         self,
-        command: Command,
+        command: Command[R_co],
         *,
         timeout_seconds: float = 5.0,
         request_id: bytes | None = None,
-    ) -> Outcome:
+    ) -> Outcome[R_co]:
         """Commit the command, wait until this node has applied it, and return its outcome.
 
         Works on any node; followers forward it to the leader. A `request_id` (16 bytes) is applied
@@ -132,6 +132,9 @@ class ReplicatedState(Protocol):
 class Replica(ReplicatedState, Protocol):
     """A member's full copy of the replicated state."""
 
+    def stored_outcome(self, request_id: bytes, command_type: type[Command[R_co]]) -> Outcome[R_co]:
+        """Return the outcome of an applied request. Raises OutcomeUnknown."""
+
     def applied_variant(self, request_id: bytes) -> bytes | None:
         """Return the request ID or its variant, if one was applied; see `requests.with_content`."""
 
@@ -144,12 +147,12 @@ class Replica(ReplicatedState, Protocol):
 
     async def propose(
         self,
-        command: Command,
+        command: Command[R_co],
         *,
         timeout_seconds: float = 5.0,
         request_id: bytes | None = None,
         own_term: int = 0,
-    ) -> Outcome:
+    ) -> Outcome[R_co]:
         """Propose as in `ReplicatedState`. Raises LeaderChanged if it cannot commit in `own_term`."""
 
     def subscribe(self, listener: AppliedListener) -> Callable[[], None]:

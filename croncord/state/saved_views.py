@@ -12,12 +12,12 @@ LEVEL_HOLD_OWNER = "cluster"
 """Its view is the hold of the feature level; see `croncord.state.cluster.feature_level`."""
 
 
-class PutView(Command, frozen=True, kw_only=True, tag="PutView"):
+class PutView(Command[None], frozen=True, kw_only=True, tag="PutView"):
     """Save a view for the caller."""
 
     view: SavedView
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[None]:
         """Save a view for the caller, replacing one with the same name."""
         new = self.view
         own_views = state.views.get(self.by, ())
@@ -43,13 +43,13 @@ class PutView(Command, frozen=True, kw_only=True, tag="PutView"):
         return AuditText("view.put", f"view:{view.listing}/{view.name}", shorten(view.query))
 
 
-class DeleteView(Command, frozen=True, kw_only=True, tag="DeleteView"):
+class DeleteView(Command[None], frozen=True, kw_only=True, tag="DeleteView"):
     """Delete one of the caller's saved views."""
 
     listing: Listing
     name: Name
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[None]:
         own_views = state.views.get(self.by, ())
         kept = tuple(v for v in own_views if (v.listing, v.name) != (self.listing, self.name))
         if len(kept) == len(own_views):

@@ -68,13 +68,13 @@ class Resealed(Value, frozen=True, kw_only=True):
     new: bytes
 
 
-class Reseal(Command, frozen=True, kw_only=True, tag="Reseal"):
+class Reseal(Command[int], frozen=True, kw_only=True, tag="Reseal"):
     """Replace ciphertexts with re-encrypted ones, skipping values that have changed since."""
 
     key_id: str
     values: tuple[Resealed, ...]
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[int]:
         """Replace the ciphertexts that are unchanged since they were read; the value is the count."""
         held = {value.name: value.sealed for value in sealed_values(state)}
         wanted = [it for it in self.values if held.get(it.name) == it.old]
@@ -126,12 +126,12 @@ def put_sealed(state: ClusterState, value: SealedValue) -> None:
 SECRETS_MAX = 1000
 
 
-class PutSecret(Command, frozen=True, kw_only=True, tag="PutSecret"):
+class PutSecret(Command[Secret], frozen=True, kw_only=True, tag="PutSecret"):
     """Create or replace a secret. It holds an encrypted value or a reference."""
 
     secret: Secret
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Secret]:
         name = self.secret.name
         if name not in state.secrets and len(state.secrets) >= SECRETS_MAX:
             return refuse(
@@ -154,13 +154,13 @@ class PutSecret(Command, frozen=True, kw_only=True, tag="PutSecret"):
         )
 
 
-class DeleteSecret(Command, frozen=True, kw_only=True, tag="DeleteSecret"):
+class DeleteSecret(Command[Secret], frozen=True, kw_only=True, tag="DeleteSecret"):
     """Remove a secret. Rejected while a job uses it, unless forced."""
 
     name: str
     force: bool = False
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Secret]:
         """Delete an unused secret. With `force`, also one in use, whose jobs then cannot start."""
         secret = state.secrets.get(self.name)
         if secret is None:

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import datetime
 from functools import cache
-from typing import Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Never, TypeVar, cast
 
 import msgspec
 from sortedcontainers import SortedDict, SortedList
@@ -55,10 +55,19 @@ class StepReport(msgspec.Struct, frozen=True):
     events: tuple[dict[str, object], ...]
 
 
-class Outcome(msgspec.Struct, frozen=True):
+if TYPE_CHECKING:  # `typing` has defaults only from Python 3.13
+    import typing_extensions
+
+    R_co = typing_extensions.TypeVar("R_co", covariant=True, default=Any)
+else:
+    R_co = TypeVar("R_co", covariant=True)
+
+
+class Outcome(msgspec.Struct, Generic[R_co], frozen=True):
     """A command's result: a value or a rejection, and the run records that it finalized."""
 
-    value: Any = None
+    value: R_co = cast("Any", None)
+    """None if the command was rejected."""
     refusal: Refusal | None = None
     rows: tuple[Run, ...] = ()
     old_message: str = ""
@@ -67,7 +76,7 @@ class Outcome(msgspec.Struct, frozen=True):
     """Set for the replica's listeners."""
 
 
-def refuse(code: str, message: str, field: str = "", *, before: str = "") -> Outcome:
+def refuse(code: str, message: str, field: str = "", *, before: str = "") -> Outcome[Never]:
     """Reject a command. Below feature level 4, `apply` uses the message `before`, if given."""
     return Outcome(refusal=Refusal(code, message, field), old_message=before)
 

@@ -18,7 +18,7 @@ from croncord.state.state import ClusterState, Outcome, refuse
 ADDRESSES_OF_JOB_MAX = 50
 
 
-class PutJobAddress(Command, frozen=True, kw_only=True, tag="PutJobAddress"):
+class PutJobAddress(Command[JobAddress], frozen=True, kw_only=True, tag="PutJobAddress"):
     """Add a webhook or ping URL to a job."""
 
     needs_level = 2
@@ -26,7 +26,7 @@ class PutJobAddress(Command, frozen=True, kw_only=True, tag="PutJobAddress"):
     job_id: str
     made: JobAddress
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[JobAddress]:
         made = self.made
         if self.job_id not in state.jobs:
             return refuse(
@@ -53,7 +53,7 @@ class PutJobAddress(Command, frozen=True, kw_only=True, tag="PutJobAddress"):
         return job_audit(state, self.job_id, "job.address", self.made.name)
 
 
-class WithdrawJobAddress(Command, frozen=True, kw_only=True, tag="WithdrawJobAddress"):
+class WithdrawJobAddress(Command[JobAddress], frozen=True, kw_only=True, tag="WithdrawJobAddress"):
     """Revoke a job's webhook or ping URL."""
 
     needs_level = 2
@@ -61,7 +61,7 @@ class WithdrawJobAddress(Command, frozen=True, kw_only=True, tag="WithdrawJobAdd
     job_id: str
     address_id: str
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[JobAddress]:
         known = state.addresses.get(self.job_id, ())
         kept = tuple(address for address in known if address.id != self.address_id)
         if len(kept) == len(known):
@@ -102,7 +102,7 @@ def was_reported(address: JobAddress, now: datetime) -> bool:
     return address.throttled_at is not None and abs(now - address.throttled_at) < REPORT_INTERVAL
 
 
-class RecordThrottling(Command, frozen=True, kw_only=True, tag="RecordThrottling"):
+class RecordThrottling(Command[None], frozen=True, kw_only=True, tag="RecordThrottling"):
     """Record that the rate limit rejected a request to a webhook or ping URL, and send an alert."""
 
     needs_level = 4
@@ -112,7 +112,7 @@ class RecordThrottling(Command, frozen=True, kw_only=True, tag="RecordThrottling
     limit: int
     """Requests per minute."""
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[None]:
         """Mark the URL and notify the job's channels, once an hour however many nodes report it."""
         job, at = state.jobs.get(self.job_id), self.at
         known = state.addresses.get(self.job_id, ())

@@ -37,7 +37,7 @@ def text(node, path):
 
 
 def cli(node, *arguments):
-    return " ".join(croncord(*arguments, "--url", node.url, "--token", TOKEN).stdout.split())
+    return croncord(*arguments, "--url", node.url, "--token", TOKEN).stdout
 
 
 def test_failing_feature_tasks_are_restarted_and_reported_by_every_member(tmp_path):
@@ -53,7 +53,7 @@ def test_failing_feature_tasks_are_restarted_and_reported_by_every_member(tmp_pa
 
         reported = f'croncord_checks_failed{{check="tasks"}} {len(running)}\n'
         wait_for(lambda: reported in text(follower, "/metrics"), what="the follower's metrics")
-        doctor, page = cli(follower, "doctor"), text(follower, "/nodes")
+        doctor, page = cli(follower, "doctor", "--json"), text(follower, "/nodes")
         for name in running:
             message = f"background task {name} failed with KeyError"
             assert f"{leader.name}: {message}" in doctor

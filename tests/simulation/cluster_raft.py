@@ -115,7 +115,7 @@ class Member:
         assert not own_term
         request_id = self._rng.randbytes(16) if request_id is None else request_id
         proposal = Proposal(seal(request_id, encode_command(command)))
-        future = self._applier.expect(request_id)
+        future = self._applier.expect(request_id, type(command))
         ticket = id(proposal)
         self._waiting[ticket] = proposal
         self._submit(proposal)

@@ -163,7 +163,7 @@ class SoloReplica:
             raise NotReady("This node is shutting down or has not started", hint="Start the node.")
         check_level(self.state, command)
         request_id = os.urandom(REQUEST_ID_BYTES) if request_id is None else request_id
-        future = self._applier.expect(request_id)
+        future = self._applier.expect(request_id, type(command))
         self._queue.append(REGULAR + seal(request_id, encode_command(command)))
         if self._directory is None:
             self._append()
@@ -234,6 +234,9 @@ class SoloReplica:
                 members={self._name: _ADDRESS},
             )
             store.write(meta, self._applier.capture())
+
+    def stored_outcome(self, request_id: bytes, command_type: type[Command]) -> Outcome:
+        return self._applier.stored_outcome(request_id, command_type)
 
     def applied_variant(self, request_id: bytes) -> bytes | None:
         """Return the request ID or its variant, if one was applied; see `requests.with_content`."""

@@ -244,10 +244,11 @@ class SourceSync:
         pending, known = pending_commit(commit, planned, delay), source.current_pending
         if known and not source.fetch_failures and is_same(known, pending):
             return source.stamp
-        stamp: str = await self._client.propose(
+        stamp = await self._client.propose(
             lambda at: RecordSource(at=at, name=source.name, seen=source.stamp, pending=pending)
         )
         log.info("source %s: %s", source.name, pending.message, extra={"action": "source"})
+        assert stamp is not None, "a pending commit has a stamp"
         return stamp
 
 

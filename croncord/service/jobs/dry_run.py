@@ -5,7 +5,6 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import replace as replace_caller
 from datetime import datetime
-from typing import Any
 
 from msgspec.structs import replace
 
@@ -90,7 +89,7 @@ class JobDraft:
         job = Timetable.rescheduled(spec, None, {}, self._state_client.now(), job_id).job
         self.state.put_job(job)
 
-    async def propose(self, build: Callable[[datetime], Command]) -> Any:
+    async def propose(self, build: Callable[[datetime], Command[Job]]) -> Job:
         """Apply a command to the draft; see `JobStore`."""
         command = build(self._state_client.now())
         require_replicable(command)

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from datetime import datetime
-from typing import Any, Protocol
+from typing import Protocol
 
 from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.parameters import preset_values
@@ -31,7 +31,7 @@ class JobStore(Protocol):
     def state(self) -> ClusterState:
         """The current state. Read only."""
 
-    async def propose(self, build: Callable[[datetime], Command]) -> Any:
+    async def propose(self, build: Callable[[datetime], Command[Job]]) -> Job:
         """Apply a command and return its value. Raises the matching error if it is rejected."""
 
 

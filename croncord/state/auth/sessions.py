@@ -3,7 +3,7 @@
 
 import msgspec
 
-from croncord.domain.auth.credentials import Link
+from croncord.domain.auth.credentials import Link, User
 from croncord.domain.feature_level import Rule
 from croncord.domain.model import Instant, Name
 from croncord.state.command import AuditText, Command
@@ -12,14 +12,14 @@ from croncord.state.state import ClusterState, Outcome, refuse
 ENDED_KEPT = 1000
 
 
-class EndSession(Command, frozen=True, kw_only=True, tag="EndSession"):
+class EndSession(Command[None], frozen=True, kw_only=True, tag="EndSession"):
     """End one session. `until` is the expiry of its cookie."""
 
     session: str
     """Digest of the session ID."""
     until: Instant
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[None]:
         """Record a signed-out session until its cookie expires, and prune expired records.
 
         The newest records are kept regardless, because a clock that is temporarily ahead makes all of
@@ -36,12 +36,12 @@ class EndSession(Command, frozen=True, kw_only=True, tag="EndSession"):
         return AuditText("session.end", "session")
 
 
-class EndSessions(Command, frozen=True, kw_only=True, tag="EndSessions"):
+class EndSessions(Command[User], frozen=True, kw_only=True, tag="EndSessions"):
     """End all sessions of a user."""
 
     name: Name
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[User]:
         """Invalidate all session cookies of a user."""
         user = state.users.get(self.name)
         if user is None:
@@ -54,7 +54,7 @@ class EndSessions(Command, frozen=True, kw_only=True, tag="EndSessions"):
         return AuditText("session.end-all", f"user:{self.name}")
 
 
-class EndAllSessions(Command, frozen=True, kw_only=True, tag="EndAllSessions"):
+class EndAllSessions(Command[None], frozen=True, kw_only=True, tag="EndAllSessions"):
     """Invalidate all sessions and one-time links in the cluster."""
 
     needs_level = 2
@@ -62,7 +62,7 @@ class EndAllSessions(Command, frozen=True, kw_only=True, tag="EndAllSessions"):
     session_key: bytes
     """The new cookie signing key."""
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[None]:
         """Invalidate all session cookies and links, and clear the sign-out records."""
         state.session_key = self.session_key
         state.ended_sessions.clear()
@@ -73,12 +73,12 @@ class EndAllSessions(Command, frozen=True, kw_only=True, tag="EndAllSessions"):
         return AuditText("session.end-all", "cluster")
 
 
-class PutLink(Command, frozen=True, kw_only=True, tag="PutLink"):
+class PutLink(Command[Link], frozen=True, kw_only=True, tag="PutLink"):
     """Create a one-time sign-in link and prune the expired ones."""
 
     link: Link
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Link]:
         """Store a one-time link and prune the expired ones."""
         for key, link in list(state.links.items()):
             if link.expires_at <= self.at:
@@ -90,12 +90,12 @@ class PutLink(Command, frozen=True, kw_only=True, tag="PutLink"):
         return AuditText("link.create", f"link:{self.link.purpose}")
 
 
-class UseLink(Command, frozen=True, kw_only=True, tag="UseLink"):
+class UseLink(Command[Link], frozen=True, kw_only=True, tag="UseLink"):
     """Redeem a one-time link. Only the first use before it expires is accepted."""
 
     sha256: str
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Link]:
         link = state.links.pop(self.sha256, None)
         if link is None or link.expires_at <= self.at:
             return refuse(

@@ -13,12 +13,12 @@ from croncord.state.command import AuditText, Command
 from croncord.state.state import ClusterState, Outcome, refuse
 
 
-class PutToken(Command, frozen=True, kw_only=True, tag="PutToken"):
+class PutToken(Command[Token], frozen=True, kw_only=True, tag="PutToken"):
     """Create an API token."""
 
     token: Token
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Token]:
         token = self.token
         if state.has(Rule.TOKEN_OWNERS) and token.created_by:
             token = msgspec.structs.replace(token, owners=owners_of(state, token.created_by))
@@ -29,12 +29,12 @@ class PutToken(Command, frozen=True, kw_only=True, tag="PutToken"):
         return _token_audit("token.create", self.token)
 
 
-class RevokeToken(Command, frozen=True, kw_only=True, tag="RevokeToken"):
+class RevokeToken(Command[Token], frozen=True, kw_only=True, tag="RevokeToken"):
     """Remove an API token."""
 
     token_id: str
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Token]:
         token = state.tokens.pop(self.token_id, None)
         if token is None:
             return refuse("not_found", "no such token")
@@ -52,14 +52,14 @@ class RevokeToken(Command, frozen=True, kw_only=True, tag="RevokeToken"):
         return AuditText("token.revoke", f"token:{self.token_id}")
 
 
-class RotateToken(Command, frozen=True, kw_only=True, tag="RotateToken"):
+class RotateToken(Command[Token], frozen=True, kw_only=True, tag="RotateToken"):
     """Replace an API token's secret, invalidating the old one."""
 
     token_id: str
     sha256: str
     prefix: str = ""
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Token]:
         token = state.tokens.get(self.token_id)
         if token is None:
             return refuse("not_found", "no such token")
@@ -78,7 +78,7 @@ class RotateToken(Command, frozen=True, kw_only=True, tag="RotateToken"):
         return AuditText("token.rotate", f"token:{self.token_id}")
 
 
-class RecordTokenUse(Command, frozen=True, kw_only=True, tag="RecordTokenUse"):
+class RecordTokenUse(Command[None], frozen=True, kw_only=True, tag="RecordTokenUse"):
     """Record that an API token was used on a day (UTC, as YYYY-MM-DD)."""
 
     needs_level = 4
@@ -86,7 +86,7 @@ class RecordTokenUse(Command, frozen=True, kw_only=True, tag="RecordTokenUse"):
     token_id: str
     day: str
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[None]:
         """Store the day, unless the token was revoked in the meantime."""
         token = state.tokens.get(self.token_id)
         if token is not None:

@@ -12,7 +12,7 @@ from croncord.state.command import AuditText, Command
 from croncord.state.state import ClusterState, Outcome, refuse
 
 
-class PutUser(Command, frozen=True, kw_only=True, tag="PutUser"):
+class PutUser(Command[User], frozen=True, kw_only=True, tag="PutUser"):
     """Create or replace a user. With `expect_new`, an existing name is rejected."""
 
     user: User
@@ -20,7 +20,7 @@ class PutUser(Command, frozen=True, kw_only=True, tag="PutUser"):
     must_exist: bool = False
     """Do not create the user, who may have been removed since the read."""
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[User]:
         if self.expect_new and self.user.name in state.users:
             return refuse(
                 "conflict",
@@ -39,14 +39,14 @@ class PutUser(Command, frozen=True, kw_only=True, tag="PutUser"):
         return AuditText(action, f"user:{self.user.name}", permissions_text(self.user))
 
 
-def _put_user(state: ClusterState, user: User) -> Outcome:
+def _put_user(state: ClusterState, user: User) -> Outcome[User]:
     state.users[user.name] = user
     if user.role != "admin":
         drop_join_tokens_of(state, f"user:{user.name}")
     return Outcome(user)
 
 
-class AdmitUser(Command, frozen=True, kw_only=True, tag="AdmitUser"):
+class AdmitUser(Command[User], frozen=True, kw_only=True, tag="AdmitUser"):
     """Create or update a user who was authenticated by an identity provider."""
 
     name: Name
@@ -55,7 +55,7 @@ class AdmitUser(Command, frozen=True, kw_only=True, tag="AdmitUser"):
     role: Role
     grants: Grants = ()
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[User]:
         """Create or update the user of an SSO account. Rejects a name that another user has."""
         user = state.user_with(self.account)
         if user is None:
@@ -85,7 +85,7 @@ class AdmitUser(Command, frozen=True, kw_only=True, tag="AdmitUser"):
         return AuditText("user.admit", f"user:{name}", "; ".join(parts))
 
 
-class ChangePassword(Command, frozen=True, kw_only=True, tag="ChangePassword"):
+class ChangePassword(Command[User], frozen=True, kw_only=True, tag="ChangePassword"):
     """Replace only a user's password, which ends their sessions."""
 
     name: Name
@@ -94,7 +94,7 @@ class ChangePassword(Command, frozen=True, kw_only=True, tag="ChangePassword"):
     password: str
     """Hash of the new password."""
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[User]:
         """Replace the password, unless it has changed since it was verified."""
         user = state.users.get(self.name)
         if user is None:
@@ -116,12 +116,12 @@ class ChangePassword(Command, frozen=True, kw_only=True, tag="ChangePassword"):
         return AuditText("user.password", f"user:{self.name}")
 
 
-class RemoveUser(Command, frozen=True, kw_only=True, tag="RemoveUser"):
+class RemoveUser(Command[User], frozen=True, kw_only=True, tag="RemoveUser"):
     """Remove a user."""
 
     name: Name
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[User]:
         user = state.users.pop(self.name, None)
         if user is None:
             return refuse("not_found", "no such user")

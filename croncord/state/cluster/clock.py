@@ -62,7 +62,9 @@ class NextTick(Part, frozen=True, kw_only=True):
     """Of the business calendars from which `next_due` was computed."""
 
 
-class RescheduleJobs(LeaderCommand, frozen=True, kw_only=True, tag="RescheduleJobs"):
+class RescheduleJobs(
+    LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag="RescheduleJobs"
+):
     """Revert scheduling decisions for future times after the clock was set back."""
 
     needs_level: ClassVar[int] = 2
@@ -71,7 +73,7 @@ class RescheduleJobs(LeaderCommand, frozen=True, kw_only=True, tag="RescheduleJo
     """Identical in all commands for one clock correction."""
     jobs: tuple[NextTick, ...] = ()
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[tuple[str, ...]]:
         """Apply the next scheduled times computed by the leader; the value is the job IDs."""
         at, rows, jobs = self.at, list[Run](), list[str]()
         for tick in self.jobs:

@@ -89,12 +89,12 @@ def next_level(state: ClusterState) -> int:
     return max(state.level, min(LEVEL, *map(known_level, state.nodes.values())))
 
 
-class RaiseLevel(LeaderCommand, frozen=True, kw_only=True, tag="RaiseLevel"):
+class RaiseLevel(LeaderCommand[int], frozen=True, kw_only=True, tag="RaiseLevel"):
     """Raise the cluster feature level once all members support it."""
 
     level: int
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[int]:
         """Raise the feature level, unless it is held or a node does not support it."""
         if self.level > state.level:
             if held_by(state):

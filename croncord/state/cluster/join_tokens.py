@@ -2,7 +2,7 @@
 """Join tokens and the admission of nodes."""
 
 from collections.abc import Iterable
-from typing import Annotated
+from typing import Annotated, Never
 
 import msgspec
 
@@ -21,12 +21,12 @@ from croncord.state.state import ClusterState, Outcome, refuse
 USES_KEPT = 100
 
 
-class PutJoinToken(Command, frozen=True, kw_only=True, tag="PutJoinToken"):
+class PutJoinToken(Command[JoinToken], frozen=True, kw_only=True, tag="PutJoinToken"):
     """Store a join token and prune the expired ones."""
 
     token: JoinToken
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[JoinToken]:
         """Store a join token and drop those that expired."""
         for key, token in list(state.join_tokens.items()):
             if token.expires_at <= self.at:
@@ -52,14 +52,14 @@ class PutJoinToken(Command, frozen=True, kw_only=True, tag="PutJoinToken"):
         return AuditText("node.invite", f"join-token:{token.id}", detail)
 
 
-class RevokeJoinToken(Command, frozen=True, kw_only=True, tag="RevokeJoinToken"):
+class RevokeJoinToken(Command[JoinToken], frozen=True, kw_only=True, tag="RevokeJoinToken"):
     """Delete a join token. The nodes that it admitted stay."""
 
     needs_level = 4
 
     token_id: str
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[JoinToken]:
         token = state.join_tokens.pop(self.token_id, None)
         return Outcome(token) if token else refuse("not_found", "no such join token")
 
@@ -74,7 +74,7 @@ def drop_join_tokens_of(state: ClusterState, creator: str) -> None:
             del state.join_tokens[token.id]
 
 
-class AdmitNode(Command, frozen=True, kw_only=True, tag="AdmitNode"):
+class AdmitNode(Command[NodeRole], frozen=True, kw_only=True, tag="AdmitNode"):
     """Admit a node that presented a join token or, without one, the cluster secret.
 
     Repeating a request changes nothing. Rejected if a node with that name is up.
@@ -89,7 +89,7 @@ class AdmitNode(Command, frozen=True, kw_only=True, tag="AdmitNode"):
     key: Annotated[WorkerKey | None, since(4)] = None
     """The first key of a worker."""
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[NodeRole]:
         """Consume one use of the token and admit the node; the value is the role to request."""
         role = self.role
         token = state.join_tokens.get(self.token_id) if self.token_id else None
@@ -158,7 +158,7 @@ class AdmitNode(Command, frozen=True, kw_only=True, tag="AdmitNode"):
 
 def _refuse_admission(
     state: ClusterState, command: AdmitNode, token: JoinToken | None, old: Node | None
-) -> Outcome | None:
+) -> Outcome[Never] | None:
     if token is None:
         if command.role == "worker" and worker_policy(state).requires_keys:
             return refuse("forbidden", "this cluster admits workers only with a join token")
@@ -205,7 +205,7 @@ def _put_identity(state: ClusterState, command: AdmitNode) -> None:
         note_exposed_secret(state, command.key.key_id)
 
 
-def _refuse_if_used_up(token: JoinToken) -> Outcome | None:
+def _refuse_if_used_up(token: JoinToken) -> Outcome[Never] | None:
     if token.uses_left > 0:
         return None
     last = token.uses[-1] if token.uses else None

@@ -2,7 +2,7 @@
 """Nodes: registration, liveness, draining and removal."""
 
 from collections.abc import Iterable, Iterator
-from typing import Annotated, Literal
+from typing import Annotated, Literal, Never
 
 import msgspec
 
@@ -30,13 +30,13 @@ REMOVED_KEPT = 1000
 """Maximum number of removed disks that are remembered."""
 
 
-class MarkNodes(LeaderCommand, frozen=True, kw_only=True, tag="MarkNodes"):
+class MarkNodes(LeaderCommand[None], frozen=True, kw_only=True, tag="MarkNodes"):
     """Mark nodes as up or down."""
 
     up: tuple[str, ...] = ()
     down: tuple[str, ...] = ()
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[None]:
         for names, up in ((self.up, True), (self.down, False)):
             for name in names:
                 node = state.nodes.get(name)
@@ -48,12 +48,12 @@ class MarkNodes(LeaderCommand, frozen=True, kw_only=True, tag="MarkNodes"):
         return node_events(*self.up, *self.down)
 
 
-class PutNode(Command, frozen=True, kw_only=True, tag="PutNode"):
+class PutNode(Command[Node], frozen=True, kw_only=True, tag="PutNode"):
     """Register a node or update its details."""
 
     node: Node
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Node]:
         """Add a node or update its self-reported fields, keeping those set by others.
 
         A node with the same name but another disk replaces the old one. Jobs with `on_join` or
@@ -104,7 +104,7 @@ class PutNode(Command, frozen=True, kw_only=True, tag="PutNode"):
         return (run for run in state.open_runs.values() if run.decided_at == self.at)
 
 
-def _refuse_other_disk(state: ClusterState, old: Node, node: Node) -> Outcome | None:
+def _refuse_other_disk(state: ClusterState, old: Node, node: Node) -> Outcome[Never] | None:
     """Keep a worker from getting another node's disk banned, or its own ban lifted."""
     if old.role != "worker" or node.role != "worker" or old.disk == node.disk:
         return None
@@ -146,13 +146,13 @@ def _run_once(
     return rows
 
 
-class FreezeNode(Command, frozen=True, kw_only=True, tag="FreezeNode"):
+class FreezeNode(Command[None], frozen=True, kw_only=True, tag="FreezeNode"):
     """Record that a node is about to be frozen in a drill. Does not change the state."""
 
     name: Name
     seconds: int
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[None]:
         """Only check that the node exists. The drill itself is not replicated."""
         if self.name not in state.nodes:
             return refuse("not_found", f"no node is named {self.name!r}")
@@ -162,13 +162,13 @@ class FreezeNode(Command, frozen=True, kw_only=True, tag="FreezeNode"):
         return AuditText("node.freeze", f"node:{self.name}", f"{self.seconds} s")
 
 
-class DrainNode(Command, frozen=True, kw_only=True, tag="DrainNode"):
+class DrainNode(Command[Node], frozen=True, kw_only=True, tag="DrainNode"):
     """Stop or resume assigning runs to a node."""
 
     name: Name
     draining: bool
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Node]:
         node = state.nodes.get(self.name)
         if node is None:
             return refuse("not_found", f"no node named {self.name!r}")
@@ -183,14 +183,14 @@ class DrainNode(Command, frozen=True, kw_only=True, tag="DrainNode"):
         return node_events(self.name)
 
 
-class SetLogLevel(Command, frozen=True, kw_only=True, tag="SetLogLevel"):
+class SetLogLevel(Command[Node], frozen=True, kw_only=True, tag="SetLogLevel"):
     """Temporarily override a node's log level. An empty level restores the configured one."""
 
     name: Name
     level: LogLevel | Literal[""]
     until: Instant | None = None
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Node]:
         node = state.nodes.get(self.name)
         if node is None:
             return refuse("not_found", f"no node named {self.name!r}")
@@ -214,7 +214,7 @@ class SetLogLevel(Command, frozen=True, kw_only=True, tag="SetLogLevel"):
         return node_events(self.name)
 
 
-class RemoveNode(Command, frozen=True, kw_only=True, tag="RemoveNode"):
+class RemoveNode(Command[Node], frozen=True, kw_only=True, tag="RemoveNode"):
     """Remove a node and permanently reject its disk. Rejected while it has active runs.
 
     The leader then removes it from the voters.
@@ -229,7 +229,7 @@ class RemoveNode(Command, frozen=True, kw_only=True, tag="RemoveNode"):
     revokes_token: Annotated[bool, since(4)] = False
     """Also delete the join token that admitted the node, so that it has no time to join again."""
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Node]:
         """Remove a node that is down or idle, and record its disk as removed."""
         node = state.nodes.get(self.name)
         if node is None:

@@ -11,12 +11,12 @@ from croncord.state.runs.endings import skip_pending
 from croncord.state.state import ClusterState, Outcome, refuse
 
 
-class SetLabelLimits(Command, frozen=True, kw_only=True, tag="SetLabelLimits"):
+class SetLabelLimits(Command[dict[str, int]], frozen=True, kw_only=True, tag="SetLabelLimits"):
     """Replace the concurrency limits per label, such as `gpu=a100`, across all its nodes."""
 
     limits: dict[str, int]
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[dict[str, int]]:
         """Replace all label limits."""
         if any(limit < 0 for limit in self.limits.values()):
             return refuse("invalid", "must be 0 or more", "limits")
@@ -30,12 +30,12 @@ class SetLabelLimits(Command, frozen=True, kw_only=True, tag="SetLabelLimits"):
         return AuditText("cluster.label-limits", "cluster", limits or "no limits")
 
 
-class PauseCluster(Command, frozen=True, kw_only=True, tag="PauseCluster"):
+class PauseCluster(Command[bool], frozen=True, kw_only=True, tag="PauseCluster"):
     """Pause or resume the cluster. While paused, due runs are skipped as `cluster_paused`."""
 
     paused: bool
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[bool]:
         """Pause or resume the cluster. Pausing skips runs that are scheduled but not yet claimed."""
         state.paused = self.paused
         update_all_next_due(state, self.at)
@@ -53,13 +53,13 @@ class PauseCluster(Command, frozen=True, kw_only=True, tag="PauseCluster"):
         return [{"kind": "cluster", "change": "paused" if self.paused else "resumed"}]
 
 
-class InitCluster(Command, frozen=True, kw_only=True, tag="InitCluster"):
+class InitCluster(Command[str], frozen=True, kw_only=True, tag="InitCluster"):
     """Set the cluster ID and session key. Only the first such command takes effect."""
 
     cluster_id: str
     session_key: bytes
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[str]:
         """Set the cluster ID and session key, unless they are already set."""
         if not state.cluster_id:
             state.cluster_id = self.cluster_id

@@ -3,7 +3,7 @@
 
 from collections.abc import Iterable
 from datetime import datetime, timedelta
-from typing import Final
+from typing import Final, Never
 
 import msgspec
 
@@ -63,7 +63,7 @@ def note_exposed_secret(state: ClusterState, key_id: str) -> None:
     state.worker_policies[_POLICY] = policy
 
 
-class IssueWorkerKey(Command, frozen=True, kw_only=True, tag="IssueWorkerKey"):
+class IssueWorkerKey(Command[WorkerKey], frozen=True, kw_only=True, tag="IssueWorkerKey"):
     """Store a worker's next key, unless it has one already. The value is its next key."""
 
     needs_level = 4
@@ -73,7 +73,7 @@ class IssueWorkerKey(Command, frozen=True, kw_only=True, tag="IssueWorkerKey"):
     replaces: str = ""
     """Id of the current key; empty for a node that has the cluster secret instead."""
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[WorkerKey]:
         """Store the next key. A repeated request gets the same key, which the worker may have stored."""
         if self.name not in state.nodes:
             return _unknown(self.name)
@@ -87,7 +87,7 @@ class IssueWorkerKey(Command, frozen=True, kw_only=True, tag="IssueWorkerKey"):
         return Outcome(key)
 
 
-class ConfirmWorkerKey(Command, frozen=True, kw_only=True, tag="ConfirmWorkerKey"):
+class ConfirmWorkerKey(Command[bool], frozen=True, kw_only=True, tag="ConfirmWorkerKey"):
     """The worker has used its next key, so its previous credential is no longer accepted."""
 
     needs_level = 4
@@ -95,7 +95,7 @@ class ConfirmWorkerKey(Command, frozen=True, kw_only=True, tag="ConfirmWorkerKey
     name: Name
     key: str
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[bool]:
         """Make the next key the current one. The value says whether that changed anything."""
         identity = identity_of(state, self.name)
         if identity.current is not None and identity.current.id == self.key:
@@ -120,7 +120,7 @@ class ConfirmWorkerKey(Command, frozen=True, kw_only=True, tag="ConfirmWorkerKey
         return node_events(self.name)
 
 
-class ReportRetiredKey(Command, frozen=True, kw_only=True, tag="ReportRetiredKey"):
+class ReportRetiredKey(Command[bool], frozen=True, kw_only=True, tag="ReportRetiredKey"):
     """Record in the audit log that a retired key was used, and forget that key."""
 
     needs_level = 4
@@ -128,7 +128,7 @@ class ReportRetiredKey(Command, frozen=True, kw_only=True, tag="ReportRetiredKey
     name: Name
     key: str
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[bool]:
         """Forget the retired key, so that it is reported once. The value says whether it was known."""
         identity = identity_of(state, self.name)
         if identity.retired is None or identity.retired.id != self.key:
@@ -144,7 +144,7 @@ class ReportRetiredKey(Command, frozen=True, kw_only=True, tag="ReportRetiredKey
         )
 
 
-class NoteClusterSecret(Command, frozen=True, kw_only=True, tag="NoteClusterSecret"):
+class NoteClusterSecret(Command[None], frozen=True, kw_only=True, tag="NoteClusterSecret"):
     """Record that a worker with a key has also proved the cluster secret with that key id."""
 
     needs_level = 4
@@ -152,7 +152,7 @@ class NoteClusterSecret(Command, frozen=True, kw_only=True, tag="NoteClusterSecr
     name: Name
     key_id: str
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[None]:
         """Remember that a worker has had the cluster secret, also for after its removal."""
         identity = state.workers.get(self.name)
         if identity is None:
@@ -162,14 +162,14 @@ class NoteClusterSecret(Command, frozen=True, kw_only=True, tag="NoteClusterSecr
         return Outcome(None)
 
 
-class RequireWorkerKeys(Command, frozen=True, kw_only=True, tag="RequireWorkerKeys"):
+class RequireWorkerKeys(Command[WorkerPolicy], frozen=True, kw_only=True, tag="RequireWorkerKeys"):
     """Stop accepting the cluster secret from workers, or accept it again."""
 
     needs_level = 4
 
     is_required: bool
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[WorkerPolicy]:
         """Change the policy, unless that would lock out a worker."""
         if self.is_required and (names := workers_without_key(state)):
             return refuse("conflict", f"these workers have no key yet: {join_names(names)}")
@@ -183,7 +183,7 @@ class RequireWorkerKeys(Command, frozen=True, kw_only=True, tag="RequireWorkerKe
         )
 
 
-class AcceptLabels(Command, frozen=True, kw_only=True, tag="AcceptLabels"):
+class AcceptLabels(Command[Node], frozen=True, kw_only=True, tag="AcceptLabels"):
     """Give a worker the labels that it has requested, if they are still these."""
 
     needs_level = 4
@@ -191,7 +191,7 @@ class AcceptLabels(Command, frozen=True, kw_only=True, tag="AcceptLabels"):
     name: Name
     labels: dict[Label, Label]
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Node]:
         """Replace a worker's labels with those that it requested."""
         node = state.nodes.get(self.name)
         if node is None:
@@ -215,7 +215,7 @@ class AcceptLabels(Command, frozen=True, kw_only=True, tag="AcceptLabels"):
         return node_events(self.name)
 
 
-class ReserveNode(Command, frozen=True, kw_only=True, tag="ReserveNode"):
+class ReserveNode(Command[Node], frozen=True, kw_only=True, tag="ReserveNode"):
     """Reserve a node for jobs with one of these tags; no tags end the reservation."""
 
     needs_level = 4
@@ -223,7 +223,7 @@ class ReserveNode(Command, frozen=True, kw_only=True, tag="ReserveNode"):
     name: Name
     only_for: tuple[Label, ...]
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Node]:
         node = state.nodes.get(self.name)
         if node is None:
             return _unknown(self.name)
@@ -249,7 +249,7 @@ def is_held_by_other(node: Node, instance: str, now: datetime) -> bool:
     return node.up or is_new
 
 
-class TakeIdentity(Command, frozen=True, kw_only=True, tag="TakeIdentity"):
+class TakeIdentity(Command[Node], frozen=True, kw_only=True, tag="TakeIdentity"):
     """Make a process the only one that may start runs under a node's name."""
 
     needs_level = 4
@@ -257,7 +257,7 @@ class TakeIdentity(Command, frozen=True, kw_only=True, tag="TakeIdentity"):
     name: Name
     instance: str
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Node]:
         """Transfer a node's identity to a process. Claimed attempts stay with the previous one.
 
         A member always gets its identity, because after a full cluster restart no leader has marked it
@@ -298,5 +298,5 @@ def note_secrets(state: ClusterState, run: Run) -> None:
         state.workers[node.name] = msgspec.structs.replace(identity, secrets=names)
 
 
-def _unknown(name: str) -> Outcome:
+def _unknown(name: str) -> Outcome[Never]:
     return refuse("not_found", f"no node named {name!r}")

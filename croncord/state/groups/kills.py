@@ -12,7 +12,7 @@ from croncord.state.runs.reconnecting import may_still_run
 from croncord.state.state import ClusterState, Outcome, refuse
 
 
-class KillGroup(Command, frozen=True, kw_only=True, tag="KillGroup"):
+class KillGroup(Command[int], frozen=True, kw_only=True, tag="KillGroup"):
     """Cancel a group's queued members and kill its running ones."""
 
     needs_level = 4
@@ -21,7 +21,7 @@ class KillGroup(Command, frozen=True, kw_only=True, tag="KillGroup"):
     group: str
     grace_seconds: int | None = None
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[int]:
         """Kill the members; the value is their number."""
         lost = (run for run in state.lost.values() if run.group and run.group == self.group)
         runs = [*self.created_runs(state), *(it for it in lost if may_still_run(state, it.id))]

@@ -14,12 +14,12 @@ from croncord.state.tables.notify_tables import NOTIFY_KEY
 CHANNELS_MAX = 200
 
 
-class PutChannel(Command, frozen=True, kw_only=True, tag="PutChannel"):
+class PutChannel(Command[Channel], frozen=True, kw_only=True, tag="PutChannel"):
     """Create or replace a channel."""
 
     channel: Channel
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Channel]:
         """Create or replace a channel. Queued deliveries go to the new destination."""
         name = self.channel.name
         if name not in state.channels and len(state.channels) >= CHANNELS_MAX:
@@ -39,12 +39,12 @@ class PutChannel(Command, frozen=True, kw_only=True, tag="PutChannel"):
         )
 
 
-class DeleteChannel(Command, frozen=True, kw_only=True, tag="DeleteChannel"):
+class DeleteChannel(Command[Channel], frozen=True, kw_only=True, tag="DeleteChannel"):
     """Delete a channel. Rejected while a job or the notification settings use it."""
 
     name: str
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Channel]:
         """Delete an unused channel and drop its queued deliveries."""
         channel = state.channels.get(self.name)
         if channel is None:
@@ -71,12 +71,14 @@ class DeleteChannel(Command, frozen=True, kw_only=True, tag="DeleteChannel"):
         return AuditText("channel.delete", f"channel:{self.name}")
 
 
-class SetNotifySettings(Command, frozen=True, kw_only=True, tag="SetNotifySettings"):
+class SetNotifySettings(
+    Command[NotifySettings], frozen=True, kw_only=True, tag="SetNotifySettings"
+):
     """Replace the cluster's notification settings."""
 
     settings: NotifySettings
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[NotifySettings]:
         if unknown := unknown_channel(state, self.settings.channels):
             return refuse("invalid", f"no channel is named {unknown!r}", "channels")
         for route in self.settings.routes:
@@ -110,14 +112,14 @@ class SetNotifySettings(Command, frozen=True, kw_only=True, tag="SetNotifySettin
         return AuditText("notify.settings", "cluster", "; ".join(parts))
 
 
-class SetPublicUrl(Command, frozen=True, kw_only=True, tag="SetPublicUrl"):
+class SetPublicUrl(Command[str], frozen=True, kw_only=True, tag="SetPublicUrl"):
     """Set the cluster's public URL without changing other settings."""
 
     needs_level = 2
 
     url: str
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[str]:
         state.notify_settings[NOTIFY_KEY] = msgspec.structs.replace(
             state.notify_rule, public_url=self.url
         )

@@ -7,7 +7,7 @@ import msgspec
 
 from croncord.domain.feature_level import Rule, reworded, since
 from croncord.domain.model import Instant
-from croncord.domain.notifications.model import Delivery, DeliveryAttempt, Notice
+from croncord.domain.notifications.model import Delivery, DeliveryAttempt, Notice, NotifySettings
 from croncord.domain.notifications.routing import (
     KEPT_FOR,
     TRIES_MIN,
@@ -26,7 +26,7 @@ ERROR_CHARACTERS = 500
 _REPORT_CHARACTERS = 20_000
 
 
-class SendReport(LeaderCommand, frozen=True, kw_only=True, tag="SendReport"):
+class SendReport(LeaderCommand[NotifySettings], frozen=True, kw_only=True, tag="SendReport"):
     """Queue the weekly report, unless it was already sent."""
 
     needs_level = 2
@@ -34,7 +34,7 @@ class SendReport(LeaderCommand, frozen=True, kw_only=True, tag="SendReport"):
     due: Instant
     text: str
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[NotifySettings]:
         """Queue the weekly report for the configured email channels."""
         rule = state.notify_rule
         if rule.reported_at is None or self.due <= rule.reported_at:
@@ -53,13 +53,13 @@ class SendReport(LeaderCommand, frozen=True, kw_only=True, tag="SendReport"):
         return Outcome(reported)
 
 
-class SendTest(Command, frozen=True, kw_only=True, tag="SendTest"):
+class SendTest(Command[Delivery], frozen=True, kw_only=True, tag="SendTest"):
     """Send a test notification to a channel. Idempotent per `delivery_id`."""
 
     delivery_id: str
     channel: str
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Delivery]:
         """Queue a test notification; the value is its delivery."""
         if self.channel not in state.channels:
             return refuse("not_found", f"no channel is named {self.channel!r}")
@@ -91,14 +91,16 @@ class DeliveryResult(Part, frozen=True, kw_only=True):
     """Whether the failed attempt transmitted a complete email, which may have been delivered."""
 
 
-class RecordDeliveries(LeaderCommand, frozen=True, kw_only=True, tag="RecordDeliveries"):
+class RecordDeliveries(
+    LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag="RecordDeliveries"
+):
     """Record successful and failed delivery attempts. Finished deliveries do not change."""
 
     results: tuple[DeliveryResult, ...]
     sent: Annotated[tuple[str, ...], since(4)] = ()
     """IDs of the deliveries whose email has been transmitted and awaits confirmation."""
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[tuple[str, ...]]:
         """Record delivery results; the value is the IDs of the changed deliveries."""
         changed: list[str] = []
         for delivery_id in self.sent:

@@ -34,7 +34,7 @@ from croncord.state.state import ClusterState, Outcome
 _UNUSUAL_STATES = frozenset({RunState.RUNNING, RunState.SUCCEEDED})
 
 
-class RaiseAlarms(LeaderCommand, frozen=True, kw_only=True, tag="RaiseAlarms"):
+class RaiseAlarms(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag="RaiseAlarms"):
     """Raise time-based alerts. Entries whose condition no longer holds are ignored."""
 
     late: tuple[str, ...] = ()
@@ -47,7 +47,7 @@ class RaiseAlarms(LeaderCommand, frozen=True, kw_only=True, tag="RaiseAlarms"):
     missed_deadlines: Annotated[tuple[MissedDeadline, ...], since(4)] = ()
     ends_delay_alert: Annotated[bool, since(4)] = False
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[tuple[str, ...]]:
         """Raise the alerts that are new and still apply; the value is their job and run IDs."""
         if self.ends_delay_alert:
             end_delay_alert(state, self.at)

@@ -37,13 +37,13 @@ class JobBatch(Part, frozen=True, kw_only=True):
     """For each job that is created or gets another timing."""
 
 
-class ApplyJobs(Command, frozen=True, kw_only=True, tag="ApplyJobs"):
+class ApplyJobs(Command[dict[str, int]], frozen=True, kw_only=True, tag="ApplyJobs"):
     needs_level = 4
     is_slow = True
 
     batch: JobBatch
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[dict[str, int]]:
         return apply_batch(state, self, self.batch)
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
@@ -51,7 +51,7 @@ class ApplyJobs(Command, frozen=True, kw_only=True, tag="ApplyJobs"):
         return AuditText("job.apply", "cluster", ", ".join(f"{counts[it]} {it}" for it in counts))
 
 
-def apply_batch(state: ClusterState, command: Command, batch: JobBatch) -> Outcome:
+def apply_batch(state: ClusterState, command: Command, batch: JobBatch) -> Outcome[dict[str, int]]:
     """Apply all steps, or reject the batch and change nothing.
 
     The value has the numbers of `created`, `updated` and `deleted` jobs. The command must return

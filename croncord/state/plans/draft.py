@@ -38,7 +38,7 @@ class DraftState(ClusterState):
         # Steps only read these tables.
         self.calendars, self.secrets, self.channels = real.calendars, real.secrets, real.channels
 
-    def attempt(self, step: Step) -> Outcome:
+    def attempt(self, step: Step) -> Outcome[Job]:
         """Apply or reject a step, ignoring the scheduler's progress."""
         self.copy_related(step.job_id, step.spec if isinstance(step, PutJob) else None)
         return step.check(self) or step.store(self)

@@ -20,14 +20,14 @@ class StagedPart(Value, frozen=True, kw_only=True):
 STAGED = FeatureTable("staged_parts", StagedPart)
 
 
-class StagePart(Command, frozen=True, kw_only=True, tag="StagePart"):
+class StagePart(Command[None], frozen=True, kw_only=True, tag="StagePart"):
     needs_level = 4
     is_audited = False
 
     part_id: str
     data: bytes
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[None]:
         table = STAGED.of(state)
         if sum(len(it.data) for it in table.values()) + len(self.data) > STAGED_BYTES_MAX:
             return refuse("busy", "too many large changes to jobs are in progress")
@@ -35,13 +35,13 @@ class StagePart(Command, frozen=True, kw_only=True, tag="StagePart"):
         return Outcome()
 
 
-class DiscardParts(Command, frozen=True, kw_only=True, tag="DiscardParts"):
+class DiscardParts(Command[None], frozen=True, kw_only=True, tag="DiscardParts"):
     needs_level = 4
     is_audited = False
 
     part_ids: tuple[str, ...]
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[None]:
         discard(state, self.part_ids)
         return Outcome()
 

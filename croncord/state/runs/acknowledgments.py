@@ -10,7 +10,7 @@ from croncord.state.command import AuditText, Command, Event
 from croncord.state.state import ClusterState, Outcome, refuse
 
 
-class AcknowledgeFailure(Command, frozen=True, kw_only=True, tag="AcknowledgeFailure"):
+class AcknowledgeFailure(Command[None], frozen=True, kw_only=True, tag="AcknowledgeFailure"):
     """Acknowledge a run in a job's result, or undo that. The first acknowledgment is kept."""
 
     needs_level = 4
@@ -19,7 +19,7 @@ class AcknowledgeFailure(Command, frozen=True, kw_only=True, tag="AcknowledgeFai
     run_id: str
     undo: bool = False
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[None]:
         entry = state.result_of(self.job_id).entries.get(self.run_id)
         if entry is None or entry.state is RunState.SUCCEEDED:
             return refuse("conflict", "the run is not a current failure of the job")

@@ -2,6 +2,7 @@
 """The approval or rejection of a run."""
 
 from collections.abc import Iterable
+from typing import Never
 
 import msgspec
 
@@ -15,7 +16,7 @@ from croncord.state.runs.endings import end_run, not_launched
 from croncord.state.state import ClusterState, Outcome, refuse
 
 
-class DecideApproval(Command, frozen=True, kw_only=True, tag="DecideApproval"):
+class DecideApproval(Command[Run], frozen=True, kw_only=True, tag="DecideApproval"):
     """Approve or reject a waiting run, together with all runs from the same request."""
 
     needs_level = 2
@@ -24,7 +25,7 @@ class DecideApproval(Command, frozen=True, kw_only=True, tag="DecideApproval"):
     is_approved: bool
     note: str = ""
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Run]:
         """Approve the run or end it as skipped; the value is the run. Idempotent."""
         run = state.run(self.run_id)
         if run is None or run.approval is None:
@@ -71,7 +72,7 @@ class DecideApproval(Command, frozen=True, kw_only=True, tag="DecideApproval"):
                 row = not_launched(each, RunState.SKIPPED, Reason.REFUSED, self, self.note)
                 rows += end_run(state, row, self)
         ended = (row for row in rows if row.id == run.id)
-        return Outcome(next(ended, state.open_runs.get(run.id)), rows=tuple(rows))
+        return Outcome(next(ended, state.open_runs.get(run.id, run)), rows=tuple(rows))
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         action = "run.approve" if self.is_approved else "run.refuse"
@@ -83,7 +84,7 @@ class DecideApproval(Command, frozen=True, kw_only=True, tag="DecideApproval"):
         return [self.run_id]
 
 
-def _refuse_own(approver: str, requester: str) -> Outcome:
+def _refuse_own(approver: str, requester: str) -> Outcome[Never]:
     if approver == requester:
         return refuse(
             "forbidden",

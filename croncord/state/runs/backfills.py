@@ -28,7 +28,7 @@ TICKS_MAX = 1000
 """Maximum active backfill runs per job."""
 
 
-class Backfill(Command, frozen=True, kw_only=True, tag="Backfill"):
+class Backfill(Command[int], frozen=True, kw_only=True, tag="Backfill"):
     """Request runs for past scheduled times. Idempotent per `backfill_id`."""
 
     job_id: str
@@ -40,7 +40,7 @@ class Backfill(Command, frozen=True, kw_only=True, tag="Backfill"):
     max_parallel: int = 1
     fire_dependents: bool = False
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[int]:
         """Queue a run with a new ID per scheduled time and target; the value is their number."""
         job = state.jobs.get(self.job_id)
         if job is None:
@@ -110,14 +110,14 @@ def runs_of_backfill(state: ClusterState, job_id: str, backfill_id: str) -> list
     return state.in_order(own) + [run for run in steps if not run.backfill]
 
 
-class CancelBackfill(Command, frozen=True, kw_only=True, tag="CancelBackfill"):
+class CancelBackfill(Command[int], frozen=True, kw_only=True, tag="CancelBackfill"):
     """Cancel a backfill's queued runs and, with `kill`, its running ones."""
 
     job_id: str
     backfill_id: str
     kill: bool = False
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[int]:
         """Kill the backfill's queued runs, and running ones with `kill`; the value is the count."""
         rows: list[Run] = []
         ended = 0

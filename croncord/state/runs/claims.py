@@ -17,7 +17,7 @@ class Claim(Part, frozen=True, kw_only=True):
     attempt: int
 
 
-class ClaimRuns(Command, frozen=True, kw_only=True, tag="ClaimRuns"):
+class ClaimRuns(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="ClaimRuns"):
     """Claim attempts before starting them. Accepted only while still assigned to the node."""
 
     is_audited = False
@@ -25,7 +25,7 @@ class ClaimRuns(Command, frozen=True, kw_only=True, tag="ClaimRuns"):
     node: str
     claims: tuple[Claim, ...]
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[tuple[str, ...]]:
         """Grant the claims that are still assigned to the node; the value is the accepted IDs."""
         accepted = []
         for claim in self.claims:

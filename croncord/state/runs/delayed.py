@@ -20,14 +20,16 @@ from croncord.state.state import ClusterState, Outcome
 from croncord.state.waiting.progress import with_wait
 
 
-class BeginLaterRuns(LeaderCommand, frozen=True, kw_only=True, tag="BeginLaterRuns"):
+class BeginLaterRuns(
+    LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag="BeginLaterRuns"
+):
     """Release delayed manual runs whose start time has arrived."""
 
     needs_level: ClassVar[int] = 2
 
     run_ids: tuple[str, ...]
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[tuple[str, ...]]:
         """Process each run as if it were requested now; the value is their IDs."""
         rows, begun = list[Run](), []
         for run_id in self.run_ids:

@@ -17,14 +17,14 @@ from croncord.state.runs.reconnecting import may_still_run
 from croncord.state.state import ClusterState, Outcome, refuse
 
 
-class RequestKill(Command, frozen=True, kw_only=True, tag="RequestKill"):
+class RequestKill(Command[Run], frozen=True, kw_only=True, tag="RequestKill"):
     """Request that a run be killed. A queued run ends immediately. Idempotent."""
 
     run_id: str
     grace_seconds: int | None = None
     reason: KnownReason = Reason.REQUESTED
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Run]:
         """Cancel a queued run, or record the kill request on a running one. Idempotent.
 
         A lost run's script may still be running on an unreachable node. It is killed when the node
@@ -84,7 +84,7 @@ def _caused_by(state: ClusterState, run: Run, command: RequestKill) -> str:
     return next((it.inherited.request.by for it in reversed(queued) if it.inherited.request), "")
 
 
-class ReportKill(Command, frozen=True, kw_only=True, tag="ReportKill"):
+class ReportKill(Command[Run], frozen=True, kw_only=True, tag="ReportKill"):
     """Report that the node has sent the first signal."""
 
     is_audited = False
@@ -94,7 +94,7 @@ class ReportKill(Command, frozen=True, kw_only=True, tag="ReportKill"):
     attempt: int
     signalled_at: Instant
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Run]:
         """Record when the node sent the first signal."""
         run = state.open_runs.get(self.run_id)
         if run is None or run.node != self.node or run.attempt != self.attempt:

@@ -22,12 +22,12 @@ class LogClosure(Part, frozen=True, kw_only=True):
     log: LogInfo
 
 
-class CloseLogs(Command, frozen=True, kw_only=True, tag="CloseLogs"):
+class CloseLogs(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="CloseLogs"):
     """Finalize logs whose writer was lost, or extend them if it returned with more data."""
 
     closures: tuple[LogClosure, ...]
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[tuple[str, ...]]:
         """Store the logs' size and digest in their run records; the value is the changed IDs."""
         rows: list[Run] = []
         closed: list[str] = []

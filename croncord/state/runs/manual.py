@@ -4,7 +4,7 @@
 import json
 from collections.abc import Iterable
 from datetime import date
-from typing import Annotated, Final
+from typing import Annotated, Final, Never
 
 import msgspec
 
@@ -39,7 +39,7 @@ from croncord.state.workflows.inheritance import as_first_step
 _AUDITED_CHARACTERS_MAX: Final = 200
 
 
-class TriggerRun(Command, frozen=True, kw_only=True, tag="TriggerRun"):
+class TriggerRun(Command[Run | str], frozen=True, kw_only=True, tag="TriggerRun"):
     """Request a manual run. A repeated run ID or idempotency key returns the first run."""
 
     job_id: str
@@ -60,7 +60,7 @@ class TriggerRun(Command, frozen=True, kw_only=True, tag="TriggerRun"):
     is_released: Annotated[bool, since(4)] = False
     """Do not wait for the job's `wait_for` conditions."""
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Run | str]:
         """Queue a run for the scheduler to place, or one per node for an every-node job.
 
         The value is the first of them. A known idempotency key returns its original run.
@@ -122,7 +122,7 @@ class TriggerRun(Command, frozen=True, kw_only=True, tag="TriggerRun"):
         return (run for run in state.runs_of_job(self.job_id) if run.decided_at == self.at)
 
 
-def _repeated(state: ClusterState, command: TriggerRun, key: str) -> Outcome | None:
+def _repeated(state: ClusterState, command: TriggerRun, key: str) -> Outcome[Run | str] | None:
     """Return the answer to a request whose run id or idempotency key is already known."""
     first = state.keys.get(key) if command.idempotency_key else None
     digest = state.request_digests.get(key) if first else None
@@ -134,7 +134,7 @@ def _repeated(state: ClusterState, command: TriggerRun, key: str) -> Outcome | N
 
 def refuse_request(
     state: ClusterState, job: Job, run: Run, *, has_list: bool = False
-) -> Outcome | None:
+) -> Outcome[Never] | None:
     """Reject a request whose run could not start, so that the caller gets the error."""
     if run.is_later and is_delayed_limit_reached(state, job):
         return refuse(

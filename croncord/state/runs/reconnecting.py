@@ -35,7 +35,7 @@ def lost_attempt(state: ClusterState, node: str, run_id: str, attempt: int) -> R
     return run if (run.node, run.attempt) == (node, attempt) else None
 
 
-class ReconnectRuns(Command, frozen=True, kw_only=True, tag="ReconnectRuns"):
+class ReconnectRuns(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="ReconnectRuns"):
     """Report attempts that were marked lost but are still running on a reconnected node."""
 
     needs_level = 2
@@ -44,7 +44,7 @@ class ReconnectRuns(Command, frozen=True, kw_only=True, tag="ReconnectRuns"):
     node: str
     claims: tuple[Claim, ...]
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[tuple[str, ...]]:
         """Set lost runs back to running; the value is the accepted IDs.
 
         The node must be marked up, or the leader would mark the runs lost again.

@@ -74,13 +74,13 @@ class RunResult(Part, frozen=True, kw_only=True):
     kill_proof: Annotated[Literal["tree", "runtime", "none"], since(4)] = "tree"
 
 
-class FinishRuns(Command, frozen=True, kw_only=True, tag="FinishRuns"):
+class FinishRuns(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="FinishRuns"):
     """Report a node's results, including those of runs that were marked lost."""
 
     node: str
     results: tuple[RunResult, ...]
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[tuple[str, ...]]:
         """Record results; the value is the changed IDs. Repeated results change nothing."""
         rows: list[Run] = []
         finished = []
@@ -198,12 +198,12 @@ class Conclusion(Part, frozen=True, kw_only=True):
     detail: str = ""
 
 
-class ConcludeRuns(LeaderCommand, frozen=True, kw_only=True, tag="ConcludeRuns"):
+class ConcludeRuns(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag="ConcludeRuns"):
     """End runs by decision of the leader."""
 
     conclusions: tuple[Conclusion, ...]
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[tuple[str, ...]]:
         """End runs as the leader decided; the value is the changed IDs."""
         rows: list[Run] = []
         concluded = []

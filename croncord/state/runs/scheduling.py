@@ -65,12 +65,12 @@ class JobDecisions(Part, frozen=True, kw_only=True):
     """Of the business calendars from which `next_due` was computed."""
 
 
-class DecideTicks(LeaderCommand, frozen=True, kw_only=True, tag="DecideTicks"):
+class DecideTicks(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag="DecideTicks"):
     """A batch of scheduling decisions for several jobs."""
 
     jobs: tuple[JobDecisions, ...]
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[tuple[str, ...]]:
         """Create a run record per decision; the value is the IDs of the accepted jobs."""
         rows: list[Run] = []
         decided: list[str] = []
@@ -195,12 +195,12 @@ class Assignment(Part, frozen=True, kw_only=True):
     """For a run that was created without one, such as by a node that joins or boots."""
 
 
-class AssignRuns(LeaderCommand, frozen=True, kw_only=True, tag="AssignRuns"):
+class AssignRuns(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag="AssignRuns"):
     """Assign queued runs to nodes, including unclaimed runs of nodes that went down."""
 
     assignments: tuple[Assignment, ...]
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[tuple[str, ...]]:
         """Assign queued runs to nodes; the value is the assigned IDs."""
         assigned = []
         for assignment in self.assignments:

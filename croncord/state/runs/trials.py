@@ -9,6 +9,7 @@ import msgspec
 from croncord.domain.feature_level import Rule, since
 from croncord.domain.model import Job, JobRights, JobSpec
 from croncord.domain.runs.lifecycle import Trigger
+from croncord.domain.runs.record import Run
 from croncord.state.audit import code_text
 from croncord.state.command import AuditText, Command
 from croncord.state.jobs import secret_reference_error
@@ -16,7 +17,7 @@ from croncord.state.runs.starting import new_run
 from croncord.state.state import ClusterState, Outcome, refuse
 
 
-class TryJob(Command, frozen=True, kw_only=True, tag="TryJob"):
+class TryJob(Command[Run], frozen=True, kw_only=True, tag="TryJob"):
     """Request a test run. `job_id` is a new ID that no saved job ever has."""
 
     needs_level: ClassVar[int] = 2
@@ -27,7 +28,7 @@ class TryJob(Command, frozen=True, kw_only=True, tag="TryJob"):
     rights: Annotated[JobRights, since(4)] = JobRights()
     business_date: Annotated[date | None, since(4)] = None
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Run]:
         job_id = self.job_id
         if job_id in state.jobs or job_id in state.versions or state.run(self.run_id) is not None:
             return refuse("conflict", "a job or a run has that id")

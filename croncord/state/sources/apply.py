@@ -15,7 +15,7 @@ from croncord.state.sources.table import SOURCES
 from croncord.state.state import ClusterState, Outcome
 
 
-class ApplySource(Command, frozen=True, kw_only=True, tag="ApplySource"):
+class ApplySource(Command[dict[str, int]], frozen=True, kw_only=True, tag="ApplySource"):
     """`by` is always the source, also if a user requested the sync."""
 
     needs_level = 4
@@ -35,12 +35,12 @@ class ApplySource(Command, frozen=True, kw_only=True, tag="ApplySource"):
     allow_deletes: bool = False
     """Like `reset`, only for the audit log."""
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[dict[str, int]]:
         source = SOURCES.of(state).get(self.name)
         if source is None or source.stamp != self.seen:
             return SOURCE_CHANGED
-        outcome = check_records(state, self.name, self.records)
-        outcome = outcome or apply_batch(state, self, self.batch)
+        refused = check_records(state, self.name, self.records)
+        outcome = refused or apply_batch(state, self, self.batch)
         if outcome.refusal is None:
             write_records(state, self.commit, self.records)
             applied = AppliedCommit(

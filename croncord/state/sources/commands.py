@@ -26,7 +26,7 @@ ALERT_AFTER_FAILURES: Final = 2
 SOURCE_CHANGED: Final = refuse("version", "the source was changed or synced by another request")
 
 
-class PutSource(Command, frozen=True, kw_only=True, tag="PutSource"):
+class PutSource(Command[None], frozen=True, kw_only=True, tag="PutSource"):
     """Create a source or replace its settings."""
 
     needs_level = 4
@@ -39,7 +39,7 @@ class PutSource(Command, frozen=True, kw_only=True, tag="PutSource"):
     keep_credential_of: str = ""
     """Keep the stored credential, which the proposer saw with this repository."""
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[None]:
         sources = SOURCES.of(state)
         old, credential = sources.get(self.name), self.credential
         if old is None and len(sources) >= SOURCES_MAX:
@@ -87,14 +87,14 @@ class PutSource(Command, frozen=True, kw_only=True, tag="PutSource"):
         return [source_event(self.name, "saved")]
 
 
-class DeleteSource(Command, frozen=True, kw_only=True, tag="DeleteSource"):
+class DeleteSource(Command[None], frozen=True, kw_only=True, tag="DeleteSource"):
     """Delete a source and resolve its alert. Its jobs remain, unmanaged."""
 
     needs_level = 4
 
     name: str
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[None]:
         source = SOURCES.of(state).pop(self.name, None)
         if source is None:
             return refuse("not_found", f"no source is named {self.name!r}")
@@ -110,7 +110,7 @@ class DeleteSource(Command, frozen=True, kw_only=True, tag="DeleteSource"):
         return [source_event(self.name, "deleted")]
 
 
-class RecordSource(Command, frozen=True, kw_only=True, tag="RecordSource"):
+class RecordSource(Command[str | None], frozen=True, kw_only=True, tag="RecordSource"):
     """Record a sync that applied nothing: its pending commit, or else why the fetch failed."""
 
     needs_level = 4
@@ -122,7 +122,7 @@ class RecordSource(Command, frozen=True, kw_only=True, tag="RecordSource"):
     pending: PendingCommit | None = None
     fetch_error: str = ""
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[str | None]:
         old = SOURCES.of(state).get(self.name)
         if old is None or old.stamp != self.seen:
             return SOURCE_CHANGED

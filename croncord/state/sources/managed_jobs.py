@@ -2,6 +2,7 @@
 """The jobs that sources manage: protection from edits, drift, and the commits of their versions."""
 
 from collections.abc import Iterable
+from typing import Never
 
 from msgspec.structs import replace
 
@@ -47,7 +48,7 @@ def records_of(state: ClusterState, source: str) -> dict[str, ManagedJob]:
 
 def check_records(
     state: ClusterState, source: str, changes: Iterable[RecordChange]
-) -> Outcome | None:
+) -> Outcome[Never] | None:
     """Reject records that were planned from an earlier state. Call before the jobs change."""
     for change in changes:
         job, record = state.jobs.get(change.job_id), MANAGED_JOBS.of(state).get(change.job_id)
@@ -82,7 +83,7 @@ def release_jobs(state: ClusterState, source: str) -> None:
 
 def refuse_managed(
     state: ClusterState, job: Job | None, spec: JobSpec | None, by: str, override: str
-) -> Outcome | None:
+) -> Outcome[Never] | None:
     """Reject an edit of a managed job, or without `spec` its deletion, unless it is overridden."""
     record = MANAGED_JOBS.of(state).get(job.id) if job else None
     if job is None or record is None or override or by == SOURCE_ACTOR + record.source:

@@ -29,14 +29,14 @@ class WaitPlan(Part, frozen=True, kw_only=True):
     until: Instant | None
 
 
-class BeginWaits(LeaderCommand, frozen=True, kw_only=True, tag="BeginWaits"):
+class BeginWaits(LeaderCommand[None], frozen=True, kw_only=True, tag="BeginWaits"):
     """Set the dates and the end of new waits."""
 
     needs_level = 4
 
     plans: tuple[WaitPlan, ...]
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[None]:
         for plan in self.plans:
             run = state.waits.new.get(plan.run_id)
             if run is None or run.wait is None or len(plan.days) != len(run.wait.conditions):
@@ -62,14 +62,14 @@ class FoundResult(Part, frozen=True, kw_only=True):
     result: DateResult
 
 
-class PutDateResults(LeaderCommand, frozen=True, kw_only=True, tag="PutDateResults"):
+class PutDateResults(LeaderCommand[None], frozen=True, kw_only=True, tag="PutDateResults"):
     """Store the results that the leader has read from the run history."""
 
     needs_level = 4
 
     found: tuple[FoundResult, ...]
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[None]:
         for it in self.found:
             if it.job_id in state.jobs and date_result(state, it.job_id, it.day) == it.replaces:
                 store_result(state, it.job_id, it.day, replace(it.result, has_history=True))
@@ -79,14 +79,14 @@ class PutDateResults(LeaderCommand, frozen=True, kw_only=True, tag="PutDateResul
         return (run for it in self.found for run in state.waits.runs_for(it.job_id, it.day))
 
 
-class ExpireWaits(LeaderCommand, frozen=True, kw_only=True, tag="ExpireWaits"):
+class ExpireWaits(LeaderCommand[None], frozen=True, kw_only=True, tag="ExpireWaits"):
     """Apply `wait_expired` to runs whose `wait_until` has passed."""
 
     needs_level = 4
 
     run_ids: tuple[str, ...]
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[None]:
         rows: list[Run] = []
         for run in map(state.open_runs.get, self.run_ids):
             if run is None or run.wait is None or not run.is_waiting:
@@ -106,14 +106,14 @@ class ExpireWaits(LeaderCommand, frozen=True, kw_only=True, tag="ExpireWaits"):
         return self.run_ids
 
 
-class ReleaseRun(Command, frozen=True, kw_only=True, tag="ReleaseRun"):
+class ReleaseRun(Command[None], frozen=True, kw_only=True, tag="ReleaseRun"):
     """End the wait of a run, and of the other runs of its trigger. Idempotent."""
 
     needs_level = 4
 
     run_id: str
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[None]:
         run = state.run(self.run_id)
         waiting = [it for it in self.created_runs(state) if it.is_waiting]
         if not waiting and not (run and run.wait and run.wait.end == "released"):

@@ -73,7 +73,7 @@ class Finding(Part, frozen=True, kw_only=True):
     """One for each file condition: the script needs all of them on one node."""
 
 
-class ReportFiles(Command, frozen=True, kw_only=True, tag="ReportFiles"):
+class ReportFiles(Command[None], frozen=True, kw_only=True, tag="ReportFiles"):
     """Meet the file conditions of runs, and pin them to the node. Outdated findings are ignored."""
 
     needs_level = 4
@@ -82,7 +82,7 @@ class ReportFiles(Command, frozen=True, kw_only=True, tag="ReportFiles"):
     node: str
     findings: Annotated[tuple[Finding, ...], msgspec.Meta(max_length=FINDINGS_MAX)]
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[None]:
         for finding in self.findings:
             for run in self._receivers(state, finding):
                 if run.wait is not None:

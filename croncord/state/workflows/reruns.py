@@ -34,7 +34,7 @@ from croncord.state.waiting.file_conditions import with_same_file
 from croncord.state.workflows.joins import detach_superseded, is_being_repeated, remember, reopen
 
 
-class ContinueFlow(Command, frozen=True, kw_only=True, tag="ContinueFlow"):
+class ContinueFlow(Command[Run | str], frozen=True, kw_only=True, tag="ContinueFlow"):
     """Run a job again in the same workflow run. Resuming from the same run twice creates one run.
 
     The state may no longer hold the earlier run, so the command carries what must stay the same.
@@ -69,7 +69,7 @@ class ContinueFlow(Command, frozen=True, kw_only=True, tag="ContinueFlow"):
     listed: Annotated[Handover | None, since(4)] = None
     """The list for `for_each.from`, if the earlier run did not become a group."""
 
-    def apply(self, state: ClusterState) -> Outcome:
+    def apply(self, state: ClusterState) -> Outcome[Run | str]:
         """Queue a run in the same workflow run.
 
         The value is that run, or only its ID if the state no longer holds it.
@@ -93,7 +93,7 @@ class ContinueFlow(Command, frozen=True, kw_only=True, tag="ContinueFlow"):
             return refuse("conflict", f"{STILL_ACTIVE}; wait for it, or kill it")
         return self._repeat(state, job, run, key)
 
-    def _repeat(self, state: ClusterState, job: Job, run: Run, key: str) -> Outcome:
+    def _repeat(self, state: ClusterState, job: Job, run: Run, key: str) -> Outcome[Run | str]:
         rows: list[Run] = []
         # Downstream steps follow a whole group, and stay valid if it does not start them again.
         step = msgspec.structs.replace(run, target="", item="") if run.group else run

@@ -7,17 +7,16 @@ import pytest
 
 from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import JobSpec
-from croncord.domain.node_model import Node
 from croncord.errors import OutcomeUnknown
 from croncord.raft import applier as applier_module
 from croncord.raft.applier import Applier, Unappliable
 from croncord.state import requests as requests_module
 from croncord.state.cluster.feature_level import RaiseLevel
+from croncord.state.cluster.settings import PauseCluster
 from croncord.state.commands import encode_command
 from croncord.state.envelope import request_id_of, seal, unseal
 from croncord.state.image import decode_image
 from croncord.state.jobs import DeleteJob, PutJob
-from croncord.state.outcomes import decode_outcome, encode_outcome
 from croncord.state.requests import REQUESTS_KEPT, AppliedRequests
 from croncord.state.snapshot import decode_state, encode_state
 from croncord.state.state import Outcome
@@ -37,7 +36,7 @@ def entry(number, name=None):
 
 async def test_who_proposed_gets_the_outcome():
     applier = Applier()
-    future = applier.expect(request(1))
+    future = applier.expect(request(1), PutJob)
     applier.apply(2, entry(1))
     assert (await future).value.id == "j1"
     assert applier.applied_index == 2
@@ -71,7 +70,7 @@ async def test_who_repeats_a_request_gets_its_first_outcome():
     applier.apply(4, seal(request(3), encode_command(DeleteJob(at=AT, job_id="j1"))))
     other.restore(4, decode_image(applier.capture()()))
     for each in (applier, other):
-        again = [each.expect(request(number)) for number in (1, 2, 3)]
+        again = [each.expect(request(number), PutJob) for number in (1, 2, 3)]
         for number, future in enumerate(again, 1):
             each.apply(4 + number, entry(number))
             assert future.done()
@@ -87,7 +86,7 @@ async def test_an_outcome_that_is_not_kept_any_more_is_called_unknown(monkeypatc
     applier = Applier()
     for number in range(1, 4):
         applier.apply(number + 1, entry(number))
-    future = applier.expect(request(1))
+    future = applier.expect(request(1), PutJob)
     applier.apply(9, entry(1))
     with pytest.raises(OutcomeUnknown, match="result has expired"):
         await future
@@ -107,22 +106,15 @@ def test_outcomes_are_bounded_by_their_bytes(monkeypatch):
     assert restored.outcome(request(1)) is None
 
 
-@pytest.mark.parametrize(
-    "value",
-    [
-        None,
-        True,
-        7,
-        "text",
-        (),
-        ("a", "b"),
-        {"gpu=a": 2},
-        Node(name="n1", http="http://n1", raft="n1:1", joined_at=AT, changed_at=AT),
-    ],
-)
-def test_outcomes_come_back_as_what_they_were(value):
-    outcome = Outcome(value=value)
-    assert decode_outcome(encode_outcome(outcome)) == outcome
+async def test_unreadable_outcome_fails_only_its_request():
+    applier = Applier()
+    applier.apply(2, entry(1))
+    repeated, other = applier.expect(request(1), PauseCluster), applier.expect(request(2), PutJob)
+    applier.apply(3, entry(1))
+    applier.apply(4, entry(2))
+    with pytest.raises(OutcomeUnknown, match="already applied, but its result is unreadable"):
+        await repeated
+    assert (await other).value.id == "j2"
 
 
 async def test_a_repeated_request_is_known_after_a_snapshot_too():
@@ -144,8 +136,8 @@ def test_the_oldest_requests_are_forgotten_at_the_same_entry_everywhere():
 
 async def test_s7_a_request_that_a_snapshot_skipped_over_is_answered():
     ahead, behind = Applier(), Applier()
-    future = behind.expect(request(1))
-    waiting = behind.expect(request(2))
+    future = behind.expect(request(1), PutJob)
+    waiting = behind.expect(request(2), PutJob)
     ahead.apply(2, entry(1))
     behind.restore(2, decode_image(ahead.capture()()))
     assert (await future).value.id == "j1"
@@ -163,7 +155,7 @@ class ForgetsWhoWaits(Applier):
 async def test_s7_without_that_its_caller_would_wait_for_ever():
     applier, other = Applier(), ForgetsWhoWaits()
     applier.apply(2, entry(1))
-    future = other.expect(request(1))
+    future = other.expect(request(1), PutJob)
     other.restore(2, decode_image(applier.capture()()))
     assert not future.done()
 
@@ -177,7 +169,7 @@ async def test_s6_a_failing_listener_does_not_disturb_the_state():
 
     applier.subscribe(fails)
     applier.subscribe(lambda index, *_: seen.append(index))
-    future = applier.expect(request(1))
+    future = applier.expect(request(1), PutJob)
     applier.apply(2, entry(1))
     applier.apply(3, entry(2))
     assert (await future).refusal is None
@@ -192,7 +184,7 @@ async def test_without_the_guard_a_failing_listener_leaves_its_proposer_waiting(
 
     applier = Unguarded()
     applier.subscribe(lambda *_: 1 / 0)
-    future = applier.expect(request(1))
+    future = applier.expect(request(1), PutJob)
     with pytest.raises(ZeroDivisionError):
         applier.apply(2, entry(1))
     assert not future.done()

@@ -24,7 +24,6 @@ from croncord.state.cluster.workers import (
     TakeIdentity,
     worker_policy,
 )
-from croncord.state.outcomes import decode_outcome, encode_outcome
 from croncord.state.secrets import PutSecret, Reseal, Resealed, sealed_values
 
 TEAM_A, TEAM_B = {"team": "a"}, {"team": "b"}
@@ -281,15 +280,6 @@ def test_cluster_secret_that_a_worker_proves_later_is_remembered_after_its_remov
     pool.apply(RemoveNode, name="w1")
     assert pool.state.removed["disk of w1"].had_cluster_secret
     assert worker_policy(pool.state).exposed_secret == "s2"
-
-
-def test_outcomes_survive_encoding_for_repeated_commands(pool):
-    pool.join()
-    for outcome in (
-        pool.apply(IssueWorkerKey, name="w1", key=key("next"), replaces="k1"),
-        pool.apply(RequireWorkerKeys, is_required=True),
-    ):
-        assert decode_outcome(encode_outcome(outcome)).value == outcome.value
 
 
 def test_reseal_reaches_every_key(pool):

@@ -124,7 +124,7 @@ def test_staged_parts_survive_a_snapshot_and_take_effect_with_the_last():
     cluster.do(StagePart(at=NOON, part_id="p", data=data[:-9]))
     cluster.state = decode_state(encode_state(cluster.state))
     assert not cluster.state.jobs
-    stored = decode_outcome(encode_outcome(cluster.do(last)))
+    stored = decode_outcome(encode_outcome(cluster.do(last)), type(last))
     assert stored.value == {"created": 2, "updated": 0, "deleted": 0}
     assert (list(cluster.state.jobs), len(STAGED.of(cluster.state))) == (["a", "b"], 0)
 

@@ -1,0 +1,47 @@
+"""Stored outcomes, which are decoded with the result type that their command declares."""
+
+from journals_of_release import scenes
+from releases import ROOT, releases
+from replay import read_journals, replayed
+
+from croncord.domain.feature_level import LEVEL
+from croncord.state.commands import COMMAND_TYPES
+from croncord.state.outcomes import decode_outcome, encode_outcome
+from croncord.state.state import Outcome
+
+PRINT_OUTCOMES = """
+import pathlib, sys
+sys.path.append(sys.argv[1])
+from replay import read_journals, replayed
+from croncord.state.outcomes import encode_outcome
+for steps in read_journals(pathlib.Path(sys.argv[2])).values():
+    for *_, outcome, _ in replayed(steps):
+        print(encode_outcome(outcome).hex())
+"""
+
+
+def outcomes(journals):
+    for _, steps in journals:
+        for _, _, command, outcome, _ in replayed(steps):
+            yield type(command), outcome
+
+
+def test_every_outcome_of_the_scenes_survives_a_round_trip():
+    recorded = [it for old in releases() for it in read_journals(old.data / "scenes.xz").items()]
+    accepted = set()
+    for kind, outcome in outcomes([*recorded, *scenes(LEVEL)]):
+        decoded = decode_outcome(encode_outcome(outcome), kind)
+        assert decoded == Outcome(outcome.value, outcome.refusal), kind
+        if outcome.refusal is None:
+            accepted.add(kind)
+    assert accepted == set(COMMAND_TYPES)
+
+
+def test_outcomes_have_the_same_bytes_as_in_the_latest_release(tmp_path):
+    release = max(releases(), key=lambda it: it.level)
+    path = release.data / "scenes.xz"
+    script = tmp_path / "print_outcomes.py"
+    script.write_text(PRINT_OUTCOMES)
+    printed = release.python(script, ROOT / "tests" / "recording", path)
+    encoded = [encode_outcome(it).hex().encode() for _, it in outcomes(read_journals(path).items())]
+    assert encoded == printed.split()
