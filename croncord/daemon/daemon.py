@@ -383,6 +383,7 @@ class Daemon(BackgroundTasks):
             groups=groups,
             progress=runner.progress,
             script_seconds=runner.script_seconds,
+            requested_users=runner.requested_users,
             awaited_files=files.statuses,
             clock_offset_ms=clock_watch.ahead_of_leader_ms,
             checks=lambda: (

@@ -214,6 +214,7 @@ class Worker:
             groups=groups,
             progress=self._runner.progress,
             script_seconds=self._runner.script_seconds,
+            requested_users=self._runner.requested_users,
             awaited_files=self._files.statuses,
             clock_offset_ms=self._attachment.ahead_of_leader_ms,
         )

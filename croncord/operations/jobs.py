@@ -148,7 +148,7 @@ class PlacementView(View, frozen=True, kw_only=True):
     """The nodes that can currently run a job.
 
     `matching` lists the nodes that match the job's target. `available` lists the matching nodes
-    that are up, are not draining and have free capacity.
+    that are up, are not draining, have free capacity and can run the job as its user.
     """
 
     matching: list[str]
@@ -305,6 +305,9 @@ class TickChanges(View, frozen=True, kw_only=True):
     removed_count: int
 
 
+NO_MATCHING_NODE = "No node currently matches the job's target, so its runs would be missed."
+
+
 class Report(View, frozen=True, kw_only=True):
     """The result of validating a job definition: errors, warnings, next scheduled times and matching nodes."""
 
@@ -318,6 +321,8 @@ class Report(View, frozen=True, kw_only=True):
     matching_nodes: list[str]
     placement: str
     """For example `3 of 5 nodes match now`. Empty if the target is invalid."""
+    node_warnings: list[str] | None
+    """Those `warnings` that say why the nodes would not run the job. Absent before release 0.5.0."""
     ticks: TickChanges | None
     """Scheduled times that saving adds or removes. Null if the timing is invalid."""
 

@@ -1,11 +1,13 @@
 """Node vitals: heartbeats with resource usage and health, which are never replicated."""
 
+from collections.abc import Iterable
 from datetime import datetime
 
 import msgspec
 
 from croncord.domain.health import HealthCheck
 from croncord.protocol.file_checks import FileStatuses
+from croncord.protocol.unix_users import ROOT_NAMES, UnixUsers
 
 
 class Vitals(msgspec.Struct, frozen=True, kw_only=True):
@@ -37,6 +39,8 @@ class Vitals(msgspec.Struct, frozen=True, kw_only=True):
     """Why its runs have no cgroup, or one that lacks some limits; empty if all limits work."""
     daemon_user: str = ""
     """The Unix user that the daemon runs as; empty for an older release."""
+    users: UnixUsers | None = None
+    """None if the node, or a member that forwarded the report, has an older release."""
     certificate_expires_at: datetime | None = None
     """None without a TLS certificate."""
     checks: tuple[HealthCheck, ...] = ()
@@ -77,3 +81,12 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True):
     """The node's system clock minus the leader's time."""
     behind_seconds: float = 0.0
     """Replication lag: how long committed entries have been waiting to be applied on the node."""
+
+
+def users_by_node(reports: Iterable[NodeReport]) -> dict[str, UnixUsers]:
+    """Return the known users of the nodes. Release 0.4.0 reports only the daemon's user."""
+    return {
+        it.name: it.users or UnixUsers(own=it.daemon_user, can_switch=it.daemon_user in ROOT_NAMES)
+        for it in (report.vitals for report in reports)
+        if it.users or it.daemon_user
+    }

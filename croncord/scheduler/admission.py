@@ -14,7 +14,8 @@ from croncord.domain.model import Job, JobSpec
 from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.placement import matches
-from croncord.protocol.vitals import NodeReport
+from croncord.protocol.unix_users import UnixUsers, UserFault
+from croncord.protocol.vitals import NodeReport, users_by_node
 from croncord.state.cluster.reservations import tags_of
 from croncord.state.state import ClusterState
 
@@ -35,12 +36,13 @@ class Requirements(msgspec.Struct, frozen=True):
     node: str = ""
     """The only node that may take the run; empty for any."""
     capabilities: frozenset[str] = NO_CAPABILITIES
+    needs_own_user: bool = False
+    """See `JobRights`."""
 
     @classmethod
     def of(cls, state: ClusterState, job: Job, node: str = "") -> Self:
-        return cls(
-            job.spec, tags_of(state, job), node, required_capabilities(job.spec, state.secrets)
-        )
+        capabilities = required_capabilities(job.spec, state.secrets)
+        return cls(job.spec, tags_of(state, job), node, capabilities, job.rights.needs_own_user)
 
 
 class Conditions(msgspec.Struct, frozen=True, kw_only=True):
@@ -53,6 +55,7 @@ class Conditions(msgspec.Struct, frozen=True, kw_only=True):
     leader: str = ""
     quiet: Container[str] = frozenset()
     """The nodes that may be down."""
+    users: Mapping[str, UnixUsers] = {}
     faults: Mapping[str, Collection[str]] = {}
     """By node, the capabilities that fail their health check."""
 
@@ -139,6 +142,7 @@ class Admission:
             without_cpu_limits={it.name for it in vitals if not it.holds_cpu},
             pressure={it.name: it.pressure for it in vitals if it.pressure},
             leader=leader,
+            users=users_by_node(reports),
             faults={it.name: it.faults for it in vitals if it.faults},
         )
         return cls(state, known)
@@ -156,6 +160,20 @@ class Admission:
             found = (it for it in self._nodes(needs) if not check_target(it, needs, self))
             self._eligible[key] = sorted(found, key=lambda node: node.name)
         return self._eligible[key]
+
+    def user_fault(self, node: Node, needs: Requirements) -> UserFault | None:
+        """Return why the node cannot run the job as its user, if that is known."""
+        users = self.known.users.get(node.name)
+        return users.fault(needs.spec.user, needs_own_user=needs.needs_own_user) if users else None
+
+    def suitable(self, needs: Requirements) -> list[Node]:
+        """Return the eligible nodes that can run the job as its user, or all if none can.
+
+        In that case the run fails at once with the node's own error, or succeeds if the report
+        was outdated.
+        """
+        nodes = self.eligible(needs)
+        return [it for it in nodes if not self.user_fault(it, needs)] or nodes
 
     def admit(self, needs: Requirements, avoid: str = "") -> list[Node] | Blocked:
         """Return the nodes that can take the run now, in name order."""
@@ -175,7 +193,7 @@ class Admission:
             return [node]
         key = (avoid, *self._key(needs))
         if key not in self._candidates:
-            found = self._filter(self.eligible(needs), needs, RULES[1:-1])
+            found = self._filter(self.suitable(needs), needs, RULES[1:-1])
             self._candidates[key] = (
                 found if isinstance(found, Blocked) else self._preferred(found, needs, avoid)
             )
@@ -186,10 +204,10 @@ class Admission:
         return [blocked for rule in RULES if (blocked := rule(node, needs, self))]
 
     def details(self, needs: Requirements, reason: Reason) -> dict[str, str]:
-        """Return, by name, the details of the eligible nodes that are rejected for this reason."""
+        """Return, by name, the details of the suitable nodes that are rejected for this reason."""
         return {
             node.name: blocked.details
-            for node in self.eligible(needs)
+            for node in self.suitable(needs)
             for blocked in self.refusals(node, needs)
             if blocked.reason is reason and blocked.details
         }
@@ -218,6 +236,8 @@ class Admission:
             has_cpu_limit,
             tags,
             needs.capabilities,
+            needs.spec.user,
+            needs.needs_own_user,
             target.nodes,
             *target.labels.items(),
         )

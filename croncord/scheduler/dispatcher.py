@@ -212,6 +212,7 @@ class Dispatcher:
             quiet=self._quiet(names),
             offsets_ms=self._node_reports.offsets_ms(),
             pressed=self._node_reports.pressed(),
+            users=self._node_reports.users(),
             faults=self._node_reports.faults(),
             holding_cpu=self._node_reports.holding_cpu(),
             scripts=self._node_reports.scripts(),

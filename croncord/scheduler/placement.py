@@ -48,6 +48,7 @@ class Placer:
             pressure=facts.pressed,
             leader=facts.leader,
             quiet=facts.quiet,
+            users=facts.users,
             faults=facts.faults,
         )
         self._admission = Admission(state, known)

@@ -5,6 +5,7 @@ from datetime import datetime
 
 import msgspec
 
+from croncord.protocol.unix_users import UnixUsers
 from croncord.protocol.vitals import RunningScripts
 from croncord.scheduler.node_waits import NodeWaits
 
@@ -42,6 +43,7 @@ class PlannerInput(msgspec.Struct, frozen=True, kw_only=True):
     """Each node's clock minus the leader's."""
     pressed: Mapping[str, str] = {}
     """Nodes under resource pressure, which take no new runs, and the cause."""
+    users: Mapping[str, UnixUsers] = {}
     faults: Mapping[str, Collection[str]] = {}
     """By node, the capabilities that fail their health check."""
     holding_cpu: frozenset[str] = frozenset()

@@ -91,6 +91,7 @@ class Cluster:
         self.offsets_ms: dict[str, int] = {}
         self.quiet: frozenset[str] = frozenset()
         self.pressed: dict[str, str] = {}
+        self.users = {}
         self.faults: dict[str, tuple[str, ...]] = {}
         self.holding_cpu: frozenset[str] = frozenset()
         self.members_of_workers: dict[str, str] = {}
@@ -152,6 +153,7 @@ class Cluster:
             quiet=self.quiet,
             pressed=self.pressed,
             faults=self.faults,
+            users=self.users,
             holding_cpu=self.holding_cpu,
             members_of_workers=self.members_of_workers,
             scripts=running_scripts(self.state, self.now) if self.scripts is None else self.scripts,

@@ -18,9 +18,10 @@ from croncord.domain.model import Origin
 from croncord.errors import CronCordError
 from croncord.features.imports import cli_steps as steps
 from croncord.features.imports.cli_checks import (
+    check_nodes,
     current_jobs,
     feature_level,
-    print_without_node,
+    print_cannot_run,
 )
 from croncord.features.imports.cli_plan import ImportPlan, exit_code
 from croncord.features.imports.imported_jobs import ImportedJob, compare, read_found
@@ -93,6 +94,7 @@ def _import(args: argparse.Namespace, reader: Reader, differs: str) -> int:
             steps.print_parsed_jobs(items, differs)
             steps.print_outcome([item for item in items if item.spec])
             echo(steps.summary(items))
+            print_cannot_run(items)
         return exit_code(items)
     return connected(lambda client, _: _create(client, items, differs, as_json=args.json))(args)
 
@@ -102,7 +104,7 @@ async def _create(
 ) -> int:
     waiting = [item for item in items if item.waits]
     await _compare(client, items)
-    unmatched = await steps.note_unmatched(client, items)
+    await check_nodes(client, items)
     plan = await ImportPlan.make(client, items)
     if not as_json:
         steps.print_parsed_jobs(items, differs)
@@ -112,8 +114,7 @@ async def _create(
     else:
         steps.print_outcome(items)
         echo(steps.summary(items))
-        print_without_node(unmatched)
-        if any(not item.refusal for item in waiting):
+        if not print_cannot_run(items) and any(not item.refusal for item in waiting):
             echo(
                 "The jobs are paused, and the old scheduler is still active. Stop it, then import again "
                 "without --paused."
@@ -135,9 +136,10 @@ async def _check(client: Transport, items: Sequence[ImportedJob]) -> None:
     drafts = [copy(item) for item in items]
     try:
         await _compare(client, drafts)
-        await steps.note_unmatched(client, drafts)
+        await check_nodes(client, drafts)
         await ImportPlan.make(client, drafts)
     except CronCordError as error:
         note(f"note: the jobs were not checked against the cluster: {error.message}")
     for item, draft in zip(items, drafts, strict=True):
         item.refusal, item.remarks = draft.refusal, draft.remarks
+        item.cannot_run = draft.cannot_run

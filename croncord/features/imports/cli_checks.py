@@ -1,7 +1,7 @@
-"""What the import commands read from the cluster: jobs, nodes, and targets that match no node."""
+"""What the import commands read from the cluster: jobs, nodes, and which jobs cannot run."""
 
 import socket
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 
 import msgspec
 
@@ -11,6 +11,8 @@ from croncord.client.http import Transport
 from croncord.domain.fields import write_fields
 from croncord.domain.model import JobSpec
 from croncord.errors import ConfigError, CronCordError
+from croncord.features.imports.cli_plan import Item
+from croncord.features.imports.node_notes import KEEP_OLD_SCHEDULER, node_notes
 from croncord.operations import Json, ReadInput
 from croncord.operations import jobs as job_ops
 from croncord.operations.cluster import GET_CLUSTER
@@ -42,30 +44,60 @@ async def source_node(client: Transport, named: str) -> str:
     return named or next((name for name in nodes if name == socket.gethostname()), "")
 
 
-async def without_node(client: Transport, specs: Iterable[JobSpec]) -> list[str]:
-    """Return the names of the jobs that no node can run. A failed check is reported, not raised."""
-    is_unmatched: dict[bytes, bool] = {}
-    names = []
-    for spec in specs:
-        # Tags count too, because a node can be restricted to jobs with certain tags.
-        fields = {"target": write_fields(spec.target), "tags": spec.tags}
-        key = msgspec.json.encode(fields)
-        if key not in is_unmatched:
-            probe = {"name": "import", "script": "true", **fields}
+async def check_nodes(client: Transport, items: Iterable[Item]) -> None:
+    """Record in each item why the nodes cannot run its job. A failed check counts as a reason."""
+    reports: dict[bytes, job_ops.Report] = {}
+    failure = ""
+    for item in items:
+        if item.spec is None:
+            continue
+        probe = job_ops.JobFields(body=_probe(item.spec))
+        key = msgspec.json.encode(probe.body)
+        if key not in reports and not failure:
             try:
-                reply = await client.call(
-                    job_ops.VALIDATE_JOB, job_ops.JobFields(body=probe), is_idempotent=True
-                )
+                reply = await client.call(job_ops.VALIDATE_JOB, probe, is_idempotent=True)
+                reports[key] = reply.value
             except CronCordError as error:
-                note(f"note: the jobs' targets were not checked: {error.message}")
-                break
-            is_unmatched[key] = bool(reply.value.placement) and not reply.value.matching_nodes
-        if is_unmatched[key]:
-            names.append(spec.name)
-    return names
+                failure = f"The job was not checked against the nodes: {error.message}"
+        report = reports.get(key)
+        if report is None:
+            item.cannot_run = [failure]
+        elif report.placement:
+            warnings = report.node_warnings or ()
+            item.cannot_run = node_notes(item.spec.target, report.matching_nodes, warnings)
+    if any(it.node_warnings is None for it in reports.values()):
+        note(
+            "note: this node's release cannot check the jobs' users; test the jobs with "
+            "`croncord job run` before you stop the old scheduler"
+        )
 
 
-def print_without_node(names: Sequence[str]) -> None:
-    """Print the jobs that no node can run, if any."""
+def _probe(spec: JobSpec) -> Json:
+    """Return a job with only the fields that decide placement, so that many jobs share a check."""
+    container = {"container": {"image": spec.container.image}} if spec.container.image else {}
+    cpu_percent = spec.limits.cpu_percent
+    return {
+        "name": "import",
+        "script": "true",
+        "target": write_fields(spec.target),
+        "tags": spec.tags,
+        "user": spec.user,
+        "secrets": spec.secrets,
+        "limits": {"cpu_percent": cpu_percent} if cpu_percent else {},
+        **container,
+    }
+
+
+def print_cannot_run(items: Iterable[Item]) -> bool:
+    """Print the jobs that the nodes cannot run, by cause; return whether there are any."""
+    names: dict[tuple[str, ...], list[str]] = {}
+    for item in items:
+        if item.spec and item.cannot_run and not item.refusal:
+            names.setdefault(tuple(item.cannot_run), []).append(fmt.cell(item.spec.name))
+    for causes, jobs in names.items():
+        echo(paint(f"\nCannot run yet: {', '.join(jobs)}", "red"))
+        for cause in causes:
+            echo(f"  {fmt.printable(cause)}")
     if names:
-        echo(paint(f"No node can run these jobs yet: {', '.join(map(fmt.cell, names))}.", "yellow"))
+        echo(f"\n{KEEP_OLD_SCHEDULER}")
+    return bool(names)

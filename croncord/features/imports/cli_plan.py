@@ -93,7 +93,7 @@ class ImportPlan:
 
 
 def exit_code(items: Iterable[Item]) -> int:
-    return 1 if any(item.refusal for item in items) else 0
+    return 1 if any(item.refusal or item.cannot_run for item in items) else 0
 
 
 async def _change(client: Transport, item: Item) -> Change | None:

@@ -10,13 +10,8 @@ from croncord.cli import format as fmt
 from croncord.cli.jobs.batch_save import CHANGED
 from croncord.cli.output import echo, paint
 from croncord.cli.parser import at_least_one
-from croncord.client.http import Transport
 from croncord.domain.model import JobSpec
-from croncord.features.imports.cli_checks import (
-    without_node,
-)
 from croncord.features.imports.imported_jobs import ImportedJob
-from croncord.features.imports.unmatched_targets import unmatched_warning
 from croncord.schedule import after_end_seconds
 from croncord.schedule.explain import explain
 
@@ -57,15 +52,6 @@ def add_host_options(verb: argparse.ArgumentParser, sources: str) -> None:
     verb.add_argument(
         "--tz", metavar="ZONE", help="time zone of the schedules; default: this host's time zone"
     )
-
-
-async def note_unmatched(client: Transport, items: Sequence[ImportedJob]) -> list[str]:
-    """Add a warning to each job that no node can run, and return their names."""
-    names = await without_node(client, (item.spec for item in items if item.spec))
-    for item in items:
-        if item.spec and item.spec.name in names:
-            item.remarks = [*item.remarks, unmatched_warning(item.spec.target)]
-    return names
 
 
 def print_parsed_jobs(items: Sequence[ImportedJob], differs: str) -> None:
@@ -163,6 +149,8 @@ def summary(items: Sequence[ImportedJob], *, done: bool = True) -> str:
     noted = sum(bool(item.remarks) for item in kept)
     if noted:
         parts.append(f"{noted} with notes")
+    if blocked := sum(bool(item.cannot_run) for item in kept):
+        parts.append(f"{blocked} cannot run")
     refused = sum(bool(item.refusal) for item in items)
     return f"{', '.join(parts)}; {refused} rejected."
 
@@ -177,9 +165,10 @@ def as_json(item: ImportedJob) -> dict[str, Any]:
         "old_runs": None if item.old is None else [_iso(moment) for moment in item.old],
         "new_runs": [_iso(moment) for moment in item.new],
         "same_runs": None if item.old is None else item.old == item.new,
-        "remarks": list(item.remarks),
+        "remarks": [*item.remarks, *item.cannot_run],
         "change": item.change,
         "kept": list(item.kept),
+        "cannot_run": list(item.cannot_run),
         "refused": item.refusal or None,
     }
 

@@ -41,6 +41,8 @@ class ImportedJob:
     """Version of the existing job that is updated."""
     refusal: str = ""
     """Why it is not imported."""
+    cannot_run: Sequence[str] = ()
+    """Why the nodes cannot run the job."""
     said: Sequence[str] = ()
     """The fields that the source scheduler defines."""
     old: list[datetime] | None = None

@@ -74,6 +74,8 @@ class ImportedView(View, frozen=True, kw_only=True):
     paused: bool
     notes: list[str]
     """Differences from the old scheduler, and probable mistakes."""
+    cannot_run: list[str]
+    """Those `notes` that say why the nodes cannot run the job. Keep the old scheduler for it."""
     refused: str
     done: bool
     """Whether the change was made."""

@@ -88,6 +88,7 @@ class ImportPage:
             "is_done": is_done,
             "made": sum(it.done for it in items),
             "refused": sum(bool(it.refused) for it in items),
+            "blocked": sum(bool(it.cannot_run) for it in items),
             "can_choose": any(_may_choose(it.change, it.refused) for it in items),
             "may_choose": _may_choose,
             "shown": _shown,

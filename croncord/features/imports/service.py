@@ -39,6 +39,7 @@ from croncord.features.imports.crontab.origin import (
 from croncord.features.imports.crontab.pam.settings import NOT_CONSIDERED
 from croncord.features.imports.crontab.sync import compare as compare_crontabs
 from croncord.features.imports.imported_jobs import compare, read_found
+from croncord.features.imports.node_notes import KEEP_OLD_SCHEDULER, node_notes
 from croncord.features.imports.node_plan import NodePlan
 from croncord.features.imports.operations import (
     IMPORT_JOBS,
@@ -51,12 +52,12 @@ from croncord.features.imports.sources import read_cronicle, read_dkron
 from croncord.features.imports.systemd import sync as timer_sync
 from croncord.features.imports.systemd.conversion import Options, Timer, convert
 from croncord.features.imports.systemd.listing import Listing
-from croncord.features.imports.unmatched_targets import unmatched_warning
 from croncord.jobfiles.formats import TextKind, kind_of
 from croncord.jobfiles.plan import Difference, plan
 from croncord.jobfiles.reader import Definition, FileError, read_each
 from croncord.operations import Json
 from croncord.operations.job_plans import BODY_BYTES_MAX, FieldDifference, Location
+from croncord.protocol.vitals import NodeReport
 from croncord.schedule import zone_info
 from croncord.schedule.explain import explain_all
 from croncord.service import Services
@@ -65,8 +66,9 @@ from croncord.service.auth.redaction import redact_job
 from croncord.service.concurrency_limit import Slots
 from croncord.service.idempotency import handling_repetition
 from croncord.service.implements import implements
-from croncord.service.jobs.matching_nodes import placement
+from croncord.service.jobs.matching_nodes import placement, without_hidden_secrets
 from croncord.service.jobs.views import spec_json
+from croncord.service.jobs.warnings import JobWarnings
 from croncord.service.lookup import seen_jobs
 from croncord.state.sources.managed_jobs import MANAGED_JOBS
 from croncord.state.state import ClusterState
@@ -157,6 +159,9 @@ class _Item:
     renamed_from: str = ""
     wanted_name: str = ""
     """See `ImportedJob`."""
+    cannot_run: Sequence[str] = ()
+    """Why the nodes cannot run the job."""
+    where: str = ""
     next_steps: Sequence[str] = ()
     """Notes that apply only if the job is imported."""
     done: bool = False
@@ -226,24 +231,33 @@ class ImportService:
             )
             kind, read_as, items = await asyncio.to_thread(read_text, request, context)
         is_job_file = kind in {"toml", "json"}
+        reports = self._state_client.node_reports()
         async for item in paced(items):
             self._complete(item, request)
-            if not is_job_file:
-                self._note_unmatched(item)
+            self._check_nodes(caller, item, reports, is_job_file=is_job_file)
         if previewed is not None:
             _require_as_previewed(items, request.jobs or (), previewed)
         notes = [_NOTES[kind]] if kind in _NOTES else []
         notes += await self._plan_and_apply(caller, items, request, is_job_file=is_job_file)
         shown = [self._view(item, request) async for item in paced(items)]
+        if blocked := [it.job for it in shown if it.job and it.cannot_run]:
+            advice = "" if is_job_file else f" {KEEP_OLD_SCHEDULER}"
+            notes.append(f"Cannot run yet: {join_names(blocked)}.{advice}")
         return ImportResult(
             ImportAnswer(kind=kind, read_as=read_as, notes=notes, items=shown),
             {it.name: it.version for it in items if it.is_change and it.version},
         )
 
-    def _note_unmatched(self, item: _Item) -> None:
-        state = self._state_client.state
-        if item.spec and not placement(state, item.spec).matching:
-            item.notes = [*item.notes, unmatched_warning(item.spec.target)]
+    def _check_nodes(
+        self, caller: Caller, item: _Item, reports: Sequence[NodeReport], *, is_job_file: bool
+    ) -> None:
+        if (spec := item.spec) is None:
+            return
+        state, now = self._state_client.state, self._state_client.now()
+        where = placement(state, reports, without_hidden_secrets(state, caller, spec, None))
+        item.where = ", ".join(spec.target.nodes) or where.text
+        found = list(JobWarnings(state, caller, now, reports).about_nodes(spec, None))
+        item.cannot_run = found if is_job_file else node_notes(spec.target, where.matching, found)
 
     def _complete(self, item: _Item, request: ImportWish) -> None:
         """Add the request's tags and labels to a new job, and restore a preserved script."""
@@ -290,7 +304,8 @@ class ImportService:
     def _view(self, item: _Item, request: ImportWish) -> ImportedView:
         is_imported = not item.refusal and (request.dry_run or item.done or not item.is_change)
         spec = item.spec
-        where = placement(self._state_client.state, spec) if spec else None
+        cannot_run = [] if item.refusal else list(item.cannot_run)
+        next_steps = cannot_run or (item.next_steps if is_imported else ())
         return ImportedView(
             source=item.source,
             text=item.text,
@@ -306,9 +321,10 @@ class ImportService:
             next=[iso_utc(at) for at in item.next],
             old_next=None if item.old is None else [iso_utc(at) for at in item.old],
             user=spec.user if spec else "",
-            where=", ".join(spec.target.nodes) or where.text if spec and where else "",
+            where=item.where,
             paused=spec.paused if spec else False,
-            notes=[*item.notes, *(item.next_steps if is_imported else ())],
+            notes=list(dict.fromkeys([*item.notes, *next_steps])),
+            cannot_run=cannot_run,
             refused=item.refusal,
             done=item.done,
         )

@@ -1,7 +1,7 @@
 """Host metrics for the node's heartbeat, measured with psutil."""
 
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from datetime import datetime
 from pathlib import Path
 
@@ -10,8 +10,8 @@ import psutil
 from croncord.clock import Clock
 from croncord.domain.health import HealthCheck
 from croncord.node.host.pressure import Resources, pressure
+from croncord.node.host.user_probe import UserProbe
 from croncord.node.process.cgroup_root import CgroupRoot
-from croncord.node.process.launch_spec import find_account
 from croncord.protocol.file_checks import FileStatuses
 from croncord.protocol.vitals import Vitals
 
@@ -35,6 +35,7 @@ class VitalsProbe:
         groups: CgroupRoot,
         progress: Callable[[], dict[str, float]] = dict,
         script_seconds: Callable[[], dict[str, float]] = dict,
+        requested_users: Callable[[], Collection[str]] = tuple,
         awaited_files: Callable[[], FileStatuses | None] = lambda: None,
         certificate_end: Callable[[], datetime | None] = lambda: None,
         clock_offset_ms: Callable[[], int | None] = lambda: None,
@@ -58,7 +59,7 @@ class VitalsProbe:
         self._certificate_end = certificate_end
         self._name = name
         self._version = version
-        self._daemon_user = find_account("").name
+        self._users = UserProbe(clock, requested_users)
         self.withheld = ""
         """A phrase that says why the node takes no new runs, apart from resource pressure."""
         self.pressure = ""
@@ -85,6 +86,7 @@ class VitalsProbe:
             threads_total=threads_total,
         )
         self.pressure = self.withheld or pressure(room)
+        users = self._users.latest()
         return Vitals(
             name=self._name,
             at=self._clock.now(),
@@ -104,7 +106,8 @@ class VitalsProbe:
             awaited_files=self._awaited_files(),
             holds_cpu=self._groups.holds_cpu,
             groups_lack=self._groups.lacking,
-            daemon_user=self._daemon_user,
+            daemon_user=users.own,
+            users=users,
             certificate_expires_at=self._certificate_end(),
             clock_offset_ms=self._clock_offset_ms(),
             checks=self._checks(),

@@ -12,7 +12,8 @@ from typing import Final
 import msgspec
 
 from croncord.clock import Clock
-from croncord.protocol.vitals import NodeReport, RunningScripts, Vitals
+from croncord.protocol.unix_users import UnixUsers
+from croncord.protocol.vitals import NodeReport, RunningScripts, Vitals, users_by_node
 
 _SAMPLES: Final = 5
 _SLOW_MS: Final = -1000
@@ -174,6 +175,9 @@ class NodeReports:
             for name, (_, seen) in self._latest.items()
             if seen.vitals.faults
         }
+
+    def users(self) -> dict[str, UnixUsers]:
+        return users_by_node(seen for _, seen in self._latest.values())
 
     def holding_cpu(self) -> frozenset[str]:
         """Return the nodes that can enforce `limits.cpu_percent`."""

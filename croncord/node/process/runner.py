@@ -35,6 +35,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
+_USERS_MAX = 100
 PROGRESS_MAX: Final = 200
 """Maximum number of runs that report live progress, because the table is sent to every node."""
 
@@ -77,6 +78,7 @@ class ProcessRunner:
         self._clock = clock
         self._groups = groups
         self._pace = FifoThrottle()
+        self._users: dict[str, None] = {}
         self._forker = Launcher(python, runs)
         self._processes: Executor = ProcessExecutor(runs, groups, self._forker, self._pace)
         self._containers: Executor | None = None
@@ -117,6 +119,16 @@ class ProcessRunner:
                     break
         return percentages
 
+    def requested_users(self) -> tuple[str, ...]:
+        """Return the users that recent attempts named, whether or not they exist."""
+        return tuple(self._users)
+
+    def _note_user(self, user: str) -> None:
+        if user:
+            self._users[user] = self._users.pop(user, None)
+        if len(self._users) > _USERS_MAX:
+            del self._users[next(iter(self._users))]
+
     def script_seconds(self) -> dict[str, float]:
         """Return the elapsed time of each running script, by run ID."""
         return {
@@ -146,6 +158,7 @@ class ProcessRunner:
         attempt = self._attempts.get(request.key)
         if attempt is None:
             supervision, launched = self._supervision(request.key), asyncio.Event()
+            self._note_user(request.user)
             lifecycle = self._run(request, supervision, launched)
             attempt = self._admit(supervision, launched, lifecycle)
         await attempt.launched.wait()

@@ -13,6 +13,7 @@ from croncord.operations.cluster import GET_JOB_CHECKS, JobChecksView
 from croncord.scheduler.admission import Admission, Requirements
 from croncord.service.auth.rbac import Caller
 from croncord.service.implements import implements
+from croncord.service.jobs.matching_nodes import user_failures
 from croncord.service.lookup import seen_jobs
 from croncord.service.state_client import StateClient
 
@@ -38,7 +39,7 @@ _OWN_CONTAINER: Final = _Cause(
 
 
 class JobChecksService:
-    """Finds the jobs that lack nodes or start their own containers."""
+    """Finds the jobs that lack nodes or users, or start their own containers."""
 
     def __init__(self, state_client: StateClient) -> None:
         self._state_client = state_client
@@ -47,7 +48,7 @@ class JobChecksService:
     async def checks(self, caller: Caller, given: ReadInput) -> JobChecksView:
         caller.require("viewer")
         state = await self._state_client.read(stale=bool(given.stale))
-        admission = Admission.from_reports(state)
+        admission = Admission.from_reports(state, self._state_client.node_reports())
         names: dict[_Cause, list[str]] = {}
         async for job in paced(seen_jobs(state, caller)):
             for cause in _causes(job, Requirements.of(state, job), admission):
@@ -58,6 +59,8 @@ class JobChecksService:
 
 def _causes(job: Job, needs: Requirements, admission: Admission) -> Iterator[_Cause]:
     spec = job.spec
+    if not spec.paused or spec.origin.line:  # an import stays paused until the old scheduler stops
+        yield from (_Cause("job users", *it) for it in user_failures(admission, needs))
     if spec.paused:
         return
     if not admission.eligible(needs):

@@ -91,6 +91,8 @@ PROBLEM_CHARACTERS_MAX: Final = 1000
 
 _OF_OWN_RUNS = ClaimRuns | FinishRuns | ReportKill
 
+_USER_LISTS_BYTES_MAX: Final = 128 * 1024
+"""For all workers of a member, whose reports must fit in one message."""
 DUPLICATE_SECONDS: Final = 8.0
 """A process rejected for this long is a duplicate: a rebooted worker is marked down sooner."""
 DUPLICATE_FORGOTTEN_SECONDS: Final = 15.0
@@ -207,7 +209,11 @@ class WorkerSessions:
     def _take_vitals(self) -> tuple[Vitals, ...]:
         """Return and clear the status reports received since the last call."""
         taken, self._vitals = self._vitals, {}
-        return tuple(taken.values())
+        size = _USER_LISTS_BYTES_MAX // max(1, len(taken), len(self.reporting))
+        return tuple(
+            msgspec.structs.replace(it, users=it.users and it.users.bounded(size))
+            for it in taken.values()
+        )
 
     def added_to(self, measure: Callable[[int, int], Vitals]) -> Callable[[int, int], Vitals]:
         """Wrap `measure` so that this node's status report includes those of its workers."""

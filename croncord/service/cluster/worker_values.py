@@ -81,6 +81,7 @@ def bounded_vitals(vitals: Vitals, now: datetime) -> Vitals:
             for run_id, seconds in vitals.script_seconds.items()
         },
         awaited_files=_if_valid(vitals.awaited_files),
+        users=vitals.users and vitals.users.bounded(),
         faults=bounded_faults(vitals.faults),
         version=vitals.version[:TEXT_CHARACTERS_MAX],
         pressure=vitals.pressure[:TEXT_CHARACTERS_MAX],

@@ -180,6 +180,7 @@ class JobCheck:
             script=await self._script(caller, fields),
             matching_nodes=[],
             placement="",
+            node_warnings=[],
             ticks=None,
         )
         return report if spec is None else await self._with_forecast(report, caller, spec, old)
@@ -244,8 +245,15 @@ class JobCheck:
                 notes=list(dict.fromkeys(notes)),
             )
         if "target" not in invalid_fields:
-            where = placement(state, without_hidden_secrets(state, caller, spec, old), old)
-            report = replace(report, matching_nodes=where.matching, placement=where.text)
+            where = placement(
+                state, self._node_reports(), without_hidden_secrets(state, caller, spec, old), old
+            )
+            report = replace(
+                report,
+                matching_nodes=where.matching,
+                placement=where.text,
+                node_warnings=list(warner.about_nodes(spec, old)),
+            )
         return report
 
     async def _script(self, caller: Caller, fields: Json) -> ops.ScriptReport:

@@ -1,13 +1,17 @@
 """The nodes that a job can currently run on."""
 
+from collections.abc import Iterator, Sequence
+
 from msgspec.structs import replace
 
 from croncord.domain.capabilities import required_capabilities
 from croncord.domain.jobs.eligibility import is_leaving
-from croncord.domain.model import Job, JobSpec
+from croncord.domain.model import Job, JobSpec, join_names
 from croncord.domain.node_model import Node
-from croncord.operations.jobs import PlacementView
-from croncord.scheduler.admission import Admission, Requirements
+from croncord.operations.jobs import NO_MATCHING_NODE, PlacementView
+from croncord.protocol.unix_users import UserFault
+from croncord.protocol.vitals import NodeReport
+from croncord.scheduler.admission import Admission, Requirements, check_availability, check_limits
 from croncord.service.auth.rbac import Caller
 from croncord.service.lookup import may_use_secret
 from croncord.state.state import ClusterState
@@ -17,7 +21,12 @@ from croncord.text.format import plural
 def requirements(state: ClusterState, spec: JobSpec, saved: Job | None) -> Requirements:
     """Return the requirements of a definition. `saved` is the job that it belongs to."""
     tags = set(spec.tags).difference(saved.rights.foreign_tags if saved else ())
-    return Requirements(spec, tags, capabilities=required_capabilities(spec, state.secrets))
+    return Requirements(
+        spec,
+        tags,
+        capabilities=required_capabilities(spec, state.secrets),
+        needs_own_user=bool(saved and saved.rights.needs_own_user and saved.spec == spec),
+    )
 
 
 def without_hidden_secrets(
@@ -39,17 +48,75 @@ def eligible_nodes(admission: Admission, needs: Requirements) -> list[Node]:
     return [it for it in admission.eligible(needs) if not (is_every_node and is_leaving(it))]
 
 
-def placement(state: ClusterState, spec: JobSpec, saved: Job | None = None) -> PlacementView:
+def user_faults(admission: Admission, needs: Requirements) -> list[UserFault]:
+    """Explain which nodes cannot run a job as its user, once per cause."""
+    names: dict[UserFault, list[str]] = {}
+    for node in eligible_nodes(admission, needs) if needs.spec.user else ():
+        if fault := admission.user_fault(node, needs):
+            names.setdefault(fault, []).append(node.name)
+    return [
+        UserFault(
+            f"cannot run as {needs.spec.user} on {join_names(nodes)}, because {cause}", remedy
+        )
+        for (cause, remedy), nodes in names.items()
+    ]
+
+
+def user_failures(admission: Admission, needs: Requirements) -> list[UserFault]:
+    """Return `user_faults` if they make runs fail, because placement cannot avoid those nodes."""
+    target, nodes = needs.spec.target, admission.eligible(needs)
+    is_per_node = target.every_node or target.on_boot or target.on_join
+    if is_per_node or all(admission.user_fault(it, needs) for it in nodes):
+        return user_faults(admission, needs)
+    return []
+
+
+def user_warnings(admission: Admission, needs: Requirements) -> list[str]:
+    return [f"This job {it.cause}. {it.remedy}" for it in user_failures(admission, needs)]
+
+
+def node_warnings(admission: Admission, needs: Requirements) -> Iterator[str]:
+    """Explain why the nodes would not run a job, or not everywhere that it must run."""
+    nodes = eligible_nodes(admission, needs)
+    suitable = [it for it in nodes if not admission.user_fault(it, needs)] or nodes
+    if not nodes and (excluded := admission.exclusions(needs)):
+        yield f"No node currently accepts this job, so its runs would be missed: {excluded}."
+    elif not nodes:
+        yield NO_MATCHING_NODE
+    elif all(check_availability(node, needs, admission) for node in suitable):
+        which = "" if len(suitable) == len(nodes) else f" that can run as {needs.spec.user}"
+        yield f"All matching nodes{which} are currently down or draining."
+    elif all(check_limits(node, needs, admission) for node in suitable):
+        yield (
+            "No matching node can currently enforce limits.cpu_percent, so runs would "
+            "not start. Run `croncord node show` to see what a node is missing."
+        )
+    if nodes and needs.spec.target.every_node and (missing := admission.missing_settings(needs)):
+        yield (
+            f"This job does not run on every node of its target: {missing}. Configure and "
+            "restart those nodes, or narrow the target."
+        )
+    yield from user_warnings(admission, needs)
+
+
+def placement(
+    state: ClusterState, reports: Sequence[NodeReport], spec: JobSpec, saved: Job | None = None
+) -> PlacementView:
     """Return the nodes that currently match, with a text such as `3 of 5 nodes match`."""
-    admission, needs = Admission.from_reports(state), requirements(state, spec, saved)
+    admission, needs = Admission.from_reports(state, reports), requirements(state, spec, saved)
     members = eligible_nodes(admission, needs)
-    free = [node.name for node in members if not admission.refusals(node, needs)]
+    free = [
+        node.name
+        for node in members
+        if not admission.refusals(node, needs) and not admission.user_fault(node, needs)
+    ]
     total = len(state.nodes)
     text = f"{len(members)} of {plural(total, 'node')} "
     text += "matches" if 1 in (len(members), total) else "match"
     if len(free) < len(members):
         text += f", {len(free)} available for new runs"
-    if excluded := admission.exclusions(needs):
+    causes = (f"the job {it.cause}" for it in user_faults(admission, needs))
+    if excluded := "; ".join(filter(None, (admission.exclusions(needs), *causes))):
         text += f" ({excluded})"
     return PlacementView(
         matching=[node.name for node in members], available=free, total=total, text=text

@@ -12,7 +12,8 @@ from croncord.domain.runs.outcome import conditions
 from croncord.domain.runs.record import Run
 from croncord.operations.jobs import NextView
 from croncord.protocol.vitals import NodeReport
-from croncord.service.jobs.matching_nodes import placement
+from croncord.scheduler.admission import Admission, Requirements
+from croncord.service.jobs.matching_nodes import placement, user_warnings
 from croncord.service.jobs.next_allowed_time import OpenTicks, next_manual_run
 from croncord.service.runs.pending_reason import waits_for
 from croncord.state.runs.after_end import has_scheduled_run
@@ -21,9 +22,9 @@ from croncord.state.state import ClusterState
 _RUNS_SHOWN = 20
 
 
-def next_view(state: ClusterState, job: Job) -> NextView:
+def next_view(state: ClusterState, job: Job, node_reports: Sequence[NodeReport] = ()) -> NextView:
     """Return the time and the candidate nodes of the job's next run."""
-    where = placement(state, job.spec, job)
+    where = placement(state, node_reports, job.spec, job)
     due, manual_at = OpenTicks().next(state, job), next_manual_run(state, job)
     if manual_at is not None and (due is None or manual_at <= due):
         due, text = manual_at, f"A manual run is scheduled for {when(manual_at)}."
@@ -72,7 +73,7 @@ def explain_job_status(
         if leader
         else [_plain("The cluster has no leader or has lost quorum, so no runs can start.")]
     )
-    steps += _rules(state, job)
+    steps += _rules(state, job, node_reports)
     runs = sorted(open_runs, key=lambda run: (run.lacks_turn, run.group or run.id, run.shard_index))
     steps += [_run(state, run, now, leader, node_reports) for run in runs[:_RUNS_SHOWN]]
     if len(runs) > _RUNS_SHOWN:
@@ -83,7 +84,7 @@ def explain_job_status(
     return steps
 
 
-def _rules(state: ClusterState, job: Job) -> Iterator[Step]:
+def _rules(state: ClusterState, job: Job, node_reports: Sequence[NodeReport]) -> Iterator[Step]:
     if job.spec.paused:
         by = f" by {actor(job.paused_by)}" if job.paused_by else ""
         text = f"The job has been paused{by}"
@@ -91,9 +92,13 @@ def _rules(state: ClusterState, job: Job) -> Iterator[Step]:
             text = f"The job failed {job.failures} times in a row and has been paused automatically"
         since = f" since {when(job.paused_at)}" if job.paused_at else ""
         yield Step(at=job.paused_at, text=f"{text}{since}.", rule="paused")
+    failures = user_warnings(
+        Admission.from_reports(state, node_reports), Requirements.of(state, job)
+    )
+    yield from (_plain(text, "user") for text in failures)
     if state.paused:
         yield _plain("The cluster is paused.", "cluster pause")
-    elif not (where := placement(state, job.spec, job)).available:
+    elif not failures and not (where := placement(state, node_reports, job.spec, job)).available:
         yield _plain(f"No node can run the job: {where.text}.", "target")
 
 

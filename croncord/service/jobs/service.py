@@ -516,7 +516,8 @@ class JobService:
         return self._shown(caller, changed, self._state_client.state)
 
     def _shown(self, caller: Caller, job: Job, state: ClusterState) -> JobAnswer:
-        next_run, where = self._open_ticks.next(state, job), placement(state, job.spec, job)
+        next_run = self._open_ticks.next(state, job)
+        where = placement(state, self._state_client.node_reports(), job.spec, job)
         definition = job_definition(redact_job(state, caller, job).spec)
         managed = managed_by(state, caller, job, with_diff=True)
         return job_view(job, definition, state, next_run=next_run, managed_by=managed, where=where)

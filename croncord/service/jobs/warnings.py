@@ -22,12 +22,12 @@ from croncord.domain.runs.exit_codes import meaning_of
 from croncord.domain.runs.explanation import span, when
 from croncord.domain.runs.lifecycle import RunState
 from croncord.protocol.vitals import NodeReport
-from croncord.scheduler.admission import Admission, check_availability, check_limits
+from croncord.scheduler.admission import Admission
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job
 from croncord.service.auth.visibility import sees
 from croncord.service.jobs.matching_nodes import (
-    eligible_nodes,
+    node_warnings,
     requirements,
     without_hidden_secrets,
 )
@@ -81,7 +81,7 @@ class JobWarnings:
             if it is not None and needs_dates(it.spec, self._now.date())
         ]
         if "target" not in invalid_fields:
-            found += self._nodes(spec, old)
+            found += self.about_nodes(spec, old)
         found += misplaced_field_warnings(spec)
         found += fan_out_warnings(spec)
         found += command_warnings(spec.container.command)
@@ -156,27 +156,11 @@ class JobWarnings:
                 f"{span(between)} between scheduled runs."
             )
 
-    def _nodes(self, spec: JobSpec, old: Job | None) -> Iterator[str]:
+    def about_nodes(self, spec: JobSpec, old: Job | None) -> Iterator[str]:
         admission = Admission.from_reports(self._state, self._node_reports)
         spec = without_hidden_secrets(self._state, self._caller, spec, old)
         needs = requirements(self._state, spec, old)
-        nodes = eligible_nodes(admission, needs)
-        if not nodes and (excluded := admission.exclusions(needs)):
-            yield f"No node currently accepts this job, so its runs would be missed: {excluded}."
-        elif not nodes:
-            yield "No node currently matches the job's target, so its runs would be missed."
-        elif all(check_availability(node, needs, admission) for node in nodes):
-            yield "All matching nodes are currently down or draining."
-        elif all(check_limits(node, needs, admission) for node in nodes):
-            yield (
-                "No matching node can currently enforce limits.cpu_percent, so runs would "
-                "not start. Run `croncord node show` to see what a node is missing."
-            )
-        if nodes and spec.target.every_node and (missing := admission.missing_settings(needs)):
-            yield (
-                f"This job does not run on every node of its target: {missing}. Configure and "
-                "restart those nodes, or narrow the target."
-            )
+        return node_warnings(admission, needs)
 
     def _secrets(self, spec: JobSpec, old: Job | None) -> Iterator[str]:
         for name in spec.secrets:

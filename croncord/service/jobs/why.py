@@ -161,7 +161,7 @@ class WhyService:
             sentences=[Sentence.of(step) for step in explanation.steps],
             runs=[run_view(with_business_date(state, run)) for run in _explained(explanation.runs)],
             now=[Sentence.of(step) for step in visible_steps],
-            next=next_view(state, job),
+            next=next_view(state, job, self._node_reports()),
         )
 
 

@@ -91,6 +91,8 @@ class Needs(NamedTuple):
     labels: frozenset[tuple[str, str]]
     reserved_tags: frozenset[str]
     capabilities: frozenset[str]
+    user: str
+    needs_own_user: bool
     limits_cpu: bool
     target: str
     is_member: bool
@@ -346,6 +348,8 @@ def _needs(state: Tables, job: Job, key: LineKey, reserved_tags: frozenset[str])
         labels=frozenset(spec.target.labels.items()),
         reserved_tags=reserved_tags.intersection(job.trusted_tags, (current or job).trusted_tags),
         capabilities=required_capabilities(spec, state.secrets),
+        user=spec.user,
+        needs_own_user=job.rights.needs_own_user,
         limits_cpu=spec.limits.cpu_percent is not None,
         target=key.required_node,
         is_member=key.is_member and bool(key.target) and not key.is_retry,

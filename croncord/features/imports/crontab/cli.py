@@ -17,11 +17,11 @@ from croncord.client.http import Transport
 from croncord.clock import SystemClock
 from croncord.errors import ConfigError, Conflict, CronCordError, Forbidden
 from croncord.features.imports.cli_checks import (
+    check_nodes,
     current_jobs,
     feature_level,
-    print_without_node,
+    print_cannot_run,
     source_node,
-    without_node,
 )
 from croncord.features.imports.cli_plan import ImportPlan, exit_code
 from croncord.features.imports.cli_steps import add_host_options
@@ -38,7 +38,6 @@ from croncord.features.imports.crontab.host_files import (
 from croncord.features.imports.crontab.origin import Crontab, ImportOrigin, as_0_1
 from croncord.features.imports.crontab.pam.host import HostPam
 from croncord.features.imports.crontab.sync import Stale, compare
-from croncord.features.imports.unmatched_targets import unmatched_warning
 from croncord.schedule import zone_info
 from croncord.text.files import STANDARD_INPUT
 
@@ -127,7 +126,6 @@ def _import(args: argparse.Namespace) -> int:
 
 async def _sync(client: Transport, found: Found, zone: str, args: argparse.Namespace) -> int:
     stale: list[Stale] = []
-    unmatched: list[str] = []
     try:
         here = await source_node(client, args.node)
         where = (
@@ -137,12 +135,13 @@ async def _sync(client: Transport, found: Found, zone: str, args: argparse.Names
         )
         items = _read(found, zone, args, here)
         stale = await _compare(client, found, items, _home(args, here))
-        unmatched = await _note_unmatched(client, items)
+        await check_nodes(client, items)
         plan = await ImportPlan.make(client, items, (job for job in stale if not job.doubt))
     except CronCordError as error:
         if not args.dry_run:
             raise
         note(f"note: could not compare with the existing jobs: {error.message}")
+        note("note: the dry run did not check whether the nodes can run the jobs")
         here, where = (
             args.node or socket.gethostname(),
             "run on their original host if it is a node",
@@ -161,8 +160,6 @@ async def _sync(client: Transport, found: Found, zone: str, args: argparse.Names
         stale = [replace(job, refusal=messages.get(job.name, "")) for job in stale]
         status = status if status == Forbidden.exit_code else Conflict.exit_code
     _print_result(items, stale, args, removed=removes)
-    if not args.json:
-        print_without_node(unmatched)
     return status
 
 
@@ -175,15 +172,6 @@ async def _compare(
             if item.spec and isinstance(item.line, Entry):
                 item.spec = as_0_1(item.spec, item.crontab.path, item.line)
     return compare(found.crontabs, items, home, await current_jobs(client), found.folders)
-
-
-async def _note_unmatched(client: Transport, items: Sequence[ImportedLine]) -> list[str]:
-    """Add a warning to each job that no node can run, and return their names."""
-    names = await without_node(client, (item.spec for item in items if item.spec))
-    for item in items:
-        if item.spec and item.spec.name in names:
-            item.doubts = (*item.doubts, unmatched_warning(item.spec.target))
-    return names
 
 
 def _read(found: Found, zone: str, args: argparse.Namespace, here: str) -> list[ImportedLine]:
@@ -230,5 +218,5 @@ def _print_result(
         report.print_outcome(items)
     report.print_stale(stale, removed=removed)
     echo(report.summary(items, done=not args.dry_run))
-    if not args.dry_run:
+    if not print_cannot_run(items) and not args.dry_run:
         report.print_next_steps(items)

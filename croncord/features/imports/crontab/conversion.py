@@ -39,6 +39,8 @@ class ImportedLine:
     """Job fields that were edited in the cluster and are preserved."""
     refusal: str = ""
     """The reason why it is not imported."""
+    cannot_run: Sequence[str] = ()
+    """Why the nodes cannot run the job."""
     pam: PamSettings = field(default_factory=PamSettings)
     """Added to `spec` by the comparison with the existing jobs."""
 

@@ -98,6 +98,8 @@ def summary(items: Sequence[ImportedLine], *, done: bool) -> str:
         details.append(", ".join(f"{changes.count(k)} {kinds[k]}" for k in kinds if k in changes))
     if remarks := sum(bool(item.remarks) for item in imported):
         details.append(f"{remarks} with notes")
+    if blocked := sum(bool(item.cannot_run) for item in imported):
+        details.append(f"{blocked} cannot run")
     refused = sum(bool(item.refusal) for item in items)
     jobs = fmt.plural(len(imported), "job") + (f" ({'; '.join(details)})" if details else "")
     return f"{jobs}, {fmt.plural(refused, 'line')} rejected."
@@ -126,7 +128,7 @@ def as_json(item: ImportedLine) -> dict[str, Any]:
         "line": item.number,
         "cron": item.crontab.cron.name,
         "sentence": item.sentence,
-        "remarks": list(item.remarks),
+        "remarks": [*item.remarks, *item.cannot_run],
         "pam": item.pam.describe() if item.spec else [],
         "setting": item.is_setting,
         "job": item.spec.name if item.spec else None,
@@ -135,6 +137,7 @@ def as_json(item: ImportedLine) -> dict[str, Any]:
         "nodes": list(item.spec.target.nodes) if item.spec else [],
         "kept": list(item.kept),
         "change": item.change.kind if item.change else None,
+        "cannot_run": list(item.cannot_run),
         "refused": item.refusal or None,
     }
 
@@ -148,5 +151,5 @@ def stale_as_json(job: Stale, *, removed: bool) -> dict[str, Any]:
         "setting": False,
         "job": job.name,
     }
-    lists: dict[str, Any] = {"schedule": [], "nodes": [], "kept": [], "pam": []}
+    lists: dict[str, Any] = {"schedule": [], "nodes": [], "kept": [], "pam": [], "cannot_run": []}
     return {**details, **more, **lists, "change": change, "refused": job.refusal or None}

@@ -15,8 +15,9 @@ from croncord.domain.fields import write_fields
 from croncord.errors import ConfigError, CronCordError
 from croncord.features.imports import cli_steps as steps
 from croncord.features.imports.cli_checks import (
+    check_nodes,
     current_jobs,
-    print_without_node,
+    print_cannot_run,
     source_node,
 )
 from croncord.features.imports.cli_plan import ImportPlan, exit_code
@@ -87,13 +88,13 @@ def _import(args: argparse.Namespace) -> int:
 
 
 async def _sync(client: Transport, zone: str, args: argparse.Namespace) -> int:
-    unmatched: list[str] = []
     try:
         current = await current_jobs(client)
     except CronCordError as error:
         if not args.dry_run:
             raise
         note(f"note: could not compare with the existing jobs: {error.message}")
+        note("note: the dry run did not check whether the nodes can run the jobs")
         items = _plan(args, zone, args.node or socket.gethostname(), {})
         status = exit_code(items)
     else:
@@ -101,7 +102,7 @@ async def _sync(client: Transport, zone: str, args: argparse.Namespace) -> int:
         if not node and not args.any_node:
             note("note: the jobs run on any node, because this host is not a node (see --node)")
         items = _plan(args, zone, node, current)
-        unmatched = await steps.note_unmatched(client, items)
+        await check_nodes(client, items)
         plan = await ImportPlan.make(client, items)
         status = exit_code(items) if args.dry_run else await plan.apply()
     if args.json:
@@ -110,8 +111,7 @@ async def _sync(client: Transport, zone: str, args: argparse.Namespace) -> int:
         steps.print_parsed_jobs(items, _DIFFERS)
         steps.print_outcome(items, done=not args.dry_run)
         echo(steps.summary(items, done=not args.dry_run))
-        print_without_node(unmatched)
-        if not args.dry_run:
+        if not print_cannot_run(items) and not args.dry_run:
             _print_next_steps(items)
     return status
 

@@ -100,6 +100,6 @@ def stop_commands(items: Iterable[ImportedJob]) -> list[str]:
     """Return the commands that stop the timers of the imported jobs."""
     timers: dict[str, list[str]] = {}
     for item in items:
-        if item.stop_command and not item.refusal:
+        if item.stop_command and not item.refusal and not item.cannot_run:
             timers.setdefault(item.stop_command, []).append(item.label)
     return [f"{command} {shlex.join(names)}" for command, names in timers.items()]

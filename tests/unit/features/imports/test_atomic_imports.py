@@ -6,11 +6,13 @@ import re
 
 import pytest
 from managed_source import SampleSource, job
+from msgspec.structs import replace
 from page_visitor import visiting
 from sample_services import ADMIN
 
 from croncord.features.imports.cli_plan import ImportPlan
 from croncord.features.imports.operations import ImportWish, JobImport
+from croncord.state.cluster.nodes import PutNode
 
 KINDS = ["crontab", "systemd", "cronicle", "dkron"]
 
@@ -186,6 +188,10 @@ def test_missing_permission_exits_with_4(run_import, node, monkeypatch):
 def test_a_job_that_was_moved_into_a_container_stays_there(
     croncord, node, tmp_path, kind, script, command
 ):
+    for each in list(node.state.nodes.values()):
+        capable = replace(each, capabilities=("containers",))
+        node.do(node.office.do(PutNode(at=node.office.clock.now(), node=capable)))
+
     def by_command(hour):
         (tmp_path / "x").write_text(with_docker_run(kind, hour))
         verb = ("crontab", "import") if kind == "crontab" else ("import", kind)

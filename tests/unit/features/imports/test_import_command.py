@@ -4,8 +4,10 @@ import json
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from croncord.__main__ import main
+from croncord.state.cluster.nodes import PutNode
 
 FILES = Path(__file__).parents[3] / "data" / "import"
 CRONICLE, DKRON = str(FILES / "cronicle.txt"), str(FILES / "dkron.json")
@@ -62,9 +64,8 @@ def test_target_that_may_be_a_server_group_is_noted_without_a_cluster(dry_run, t
 def test_events_of_cronicle_become_jobs_that_do_the_same(croncord, node):
     status, out, _ = croncord("import", "cronicle", CRONICLE)
     assert status == 1
-    assert "note: no node with the label group=Databases can run this job" in out
-    assert "note: no node with the name cron1.example.net can run this job" in out
-    assert "No node can run these jobs yet: Nightly backup, Business hours." in out
+    assert "Cannot run yet: Nightly backup\n  no node with the label group=Databases" in out
+    assert "Cannot run yet: Business hours\n  no node with the name cron1.example.net" in out
     backup = node.job("Nightly backup")
     assert backup.schedule == ("30 2 * * *",)
     assert (backup.timezone, backup.dst) == ("Europe/Berlin", "every")
@@ -107,6 +108,12 @@ def test_importing_again_changes_nothing_and_keeps_what_a_person_has_set(croncor
 
 
 def test_after_a_move_the_jobs_go_on_that_the_old_scheduler_ran(croncord, node):
+    _, out, _ = croncord("import", "dkron", DKRON, "--paused")
+    assert "Keep the old scheduler running" in out
+    assert "import again" not in out
+    for name, role in (("n1", "db"), ("n2", "web")):
+        labelled = replace(node.state.nodes[name], labels={"role": role})
+        node.do(node.office.do(PutNode(at=node.office.clock.now(), node=labelled)))
     _, out, _ = croncord("import", "dkron", DKRON, "--paused")
     assert "import again without --paused" in out
     names = ("backup", "either", "everywhere")

@@ -7,6 +7,8 @@ import re
 from pathlib import Path
 
 import pytest
+from builders import vitals
+from msgspec.structs import replace
 from page_visitor import check_html, refused, visiting
 from sample_services import ADMIN
 
@@ -14,6 +16,8 @@ from croncord.domain.auth.credentials import Grant
 from croncord.errors import Invalid
 from croncord.features.imports.operations import ImportWish, JobImport
 from croncord.features.imports.service import JOBS_MAX
+from croncord.operations import ReadInput
+from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
 
 CRONICLE = Path(__file__).parents[3] / "data" / "import" / "cronicle.txt"
@@ -189,3 +193,45 @@ async def test_a_file_that_is_no_text_is_refused_beside_its_field(visitor):
     form = {"csrf_token": visitor.csrf, "timezone": "UTC", "upload": file}
     page = await refused(await visitor.client.post("/jobs/import", data=form))
     assert "iconv" in page
+
+
+TIMER = (
+    "# /etc/systemd/system/a.timer\n[Timer]\nOnCalendar=daily\n\n"
+    "# /etc/systemd/system/a.service\n[Service]\nExecStart=/bin/true\n"
+)
+
+
+@pytest.fixture
+def unprivileged(office):
+    """All nodes run as `croncord`, and report only that, like release 0.4.0."""
+    own = (replace(vitals(it, office.clock.now()), daemon_user="croncord") for it in ("n1", "n2"))
+    office.node_reports = [NodeReport(vitals=it, age_seconds=0, clock_offset_ms=0) for it in own]
+
+
+@pytest.mark.usefixtures("unprivileged")
+@pytest.mark.parametrize(
+    "text",
+    [
+        "5 4 * * * root /opt/a.sh",
+        TIMER,
+        DKRON.replace('"shell": "true"', '"su": "root"'),
+        'name = "a"\nscript = "id"\nuser = "root"',
+    ],
+    ids=["cron", "systemd", "dkron", "toml"],
+)
+async def test_job_whose_user_no_node_can_use_gets_the_remedy_and_no_stop_advice(visitor, text):
+    (item,) = (it for it in (await took(visitor.office, text, dry_run=True)).values() if it.job)
+    assert "cannot run as root on n1, n2" in item.cannot_run[0]
+    form = {"text": text, "timezone": "UTC", "paused": "true", "job": item.job, "then": "make"}
+    page = await (await visitor.post("/jobs/import", form)).text()
+    assert "1 job cannot run</h1>" in page
+    assert page.count("User=root") == 1
+    assert not re.search("stop the old scheduler|--now", page)
+
+
+@pytest.mark.usefixtures("unprivileged")
+async def test_doctor_names_a_paused_import_that_cannot_run(office):
+    await took(office, "@daily a", user="root", paused=True)
+    await took(office, "@daily b", user="croncord", paused=True)
+    (check,) = (await office.services.job_checks.checks(ADMIN, ReadInput())).items
+    assert check.message.startswith("crontab-a: cannot run as root")

@@ -275,7 +275,7 @@ def test_job_whose_edited_target_matches_no_node_gets_a_warning(croncord, tmp_pa
     croncord("job", "edit", "list-a", "--node", "gone")
     _, out, _ = croncord("crontab", "import", str(tmp_path / "list"), "--dry-run")
     assert out.count("can run this job") == 1
-    assert out.endswith("No node can run these jobs yet: list-a.\n")
+    assert "Cannot run yet: list-a\n" in out
 
 
 @pytest.mark.parametrize(
