@@ -8,6 +8,8 @@ import pytest
 from fleet import HANG_SECONDS, Fleet, FleetNode, free_ports, wait_for
 from tls_fleet import croncord
 
+from croncord.domain.feature_level import LEVEL
+
 pytestmark = pytest.mark.cluster
 
 
@@ -45,7 +47,10 @@ class Host(FleetNode):
         self.set_up("cluster", "init")
         self.start()
         wait_for(self.is_ready, what=f"{self.name} to be ready")
-        wait_for(lambda: self.cli("cluster", "status")["level"]["agreed"] >= 4, what="level 4")
+        wait_for(
+            lambda: self.cli("cluster", "status")["level"]["agreed"] == LEVEL,
+            what="the newest level",
+        )
 
     def token(self, *options):
         return self.cli("cluster", "join-token", *options)["token"]

@@ -25,6 +25,7 @@ from script_probes import EverySecond
 from tls_fleet import TlsFleet, arguments_of, init_tls
 from tuned_nodes import STEADY, tuned
 
+from croncord.domain.feature_level import LEVEL
 from croncord.errors import NodeRemoved
 from croncord.net.peer_auth import PeerSigner
 from croncord.protocol.join import JoinRequest
@@ -177,7 +178,7 @@ def test_a_stolen_disk_admits_no_other_node(fleet, stolen, send):
     _, credentials = credentials_on(fleet, stolen)
     for role in ("worker", "observer"):
         request = JoinRequest(
-            name="new", http="https://127.0.0.1:1", raft="127.0.0.1:2", role=role, level=4
+            name="new", http="https://127.0.0.1:1", raft="127.0.0.1:2", role=role, level=LEVEL
         )
         for it in credentials:
             proof = {"token": it.decode()} if it.startswith(b"join_") else {"secret": it}

@@ -14,6 +14,8 @@ import pytest
 from releases import releases
 from ssh_hosts import wait_for
 
+from croncord.domain.feature_level import LEVEL
+
 pytestmark = pytest.mark.slow
 
 JOB_SECRET = "value-of-the-job-secret"
@@ -26,8 +28,8 @@ python3 -c 'import os, time
 while not os.path.exists("/var/lib/croncord/worker.key"): time.sleep(0.005)'
 {KILL}
 """
-KILL_LEADER_AT_LEVEL_4 = f"""
-journalctl --follow --lines=0 --unit=croncord | (grep -q 'feature level is now 4' && {KILL})
+KILL_LEADER_AT_NEW_LEVEL = f"""
+journalctl --follow --lines=0 --unit=croncord | (grep -q 'feature level is now {LEVEL}' && {KILL})
 """
 
 
@@ -159,7 +161,7 @@ def test_upgrade_removes_the_secret_from_workers_despite_kills_and_loses_no_run(
     )
     lab.ssh(killed, copies)
     assert len(deployment.files_containing(killed, deployment.secret())) == 3
-    killers = dict.fromkeys(deployment.members, KILL_LEADER_AT_LEVEL_4)
+    killers = dict.fromkeys(deployment.members, KILL_LEADER_AT_NEW_LEVEL)
     for host, script in (killers | {killed: KILL_WORKER_WITH_NEW_KEY}).items():
         lab.ssh(host, f"nohup sh -c {shlex.quote(script)} </dev/null >/var/tmp/killer.log 2>&1 &")
 
@@ -168,7 +170,7 @@ def test_upgrade_removes_the_secret_from_workers_despite_kills_and_loses_no_run(
     were_killed = {host for host in lab.hosts if lab.ssh(host, "find /var/tmp -name killed")}
     assert killed in were_killed
     assert were_killed.intersection(deployment.members)
-    assert deployment.level() == 4
+    assert deployment.level() == LEVEL
     for host in deployment.workers:
         deployment.assert_only_has_key(host)
     deployment.assert_each_tick_ran_once()

@@ -3,6 +3,8 @@
 Each ends with what the page says then.
 """
 
+from croncord.domain.feature_level import LEVEL
+
 SETTINGS, NOTIFY = "/settings", "/settings/notifications"
 CHANNEL = (
     "press Add channel | press Webhook | fill Name: ops | fill URL: https://hooks.example.com/x"
@@ -64,7 +66,7 @@ FORMS = {
     "POST /join-tokens/{id}/revoke": "/nodes | press Revoke: * | press Revoke | see Join token revoked",
     "POST /cluster/pause": "/cluster | press Pause | press Pause | see No new runs start until you resume it",
     "POST /cluster/hold-level": "/cluster | level 1 | go /cluster | press Hold feature level | see Feature level held.",
-    "POST /cluster/release-level": "/cluster | press Finish upgrade | see Hold released. | level 4",
+    "POST /cluster/release-level": f"/cluster | press Finish upgrade | see Hold released. | level {LEVEL}",
     "POST /cluster/resume": "/cluster | press Resume | see Cluster resumed",
     "POST /cluster/join-token": "/cluster | press Add node | tick Member | fill Labels: zone=eu | press Show join command | see CRONCORD_JOIN_TOKEN",
     "POST /cluster/drill": "/cluster/drill | press Transfer | press Transfer | see Runs during the drill",

@@ -70,7 +70,7 @@ async def test_any_difference_in_a_run_request_is_rejected(door, state):
     reordered = {"DRY": "true", "TOKEN": "hunter2", "STAGE": "test"}
     assert await started(door, json=FIRST | {"parameters": reordered}) == first
     assert list(state.open_runs) == [first]
-    assert bool(state.request_digests) == (state.level == 4)
+    assert bool(state.request_digests) == (state.level >= 4)
 
 
 async def test_a_retry_survives_an_edit_of_the_job(door, state):
