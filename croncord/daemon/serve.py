@@ -28,6 +28,7 @@ from croncord.domain.auth.credentials import Role
 from croncord.domain.node_model import NodeRole
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, StartBlocked
 from croncord.node.host.daemon_process import raise_open_files
+from croncord.state.tables.digest_check import check_digest_encoding
 
 _OBJECTS_BETWEEN_COLLECTIONS = 10_000
 """GC threshold. The default of 700 repeatedly scans the short-lived objects of a burst of runs."""
@@ -373,6 +374,7 @@ def _run_node(args: argparse.Namespace) -> int:
     try:
         settings = read_settings(args)
         check_not_started_by_root(settings.data_dir, sys.argv[1:])
+        check_digest_encoding()
     except ConfigError as error:
         return _report_fatal(error)
     configure_log(settings.log_level, settings.log_format)

@@ -19,6 +19,7 @@ from croncord.domain.audit.entry import AuditEntry, AuditText
 from croncord.domain.audit.hash_chain import ChainHead
 from croncord.domain.auth.credentials import Account, JobAddress, Link, Secret, Token, User
 from croncord.domain.calendar_model import Calendar
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job, SavedView
 from croncord.domain.node_model import JoinToken, Node, RemovedNode
 from croncord.domain.runs.record import Run, WorkflowState
@@ -89,8 +90,6 @@ class ClusterState(OpenRuns):
         self.cluster_id = ""
         self.session_key = b""
         self.paused = False
-        self.level = 1
-        """The cluster feature level; see `croncord.domain.feature_level`."""
         self.term = 0
         """The newest Raft term from which a leader command was accepted."""
         self.fence = 0
@@ -144,6 +143,21 @@ class ClusterState(OpenRuns):
             if hasattr(self, declared.name):
                 raise TypeError(f"the table name {declared.name!r} is already in use")
             setattr(self, declared.name, Table(declared.kind))
+        self.level = 1
+
+    @property
+    def level(self) -> int:
+        """The cluster feature level; see `croncord.domain.feature_level`."""
+        return self._level
+
+    @level.setter
+    def level(self, level: int) -> None:
+        self._level = level
+        for table in self.tables().values():
+            if self.has(Rule.SORTED_DIGEST):
+                table.use_sorted_digest()
+            else:
+                table.use_unsorted_digest()
 
     def digest(self) -> str:
         """Return a hash of the state that is equal on nodes that applied the same commands.
@@ -396,6 +410,7 @@ class ClusterState(OpenRuns):
     def check(self) -> None:
         """Raise AssertionError when an invariant does not hold."""
         fresh = ClusterState()
+        fresh.level = self.level
         copies = fresh.tables()
         for name, table in self.tables().items():
             for key, value in table.items():

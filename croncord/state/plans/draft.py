@@ -16,7 +16,7 @@ Step = PutJob | DeleteJob
 
 class _UnhashedJobs(Table[Job]):
     def __setitem__(self, key: str, value: Job) -> None:
-        self._hashes[key] = 0
+        self._sorted.hashes[key] = 0
         self._entries[key] = value
 
 

@@ -31,7 +31,7 @@ RECENT_KEPT = 5
 class RecentRuns(NotifyTables):
     """A base class of `croncord.state.state.ClusterState`."""
 
-    level: int
+    _level: int
     jobs: Table[Job]
     nodes: Table[Node]
     secrets: Table[Secret]
@@ -57,7 +57,7 @@ class RecentRuns(NotifyTables):
 
     def has(self, rule: Rule) -> bool:
         """Check whether the rule applies at the cluster's feature level."""
-        return rule.applies_at(self.level)
+        return rule.applies_at(self._level)
 
     def result_of(self, job_id: str) -> JobResult:
         """Return a job's result. Before feature level 4, it covers only the runs in `recent`."""

@@ -1,67 +1,68 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""A dictionary with an incrementally maintained digest of its contents.
+"""A dictionary with an incrementally maintained digest of its contents."""
 
-The digest is the sum, modulo 2**128, of one BLAKE2b hash per entry (an incremental multiset hash
-like Bellare and Micciancio's AdHash), so a change costs one or two hashes at any table size. Equal
-contents give equal digests regardless of insertion order. That holds even for a release whose
-values have fewer fields, because default values are not hashed.
-"""
-
-import hashlib
 from abc import abstractmethod
 from collections.abc import ItemsView, Iterator, Mapping, MutableMapping, ValuesView
 from typing import TypeVar
 
-import msgspec
-
 from croncord.state.interning import share_defaults
+from croncord.state.tables.digest import SORTED, UNSORTED, Digest
 
 V = TypeVar("V")
-_encode = msgspec.msgpack.Encoder(order="deterministic").encode
-_MODULUS = 1 << 128
-
-
-def _entry_hash(key: str, value: object) -> int:
-    digest = hashlib.blake2b(_encode((key, value)), digest_size=16).digest()
-    return int.from_bytes(digest)
 
 
 class BaseTable(MutableMapping[str, V]):
     """The keys and the digest of a table. A subclass stores the values."""
 
-    __slots__ = ("_hashes", "_sum", "kind")
+    __slots__ = ("_sorted", "_unsorted", "kind")
 
     def __init__(self, kind: type[V]) -> None:
         self.kind = kind
         """The type of the values, with which snapshots are decoded."""
-        self._hashes: dict[str, int] = {}
-        self._sum = 0
+        self._sorted = Digest(SORTED)
+        self._unsorted: Digest | None = None
 
     @property
     def digest(self) -> int:
         """128-bit digest of all entries."""
-        return self._sum
+        return (self._unsorted or self._sorted).sum
+
+    def use_sorted_digest(self) -> None:
+        self._unsorted = None
+
+    def use_unsorted_digest(self) -> None:
+        """Report the digest of older releases.
+
+        The sorted digest is maintained too. Hashing all entries when the feature level rises would
+        block all members at the same time.
+        """
+        if self._unsorted is None:
+            self._unsorted = Digest(UNSORTED)
+            for key, value in self.items():
+                self._unsorted.put(key, value)
 
     @abstractmethod
     def copy_entries(self) -> Mapping[str, V]:
         """Return a shallow copy, which another thread may read while the table changes."""
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._hashes)
+        return iter(self._sorted.hashes)
 
     def __len__(self) -> int:
-        return len(self._hashes)
+        return len(self._sorted.hashes)
 
     def __contains__(self, key: object) -> bool:
-        return key in self._hashes
+        return key in self._sorted.hashes
 
     def _set_hash(self, key: str, value: V) -> None:
-        new = _entry_hash(key, value)
-        self._sum = (self._sum - self._hashes.get(key, 0) + new) % _MODULUS
-        self._hashes[key] = new
+        self._sorted.put(key, value)
+        if self._unsorted is not None:
+            self._unsorted.put(key, value)
 
     def _remove_hash(self, key: str) -> None:
-        self._sum = (self._sum - self._hashes.pop(key)) % _MODULUS
+        self._sorted.remove(key)
+        if self._unsorted is not None:
+            self._unsorted.remove(key)
 
 
 class Table(BaseTable[V]):

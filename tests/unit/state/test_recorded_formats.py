@@ -10,7 +10,8 @@ import pytest
 from formats_of_release import NO_DEFAULT, Format, formats
 from releases import Release, releases
 
-from croncord.domain.feature_level import LEVEL
+from croncord.domain.feature_level import LEVEL, Rule
+from croncord.domain.jobs.result import RunEntry
 
 ADVICE = """
 Nodes of {release} share a journal with this release while a cluster is upgraded, and their data are opened
@@ -87,7 +88,11 @@ def test_what_is_agreed_keeps_the_form_that_a_release_knows(release):
     assert not found, "\n" + "\n".join(found[:10]) + more + "\n" + advice
 
 
-@pytest.mark.parametrize("release", releases()[1:], ids=lambda release: release.name)
+@pytest.mark.parametrize(
+    "release",
+    [it for it in releases()[1:] if not Rule.SORTED_DIGEST.applies_at(it.level)],
+    ids=lambda release: release.name,
+)
 def test_no_stored_struct_grows_past_15_fields(release):
     """msgspec then writes a longer map header, so equal values get another state digest.
 
@@ -100,6 +105,14 @@ def test_no_stored_struct_grows_past_15_fields(release):
     assert then["state.jobs"]
     grown = [path for path in then if path != "state" and then[path] <= 15 < now[path]]
     assert not grown, "put the new fields into a nested struct or a new table"
+
+
+def test_struct_that_is_stored_as_an_array_keeps_its_fields():
+    """An array has no field names and omits no defaults, so its layout is its stored format."""
+    assert " ".join(RunEntry.__struct_fields__) == (
+        "id flow lane state target shard_count nominal_time decided_at generation is_rerun fence "
+        "finished_at exit_code node_left reason"
+    )
 
 
 def test_nothing_is_marked_with_a_level_that_no_release_will_reach():

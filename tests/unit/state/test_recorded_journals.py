@@ -7,13 +7,16 @@ import pytest
 from journals_of_release import scenes
 from releases import ROOT, releases
 from replay import first_difference, read_journals, write_journals
+from state_digests import state_digests
 from stored_text import stored_text
+
+from croncord.domain.feature_level import LEVEL
 
 RELEASES = {release.name: release for release in releases()}
 SCRIPTS = ROOT / "tests" / "recording"
 ADVICE = """
 {name} computes this in running clusters, and nodes whose states differ stop. If the change is meant,
-keep the old way for the level of that release: `if state.level >= N: new way, else: old way`. How, with
+keep the old way for the level of that release: `if state.has(Rule.X): new way, else: old way`. How, with
 an example, is in CONTRIBUTING.md, "Changing the replicated state".
 """
 
@@ -56,6 +59,21 @@ def test_refusals_and_audit_entries_keep_the_wording_of_a_release_at_its_level(n
     release = RELEASES[name]
     then = json.loads(release.python(SCRIPTS / "stored_text.py", release.data / "scenes.xz"))
     assert [*stored_text(journals(name, "scenes").items())] == then, ADVICE.format(name=name)
+
+
+@pytest.mark.parametrize("name", [*RELEASES][1:])
+def test_digests_equal_those_of_a_release_at_its_level(name):
+    """The digests of the first release are never compared."""
+    release = RELEASES[name]
+    script, recorded = SCRIPTS / "state_digests.py", release.data / "scenes.xz"
+    then = json.loads(release.python(script, recorded, release.level))
+    assert then
+    assert state_digests(journals(name, "scenes").items(), release.level) == then
+
+
+def test_all_scenes_play_and_replay_at_the_current_level():
+    for name, steps in scenes(LEVEL):
+        assert not first_difference(steps), name
 
 
 def test_stored_text_has_the_new_wording_from_level_4():

@@ -115,7 +115,7 @@ async def test_repeating_an_unconfirmed_request_does_not_undo_a_takeover(member)
 
 async def test_identity_is_taken_only_from_feature_level_4(member, monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr(type(member.replica.state), "level", 3, raising=False)
+        patch.setattr(member.replica.state, "level", 3)
         member.start()
         await member.run_for_a_minute()
         assert not member.replica.takes
