@@ -115,7 +115,7 @@ def _check_group(settings: Settings) -> None:
     if settings.join and peers:
         raise ConfigError(
             "join and peer cannot be used together",
-            hint="Use --peer for the initial members of a cluster, and --join for nodes added later.",
+            hint="Remove one of them. With --peer, an empty node joins the listed nodes if they have a cluster.",
         )
     invalid = [url for url in settings.join if not url.startswith(("http://", "https://"))]
     if invalid:

@@ -16,6 +16,7 @@ from croncord.daemon.data_dir import ClusterRecord, DataDir, cluster_secret
 from croncord.daemon.joining import Joiner, cluster_id_at
 from croncord.domain.feature_level import LEVEL
 from croncord.domain.node_model import NodeRole
+from croncord.domain.notifications.model import NotifySettings
 from croncord.errors import ConfigError, CronCordError, Unreachable
 from croncord.net.addresses import is_loopback, split_address
 from croncord.node.host.instance import instance_id
@@ -24,9 +25,12 @@ from croncord.node.vault import SecretVault
 from croncord.protocol.join import JoinAnswer, JoinRequest
 from croncord.raft.replica import RaftReplica
 from croncord.state.cluster.worker_orders import members_of
+from croncord.state.state import ClusterState
 from croncord.tls.node_certificate import NodeTls
 
 log = logging.getLogger(__name__)
+
+_FOUNDING_TABLES = frozenset({"nodes", "tokens", "links", "notify_settings"})
 
 
 class ReplicaSetup(msgspec.Struct, frozen=True, kw_only=True):
@@ -40,6 +44,7 @@ class ReplicaSetup(msgspec.Struct, frozen=True, kw_only=True):
     role: NodeRole
     was_let_in: bool
     """Whether it joined an existing cluster. A founding node sets up the initial credentials."""
+    cluster_id: str = ""
 
 
 async def resolve_membership(settings: Settings, node_dir: DataDir, clock: Clock) -> ReplicaSetup:
@@ -51,13 +56,16 @@ async def resolve_membership(settings: Settings, node_dir: DataDir, clock: Clock
     founders = {peer.name: peer.raft for peer in settings.peers}
     secret = cluster_secret(settings, node_dir)
     accepted = settings.read_accepted_secrets()
+    if node_dir.record().replaces_history:
+        moved_to = node_dir.replace_history(clock.now())
+        log.warning("rejoining the cluster; the unused single-node cluster is now in %s", moved_to)
     record = node_dir.record()
-    if record.joins_anew:
+    if record.joins_anew or record.awaits_first_start:
         founders = {}
     others = {name: raft for name, raft in record.members.items() if name != settings.name}
     if record.awaits_first_start:
         node_dir.store_cluster_record(msgspec.structs.replace(record, awaits_first_start=False))
-    elif not founders and not node_dir.has_journal and (settings.join or others):
+    elif not founders and not node_dir.has_journal and (settings.join or (others and record.urls)):
         answer = await join(settings, node_dir, clock)
         secret, others, record = answer.secret, answer.members, node_dir.record()
     elif settings.join and not others and record.role is None:
@@ -83,6 +91,7 @@ async def resolve_membership(settings: Settings, node_dir: DataDir, clock: Clock
         members=founders or others or alone,
         role=record.role or ("auto" if settings.role == "worker" else settings.role),
         was_let_in=record.role is not None,
+        cluster_id=record.cluster_id,
     )
 
 
@@ -241,11 +250,23 @@ def make_replica(
         before_snapshot=before_snapshot,
         make_room=make_room,
         instance=instance_id(settings.data_dir),
+        cluster_id=place.cluster_id,
+    )
+
+
+def _is_unused(state: ClusterState) -> bool:
+    """Whether the state has only what a node creates by itself when it founds a cluster."""
+    filled = {name for name, table in state.tables().items() if table}
+    return (
+        filled <= _FOUNDING_TABLES
+        and len(state.nodes) <= 1
+        and set(state.tokens) <= {"bootstrap"}
+        and state.notify_rule == NotifySettings(public_url=state.notify_rule.public_url)
     )
 
 
 class MembershipWatch:
-    """Keeps the cluster record on disk up to date, and detects this node's removal."""
+    """Keeps the cluster record on disk up to date, and detects that this node must leave or rejoin."""
 
     def __init__(
         self,
@@ -255,14 +276,16 @@ class MembershipWatch:
         node_dir: DataDir,
         clock: Clock,
         on_removed: Callable[[], None],
+        on_rejoin: Callable[[], None],
     ) -> None:
-        """`on_removed` is called once, after the data directory is marked as removed."""
+        """One of the callbacks is called once, after the data directory is marked accordingly."""
+        self._on_rejoin = on_rejoin
         self._name = name
         self._replica = replica
         self._standing = node_dir
         self._clock = clock
         self._on_removed = on_removed
-        self._is_removed = False
+        self._has_left = False
         self._stored: tuple[int, tuple[str, ...]] = (0, ())
 
     def start(self) -> None:
@@ -276,13 +299,25 @@ class MembershipWatch:
             self._check()
 
     def _check(self) -> None:
-        if self._is_removed:
+        if self._has_left:
             return
         status, state = self._replica.status(), self._replica.state
         if status.is_expelled:
-            self._is_removed = True
+            self._has_left = True
             self._standing.leave(name=self._name, at=self._clock.now())
             self._on_removed()
+            return
+        if (leader := status.superseded_by) is not None and _is_unused(state):
+            self._has_left = True
+            self._standing.store_cluster_record(
+                ClusterRecord(
+                    role="auto",
+                    members={leader.name: leader.address},
+                    awaits_first_start=True,
+                    replaces_history=True,
+                )
+            )
+            self._on_rejoin()
             return
         current = (state.nodes.digest, status.members)
         if current == self._stored or not state.cluster_id:

@@ -44,6 +44,7 @@ from croncord.daemon.disk_space import DiskSpace, explaining_file_errors
 from croncord.daemon.history_writer import HistoryWriter
 from croncord.daemon.log_level import LogLevelControl
 from croncord.daemon.log_tasks import LogMaintenance
+from croncord.daemon.peer_list import join_listed_cluster
 from croncord.daemon.renewal import Renewal, load_tls, node_tls
 from croncord.daemon.role_change import become_worker
 from croncord.daemon.sd_notify import ServiceManager
@@ -141,7 +142,7 @@ async def serve(
                     await _start_unless_stopped(daemon)
                 return await daemon.over
             finally:
-                daemon.liveness.ending(changes_role=DataDir(settings.data_dir).is_worker_dir)
+                daemon.liveness.ending(changes_role=DataDir(settings.data_dir).needs_restart)
 
 
 async def _start_unless_stopped(daemon: "Daemon") -> None:
@@ -239,7 +240,12 @@ class Daemon(BackgroundTasks):
         if self._tls is not None:
             self._measures.append(self._renewal.metric_families)
             self._in_background("certificate", self._renewal.watch_expiry())
-        self._peers = HttpPeers(self._place.secret, clock=self._clock, tls=self._tls)
+        self._peers = HttpPeers(
+            self._place.secret,
+            clock=self._clock,
+            tls=self._tls,
+            cluster_id=lambda: self._replica.state.cluster_id,
+        )
         self._on_stop(self._peers.stop)
         self._logs = await LogStore.start(
             data_dir / "logs",
@@ -281,6 +287,7 @@ class Daemon(BackgroundTasks):
             node_dir=self._node_dir,
             clock=self._clock,
             on_removed=self._leave,
+            on_rejoin=partial(self._end, 0),
         ).start()
 
     async def _flush(self) -> None:
@@ -500,6 +507,7 @@ class Daemon(BackgroundTasks):
                 wants_certificate=self._requires_tls,
                 status=partial(self._services.cluster.peer_status, settings.raft_address),
                 workers=WorkerEndpoint(self._workers),
+                check_cluster=self._services.cluster.check_peer_cluster,
             ),
             extra_routes=[*PROTOCOL_ROUTES, join_route(), cluster_id_route()],
             error_page=render_error,
@@ -518,18 +526,26 @@ class Daemon(BackgroundTasks):
         return self._tls.authority if self._tls is not None and self._tls.required else ""
 
     async def _introduce(self) -> None:
+        has_joined = await join_listed_cluster(
+            self._settings,
+            self._place.secret,
+            replica=self._replica,
+            peer_check=self._peer_check,
+            clock=self._clock,
+        )
+        is_founder = not has_joined and not self._place.was_let_in
         introduction = NodeRegistration(
             settings=self._settings,
             replica=self._replica,
             clock=self._clock,
-            first_token=None if self._place.was_let_in else self._first_token,
+            first_token=self._first_token if is_founder else None,
             role=self._place.role,
             lost=self._node_dir.record().lost,
             boot=boot_id(),
         )
         is_first_time = await introduction.run()
         self._node_dir.settle(self._replica.state.nodes.get(self._settings.name))
-        needs_access = not self._place.was_let_in and self._first_token is None
+        needs_access = is_founder and self._first_token is None
         needs_user = self._settings.password_sign_in and not self._replica.state.users
         if is_first_time and needs_access and needs_user:
             secret = await self._services.access.make_link(None, "setup")

@@ -16,7 +16,7 @@ import os
 import secrets
 import shutil
 import sys
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from datetime import datetime
 from pathlib import Path
 from typing import Final, NoReturn
@@ -35,19 +35,8 @@ from croncord.text.os_errors import os_error_text
 log = logging.getLogger(__name__)
 
 RESTORING: Final = "restoring"
-_MEMBER_FILES: Final = (
-    "raft",
-    "reserve",
-    "logs",
-    "ledger",
-    "audit",
-    "sources",
-    "age",
-    "introduced",
-    "admin.token",
-    "address",
-    "tls",
-)
+_HISTORY_FILES: Final = ("raft", "logs", "ledger", "audit", "sources", "age", "introduced")
+_MEMBER_FILES: Final = (*_HISTORY_FILES, "reserve", "admin.token", "address", "tls")
 """Files and directories that only a member has."""
 _SIGNS_OF_USE: Final = ("raft", "cluster.json", "removed.json", "cluster.secret")
 _OTHER_FILES: Final = (
@@ -84,6 +73,8 @@ class ClusterRecord(msgspec.Struct, frozen=True, kw_only=True):
     """Whether `croncord join` already got the node admitted, so its first start need not ask."""
     lost: tuple[str, ...] = ()
     """Nodes that `croncord cluster recover` abandoned and that still have to be removed."""
+    replaces_history: bool = False
+    """Whether the next start moves this node's own cluster aside, to rejoin that of `members`."""
 
 
 class RemovalNote(msgspec.Struct, frozen=True, kw_only=True):
@@ -273,6 +264,11 @@ class DataDir:
     def is_worker_dir(self) -> bool:
         return self.record().role == "worker"
 
+    @property
+    def needs_restart(self) -> bool:
+        """Whether a member that is stopping continues as a worker, or rejoins its cluster."""
+        return self.is_worker_dir or self.record().replaces_history
+
     def delete_member_stores(self) -> None:
         """Delete the stores of a former member that has become a worker."""
         if not self.is_worker_dir:
@@ -290,11 +286,20 @@ class DataDir:
 
     def move_aside(self, at: datetime) -> Path:
         """Move the node's files into a new subdirectory and return its path. Other files stay."""
-        target = self._data_dir / f"replaced-{at:%Y%m%dT%H%M%S.%fZ}"
-        target.mkdir(mode=0o700)
         # In this order the directory still counts as used if the move is interrupted.
         others = [name for name in (*_MEMBER_FILES, *_OTHER_FILES) if name not in _SIGNS_OF_USE]
-        for name in (*others, *_SIGNS_OF_USE):
+        return self._move((*others, *_SIGNS_OF_USE), at)
+
+    def replace_history(self, at: datetime) -> Path:
+        """Move the data of the node's own cluster aside. Its name and credentials stay."""
+        target = self._move(_HISTORY_FILES, at)
+        self.store_cluster_record(msgspec.structs.replace(self.record(), replaces_history=False))
+        return target
+
+    def _move(self, names: Iterable[str], at: datetime) -> Path:
+        target = self._data_dir / f"replaced-{at:%Y%m%dT%H%M%S.%fZ}"
+        target.mkdir(mode=0o700)
+        for name in names:
             with contextlib.suppress(FileNotFoundError):
                 (self._data_dir / name).rename(target / name)
         return target

@@ -388,7 +388,7 @@ def _run_node(args: argparse.Namespace) -> int:
         gc.freeze()  # these objects are permanent, and scanning them delays requests
         gc.set_threshold(_OBJECTS_BETWEEN_COLLECTIONS)
         status = asyncio.run(run(settings, echo=print_flushed, reread=partial(read_settings, args)))
-        if node_dir.is_worker_dir and not was_worker:
+        if node_dir.needs_restart and not was_worker:
             reexec_process(environment)  # in its new role
     except CronCordError as error:
         status = _report_fatal(error)

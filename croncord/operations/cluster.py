@@ -22,6 +22,12 @@ class JobChecksView(View, frozen=True, kw_only=True):
     items: list[HealthCheck]
 
 
+class ConsistencyView(View, frozen=True, kw_only=True):
+    """The comparison of the other members with the responding node. Empty for a single node."""
+
+    items: list[HealthCheck]
+
+
 class NodeKeyPolicy(Value, frozen=True, kw_only=True):
     """Request to refuse workers that use the cluster secret, or to accept them again."""
 
@@ -162,6 +168,9 @@ class ClusterFacts(View, frozen=True, kw_only=True):
     refusal: str
     """Why the responding node cannot write Raft log entries and does not participate; otherwise
     empty."""
+    superseded_by: str
+    """If the responding node has stopped its own single-node cluster because it is a member of
+    another one, the leader of that cluster; otherwise empty."""
 
 
 class ClusterView(ClusterFacts, frozen=True, kw_only=True):
@@ -260,6 +269,12 @@ GET_JOB_CHECKS = Operation(
     ReadInput,
     JobChecksView,
     "Find jobs that no node can run, and scripts that start their own containers",
+)
+GET_CONSISTENCY = Operation(
+    "GET /api/v1/cluster/consistency",
+    Input,
+    ConsistencyView,
+    "Compare the cluster IDs and state digests of all members",
 )
 GET_NODE_KEYS = Operation(
     "GET /api/v1/cluster/node-keys",

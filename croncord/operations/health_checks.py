@@ -13,6 +13,7 @@ from typing import Literal
 
 import msgspec
 
+from croncord.domain.divergence import superseded_check
 from croncord.domain.health import NAMES_SHOWN, Health, HealthCheck, Verdict, named
 from croncord.operations.cluster import ClusterFacts, ClusterView, Elsewhere
 from croncord.operations.nodes import NodeView
@@ -100,6 +101,8 @@ def _summary(cluster: ClusterFacts, checks: Sequence[HealthCheck]) -> tuple[str,
 
 
 def _without_a_leader(cluster: ClusterFacts, summary: str, up: str) -> tuple[str, str]:
+    if cluster.superseded_by:
+        return f"{cluster.node} has diverged from its cluster", summary
     if cluster.refusal:
         return f"{cluster.node} cannot write to its disk", summary
     if cluster.elsewhere:
@@ -157,6 +160,9 @@ def _own_checks(nodes: Sequence[NodeView]) -> Iterator[HealthCheck]:
 def _quorum(cluster: ClusterFacts) -> HealthCheck:
     if has_leader(cluster):
         return HealthCheck("quorum", "ok", f"{cluster.leader} is the leader and has a quorum")
+    if cluster.superseded_by:
+        check = superseded_check(cluster.node, cluster.superseded_by)
+        return msgspec.structs.replace(check, check="quorum")
     if refusal := cluster.refusal:
         advice = "Free up space on the node's disk, or check `dmesg` for disk errors. The node recovers automatically once it can write again."
         return HealthCheck("quorum", "bad", refusal, advice)

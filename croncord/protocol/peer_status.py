@@ -1,4 +1,4 @@
-"""Status messages that nodes exchange while one of them cannot reach a leader."""
+"""Status messages that nodes exchange to find a leader and to compare their state."""
 
 import msgspec
 
@@ -16,6 +16,12 @@ class PeerStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The leader's Raft address, which may also have changed."""
     has_leader: bool = False
     """Whether it knows of a leader with a quorum."""
+    voters: tuple[str, ...] = ()
+    applied_index: int = 0
+    digest: str = ""
+    """Its state digest at `applied_index`. Empty up to release 0.4.0."""
+    superseded_by: str = ""
+    """The leader's name from `ReplicaStatus.superseded_by`."""
 
 
 class PeerAnswer(msgspec.Struct, frozen=True):

@@ -20,6 +20,8 @@ from croncord.protocol.secret_checks import WORKER_SECONDS, SecretCheckRequest
 from croncord.protocol.vitals import NodeReport, Vitals
 
 PREFIX: Final = "/internal/v1"
+CLUSTER_HEADER: Final = "Croncord-Cluster"
+"""The caller's cluster ID. It guards against mistakes; the signature authenticates the caller."""
 LOG_PATH: Final = "logs/{run}/{attempt}"
 READ_SECONDS: Final = 5.0
 _SLOW_SECONDS: Final = 60.0

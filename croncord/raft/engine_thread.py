@@ -31,7 +31,7 @@ from croncord.state.cluster.roster import Roster, disk_name
 from croncord.state.commands import decode_command
 from croncord.state.envelope import unseal
 from croncord.state.image import Restored
-from croncord.state.port import DisconnectedNode, ReplicaStatus
+from croncord.state.port import DisconnectedNode, RaftPeer, ReplicaStatus
 from croncord.state.runs.manual import TriggerRun
 from croncord.tls.node_certificate import NodeTls
 
@@ -41,7 +41,9 @@ _WAIT_SECONDS: Final = 0.05
 _SNAPSHOT_ASK_SECONDS: Final = 0.5
 _ANSWERS_WITHIN: Final = 3
 """In heartbeat intervals. A member that has not responded for longer may be down."""
-_watched = attrgetter("role", "leader", "term", "has_quorum", "members", "is_expelled")
+_watched = attrgetter(
+    "role", "leader", "term", "has_quorum", "members", "is_expelled", "superseded_by"
+)
 
 
 class LoopItem(msgspec.Struct, frozen=True):
@@ -68,6 +70,7 @@ class _PublishedStatus(msgspec.Struct, frozen=True):
     is_expelled: bool = False
     rolled_back: bool = False
     own_term: int = 0
+    superseded_by: RaftPeer | None = None
 
 
 class EngineThread:
@@ -89,7 +92,9 @@ class EngineThread:
         decode: Callable[[Iterable[bytes]], Restored],
         make_room: Callable[[], bool],
         instance: str,
+        cluster_id: str,
     ) -> None:
+        self._cluster_id = cluster_id
         self._name, self._members, self._directory = name, dict(members), directory
         self._settings, self._decode, self._wants = settings, decode, wants
         self._joins = name not in members
@@ -156,8 +161,11 @@ class EngineThread:
         try:
             if not journal.entries and self._joins:
                 journal.add(NO_OP, 0, 0)
-            elif not journal.entries:
-                journal.add(founding_entry(self._members), 1, 0)
+            elif not journal.entries or self._awaits_founding(journal):
+                journal.replace([(founding_entry(self._members), 1, 0)])
+            if not journal.cluster_id and (self._joins or journal.last_index > 1):
+                journal.sync()
+                journal.bind_to_cluster(self._cluster_id)
             self._snapshots = SnapshotFiles(self._directory, self._decode)
             nodes = {n: voter(n, a) for n, a in self._members.items()}
             me = nodes.pop(self._name)
@@ -176,7 +184,6 @@ class EngineThread:
         engine.entries_kept = self._settings.entries_kept
         engine.wants = self._wants
         self._transport.disk = disk_name(engine.log.identity)
-        self._transport.level = engine.log.level
         for node in engine.peers:
             self._transport.addNode(node)
         engine.addOnTickCallback(self._transport.on_tick)
@@ -188,6 +195,11 @@ class EngineThread:
         self.recovered_index = engine.commit_index
         self._began_at = engine.now()
         self._engine = engine
+
+    def _awaits_founding(self, journal: LmdbJournal) -> bool:
+        """Whether no cluster was founded with an earlier peer list, which may have been wrong."""
+        has_peer_list = not self._joins and len(self._members) > 1
+        return has_peer_list and not journal.founded and journal.last_index == 1
 
     def _run(self) -> None:
         engine = self._engine
@@ -430,6 +442,8 @@ class EngineThread:
             is_settled=known.is_settled,
             is_expelled=known.is_expelled,
             rolled_back=known.rolled_back,
+            foreign_nodes=self._transport.foreign_nodes(),
+            superseded_by=known.superseded_by,
             refusal="" if refusal is None else refusal.message,
         )
 
@@ -499,6 +513,7 @@ class EngineThread:
         role = {LEADER: "leader", CANDIDATE: "candidate"}.get(engine.role, "follower")
         if self._name not in members:
             role = "observer"
+        rival = engine.superseded_by
         known = _PublishedStatus(
             role,
             None if engine.leader is None else engine.leader.id,
@@ -513,6 +528,7 @@ class EngineThread:
             engine.expelled,
             engine.rolled_back,
             engine.own_term(),
+            None if rival is None else RaftPeer(rival.id, rival.address),
         )
         self._known = known
         if engine.applied_index != self._quiet_index:

@@ -34,6 +34,8 @@ class EntryLog(Journal):  # type: ignore[misc]  # pysyncobj ships no types
         """Random ID, generated once per disk. A wiped node gets a new one."""
         self.level = 1
         """Cluster feature level. A release that does not support it must not open the log."""
+        self.cluster_id = ""
+        """The cluster whose entries this log holds; empty until that is known."""
         self.dirty = False
         self.syncs = 0
         self.sync_seconds = Histogram(DISK_SECONDS)
@@ -147,6 +149,12 @@ class EntryLog(Journal):  # type: ignore[misc]  # pysyncobj ships no types
             self.level = level
             self.store_marks()
 
+    def bind_to_cluster(self, cluster_id: str) -> None:
+        """Durably record the cluster ID, unless it is empty."""
+        if cluster_id not in ("", self.cluster_id):
+            self.cluster_id = cluster_id
+            self.store_marks()
+
     def sync(self) -> None:
         """Make all buffered changes durable.
 
@@ -183,7 +191,7 @@ class EntryLog(Journal):  # type: ignore[misc]  # pysyncobj ships no types
 
     @abstractmethod
     def store_marks(self) -> None:
-        """Write the feature level and `rolled_back` durably and immediately."""
+        """Write the feature level, the cluster ID and `rolled_back` durably and immediately."""
 
     @abstractmethod
     def write(self) -> None:

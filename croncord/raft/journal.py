@@ -157,6 +157,9 @@ class LmdbJournal(EntryLog):
             known = self._load_format(transaction.get(b"format", db=meta))
             self._load_meta(transaction.get(b"raft", db=meta))
             generation = transaction.get(b"generation", default=b"", db=meta)
+            self.cluster_id = transaction.get(b"cluster", default=b"", db=meta).decode(
+                errors="replace"
+            )
             rolled_back = transaction.get(_ROLLED_BACK, db=meta) is not None
             with transaction.cursor(db=self._env.tables["entries"]) as cursor:
                 for key, value in cursor:
@@ -267,7 +270,7 @@ class LmdbJournal(EntryLog):
         self._meta_dirty = True
 
     def store_marks(self) -> None:
-        """Fold now, because only LMDB stores the feature level and `rolled_back`."""
+        """Fold now, because only LMDB stores the feature level, cluster ID and `rolled_back`."""
         self._fold_or_fail()
 
     def sync(self) -> None:
@@ -335,6 +338,7 @@ class LmdbJournal(EntryLog):
             transaction.put(b"raft", self._packed_meta(), db=meta)
             transaction.put(b"format", _FORMAT + mark, db=meta)
             transaction.put(b"generation", generation, db=meta)
+            transaction.put(b"cluster", self.cluster_id.encode(), db=meta)
             if self.rolled_back:
                 transaction.put(_ROLLED_BACK, b"", db=meta)
             else:

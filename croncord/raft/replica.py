@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+from croncord.domain.divergence import superseded_check
 from croncord.domain.node_model import NodeRole
 from croncord.errors import (
     ConfigError,
@@ -73,6 +74,7 @@ class RaftReplica:
       its commands must be on disk when it returns.
     - `make_room`: releases the emergency disk reserve and returns whether there was any.
     - `instance`: identifies this process, so that other members can reject a duplicate.
+    - `cluster_id`: the cluster that admitted this node, for a journal that records none yet.
     """
 
     def __init__(
@@ -92,6 +94,7 @@ class RaftReplica:
         before_snapshot: Callable[[], Awaitable[None]] = nothing_to_wait_for,
         make_room: Callable[[], bool] = lambda: False,
         instance: str = "",
+        cluster_id: str = "",
     ) -> None:
         if not members:
             raise ConfigError(
@@ -132,6 +135,7 @@ class RaftReplica:
             advertise=advertise,
             make_room=make_room,
             instance=instance,
+            cluster_id=cluster_id,
         )
 
     # The `Replica` interface
@@ -380,11 +384,14 @@ class RaftReplica:
 
     def _update_roster(self) -> None:
         """Pass membership changes in the replicated state to the engine."""
+        if self._applier.applied_index < self._engine.recovered_index:
+            return  # during the replay at startup, the membership is out of date
         nodes, removed = self.state.nodes, self.state.removed
         version = (nodes.digest, removed.digest, self.state.level)
         if version != self._roster_version and self.state.cluster_id:
             self._roster_version = version
-            self._engine.follow_roster(roster_of(nodes, removed, self.state.level))
+            roster = roster_of(nodes, removed, self.state.level, self.state.cluster_id)
+            self._engine.follow_roster(roster)
 
     def _snapshot_when_due(self) -> None:
         is_due = self._applier.is_snapshot_due(self._snapshot_index)
@@ -456,6 +463,14 @@ class RaftReplica:
 
     def _no_leader(self) -> NoLeader:
         status = self.status()
+        if status.superseded_by is not None:
+            check = superseded_check(self._name, status.superseded_by.name)
+            return NoLeader(check.message, hint=check.advice)
+        if not status.commit_index:
+            return NoLeader(
+                "This node has not joined its cluster yet, so it cannot commit changes",
+                hint="Use another node, or wait. Joining needs a quorum of the existing voters.",
+            )
         missing = sorted(set(status.members) - set(status.reachable))
         return NoLeader(
             "The cluster has no quorum (a majority of voters), so changes cannot be committed",

@@ -19,6 +19,7 @@ from croncord.service.auth.offboarding import OffboardingService
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.users import UserService
 from croncord.service.cluster.admission import AdmissionService
+from croncord.service.cluster.consistency import ConsistencyService
 from croncord.service.cluster.feature_level import LevelService
 from croncord.service.cluster.job_checks import JobChecksService
 from croncord.service.cluster.join_tokens import JoinTokenService
@@ -123,6 +124,7 @@ class Services:
             state_client, name, invitations, authority, tls_auto=bool(ca_with_key)
         )
         self.job_checks = JobChecksService(state_client)
+        self.consistency = ConsistencyService(state_client, name, peers)
         self.node_trust = NodeTrustService(state_client, self.cluster, vault)
         self.node_secrets = NodeSecretsService(state_client, vault, node_reports)
         keys = WorkerKeys(replica, vault, state_client.now) if vault else None

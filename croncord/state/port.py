@@ -32,6 +32,11 @@ class RefusedCopy(msgspec.Struct, frozen=True):
     """Time since it was last rejected."""
 
 
+class RaftPeer(msgspec.Struct, frozen=True):
+    name: str
+    address: str
+
+
 class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True):
     """This node's view of the Raft group."""
 
@@ -66,6 +71,11 @@ class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True):
     true until the process exits; `is_settled` shows when the node has recovered."""
     is_expelled: bool = False
     """Whether other nodes reported that this node's disk was permanently removed."""
+    foreign_nodes: tuple[str, ...] = ()
+    """Nodes of other clusters whose Raft connections this node has refused in the last seconds."""
+    superseded_by: RaftPeer | None = None
+    """The leader of a cluster that has this node as a member, if this node's data is that of a
+    separate single-node cluster. The node does not participate in either until it restarts."""
     refusal: str = ""
     """Why this node's disk currently rejects writes. The node does not participate until that
     ends."""

@@ -30,7 +30,7 @@ from croncord.errors import (
 )
 from croncord.net.peer_auth import PeerVerifier, body_digest
 from croncord.protocol.peer_status import PeerStatus
-from croncord.protocol.peers import LOG_PATH, PREFIX, P, PeerCall, Peers, R
+from croncord.protocol.peers import CLUSTER_HEADER, LOG_PATH, PREFIX, P, PeerCall, Peers, R
 from croncord.protocol.ports import (
     AuditPages,
     HistoryPages,
@@ -97,6 +97,7 @@ def peer_routes(
     wants_certificate: bool = False,
     status: Callable[[], PeerStatus] = PeerStatus,
     workers: WorkerEndpoint | None = None,
+    check_cluster: Callable[[str], None] = lambda _cluster_id: None,
 ) -> list[web.RouteDef]:
     """Return the internal routes.
 
@@ -107,8 +108,11 @@ def peer_routes(
     - `hand_over` transfers leadership to another node.
     - `freeze` suspends this node for a failover drill.
     - `status` reports the leader as this node knows it.
+    - `check_cluster` raises Forbidden for the cluster ID of a node that may get only the status.
     """
-    calls = _Calls(verifier, clock, logs, receive_vitals, status, workers, wants_certificate)
+    calls = _Calls(
+        verifier, clock, logs, receive_vitals, status, workers, wants_certificate, check_cluster
+    )
 
     def are_deleted(keys: Sequence[LogKey]) -> list[bool]:
         """Also count logs without a run record: nodes do not apply retention at the same moment."""
@@ -163,6 +167,7 @@ class _Calls:
     _status: Callable[[], PeerStatus]
     _workers: WorkerEndpoint | None
     _wants_certificate: bool
+    _check_cluster: Callable[[str], None]
 
     def route(self, call: PeerCall[P, R], serve: Callable[P, Awaitable[R] | R]) -> web.RouteDef:
         """Return a route that authenticates the request and passes its arguments to `serve`."""
@@ -182,6 +187,7 @@ class _Calls:
         self._check_caller(request).check_signature(
             request.method, request.raw_path, request.headers
         )
+        self._check_cluster(request.headers.get(CLUSTER_HEADER, ""))
         return _msgpack_response(self._clock.read())
 
     async def worker(self, request: web.Request) -> web.StreamResponse:
@@ -267,9 +273,11 @@ class _Calls:
 
     def _check(self, request: web.Request) -> str:
         now_ms = milliseconds(self._clock.now())
-        return self._check_caller(request).check(
+        digest = self._check_caller(request).check(
             request.method, request.raw_path, request.headers, now_ms=now_ms
         )
+        self._check_cluster(request.headers.get(CLUSTER_HEADER, ""))
+        return digest
 
     def _check_without_body(self, request: web.Request) -> None:
         if self._check(request) != body_digest(b""):

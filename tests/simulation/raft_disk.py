@@ -15,6 +15,7 @@ class SimDisk:
         self.entries = []
         self.meta = (0, None, 1, False, 0)
         self.rolled_back = False
+        self.cluster_id = ""
         self.snapshot = None
 
     @property
@@ -32,6 +33,7 @@ class SimLog(EntryLog):
         self.entries = list(disk.entries)
         self.term, self.vote, self.commit, self.founded, self.identity = disk.meta
         self.rolled_back = disk.rolled_back and not self.founded
+        self.cluster_id = disk.cluster_id
 
     def store_entry(self, entry):
         pass
@@ -49,7 +51,7 @@ class SimLog(EntryLog):
         self._wait()
         self._disk.entries = list(self.entries)
         self._disk.meta = (self.term, self.vote, self.commit, self.founded, self.identity)
-        self._disk.rolled_back = self.rolled_back
+        self._disk.rolled_back, self._disk.cluster_id = self.rolled_back, self.cluster_id
 
     def close(self):
         self.sync()

@@ -22,7 +22,7 @@ class Faults:
         if act:
             self.trace.append(act)
         self.check()
-        for node in self.nodes.values():
+        for node in self.members():
             engine = node.engine
             if engine.role == LEADER and (node.name, engine.term) not in before:
                 self.check_new_leader(node)

@@ -88,6 +88,8 @@ class SimTransport(Transport):
     def dropNode(self, node):  # noqa: N802 - pysyncobj's
         self.world.cut(self.name, node.id)
 
+    disconnect = dropNode
+
     addresses = MappingProxyType({})
     refused = frozenset()
 
@@ -339,8 +341,12 @@ class World(Faults):
         for source, target in sorted(self.queues):
             self.deliver(source, target, 10**6)
 
+    def members(self):
+        """Return the running nodes that share the world's history."""
+        return list(self.nodes.values())
+
     def leader(self):
-        leaders = [n for n in self.nodes.values() if n.engine.role == LEADER]
+        leaders = [n for n in self.members() if n.engine.role == LEADER]
         return max(leaders, key=lambda n: n.engine.term, default=None)
 
     def propose(self, name):
@@ -362,7 +368,7 @@ class World(Faults):
             raise Violation(f"state machine safety: entry {index} differs on {node.name}")
 
     def check(self):
-        for node in self.nodes.values():
+        for node in self.members():
             engine = node.engine
             if engine.role == LEADER:
                 first = self.leaders.setdefault(engine.term, node.name)
@@ -386,7 +392,7 @@ class World(Faults):
                 raise Violation(f"leader completeness: entry {index} differs on {node.name}")
 
     def check_log_matching(self):
-        for a, b in itertools.combinations(self.nodes.values(), 2):
+        for a, b in itertools.combinations(self.members(), 2):
             one, two = a.engine.log, b.engine.log
             low = max(one.first_index, two.first_index) + 2
             matched = False

@@ -42,6 +42,7 @@ ROWS = (
         """
         GET /metrics
         GET /api/v1/cluster
+        GET /api/v1/cluster/consistency
         GET /api/v1/cluster/job-checks
         GET /api/v1/cluster/label-limits
         GET /api/v1/cluster/node-keys

@@ -22,8 +22,8 @@ from croncord.config.last_failure import last_failure
 from croncord.domain.health import HealthCheck
 from croncord.errors import CronCordError, NotFound
 from croncord.net.proxies import Proxy, bypass_hint
-from croncord.operations import ReadInput
-from croncord.operations.cluster import GET_CLUSTER, GET_JOB_CHECKS
+from croncord.operations import Input, ReadInput
+from croncord.operations.cluster import GET_CLUSTER, GET_CONSISTENCY, GET_JOB_CHECKS
 from croncord.operations.health_checks import health_of
 from croncord.text.os_errors import os_error_text
 
@@ -37,7 +37,7 @@ def add_parser(nouns: Nouns[Any]) -> argparse.ArgumentParser:
         nouns,
         "doctor",
         _examine,
-        "check ports, quorum, clocks, versions, disks, overdue runs, missing logs and worker keys; "
+        "check ports, quorum, consistency, clocks, versions, disks, overdue runs, missing logs and worker keys; "
         "exits with 1 if a check fails",
         example="croncord doctor\ncroncord doctor --url http://10.0.0.1:8470,http://10.0.0.2:8470",
     )
@@ -70,6 +70,7 @@ async def _checks(
             return [
                 *found,
                 *health_of(cluster).checks,
+                *await _consistency_checks(client),
                 *[it for check in feature_checks for it in await check(client)],
                 *await _job_checks(client),
                 *await grant_checks(client),
@@ -81,6 +82,13 @@ async def _checks(
         return found
     # Another program may be using the node's port.
     return _with_local_failure(found, data_dir) or found
+
+
+async def _consistency_checks(client: Transport) -> list[HealthCheck]:
+    try:
+        return (await client.call(GET_CONSISTENCY, Input())).value.items
+    except NotFound:  # a node of an older release
+        return []
 
 
 async def _job_checks(client: Transport) -> list[HealthCheck]:

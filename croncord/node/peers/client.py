@@ -1,7 +1,7 @@
 """HTTP client for node-to-node calls. The server side is `croncord.web.peer_routes`."""
 
 import secrets
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from typing import Final
 
@@ -21,7 +21,7 @@ from croncord.errors import (
 )
 from croncord.net.addresses import DNS_CACHE_SECONDS
 from croncord.net.peer_auth import PeerSigner
-from croncord.protocol.peers import LOG_PATH, READ_SECONDS, PeerCall, Peers, R
+from croncord.protocol.peers import CLUSTER_HEADER, LOG_PATH, READ_SECONDS, PeerCall, Peers, R
 from croncord.protocol.ports import LogKey
 from croncord.text.os_errors import os_error_text
 from croncord.tls.node_certificate import NodeTls
@@ -43,6 +43,7 @@ class HttpPeers(Peers):
         clock: Clock,
         tls: NodeTls | None = None,
         idle_seconds: float = IDLE_SECONDS,
+        cluster_id: Callable[[], str] = str,
     ) -> None:
         """Create the client. Without a cluster secret, it cannot call other nodes.
 
@@ -51,6 +52,7 @@ class HttpPeers(Peers):
         self._signer = PeerSigner(secret) if secret else None
         self._clock = clock
         self._tls = tls
+        self._cluster_id = cluster_id
         self._idle_seconds = idle_seconds
         self._session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(limit=0, ttl_dns_cache=DNS_CACHE_SECONDS),
@@ -159,7 +161,7 @@ class HttpPeers(Peers):
                 method,
                 url,
                 data=body or None,
-                headers=headers,
+                headers={**headers, CLUSTER_HEADER: self._cluster_id()},
                 timeout=timeout,
                 ssl=self._tls.contexts.caller if self._tls else True,
                 allow_redirects=False,

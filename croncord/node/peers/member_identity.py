@@ -1,4 +1,4 @@
-"""Binds a member's name to one process, and reports the duplicates that it has rejected."""
+"""Binds a member's name to one process, and reports the processes that it has rejected."""
 
 import logging
 import os
@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from croncord.clock import Clock, to_milliseconds
+from croncord.domain.divergence import foreign_check
 from croncord.domain.health import HealthCheck
 from croncord.domain.node_model import Node
 from croncord.errors import DuplicateMember, NoLeader, OutcomeUnknown
@@ -78,8 +79,11 @@ class MemberIdentity:
         return me
 
     def checks(self) -> Iterator[HealthCheck]:
-        """Yield a warning for each member of which this node recently rejected a duplicate."""
-        for name, copy in sorted(self._replica.status().refused_copies.items()):
+        """Yield a check for the duplicates and nodes of other clusters that were recently rejected."""
+        status = self._replica.status()
+        if status.foreign_nodes and status.role == "leader":  # the followers would repeat it
+            yield foreign_check(status.foreign_nodes)
+        for name, copy in sorted(status.refused_copies.items()):
             if copy.seconds <= REPORTED_SECONDS:
                 yield HealthCheck(
                     "duplicate-node",

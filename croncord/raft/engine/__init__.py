@@ -5,6 +5,7 @@
 
 from croncord.raft.engine.digests import Digests
 from croncord.raft.engine.durable import Durable
+from croncord.raft.engine.histories import Histories
 from croncord.raft.engine.membership import Membership, Roles
 from croncord.raft.engine.proposals import NoPickledCommands
 from croncord.raft.engine.reads import Reads
@@ -15,6 +16,7 @@ from croncord.raft.engine.stalls import Stalls
 
 
 class Engine(
+    Histories,
     Roles,
     NoPickledCommands,
     Digests,

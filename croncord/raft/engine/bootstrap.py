@@ -6,7 +6,8 @@ disk, so:
 
 - It founds the group only after every other member has reported to this process that it is also
   pristine (no term, no entries). Had the node acknowledged or voted before, at least one other
-  member would have been involved and would never be pristine again.
+  member would have been involved and would never be pristine again. All must list the same voters,
+  because their founding entries have the same index and term.
 - Otherwise it joins. It discards its empty log, receives a snapshot, and neither votes nor counts
   until the leader admits it. The leader first confirms its leadership with enough members to
   intersect every quorum that could have included the joiner. It then waits until the joiner has its
@@ -14,6 +15,7 @@ disk, so:
 - It also waits two election timeouts, so that every election with its old vote has ended.
 """
 
+import logging
 from typing import Any
 
 from pysyncobj.node import Node
@@ -21,6 +23,8 @@ from pysyncobj.node import Node
 from croncord.raft.engine.membership import Membership
 from croncord.raft.engine.pysyncobj_base import LEADER, NO_OP, Message
 from croncord.raft.engine.reads import Reads
+
+_log = logging.getLogger(__name__)
 
 ASK_SECONDS = 0.3
 
@@ -31,6 +35,7 @@ class Bootstrap(Reads, Membership):
     def prepare(self) -> None:
         super().prepare()
         self._pristine: set[str] = set()
+        self._with_other_list: set[str] = set()
         self._asked_at = 0.0
         self.born_at = self.now()
         """Time since which this node remembers all its votes and acknowledgements."""
@@ -46,7 +51,8 @@ class Bootstrap(Reads, Membership):
     def recover(self) -> None:
         """Found a single-node group immediately."""
         super().recover()
-        if self.me is not None and not self.peers and self.log.first_index > 0:
+        # A wiped first node also has no peers while it copies the entries from before they joined.
+        if self.me is not None and not self.peers and self.is_pristine():
             self.log.found()
 
     def may_vote(self, message: Message) -> bool:
@@ -71,23 +77,37 @@ class Bootstrap(Reads, Membership):
 
     def on_message(self, node: Node, message: Message) -> None:
         if message["type"] == "hello":
-            self.send(node, {"type": "hello_ok", "pristine": self.is_pristine()})
+            answer = {"pristine": self.is_pristine(), "voters": list(self.members())}
+            self.send(node, {"type": "hello_ok", **answer})
         elif message["type"] == "hello_ok":
-            self._on_hello_ok(node, pristine=message["pristine"])
+            self._on_hello_ok(node, message)
         elif message["type"] == "admitted":
             self._on_admitted(node, message)
         else:
             super().on_message(node, message)
 
-    def _on_hello_ok(self, node: Node, *, pristine: bool) -> None:
+    def _on_hello_ok(self, node: Node, message: Message) -> None:
         if self.is_founded() or node not in self.peers:
             return
-        if not pristine:
+        if not message["pristine"]:
             self.become_joiner()
+            return
+        voters = list(self.members())
+        if message.get("voters", voters) != voters:  # releases up to 0.4.0 send no list
+            self._note_other_list(node)
             return
         self._pristine.add(node.id)
         if self.is_pristine() and self._pristine >= {peer.id for peer in self.peers}:
             self.log.found()
+
+    def _note_other_list(self, node: Node) -> None:
+        if node.id not in self._with_other_list:
+            self._with_other_list.add(node.id)
+            _log.warning(
+                "not founding a cluster with %s, which has a different peer list. If no cluster forms, "
+                "start all nodes with the same list",
+                node.id,
+            )
 
     def become_joiner(self) -> None:
         """Drop the founding entry, so that the whole log comes from the existing group."""

@@ -28,7 +28,6 @@ class Removal(Joining, Transfer):
         """Adopt the membership, addresses and feature level from the replicated state."""
         self.roster = roster
         self.transport.addresses = roster.addresses
-        self.transport.level = roster.level
         self.log.reach_level(roster.level)
         self._refuse_removed()
 

@@ -15,9 +15,12 @@ a client that also accepts that secret continues with it. Without a secret (loop
 are exchanged and frames are unencrypted.
 
 Above feature level 1, the level is appended to the protocol name. Release a8960ff rejects such a
-protocol, and later releases compare the level with the one they support. The process's instance ID
-follows the random bytes of the nonce, because releases up to 0.3.0 reject unknown hello fields but
-accept a nonce of any length.
+protocol, and later releases compare the level with the one they support.
+
+Earlier releases reject unknown hello fields, so later additions are in the nonce; the ephemeral key
+alone makes a hello unique. Its first 16 bytes are a marker, a flag for the leader and a hash of the
+cluster ID. They are random if the node has no ID yet, and up to release 0.4.0. The process's
+instance ID follows.
 """
 
 import hashlib
@@ -40,7 +43,8 @@ _LEVEL_MARK: Final = ", level "
 HELLO_BYTES_MAX: Final = 1024
 TAG_BYTES: Final = 16
 PROOF_BYTES: Final = 32
-_RANDOM_BYTES: Final = 16
+_NONCE_HEAD: Final = struct.Struct("7s?8s")
+_CLUSTER_MARK: Final = b"cluster"
 
 
 class HandshakeError(Exception):
@@ -69,7 +73,23 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     @property
     def instance(self) -> str:
         """The process's instance ID (see `DuplicateGuard`). Empty for releases up to 0.3.0."""
-        return self.nonce[_RANDOM_BYTES:].decode(errors="replace")
+        return self.nonce[_NONCE_HEAD.size :].decode(errors="replace")
+
+    @property
+    def is_leader(self) -> bool:
+        return self.nonce.startswith(_CLUSTER_MARK + b"\x01")
+
+    def is_foreign_to(self, cluster_id: str) -> bool:
+        """Whether both nodes know their cluster, and it is not the same."""
+        if not cluster_id or not self.nonce.startswith(_CLUSTER_MARK):
+            return False
+        return not self.nonce.startswith(_nonce_head(cluster_id, is_leader=self.is_leader))
+
+
+def _nonce_head(cluster_id: str, *, is_leader: bool) -> bytes:
+    if not cluster_id:
+        return os.urandom(_NONCE_HEAD.size)
+    return _NONCE_HEAD.pack(_CLUSTER_MARK, is_leader, hashlib.sha256(cluster_id.encode()).digest())
 
 
 _decoder = msgspec.msgpack.Decoder(Hello)
@@ -115,6 +135,8 @@ class Handshake:
         disk: str = "",
         instance: str = "",
         level: int = 1,
+        cluster_id: str = "",
+        is_leader: bool = False,
         accepted: Sequence[bytes] = (),
     ) -> None:
         self._secret = secret
@@ -129,7 +151,7 @@ class Handshake:
                 name=name,
                 address=address,
                 sealed=secret is not None,
-                nonce=os.urandom(_RANDOM_BYTES) + instance.encode(),
+                nonce=_nonce_head(cluster_id, is_leader=is_leader) + instance.encode(),
                 public=public,
                 disk=disk,
             )

@@ -55,8 +55,13 @@ FIELDS: Final[dict[str, dict[str, type | tuple[type, ...]]]] = {
     },
     "snapshot_at": {"term": int, "index": int, "offset": int, "gap": bool},
 }
-_OPTIONAL_FIELDS: Final[dict[str, type | tuple[type, ...]]] = {"acknowledged": int, "held": dict}
-"""Optional fields that a leader sends since 0.2.0. See `Rollback`."""
+_OPTIONAL_FIELDS: Final[dict[str, type | tuple[type, ...]]] = {
+    "acknowledged": int,
+    "held": dict,
+    "cluster": str,
+    "voters": list,
+}
+"""Fields that earlier releases omit and ignore. See `Rollback`, `Histories` and `Bootstrap`."""
 _APPEND_BODY = {"prevLogIdx": int, "prevLogTerm": int, "entries": list}
 _PROCESS: Final = [str, str, str, int, int]
 """A row of `processes`; see `duplicates.Process`."""

@@ -20,7 +20,7 @@ from pysyncobj.transport import Transport
 
 from croncord.domain.feature_level import LEVEL
 from croncord.errors import DuplicateMember
-from croncord.raft.engine.membership import voter
+from croncord.raft.engine.membership import Member, voter
 from croncord.raft.engine.pysyncobj_base import Halted
 from croncord.raft.wire.connection import Connection
 from croncord.raft.wire.duplicates import DuplicateGuard, Process, decode_process
@@ -45,6 +45,13 @@ REPORT_SECONDS: Final = 1.0
 """How often the connected processes are reported to the peers, besides at every change."""
 _QUIET_LOG_SECONDS: Final = 30.0
 _HAS_RIVAL: Final = "it is not the only process that runs under this name"
+_IS_FOREIGN: Final = "it belongs to a different cluster"
+_FOREIGN_SECONDS: Final = 10.0
+"""How long a node of another cluster is reported after its last handshake."""
+
+
+class _ForeignNode(Member):
+    """A node of another cluster. Its messages never reach the engine."""
 
 
 class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no types
@@ -86,6 +93,9 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         """The disk ID that this node sends in its hello."""
         self.level = 1
         """The cluster feature level that this node sends in its hello."""
+        self.cluster_id = ""
+        self.is_leader = False
+        self._foreign_at: dict[str, float] = {}
         self._unknown_level = 0
         self.advertised = ""
         """The address that other nodes connect to. Empty means the listen address."""
@@ -153,6 +163,11 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         for connection, hello in list(self._hellos.items()):
             if hello.disk in disks:
                 self._dismiss(connection)
+
+    def disconnect(self, node: Node) -> None:
+        """Close the connection to a node that has turned out to belong to another cluster."""
+        if connection := self._connections.get(node.id):
+            connection.close(_IS_FOREIGN)
 
     def _dismiss(self, connection: Connection) -> None:
         connection.send({"type": "gone"})
@@ -288,6 +303,8 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
             disk=self.disk,
             instance=self._instance,
             level=self.level,
+            cluster_id=self.cluster_id,
+            is_leader=self.is_leader,
             secret=self._secret,
             accepted=self._accepted,
             is_client=is_client,
@@ -325,7 +342,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
             self._wrap(sock, self._server_stream(sock), is_client=False)
 
     def _on_open(self, connection: Connection, theirs: Hello) -> Node | None:
-        """Admit an authenticated node, replacing its older connection."""
+        """Return the authenticated node, or None to decline its connection."""
         self._handshaking.discard(connection)
         expected = next((n for n, c in self._dialling.items() if c is connection), None)
         if expected is not None:
@@ -333,6 +350,37 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         if name_error := self._name_error(theirs.name, expected, connection.peer_names):
             self._log_failure(expected or theirs.name, name_error)
             return None
+        if theirs.is_foreign_to(self.cluster_id):
+            return self._decline_foreign(connection, theirs)
+        return self._admit(connection, theirs)
+
+    def _decline_foreign(self, connection: Connection, theirs: Hello) -> Node:
+        connection.node = node = _ForeignNode(theirs.name, theirs.address)
+        self._foreign_at[theirs.name] = time.monotonic()
+        self._log_failure(theirs.name, _IS_FOREIGN)
+        self._report_foreign(node, is_leader=theirs.is_leader)
+        if connection.is_client:
+            self._handshaking.add(connection)  # until the server has read the proof and responded
+        elif theirs.disk in self._refused:
+            self._dismiss(connection)
+        else:
+            connection.flush()
+            connection.close(_IS_FOREIGN)
+        return node
+
+    def _report_foreign(
+        self, node: Node, *, is_leader: bool = False, refuses_disk: bool = False
+    ) -> None:
+        report = {"type": "foreign", "is_leader": is_leader, "refuses_disk": refuses_disk}
+        self._onMessageReceived(node, report)
+
+    def foreign_nodes(self) -> tuple[str, ...]:
+        """Return the nodes of other clusters that were refused recently. Any thread."""
+        since = time.monotonic() - _FOREIGN_SECONDS
+        return tuple(sorted(name for name, at in self._foreign_at.copy().items() if at > since))
+
+    def _admit(self, connection: Connection, theirs: Hello) -> Node | None:
+        """Admit a node of this cluster, replacing its older connection."""
         if theirs.level > LEVEL:
             self._unknown_level = theirs.level
             return None
@@ -351,6 +399,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
             older.close("it reconnected")
         self._connections[key] = connection
         self._unreached.pop(key, None)
+        self._foreign_at.pop(key, None)
         self._hellos[connection] = theirs
         connection.node = node
         if self._is_guarded(theirs):
@@ -390,6 +439,9 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         connection.close(_HAS_RIVAL)
 
     def _on_message(self, node: Node, message: Message) -> None:
+        if isinstance(node, _ForeignNode):
+            self._report_foreign(node, refuses_disk=message["type"] == "gone")
+            return
         if message["type"] not in {"connected", "duplicate"}:
             self._onMessageReceived(node, message)
             return

@@ -10,12 +10,21 @@ from typing import NamedTuple
 import msgspec
 
 from croncord import __version__
+from croncord.domain.divergence import superseded_check
 from croncord.domain.health import Health
 from croncord.domain.jobs.schedule_preview import iso_or_none
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
 from croncord.domain.notifications.delay_alert import WINDOW_MINUTES
-from croncord.errors import Conflict, FieldError, Invalid, NoLeader, NotFound, ScheduleError
+from croncord.errors import (
+    Conflict,
+    FieldError,
+    Forbidden,
+    Invalid,
+    NoLeader,
+    NotFound,
+    ScheduleError,
+)
 from croncord.operations import Input, ReadInput
 from croncord.operations.cluster import (
     GET_CLUSTER,
@@ -127,6 +136,16 @@ def cluster_delay(state: ClusterState, now: datetime) -> ClusterDelay:
     )
 
 
+def _superseded_by(status: ReplicaStatus) -> str:
+    return status.superseded_by.name if status.superseded_by else ""
+
+
+def _why_no_leader(status: ReplicaStatus) -> str:
+    if leader := _superseded_by(status):
+        return superseded_check(status.name, leader).message
+    return status.refusal or "no known leader"
+
+
 class Freshness(NamedTuple):
     """The leader that this node knows, and the age of its local state."""
 
@@ -207,6 +226,7 @@ class ClusterService:
             level=level_view(state),
             elsewhere=self._watch.elsewhere(),
             refusal=status.refusal,
+            superseded_by=_superseded_by(status),
         )
 
     async def nodes(self, wanted: NodeFilter = ALL_NODES, *, stale: bool = False) -> list[NodeView]:
@@ -338,7 +358,7 @@ class ClusterService:
         """Return why this node is not a caught-up member with a leader; empty if ready."""
         status = self._state_client.replica.status()
         if status.refusal or not self.freshness().has_leader:
-            return status.refusal or "no known leader"
+            return _why_no_leader(status)
         own = next((node for node in self._watch.views() if node.name == self._name), None)
         if status.commit_index - status.applied_index > LAG_MAX:
             return (
@@ -355,9 +375,10 @@ class ClusterService:
         return ""
 
     def peer_status(self, raft: str) -> PeerStatus:
-        """Return the leader for a peer that has none. `raft` is this node's Raft address."""
+        """Return this node's status for a peer. `raft` is this node's Raft address."""
         freshness, state = self.freshness(), self._state_client.state
         leader = state.nodes.get(freshness.leader or "")
+        status = self._state_client.replica.status()
         return PeerStatus(
             name=self._name,
             cluster_id=state.cluster_id,
@@ -365,7 +386,17 @@ class ClusterService:
             leader=freshness.leader,
             leader_raft=leader.raft if leader else "",
             has_leader=freshness.has_leader,
+            voters=status.members,
+            applied_index=status.applied_index,
+            digest=state.digest(),
+            superseded_by=_superseded_by(status),
         )
+
+    def check_peer_cluster(self, cluster_id: str) -> None:
+        """Raise Forbidden if the calling node has another history, so that no stored data mixes."""
+        known = {cluster_id, self._state_client.state.cluster_id} - {""}
+        if len(known) > 1 or self._state_client.replica.status().superseded_by is not None:
+            raise Forbidden(f"{self._name} belongs to a different cluster than the calling node")
 
     def status_summary(self) -> str:
         """Return a one-line status of this node and the cluster, for the process status."""

@@ -22,6 +22,7 @@ class Roster(msgspec.Struct, frozen=True):
     """Former node name by removed disk."""
     level: int = 1
     """The cluster feature level. A release that does not support it must not participate."""
+    cluster_id: str = ""
 
     def admits(self, name: str, disk: str) -> bool:
         """Check whether a joining node was admitted with this disk."""
@@ -44,7 +45,10 @@ class Roster(msgspec.Struct, frozen=True):
 
 
 def roster_of(
-    nodes: Mapping[str, Node], removed: Mapping[str, RemovedNode], level: int = 1
+    nodes: Mapping[str, Node],
+    removed: Mapping[str, RemovedNode],
+    level: int = 1,
+    cluster_id: str = "",
 ) -> Roster:
     """Build the roster from the state's tables. Workers are excluded."""
     members = [node for node in nodes.values() if node.role != "worker"]
@@ -53,6 +57,7 @@ def roster_of(
         {node.name: node.raft for node in members},
         {disk: record.name for disk, record in removed.items()},
         level,
+        cluster_id,
     )
 
 

@@ -1,0 +1,34 @@
+"""Messages about a node whose replicated state is not that of its cluster."""
+
+from collections.abc import Sequence
+
+from croncord.domain.health import HealthCheck, named
+
+CHECK = "consistency"
+
+
+def recovery_advice(name: str) -> str:
+    return (
+        f"On {name}, save any jobs that only it has with `croncord job export`. Then stop it, move its "
+        'data directory away, and join it to the cluster again. See "Recovering a diverged node" in '
+        "docs/operations.md."
+    )
+
+
+def foreign_check(names: Sequence[str]) -> HealthCheck:
+    message = (
+        f"refusing connections with a different cluster that has the same secret: {named(names)}"
+    )
+    advice = "If both clusters have the same jobs, the jobs can run twice. Decide which cluster to keep. "
+    return HealthCheck(
+        CHECK, "bad", message, advice + recovery_advice("each node of the other cluster")
+    )
+
+
+def superseded_check(name: str, leader: str) -> HealthCheck:
+    """Return the check for a node that ran alone although it is a member of a working cluster."""
+    message = (
+        f"{name} is a member of the cluster that {leader} leads, but its data directory holds a separate "
+        "single-node cluster, so it accepts no changes and starts no runs"
+    )
+    return HealthCheck(CHECK, "bad", message, recovery_advice(name))

@@ -1,0 +1,164 @@
+"""Wiped and restored first nodes, swapped addresses and longer peer lists, on real processes."""
+
+import contextlib
+import json
+import shutil
+import signal
+from datetime import UTC, datetime
+
+import pytest
+from fleet import FleetNode, free_ports, wait_for
+from growing_fleet import GrowingFleet, wipe
+from releases import releases
+from script_probes import EverySecond
+
+pytestmark = pytest.mark.cluster
+
+
+def fleet_with_secret(directory, release=None):
+    fleet = GrowingFleet(directory)
+    fleet["n1"]._arguments += ["--secret-file", str(directory / "secret")]
+    fleet["n1"].release = release
+    return fleet
+
+
+def grow_to_three(fleet):
+    for name in ("n2", "n3"):
+        node = fleet.machine(name)
+        node.release = fleet["n1"].release
+        fleet.give(node, fleet.make_token()["token"])
+        fleet.take(node)
+    fleet.wait_voters("n1", "n2", "n3")
+
+
+def create_job(node, name):
+    node.post("/api/v1/jobs", {"name": name, "schedule": "@manual", "script": "true"})
+
+
+def jobs_of(node):
+    return {job["name"] for job in node.get("/api/v1/jobs")["items"]}
+
+
+def cluster_of(node):
+    return node.get("/api/v1/cluster?stale=allow")
+
+
+def doctor(fleet, node):
+    result = fleet.command("doctor", "--json", "--url", node.url)
+    checks = [it for it in json.loads(result.stdout) if it["verdict"] == "bad"]
+    assert result.returncode == bool(checks)
+    return " ".join(f"{it['message']}. {it['advice']}" for it in checks)
+
+
+def wait_consistent(fleet):
+    def verdicts(node):
+        return [it["verdict"] for it in node.get("/api/v1/cluster/consistency")["items"]]
+
+    fleet.wait_ready()
+    wait_for(lambda: all(verdicts(it) == ["ok"] for it in fleet.nodes), what="equal digests")
+
+
+@contextlib.contextmanager
+def first_node_alone(fleet, disk=None):
+    """Restart n1 with an empty disk or that one. The others reach it only after the block."""
+    first = fleet["n1"]
+    first.stop()
+    wipe(first)
+    if disk:
+        shutil.copytree(disk, first.data_dir)
+    others = fleet.leader_first()
+    for node in others:
+        node.signal(signal.SIGSTOP)
+    first.start()
+    wait_for(first.is_ready, what="n1 to run alone")
+    yield first
+    for node in others:
+        node.signal(signal.SIGCONT)
+
+
+def restart_empty(node):
+    node.stop()
+    wipe(node)
+    node.start()
+
+
+def test_a_wiped_or_restored_first_node_never_merges_with_its_cluster(tmp_path):
+    with fleet_with_secret(tmp_path) as fleet:
+        first = fleet["n1"]
+        create_job(first, "old")
+        first.stop()
+        shutil.copytree(first.data_dir, tmp_path / "first-disk")
+        fleet.start_cluster()
+        grow_to_three(fleet)
+        ticks = EverySecond(fleet)
+        for disk in (tmp_path / "first-disk", None):
+            with first_node_alone(fleet, disk):
+                create_job(first, "new")
+                fleet.wait_run(first.post("/api/v1/jobs/new/run")["id"], node=first)
+            wait_for(lambda: not first.is_ready(), what="n1 to stop its own cluster")
+            assert b"separate single-node cluster" in first.call("GET", "/readyz").body
+            ticks.wait_runs(3, after=datetime.now(UTC))
+            assert jobs_of(fleet["n2"]) == {"old", "tick"}
+            assert "tick" not in jobs_of(first)
+        refused = first.call("DELETE", "/api/v1/jobs/new")
+        assert (refused.status, b"separate single-node cluster" in refused.body) == (503, True)
+        assert "On n1, save any jobs" in doctor(fleet, first)
+        assert "On n1, save any jobs" in doctor(fleet, fleet["n2"])
+        assert "new" in fleet.command("job", "export", "--url", first.url).stdout
+
+        with first_node_alone(fleet):
+            pass  # without changes of its own, it rejoins by itself
+        wait_consistent(fleet)
+        fleet.wait_voters("n1", "n2", "n3")
+        assert jobs_of(first) == {"old", "tick"}
+        assert len(list(first.data_dir.glob("replaced-*/raft"))) == 1
+        runs = fleet["n2"].get("/api/v1/runs?limit=500")["items"]
+        assert {run["job"] for run in runs} == {"tick"}
+        assert len(set(ticks.times())) == len(ticks.times())
+
+
+def test_an_empty_first_node_rejoins_a_cluster_of_the_previous_release(tmp_path):
+    release = next(it for it in releases() if it.level == 4)
+    with fleet_with_secret(tmp_path, release) as fleet:
+        grow_to_three(fleet)
+        create_job(fleet["n1"], "old")
+        fleet["n1"].release = None
+        with first_node_alone(fleet) as first:
+            wait_for(lambda: cluster_of(first)["level"]["agreed"] > release.level)
+        fleet.wait_ready()
+        assert [jobs_of(node) for node in fleet.nodes] == [{"old"}] * 3
+
+
+def use_peer_list(fleet):
+    peers = [f"--peer={node.name}={node.raft},{node.url}" for node in fleet.nodes]
+    for node in fleet.nodes:
+        node._arguments = ["--secret-file", str(fleet.directory / "secret"), *peers]
+
+
+def test_one_peer_list_founds_extends_and_repairs_a_cluster(tmp_path):
+    fleet = GrowingFleet(tmp_path)
+    use_peer_list(fleet)
+    with fleet:
+        create_job(fleet["n1"], "old")
+        for names in (("n2", "n3"), ("n4", "n5")):
+            fleet.nodes += [FleetNode(fleet, name, *free_ports(2), []) for name in names]
+            use_peer_list(fleet)
+            fleet.start_cluster()
+            fleet.wait_voters(*(node.name for node in fleet.nodes))
+
+        fleet["n5"].stop()
+        assert fleet.command("node", "remove", "n5", "--force").returncode == 0
+        wipe(fleet["n5"])
+        fleet.start_cluster()
+        restart_empty(fleet["n1"])
+        fleet.wait_ready()
+
+        one, other = fleet["n2"], fleet["n3"]
+        one.stop()
+        other.stop()
+        one.url, one.raft, other.url, other.raft = other.url, other.raft, one.url, one.raft
+        use_peer_list(fleet)
+        fleet.start_cluster()
+        wait_consistent(fleet)
+        fleet.wait_voters("n1", "n2", "n3", "n4", "n5")
+        assert [jobs_of(node) for node in fleet.nodes] == [{"old"}] * 5
