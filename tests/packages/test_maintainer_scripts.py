@@ -55,6 +55,11 @@ def test_a_reinstallation_says_how_to_start_a_disabled_service(dpkg):
     assert "invoked" not in output
 
 
+@pytest.mark.parametrize("file", ["deb/control", "croncord.spec"])
+def test_packages_recommend_nothing_that_an_offline_host_would_try_to_download(file):
+    assert "Recommends:" not in (SCRIPTS.parent / file).read_text()
+
+
 def test_git_ignores_the_credentials_and_backups_of_a_deployment():
     ignored = [
         "deploy/ansible/croncord-admin.token",
