@@ -26,8 +26,9 @@ Send an API token in the `Authorization` header. On a node, you can use the admi
 the API from another host, create a token with `croncord token create NAME`.
 
 ```
-TOKEN=$(cat /var/lib/croncord/admin.token)
-curl -H "Authorization: Bearer $TOKEN" http://127.0.0.1:8470/api/v1/jobs
+DATA=/var/lib/croncord
+TOKEN=$(cat $DATA/admin.token)
+CURL_CA_BUNDLE=$DATA/ca.pem curl -H "Authorization: Bearer $TOKEN" "$(cat $DATA/address)/api/v1/jobs"
 ```
 
 Each endpoint below states the role that it requires. See [Access control](access-control.md) for roles and scopes.
