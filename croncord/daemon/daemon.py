@@ -83,6 +83,7 @@ from croncord.node.peers.member_identity import MemberIdentity
 from croncord.node.peers.node_reports import NodeReports
 from croncord.node.peers.reporter import Reporter
 from croncord.node.process.cgroup_root import find_home, label_of
+from croncord.node.process.job_home import configured_files
 from croncord.node.process.runner import ProcessRunner
 from croncord.node.process.syntax_check import SyntaxChecker
 from croncord.node.secret_stores.stores import ExternalStores
@@ -351,7 +352,12 @@ class Daemon(BackgroundTasks):
         groups = find_home(label_of(runs))
         containers = container_settings(settings, os.environ)
         runner = ProcessRunner(
-            runs, self._logs, clock.machine, groups=groups, containers=containers
+            runs,
+            self._logs,
+            clock.machine,
+            groups=groups,
+            containers=containers,
+            node_files=configured_files(settings),
         )
         journal = FileJournal(settings.data_dir / "agent.journal", boot=boot_id())
         journal.open()

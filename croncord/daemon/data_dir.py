@@ -19,10 +19,18 @@ import sys
 from collections.abc import Iterable, Mapping
 from datetime import datetime
 from pathlib import Path
-from typing import Final, NoReturn
+from typing import NoReturn
 
 import msgspec
 
+from croncord.config.data_files import (
+    HISTORY_FILES,
+    MEMBER_FILES,
+    OTHER_FILES,
+    REPLACED_PREFIX,
+    RESTORING,
+    SIGNS_OF_USE,
+)
 from croncord.config.node_identity import NodeIdentity, StoredIdentity, no_stored_identity
 from croncord.config.settings import Settings, read_secret
 from croncord.domain.jobs.schedule_preview import iso_utc
@@ -33,21 +41,6 @@ from croncord.protocol.worker import OwnKey
 from croncord.text.os_errors import os_error_text
 
 log = logging.getLogger(__name__)
-
-RESTORING: Final = "restoring"
-_HISTORY_FILES: Final = ("raft", "logs", "ledger", "audit", "sources", "age", "introduced")
-_MEMBER_FILES: Final = (*_HISTORY_FILES, "reserve", "admin.token", "address", "tls")
-"""Files and directories that only a member has."""
-_SIGNS_OF_USE: Final = ("raft", "cluster.json", "removed.json", "cluster.secret")
-_OTHER_FILES: Final = (
-    "runs",
-    "agent.journal",
-    "worker.key",
-    "ca.pem",
-    "cluster-ca.pem",
-    "node.json",
-    RESTORING,
-)
 
 
 class ClusterRecord(msgspec.Struct, frozen=True, kw_only=True):
@@ -273,7 +266,7 @@ class DataDir:
         """Delete the stores of a former member that has become a worker."""
         if not self.is_worker_dir:
             return
-        for path in (self._data_dir / name for name in _MEMBER_FILES):
+        for path in (self._data_dir / name for name in MEMBER_FILES):
             if path.is_dir():
                 shutil.rmtree(path)
             else:
@@ -282,22 +275,22 @@ class DataDir:
     @property
     def was_used(self) -> bool:
         """Whether the directory holds data or credentials of any cluster."""
-        return any((self._data_dir / name).exists() for name in _SIGNS_OF_USE)
+        return any((self._data_dir / name).exists() for name in SIGNS_OF_USE)
 
     def move_aside(self, at: datetime) -> Path:
         """Move the node's files into a new subdirectory and return its path. Other files stay."""
         # In this order the directory still counts as used if the move is interrupted.
-        others = [name for name in (*_MEMBER_FILES, *_OTHER_FILES) if name not in _SIGNS_OF_USE]
-        return self._move((*others, *_SIGNS_OF_USE), at)
+        others = [name for name in (*MEMBER_FILES, *OTHER_FILES) if name not in SIGNS_OF_USE]
+        return self._move((*others, *SIGNS_OF_USE), at)
 
     def replace_history(self, at: datetime) -> Path:
         """Move the data of the node's own cluster aside. Its name and credentials stay."""
-        target = self._move(_HISTORY_FILES, at)
+        target = self._move(HISTORY_FILES, at)
         self.store_cluster_record(msgspec.structs.replace(self.record(), replaces_history=False))
         return target
 
     def _move(self, names: Iterable[str], at: datetime) -> Path:
-        target = self._data_dir / f"replaced-{at:%Y%m%dT%H%M%S.%fZ}"
+        target = self._data_dir / f"{REPLACED_PREFIX}{at:%Y%m%dT%H%M%S.%fZ}"
         target.mkdir(mode=0o700)
         for name in names:
             with contextlib.suppress(FileNotFoundError):

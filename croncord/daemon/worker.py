@@ -39,6 +39,7 @@ from croncord.node.files.watcher import FileWatcher
 from croncord.node.host.instance import instance_id
 from croncord.node.host.vitals import VitalsProbe
 from croncord.node.process.cgroup_root import find_home, label_of
+from croncord.node.process.job_home import configured_files
 from croncord.node.process.runner import ProcessRunner
 from croncord.node.secret_stores.stores import ExternalStores
 from croncord.node.shim.kill import boot_id
@@ -194,7 +195,12 @@ class Worker:
         groups = find_home(label_of(runs))
         containers = container_settings(settings, os.environ)
         self._runner = ProcessRunner(
-            runs, self._outputs, self._clock, groups=groups, containers=containers
+            runs,
+            self._outputs,
+            self._clock,
+            groups=groups,
+            containers=containers,
+            node_files=configured_files(settings),
         )
         self._journal = FileJournal(settings.data_dir / "agent.journal", boot=boot_id())
         self._scans = ScanProcesses()

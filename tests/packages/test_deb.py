@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from debian_packages import next_release
+from manual import blocks
 
 ROOT = Path(__file__).parents[2]
 
@@ -25,27 +26,25 @@ def run(*command, **options):
 
 
 class Debian:
-    """A system in a directory, with this machine's way to the package archive."""
+    """A system in a directory that has Python and no network."""
 
     def __init__(self, path):
         self.path = path
-        run("debootstrap", "--variant=minbase", "bookworm", str(path))
-        shutil.copy("/etc/resolv.conf", path / "etc/resolv.conf")
+        run("debootstrap", "--variant=minbase", "--include=python3", "bookworm", str(path))
 
-    def do(self, script, *, alone=True):
-        """Run a shell script there; with a network, processes and mounts of its own unless it is to fetch."""
+    def do(self, script):
+        """Run a shell script there, with a network, processes and mounts of its own."""
         inside = (
             'mount -t proc proc "$0/proc"; mount --bind /dev "$0/dev"; '
             'unset PYTHONPYCACHEPREFIX; exec chroot "$0" sh -ec "$1"'
         )
-        kinds = ["--mount", "--pid", "--fork", *(["--net"] if alone else [])]
-        network = "ip link set lo up; " if alone else ""
+        kinds = ["--mount", "--pid", "--fork", "--net"]
+        network = "ip link set lo up; "
         return run("unshare", *kinds, "sh", "-ec", network + inside, str(self.path), script)
 
     def install(self, package):
-        shutil.copy(package, self.path / "root/croncord.deb")
-        apt = "apt-get install -y --no-install-recommends /root/croncord.deb"
-        return self.do(f"export DEBIAN_FRONTEND=noninteractive; apt-get update; {apt}", alone=False)
+        shutil.copy(package, self.path / "root/croncord_new.deb")
+        return self.do("cd /root; " + blocks("install.md", "Debian")[0].replace("…", "new"))
 
 
 @pytest.fixture(scope="module")
@@ -84,9 +83,9 @@ def test_from_a_bare_system_to_a_run_and_back(package, next_package, tmp_path):
         f"setpriv --reuid croncord --regid croncord --init-groups {check}"
     )
 
-    first = "echo 'echo it is $(id -un)' >/tmp/it.sh; croncord job create it --script /tmp/it.sh"
+    first = "echo 'echo it is $(id -un) in $PWD' >/tmp/it.sh; croncord job create it --script /tmp/it.sh"
     ran = debian.do(NODE % f"{first}; croncord job run it --follow")
-    assert "it is croncord" in ran
+    assert "it is croncord in /var/lib/croncord/job-home" in ran
 
     assert "Setting up croncord" in debian.install(next_package)
     assert "it is croncord" in debian.do(NODE % "croncord job run it --follow")

@@ -27,14 +27,14 @@ def next_wheel(wheel, tmp_path_factory):
 
 
 @pytest.fixture(scope="module")
-def lab(tmp_path_factory):
-    """Three bare hosts."""
+def lab(request, tmp_path_factory):
+    """Bare hosts: three, or as many as the module's `HOSTS` says."""
     program = os.environ.get("CRONCORD_TEST_HOSTS")
     if not program:
         pytest.skip("CRONCORD_TEST_HOSTS names no program that makes hosts; see run.sh beside this")
     found = Lab(program, tmp_path_factory.mktemp("rollout"))
     found.down()
-    found.up(3)
+    found.up(getattr(request.module, "HOSTS", 3))
     yield found
     if not os.environ.get("CRONCORD_TEST_KEEP_HOSTS"):
         found.down()

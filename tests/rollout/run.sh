@@ -6,7 +6,8 @@
 #
 # Given or made: CRONCORD_TEST_PYTHON (with croncord's test requirements; .venv/bin/python),
 # CRONCORD_TEST_ANSIBLE (ansible-playbook; a virtual environment in build/rollout),
-# CRONCORD_TEST_WHEEL (built), CRONCORD_TEST_WHEELHOUSE (downloaded), CRONCORD_TEST_PACKAGE (a .deb, built).
+# CRONCORD_TEST_WHEEL (built), CRONCORD_TEST_WHEELHOUSE (downloaded), CRONCORD_TEST_PACKAGE (a .deb, built),
+# CRONCORD_TEST_OLD_PACKAGE (the .deb of release 0.4.0, built).
 # To upgrade from another version name its wheel in CRONCORD_TEST_WHEEL and this one's in CRONCORD_TEST_NEXT_WHEEL.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -35,5 +36,12 @@ if [ -z "${CRONCORD_TEST_PACKAGE:-}" ]; then
   make --silent deb
   CRONCORD_TEST_PACKAGE=$(ls -t "$PWD"/dist/croncord_*+deb12_*.deb | head -1)
 fi
+if [ -z "${CRONCORD_TEST_OLD_PACKAGE:-}" ]; then
+  [ -d "$work/old" ] || git clone --quiet . "$work/old"
+  git -C "$work/old" checkout --quiet 9111ae15
+  make --silent -C "$work/old" deb
+  CRONCORD_TEST_OLD_PACKAGE=$(ls "$work"/old/dist/croncord_*.deb)
+fi
+export CRONCORD_TEST_OLD_PACKAGE
 export CRONCORD_TEST_HOSTS CRONCORD_TEST_ANSIBLE CRONCORD_TEST_WHEEL CRONCORD_TEST_WHEELHOUSE CRONCORD_TEST_PACKAGE
 exec "$python" -m pytest -m slow "${CRONCORD_TEST_SUITE:-tests/rollout}" "$@"

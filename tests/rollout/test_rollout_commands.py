@@ -3,66 +3,13 @@
 The tests build on each other and run in the order in which they stand here.
 """
 
-import json
-import os
 import re
-import subprocess
-import textwrap
-from pathlib import Path
 
 import pytest
-from ssh_hosts import wait_for
+from manual import blocks
+from ssh_hosts import Shell, wait_for
 
 pytestmark = pytest.mark.slow
-
-DOCS = Path(__file__).parents[2] / "docs"
-
-
-def blocks(page, heading):
-    """Return the code blocks under a heading of the manual."""
-    section = re.split(r"\n#+ ", (DOCS / page).read_text().split(f"# {heading}\n")[1])[0]
-    found = re.findall(r"```\n(.*?)```", section, re.DOTALL)
-    return [textwrap.dedent(block).strip() for block in found]
-
-
-class Shell:
-    """Root's shell on a host."""
-
-    def __init__(self, lab, host):
-        self.lab, self.name, self.address = lab, host.name, host.address
-
-    def __call__(self, commands, *, status=0):
-        done = self.lab.run("ssh", self.name, f"set -e\n{commands}", check=False)
-        assert done.returncode == status, f"{self.name}: {commands}\n{done.stdout}\n{done.stderr}"
-        return done
-
-    def json(self, command):
-        return json.loads(self(f"croncord {command} --json").stdout)
-
-    def put(self, name, content):
-        command = [self.lab.program, "ssh", self.name, f"cat > {name}"]
-        subprocess.run(command, input=content, check=True)
-
-    def get(self, name):
-        command = [self.lab.program, "ssh", self.name, f"cat {name}"]
-        return subprocess.run(command, capture_output=True, check=True).stdout
-
-    def install(self, command):
-        self.put("croncord_new.deb", Path(os.environ["CRONCORD_TEST_PACKAGE"]).read_bytes())
-        self(command.replace("…", "new"))
-
-    def twice(self, command):
-        """Run a setup command, and check that repeating it neither restarts nor changes the node."""
-        first = self(command)
-        state = "systemctl show -p InvocationID croncord; cat /etc/croncord/croncord.toml"
-        before = self(state).stdout
-        assert "already" in self(command).stdout
-        assert self(state).stdout == before
-        assert not self("find /var/lib/croncord ! -user croncord").stdout
-        return first
-
-    def node_states(self):
-        return {node["name"]: node["state"] for node in self.json("node list")}
 
 
 @pytest.fixture(scope="module")

@@ -18,6 +18,7 @@ import os
 import re
 import shutil
 import subprocess
+import tempfile
 import time
 from pathlib import Path
 from typing import NamedTuple
@@ -195,6 +196,60 @@ class Lab:
             return run if run.get("state") in (states or ENDED) else None
 
         return wait_for(reached, seconds, f"run {run_id} in {states or ENDED}")
+
+
+class Shell:
+    """Root's shell on a host."""
+
+    def __init__(self, lab, host):
+        self.lab, self.name, self.address = lab, host.name, host.address
+
+    def __call__(self, commands, *, status=0):
+        done = self.lab.run("ssh", self.name, f"set -e\n{commands}", check=False)
+        assert done.returncode == status, f"{self.name}: {commands}\n{done.stdout}\n{done.stderr}"
+        return done
+
+    def json(self, command):
+        return json.loads(self(f"croncord {command} --json").stdout)
+
+    def put(self, name, content):
+        command = [self.lab.program, "ssh", self.name, f"cat > {name}"]
+        subprocess.run(command, input=content, check=True)
+
+    def get(self, name):
+        command = [self.lab.program, "ssh", self.name, f"cat {name}"]
+        return subprocess.run(command, capture_output=True, check=True).stdout
+
+    def install(self, command, package=None):
+        self.put(
+            "croncord_new.deb", Path(package or os.environ["CRONCORD_TEST_PACKAGE"]).read_bytes()
+        )
+        self(command.replace("…", "new"))
+
+    def add_packages(self, *names):
+        """Install Debian packages. This machine downloads them, so it needs the host's Debian release."""
+        with tempfile.TemporaryDirectory() as place:
+            Path(place, "status").write_bytes(self.get("/var/lib/dpkg/status"))
+            options = [f"-oDir::State::status={place}/status", f"-oDir::Cache={place}"]
+            options += ["-oDebug::NoLocking=1", "--download-only", "--no-install-recommends"]
+            subprocess.run(["apt-get", "install", "-qq", *options, *names], check=True)
+            self.put("debs.tar", subprocess.check_output(["tar", "-cC", place, "archives"]))
+        self(
+            "tar xf debs.tar; mv archives/*.deb /tmp; dpkg -i /tmp/*.deb || dpkg -iE /tmp/*.deb"
+        )  # twice for Pre-Depends
+
+    def twice(self, command):
+        """Run a setup command, and check that repeating it neither restarts nor changes the node."""
+        first = self(command)
+        state = "systemctl show -p InvocationID croncord; cat /etc/croncord/croncord.toml"
+        before = self(state).stdout
+        assert "already" in self(command).stdout
+        assert self(state).stdout == before
+        assert not self("find /var/lib/croncord ! -user croncord").stdout
+        return first
+
+    def node_states(self):
+        return {node["name"]: node["state"] for node in self.json("node list")}
 
 
 def wait_for(check, seconds: float, what: str):

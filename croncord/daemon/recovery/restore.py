@@ -24,10 +24,11 @@ from croncord.cli.output import echo, note, print_json
 from croncord.cli.parser import Verbs
 from croncord.cli.progress import Progress
 from croncord.clock import SystemClock, to_milliseconds
+from croncord.config.data_files import RESTORING
 from croncord.config.loading import load_settings
 from croncord.config.settings import Settings, read_secret
 from croncord.daemon.auto_tls import store_ca
-from croncord.daemon.data_dir import RESTORING, DataDir
+from croncord.daemon.data_dir import DataDir
 from croncord.daemon.recovery.unpack import Unpacking, check_backup, clean, open_backup, used_parts
 from croncord.daemon.setup.ownership import checked_place_of, service_user
 from croncord.daemon.setup.stopped_node import CONFIG_HELP, config_file, editing

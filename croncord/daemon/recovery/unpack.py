@@ -9,7 +9,7 @@ from typing import BinaryIO, Final
 
 import msgspec
 
-from croncord.daemon.data_dir import RESTORING
+from croncord.config.data_files import RESTORING
 from croncord.domain.audit.entry import AuditEntry
 from croncord.domain.backup_format import BackupReader, Frame, Header, OutputPiece, read_backup
 from croncord.domain.runs.record import Run

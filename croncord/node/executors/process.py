@@ -8,6 +8,7 @@ from croncord.node.pace import FifoThrottle
 from croncord.node.process import launch_spec
 from croncord.node.process.cgroup_root import CgroupRoot
 from croncord.node.process.forker import Meta
+from croncord.node.process.job_home import JobHome
 from croncord.node.process.launcher import Answer, Launcher, plan_of
 from croncord.node.process.supervision import Supervision
 from croncord.node.shim.rundir import StartRefused
@@ -16,9 +17,10 @@ from croncord.protocol.ports import LaunchRequest
 
 class ProcessExecutor:
     def __init__(
-        self, runs: Path, groups: CgroupRoot, launcher: Launcher, pace: FifoThrottle
+        self, runs: Path, home: JobHome, groups: CgroupRoot, launcher: Launcher, pace: FifoThrottle
     ) -> None:
         self._runs = runs
+        self._home = home
         self._groups = groups
         self._launcher = launcher
         self._pace = pace
@@ -30,7 +32,7 @@ class ProcessExecutor:
         return await self._pace.to_thread(partial(self._launch, request, now_ms, supervision))
 
     def _launch(self, request: LaunchRequest, now_ms: int, supervision: Supervision) -> Answer:
-        draft = launch_spec.draw_up(self._runs, request, now_ms, self._groups)
+        draft = launch_spec.draw_up(self._runs, request, now_ms, self._home, self._groups)
         cgroup = launch_spec.cgroup_path(request, draft.order)
         plan = plan_of(draft.order, has_secrets=request.has_secrets)
         with self._launcher.ask_ahead(draft.directory, cgroup, plan) as early:

@@ -35,6 +35,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from croncord.node.process.cgroup_root import NO_GROUPS, CgroupRoot
+from croncord.node.process.job_home import JobHome
 from croncord.node.process.script import prepare_script
 from croncord.node.process.temp_dirs import SHARED_MEMORY, usable_temp_dirs
 from croncord.node.shim import rundir
@@ -146,7 +147,11 @@ class Draft(NamedTuple):
 
 
 def draw_up(
-    runs: Path, request: LaunchRequest, prepared_ms: int, groups: CgroupRoot = NO_GROUPS
+    runs: Path,
+    request: LaunchRequest,
+    prepared_ms: int,
+    job_home: JobHome,
+    groups: CgroupRoot = NO_GROUPS,
 ) -> Draft:
     """Build the launch spec, so that a shim can be requested before it is written.
 
@@ -155,6 +160,7 @@ def draw_up(
     if request.cpu_percent is not None and not groups.holds_cpu:
         raise StartRefused(f"cannot enforce limits.cpu_percent on this node: {groups.lacking}")
     account = job_account(request.user, needs_own_user=request.needs_own_user)
+    account = account._replace(home=job_home.prepare(account.home, account.uid, account.gid))
     prepared = prepare_script(request.script)
     name = directory_name(request.key)
     directory = f"{runs}/{name}"

@@ -22,6 +22,7 @@ from croncord.node.pace import FifoThrottle
 from croncord.node.process import launch_spec, upstream_artifacts
 from croncord.node.process.burst import Burst
 from croncord.node.process.cgroup_root import NO_GROUPS, CgroupRoot
+from croncord.node.process.job_home import JobHome
 from croncord.node.process.launcher import Launcher
 from croncord.node.process.orphaned_attempt import plain_result
 from croncord.node.process.supervision import Supervision, process_end
@@ -60,7 +61,8 @@ class _Attempt(NamedTuple):
 class ProcessRunner:
     """Runs scripts on this host.
 
-    `runs` is a directory that only the runner uses. `groups` is the parent of the runs' cgroups.
+    `runs` is a directory in the data directory that only the runner uses. `groups` is the parent of
+    the runs' cgroups. `node_files` are kept out of the scripts' home directory.
     """
 
     def __init__(
@@ -71,6 +73,7 @@ class ProcessRunner:
         *,
         groups: CgroupRoot = NO_GROUPS,
         containers: "ContainerSettings | None" = None,
+        node_files: Iterable[Path] = (),
         python: str = sys.executable,
     ) -> None:
         self._runs = runs
@@ -80,7 +83,8 @@ class ProcessRunner:
         self._pace = FifoThrottle()
         self._users: dict[str, None] = {}
         self._forker = Launcher(python, runs)
-        self._processes: Executor = ProcessExecutor(runs, groups, self._forker, self._pace)
+        home = JobHome(runs, node_files)
+        self._processes: Executor = ProcessExecutor(runs, home, groups, self._forker, self._pace)
         self._containers: Executor | None = None
         if containers is not None:
             # Nodes without a container runtime do not load this code.

@@ -17,6 +17,7 @@ from waiting import eventually
 
 import croncord
 from croncord.node.process import launch_spec
+from croncord.node.process.job_home import JobHome
 from croncord.node.shim import kill, rundir
 from croncord.protocol.log_frames import END, HEADER_BYTES
 from croncord.protocol.ports import LogKey
@@ -227,7 +228,7 @@ async def test_a_spool_the_disk_lost_does_not_harm_what_the_store_holds(bench, d
 async def test_an_attempt_that_was_ordered_and_never_started_is_dropped_for_good(bench, tmp_path):
     request = bench.request(f"touch {tmp_path}/witness")
     await bench.run("true")
-    launch_spec.write(draft := launch_spec.draw_up(bench.runs, request, 0))
+    launch_spec.write(draft := launch_spec.draw_up(bench.runs, request, 0, JobHome(bench.runs)))
     path = Path(draft.directory)
     assert rundir.take(str(path), {}), "the daemon takes it first"
     await bench.runner._forker.ask(str(path))()

@@ -6,6 +6,7 @@ import os
 import pytest
 
 from croncord.node.process import launch_spec
+from croncord.node.process.job_home import JobHome
 from croncord.node.shim.launch import launch
 
 
@@ -22,7 +23,11 @@ async def test_its_scripts_are_started_by_a_fork(bench, tmp_path, monkeypatch, o
     def refuse(*_arguments, **_options):
         raise NotImplementedError("posix_spawn: setsid unavailable on this platform")
 
-    launch_spec.write(written := launch_spec.draw_up(tmp_path, bench.request("echo hi; exit 3"), 0))
+    launch_spec.write(
+        written := launch_spec.draw_up(
+            tmp_path, bench.request("echo hi; exit 3"), 0, JobHome(tmp_path)
+        )
+    )
     monkeypatch.setattr(os, "posix_spawn", refuse)
     started = launch(written.order)
     _, status = await asyncio.to_thread(os.waitpid, started.pid, 0)

@@ -12,7 +12,7 @@ DOCUMENTATION = """
 module: croncord_secret_cleanup
 short_description: Delete the cluster secret, its copies, and the node certificate from a worker
 description:
-  - Searches the two directories and their copies, such as /var/lib/croncord.bak, without subdirectories.
+  - Searches the two directories and their copies, such as /var/lib/croncord.bak, and no subdirectory but job-home.
   - Outside the files that CronCord and the role create, deletes only files that contain nothing but the secret.
   - Skips a copy of the data directory in which a node is running.
 options:
@@ -54,7 +54,7 @@ def find_files(config_dir: Path, data_dir: Path) -> list[Path]:
     copies = [
         path
         for directory in (config_dir, *_copies(config_dir), data_dir, *data_copies)
-        for path in sorted(directory.glob("*"))
+        for path in sorted((*directory.glob("*"), *directory.glob("job-home/*")))
         if secrets and path not in originals and _content(path) in secrets
     ]
     others = [path / "admin.token" for path in moved_aside]

@@ -71,12 +71,13 @@
     owner: "{{ croncord_owner }}"
     mode: "0700"
 
-- name: Keep the images, settings and registry logins of rootless Podman
+- name: Keep the home directory of jobs, the links into it, and hidden files such as SSH keys and Podman's images
   ansible.builtin.command:
-    argv: [mv, --no-target-directory, "{{ croncord_aside }}/{{ item }}", "{{ croncord_data_dir }}/{{ item }}"]
-    removes: "{{ croncord_aside }}/{{ item }}"
-  loop: [.config, .local]
-  when: croncord_container_runtime == 'podman' and croncord_run_as != 'root'
+    cmd: >-
+      find {{ croncord_aside | quote }}/ -mindepth 1 -maxdepth 1
+      ( -name job-home -o -name job-home.json -o -lname 'job-home/*' -o -name '.*' )
+      -exec mv --target-directory {{ croncord_data_dir | quote }} {} +
+    removes: "{{ croncord_aside }}"
 
 - name: Restore the backup on the first host
   ansible.builtin.command:

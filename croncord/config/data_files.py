@@ -1,0 +1,36 @@
+"""Names of the node's own files in its data directory. All other files there belong to the user."""
+
+from typing import Final
+
+RESTORING: Final = "restoring"
+JOB_HOME: Final = "job-home"
+JOB_HOME_RECORD: Final = "job-home.json"
+REPLACED_PREFIX: Final = "replaced-"
+
+HISTORY_FILES: Final = ("raft", "logs", "ledger", "audit", "sources", "age", "introduced")
+MEMBER_FILES: Final = (*HISTORY_FILES, "reserve", "admin.token", "address", "tls")
+"""Files and directories that only a member has."""
+SIGNS_OF_USE: Final = ("raft", "cluster.json", "removed.json", "cluster.secret")
+OTHER_FILES: Final = (
+    "runs",
+    "agent.journal",
+    "agent.new",
+    "worker.key",
+    "ca.pem",
+    "cluster-ca.pem",
+    "node.json",
+    RESTORING,
+)
+_HOST_FILES: Final = ("lock", "last-failure.json", "lost+found", JOB_HOME, JOB_HOME_RECORD)
+"""These stay when the node's data is replaced."""
+
+_ALL: Final = frozenset(
+    spelling
+    for name in (*MEMBER_FILES, *SIGNS_OF_USE, *OTHER_FILES, *_HOST_FILES)
+    for spelling in (name, f"{name}.new", f".{name}.new")
+)
+
+
+def is_node_file(name: str) -> bool:
+    """Whether an entry of the data directory is the node's, including files that are being written."""
+    return name in _ALL or name.startswith((REPLACED_PREFIX, f".{JOB_HOME_RECORD}."))

@@ -1,0 +1,121 @@
+"""The files of jobs on a host that release 0.4.0 set up, whose scripts started in the data directory.
+
+The tests build on each other and run in the order in which they stand here.
+"""
+
+import os
+
+import pytest
+from manual import blocks
+from ssh_hosts import Shell, wait_for
+
+pytestmark = pytest.mark.slow
+
+HOSTS = 1
+DATA = "/var/lib/croncord"
+INSTALL = blocks("install.md", "Debian")[0]
+SCRIPTS = {
+    "write": """
+        mkdir -p out .ssh; echo 1 >out/a; echo password >.pgpass
+        printf 'Host db\\n  Port 2222\\n' >.ssh/config
+        tar c out | podman import - localhost/kept
+    """,
+    "long": """
+        mkdir mutex; until [ -e /tmp/finish ]; do sleep 0.2; done
+        rmdir mutex; echo 2 >out/b
+    """,
+    "export": "mkdir -p logs; date >logs/export.log; rm -rf logs; pwd; echo $HOME",
+    "read": f"""
+        mkdir mutex; rmdir mutex
+        tar c out | tar t | sort; cat {DATA}/out/b ~/.pgpass; ssh -TG db | grep '^port '
+        podman images --format '{{{{.Repository}}}}'
+    """,
+}
+
+
+@pytest.fixture(scope="module")
+def host(lab):
+    return Shell(lab, lab.hosts[0])
+
+
+def run(host, job):
+    return host(f"croncord job run {job} --follow").stdout.splitlines()
+
+
+def check_files(host):
+    assert run(host, "export") == [f"{DATA}/job-home"] * 2
+    host(f"test -d {DATA}/logs; test -f {DATA}/admin.token")
+    expected = ["out/", "out/a", "out/b", "2", "password", "port 2222", "localhost/kept"]
+    assert run(host, "read") == expected
+
+
+def test_an_upgrade_during_a_run_keeps_all_files(host):
+    host.add_packages("podman", "uidmap")
+    old = os.environ["CRONCORD_TEST_OLD_PACKAGE"]
+    host.install(f"{INSTALL} --no-install-recommends", old)
+    host("usermod --add-subuids 1000000-1065535 --add-subgids 1000000-1065535 croncord")
+    host("croncord cluster init")
+    for name, script in SCRIPTS.items():
+        host.put("script", f"set -e\n{script}\n".encode())
+        host(f"croncord job create {name} --script script")
+    run(host, "write")
+    long = host.json("job run long")["id"]
+    wait_for(lambda: "mutex" in host(f"ls {DATA}").stdout, 120, "the long script")
+
+    host.install(INSTALL)
+    assert run(host, "export") == [f"{DATA}/job-home"] * 2
+    host("touch /tmp/finish")
+    wait_for(lambda: long not in host(f"ls {DATA}/runs").stdout, 120, "the end of the long script")
+    assert host.json(f"run show {long}")["state"] == "succeeded"
+    check_files(host)
+    host(blocks("../README.md", "Your first job")[1] + " --fail")
+
+
+def test_removing_and_installing_again_keeps_them(host):
+    host("apt-get remove --yes croncord")
+    host.install(INSTALL)
+    check_files(host)
+
+
+def test_the_manual_brings_them_back_after_a_restore(host):
+    host(blocks("backup.md", "Create a backup")[0])
+    host(blocks("backup.md", "Back up the cluster secret separately")[0])
+    _install, move_away, restore, init = blocks("backup.md", "Restore the first member")
+    for step in (move_away, restore, *blocks("install.md", "Home directory of jobs"), init):
+        host(step)
+    check_files(host)
+
+
+def test_a_root_node_gives_the_service_user_the_same_home(host):
+    host("mkdir -p /etc/systemd/system/croncord.service.d")
+    host.put("/etc/systemd/system/croncord.service.d/root.conf", b"[Service]\nUser=root\n")
+    host("systemctl daemon-reload; systemctl restart croncord")
+    assert run(host, "export") == ["/root"] * 2
+    host("croncord job edit export --user croncord; croncord job edit read --user croncord")
+    check_files(host)
+    host(f"rm -r {DATA}/job-home")
+    assert run(host, "export") == [f"{DATA}/job-home"] * 2
+
+
+def test_a_purge_says_that_it_deletes_them(host):
+    assert "home directory of its jobs" in host("apt-get purge --yes croncord").stdout
+    host(f"test ! -e {DATA}")
+
+
+def test_the_role_installs_offline_and_its_restore_keeps_the_files_of_jobs(lab, host, tmp_path):
+    def play(playbook, **variables):
+        package = os.environ["CRONCORD_TEST_PACKAGE"]
+        recap = lab.play(
+            playbook, croncord_package=package, croncord_run_as="croncord", **variables
+        )
+        assert (recap.failed, recap.unreachable) == (0, 0), recap.output
+
+    play("site.yml")
+    host(f"cd {DATA}; runuser -u croncord -- sh -c 'echo 1 >count; echo password >.pgpass'")
+    host(f"echo 'pwd; cat count {DATA}/count .pgpass' | croncord job create read --script -")
+    expected = [f"{DATA}/job-home", "1", "1", "password"]
+    assert run(host, "read") == expected
+    host("croncord cluster backup role.backup")
+    (tmp_path / "backup").write_bytes(host.get("role.backup"))
+    play("backup.yml", croncord_restore=str(tmp_path / "backup"))
+    assert run(host, "read") == expected

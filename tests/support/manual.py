@@ -1,0 +1,14 @@
+"""The commands that the manual shows, for tests that run them."""
+
+import re
+import textwrap
+from pathlib import Path
+
+DOCS = Path(__file__).parents[2] / "docs"
+
+
+def blocks(page, heading):
+    """Return the code blocks under a heading of the manual."""
+    section = re.split(r"\n##+ ", (DOCS / page).read_text().split(f"# {heading}\n")[1])[0]
+    found = re.findall(r"```\w*\n(.*?)```", section, re.DOTALL)
+    return [textwrap.dedent(block).strip() for block in found]
