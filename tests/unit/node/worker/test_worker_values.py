@@ -14,6 +14,7 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Messages
 from croncord.errors import CronCordError, Forbidden, Malformed
 from croncord.node.peers.node_reports import NodeReports
+from croncord.protocol.unix_users import UnixUsers
 from croncord.protocol.worker import Report
 from croncord.service.cluster.worker_permissions import RUNS_MAX, own_command
 from croncord.state.cluster.nodes import PutNode, RemoveNode
@@ -23,6 +24,7 @@ from croncord.state.runs.claims import Claim, ClaimRuns
 from croncord.state.runs.kills import ReportKill
 from croncord.state.runs.reconnecting import ReconnectRuns
 from croncord.state.runs.results import FinishRuns, RunResult
+from croncord.web.peer_routes import VITALS_BYTES_MAX
 
 NOW = datetime(2026, 5, 1, tzinfo=UTC)
 NAIVE = NOW.replace(tzinfo=None)
@@ -109,13 +111,23 @@ async def test_the_member_sets_the_times_and_liveness_of_a_worker(site):
 @pytest.mark.parametrize("at", [NAIVE, FIRST, LAST])
 async def test_the_leader_can_record_any_status_report(site, at):
     numbers = {"cpu_percent": math.nan, "load_1m": -math.inf, "uptime_seconds": math.inf}
-    vitals = site.vitals(at=at, daemon_user="x" * 2_000_000, **numbers)
+    users = UnixUsers(**dict.fromkeys(("own", "usable", "missing"), "x" * 100_000))
+    vitals = site.vitals(at=at, daemon_user="x" * 2_000_000, users=users, **numbers)
     await site.link.ask(Report(vitals=vitals), int)
     forwarded = site.desk.added_to(lambda *_: site.vitals(name="n1"))(0, 0)
     assert len(msgspec.msgpack.encode(forwarded)) < 2000
     worker, member = NodeReports(site.clock).record(forwarded)
     assert (worker.vitals.name, member.vitals.name) == (ME, "n1")
     assert all(math.isfinite(getattr(worker.vitals, name)) for name in numbers)
+
+
+async def test_the_user_lists_of_many_workers_fit_in_one_report(site):
+    users = UnixUsers(own="root", can_switch=True, usable="ada " * 2000)
+    for number in range(500):
+        site.desk.note(site.vitals(name=f"w{number}", users=users))
+    forwarded = site.desk.added_to(lambda *_: site.vitals(name="n1"))(0, 0)
+    assert len(msgspec.msgpack.encode(forwarded)) < VITALS_BYTES_MAX
+    assert not any(it.users.fault("ada") for it in forwarded.workers)
 
 
 async def test_oversized_commands_do_not_reach_the_raft_log(site):
