@@ -68,6 +68,7 @@ def first_node_alone(fleet, disk=None):
         shutil.copytree(disk, first.data_dir)
     others = fleet.leader_first()
     for node in others:
+        node.is_ready()  # a pause during the last API read would use up the node's read budget
         node.signal(signal.SIGSTOP)
     first.start()
     wait_for(first.is_ready, what="n1 to run alone")
