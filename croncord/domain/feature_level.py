@@ -113,7 +113,7 @@ def reworded(level: int, text: str, *, before: str) -> str:
     """Return `text` from feature level 4 on, and below it the wording of the older releases.
 
     Rejections, run records, notifications and audit entries are stored, so their text must be the
-    same on every node.
+    same on every node. Do not add calls: stored text is never reworded.
     """
     return text if Rule.STANDARD_WORDING.applies_at(level) else before
 
