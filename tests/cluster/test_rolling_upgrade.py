@@ -46,6 +46,8 @@ def test_nodes_are_upgraded_one_by_one_under_an_old_and_a_new_leader(fleet):
     fleet.use(second)
     wait_for(lambda: level(second) == LEVEL, PATIENCE, "the new level")
     fleet.check_on_time(*fleet.nodes)
+    fleet.restart(first, NOW)  # its digest, rebuilt from a snapshot, must match the leader's
+    fleet.use(first)
     fleet.finish()
     fleet.check_states()
 

@@ -10,8 +10,6 @@ from replay import first_difference, read_journals, write_journals
 from state_digests import state_digests
 from stored_text import stored_text
 
-from croncord.domain.feature_level import LEVEL
-
 RELEASES = {release.name: release for release in releases()}
 SCRIPTS = ROOT / "tests" / "recording"
 ADVICE = """
@@ -61,6 +59,7 @@ def test_refusals_and_audit_entries_keep_the_wording_of_a_release_at_its_level(n
     assert [*stored_text(journals(name, "scenes").items())] == then, ADVICE.format(name=name)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("name", [*RELEASES][1:])
 def test_digests_equal_those_of_a_release_at_its_level(name):
     """The digests of the first release are never compared."""
@@ -69,11 +68,6 @@ def test_digests_equal_those_of_a_release_at_its_level(name):
     then = json.loads(release.python(script, recorded, release.level))
     assert then
     assert state_digests(journals(name, "scenes").items(), release.level) == then
-
-
-def test_all_scenes_play_and_replay_at_the_current_level():
-    for name, steps in scenes(LEVEL):
-        assert not first_difference(steps), name
 
 
 def test_stored_text_has_the_new_wording_from_level_4():

@@ -4,8 +4,9 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from croncord.domain.jobs.schedule_preview import iso_utc, preview
+from croncord.domain.jobs.schedule_preview import preview
 from croncord.errors import ScheduleError
+from croncord.text.timestamps import iso_utc
 
 AFTER = datetime(2027, 3, 26, 12, tzinfo=UTC)
 
