@@ -5,10 +5,10 @@ from datetime import UTC, datetime
 
 from croncord.cli.parser import SingleValue
 from croncord.client.http import Transport
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.errors import Invalid, NotFound
 from croncord.operations.jobs import GET_JOB, JobQuery
 from croncord.schedule.relative import expand_relative, past_instant
+from croncord.text.timestamps import iso_utc
 
 NAMES = ("since", "until")
 EXAMPLES = "12h, 7d, 'yesterday 18:00', 'last night' or 2027-01-31"

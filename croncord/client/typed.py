@@ -13,9 +13,9 @@ import msgspec
 import msgspec.inspect as schema
 
 from croncord.client.wire import Query
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.errors import ConfigError, FieldError, Invalid
 from croncord.operations import Input, Operation
+from croncord.text.timestamps import iso_utc
 
 I = TypeVar("I", bound=Input)  # noqa: E741
 T = TypeVar("T")

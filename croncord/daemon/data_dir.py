@@ -33,12 +33,12 @@ from croncord.config.data_files import (
 )
 from croncord.config.node_identity import NodeIdentity, StoredIdentity, no_stored_identity
 from croncord.config.settings import Settings, read_secret
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Instant
 from croncord.domain.node_model import Node, NodeRole
 from croncord.errors import ConfigError, NodeRemoved, StoreError
 from croncord.protocol.worker import OwnKey
 from croncord.text.os_errors import os_error_text
+from croncord.text.timestamps import iso_utc
 
 log = logging.getLogger(__name__)
 

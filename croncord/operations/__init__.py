@@ -13,8 +13,8 @@ import msgspec
 
 from croncord.domain.auth.credentials import Role
 from croncord.domain.fields import field_types
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Value
+from croncord.text.timestamps import iso_utc
 
 Json = dict[str, Any]
 """A request body that the service validates itself, such as a job definition or a merge patch."""

@@ -1,4 +1,3 @@
-# Replicated state: CONTRIBUTING.md says how to change it.
 """Schedule expressions, time zones and daylight saving time (DST) handling.
 
 `next_times` answers a one-off query. `compile_schedule` and `compile_all` return a reusable
@@ -9,12 +8,10 @@ from croncord.schedule.business import MONDAY_TO_FRIDAY, BusinessCalendar, parse
 from croncord.schedule.changes import ClockChange, clock_changes
 from croncord.schedule.check import check_schedule
 from croncord.schedule.compile import (
-    after_end_seconds,
     as_typed,
     compile_all,
     compile_schedule,
     expression_lines,
-    needs_level_4,
     next_times,
     normalise,
 )
@@ -26,6 +23,7 @@ from croncord.schedule.notes import clock_change_notes, reading_notes
 from croncord.schedule.origins import origins_of, processed_origins, time_of
 from croncord.schedule.rules import POLICIES
 from croncord.schedule.zones import tzdata_version, zone_info, zone_names
+from croncord.text.schedule_syntax import after_end_seconds, needs_level_4
 
 __all__ = [
     "ALIASES",

@@ -1,4 +1,3 @@
-# Replicated state: CONTRIBUTING.md says how to change it.
 """Business days: a working week without its holidays."""
 
 import re

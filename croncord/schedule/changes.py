@@ -1,4 +1,3 @@
-# Replicated state: CONTRIBUTING.md says how to change it.
 """Finds the clock changes (DST) that affect a schedule, and describes their effect on runs."""
 
 from collections.abc import Iterator

@@ -1,4 +1,3 @@
-# Replicated state: CONTRIBUTING.md says how to change it.
 """Schedule validation: the expression must parse and must fire at some time."""
 
 from datetime import UTC, datetime

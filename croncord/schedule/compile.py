@@ -1,13 +1,11 @@
-# Replicated state: CONTRIBUTING.md says how to change it.
 """Schedule compiler for all kinds of expression."""
 
 import contextlib
 import difflib
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from functools import lru_cache
-from types import MappingProxyType
 
 from croncord.errors import ScheduleError
 from croncord.schedule.business import MONDAY_TO_FRIDAY, BusinessCalendar
@@ -28,13 +26,16 @@ from croncord.schedule.kinds import (
 from croncord.schedule.rules import clock_rule
 from croncord.schedule.zones import Zone, zone
 from croncord.text.parsing import normalize_duration, normalize_pasted_text
-
-MAX_LENGTH = 256
-MAX_PERIOD_SECONDS = 40 * 365 * 86400
+from croncord.text.schedule_syntax import (
+    DURATION,
+    MAX_LENGTH,
+    check_text,
+    is_after_end,
+    is_extended,
+    period_seconds,
+)
 
 _WORDS = (*ALIASES, "@every", "@at", "@manual", "@after-end", "@oncalendar", "@rrule")
-_UNITS = MappingProxyType({"w": 604800, "d": 86400, "h": 3600, "m": 60, "s": 1})
-_DURATION = re.compile(r"(?:(\d+)w)?(?:(\d+)d)?(?:(\d+)h)?(?:(\d+)m)?(?:(\d+)s)?")
 _STRIP_CHARACTERS = " \t\r\n`'\"\u2018\u2019\u201c\u201d\u201e"
 """Whitespace and quotation marks that can surround a pasted expression."""
 _SPREAD = re.compile(r"(?:^|[\s,])h(?:[(/,\s]|$)", re.IGNORECASE)
@@ -46,27 +47,6 @@ _AT = re.compile(
 def is_spread(expr: str) -> bool:
     """Whether `expr` uses `H`, so that its times depend on the job's key."""
     return _SPREAD.search(expr) is not None
-
-
-@lru_cache(maxsize=65536)
-def is_extended(expr: str) -> bool:
-    """Whether `expr` uses `B`, `every`, `roll`, `shift`, `@oncalendar` or `@rrule`."""
-    pattern = r"^\s*@(?:oncalendar|rrule)\b|\s(?:every|roll|shift)\b|^[^@]*(?<![a-z])b\b"
-    return re.search(pattern, expr.lower()) is not None
-
-
-def needs_level_4(expr: str) -> bool:
-    """Whether only nodes of feature level 4 can parse `expr`. Pure, and never raises."""
-    return is_extended(expr) or _is_after_end(expr)
-
-
-def after_end_seconds(exprs: Iterable[str]) -> int | None:
-    """Return the delay of the `@after-end` among valid expressions. Reads no time zone data."""
-    return next((int(normalise(it).split()[1][:-1]) for it in exprs if _is_after_end(it)), None)
-
-
-def _is_after_end(expr: str) -> bool:
-    return expr.lstrip().lower().startswith("@after-end")
 
 
 def as_typed(expr: str) -> str:
@@ -83,7 +63,7 @@ def as_typed(expr: str) -> str:
         return text if text.startswith("@") else f"@rrule {text}"
     text = re.sub(r"(?i)^oncalendar ?= ?", "@oncalendar ", text)
     word, _, rest = text.partition(" ")
-    if word.lower() in {"@every", "@after-end"} and not _DURATION.fullmatch(
+    if word.lower() in {"@every", "@after-end"} and not DURATION.fullmatch(
         rest.lower().replace(" ", "")
     ):
         with contextlib.suppress(ValueError):
@@ -113,7 +93,7 @@ def normalise(expr: str, hash_key: str = "") -> str:
 
     Idempotent. Raises ScheduleError if `expr` cannot be parsed.
     """
-    _check_text(expr)
+    check_text(expr)
     # Without H all jobs share one cache entry, whatever their keys.
     return _normalise(expr.strip(), hash_key if is_spread(expr) else "")
 
@@ -127,26 +107,12 @@ def _normalise(text: str, hash_key: str) -> str:
     word, _, rest = text.partition(" ")
     word, rest = word.lower(), rest.strip()
     if word in {"@every", "@after-end"}:
-        return f"{word} {_period(word, rest)}s"
+        return f"{word} {period_seconds(word, rest)}s"
     if word == "@at":
         return f"@at {_instant_text(rest)}"
     if rest or word not in _WORDS:
         raise _unknown_word(word, rest)
     return ALIASES.get(word, word)
-
-
-def _check_text(expr: str) -> None:
-    if not isinstance(expr, str):
-        raise ScheduleError("must be text")
-    if len(expr) > MAX_LENGTH:
-        raise ScheduleError(f"is {len(expr)} characters long; at most {MAX_LENGTH} are allowed")
-    invalid_char = next((c for c in expr if not (" " <= c <= "~" or c == "\t")), None)
-    if invalid_char is not None:
-        raise ScheduleError(
-            f"contains the character U+{ord(invalid_char):04X}; only printable ASCII is allowed"
-        )
-    if not expr.strip():
-        raise ScheduleError("is empty", hint="Write `@manual` for a job without a schedule.")
 
 
 def _unknown_word(word: str, rest: str) -> ScheduleError:
@@ -165,20 +131,6 @@ def _unknown_word(word: str, rest: str) -> ScheduleError:
     close = difflib.get_close_matches(word[:32], _WORDS, n=1)
     known = f"did you mean {close[0]}?" if close else f"use one of {', '.join(_WORDS)}"
     return ScheduleError(f"{word!r} is not a known schedule; {known}")
-
-
-def _period(word: str, text: str) -> int:
-    m = _DURATION.fullmatch(text.lower().replace(" ", ""))
-    if not m or not any(m.groups()):
-        raise ScheduleError(
-            f"{word}: {text!r} is not a duration; write whole numbers with w, d, h, m, s "
-            "in that order, as in 90s, 1h30m or 2d"
-        )
-    counts = (int(n or 0) for n in m.groups())
-    seconds = sum(n * unit for n, unit in zip(counts, _UNITS.values(), strict=True))
-    if not 1 <= seconds <= MAX_PERIOD_SECONDS:
-        raise ScheduleError(f"{word}: the time between runs must be from 1s to 40 years")
-    return seconds
 
 
 def _instant_text(text: str) -> str:
@@ -232,7 +184,7 @@ def _compile(text: str, tz: str, dst: str) -> Schedule | None:
     if is_extended(text):
         return None
     place = zone(tz)
-    if text == "@manual" or _is_after_end(text):
+    if text == "@manual" or is_after_end(text):
         clock_rule(dst, wildcard=False)
         return ManualSchedule()
     if text.startswith("@at"):

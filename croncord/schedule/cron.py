@@ -1,4 +1,3 @@
-# Replicated state: CONTRIBUTING.md says how to change it.
 """Cron expressions compiled to bit masks over local (wall clock) time.
 
 This is the only module that uses croniter, and only to parse and validate. Its own search for the

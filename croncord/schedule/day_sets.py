@@ -1,4 +1,3 @@
-# Replicated state: CONTRIBUTING.md says how to change it.
 """Sets of dates from 1970 to 2199 as integers: bit n is day n, and day 0 is 1970-01-01.
 
 A set takes 11 kB. Finding its next date takes the same time however far away that date is, so no

@@ -1,4 +1,3 @@
-# Replicated state: CONTRIBUTING.md says how to change it.
 """Wall times of the expressions that go beyond cron: a set of days, moved by business days."""
 
 from collections.abc import Iterable, Iterator

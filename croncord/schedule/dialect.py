@@ -1,4 +1,3 @@
-# Replicated state: CONTRIBUTING.md says how to change it.
 """Cron syntax: field definitions and conversion to a canonical form.
 
 The canonical form is the input for croniter 7 and is used to compare schedules. It is lower case,

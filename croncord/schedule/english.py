@@ -7,8 +7,8 @@ import re
 from typing import Final
 
 from croncord.errors import ScheduleError
-from croncord.schedule.compile import MAX_LENGTH
 from croncord.schedule.dialect import WEEKDAY_NAMES
+from croncord.text.schedule_syntax import MAX_LENGTH
 
 _EXAMPLES: Final = (
     "Examples: “weekdays 8:00”, “every 15 minutes”, “mon, wed 6pm”, “1st of the month 03:00”, "

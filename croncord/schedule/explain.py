@@ -1,4 +1,3 @@
-# Replicated state: CONTRIBUTING.md says how to change it.
 """English descriptions of schedule expressions.
 
 Descriptions come from the compiled masks, so they match the actual behavior. A weekday list that
@@ -10,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from datetime import date, datetime
 from itertools import pairwise
 
-from croncord.schedule.compile import is_extended, normalise
+from croncord.schedule.compile import normalise
 from croncord.schedule.cron import CronTable, DayRule, cron_table
 from croncord.schedule.day_sets import YEARS
 from croncord.schedule.day_table import EACH_BUSINESS_DAY, Base
@@ -19,6 +18,7 @@ from croncord.schedule.extended import Extended, cron_part, parse_extended
 from croncord.schedule.on_calendar import calendar_fields
 from croncord.schedule.rrule_syntax import DayParts, parse_rrule
 from croncord.text.format import plural
+from croncord.text.schedule_syntax import is_extended
 
 _LISTED = 5
 """Longer, evenly spaced lists are shortened to their first two items and the last."""

@@ -1,4 +1,3 @@
-# Replicated state: CONTRIBUTING.md says how to change it.
 """Parser for `BASE [every N UNIT from DATE] [roll RULE] [shift N]`, and for `B` in cron."""
 
 import re

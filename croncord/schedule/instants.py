@@ -1,4 +1,3 @@
-# Replicated state: CONTRIBUTING.md says how to change it.
 """Parsing of user-entered times, with a UTC offset or in a given time zone."""
 
 import re

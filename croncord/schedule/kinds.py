@@ -1,4 +1,3 @@
-# Replicated state: CONTRIBUTING.md says how to change it.
 """Schedule classes, each of which maps an instant to the next scheduled time.
 
 - CronSchedule: cron, an alias such as @daily, @oncalendar or @rrule

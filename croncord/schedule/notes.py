@@ -1,4 +1,3 @@
-# Replicated state: CONTRIBUTING.md says how to change it.
 """Notes about a schedule that the user should read before saving it."""
 
 import re
@@ -8,13 +7,14 @@ from types import MappingProxyType
 
 from croncord.schedule.business import MONDAY_TO_FRIDAY, BusinessCalendar
 from croncord.schedule.changes import clock_changes
-from croncord.schedule.compile import compile_schedule, is_extended, is_spread, normalise
+from croncord.schedule.compile import compile_schedule, is_spread, normalise
 from croncord.schedule.cron import LONGEST, CronTable, DayRule, cron_table
 from croncord.schedule.day_table import Base
 from croncord.schedule.dialect import DAY, FIELDS, HOUR, MINUTE, MONTH, SECOND, WEEKDAY, Field, top
 from croncord.schedule.extended import Extended, cron_part, parse_extended
 from croncord.schedule.on_calendar import calendar_fields
 from croncord.schedule.rrule_syntax import parse_rrule
+from croncord.text.schedule_syntax import is_extended
 
 _RAPID_SECONDS = 10
 _FEW_BUSINESS_DAYS = 18

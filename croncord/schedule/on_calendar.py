@@ -1,4 +1,3 @@
-# Replicated state: CONTRIBUTING.md says how to change it.
 """`@oncalendar`: the calendar events of systemd.time(7).
 
 The `oncalendar` library parses an event and matches dates. Its iterator is not used, because it

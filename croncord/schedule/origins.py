@@ -1,4 +1,3 @@
-# Replicated state: CONTRIBUTING.md says how to change it.
 """Follows scheduled times through a change of holidays, so that none is lost or runs twice.
 
 `old` and `new` are the same expressions, compiled with the holidays before and after the change.

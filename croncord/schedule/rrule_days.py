@@ -1,4 +1,3 @@
-# Replicated state: CONTRIBUTING.md says how to change it.
 """The days of an `@rrule`, at a cost that does not depend on its age or on how rarely it matches.
 
 dateutil walks from DTSTART to the next match, or to the year 9999. Here it only expands single

@@ -1,4 +1,3 @@
-# Replicated state: CONTRIBUTING.md says how to change it.
 """Parser for `@rrule`: a DTSTART and a recurrence rule of RFC 5545.
 
 dateutil's parser is not used: it reads the host's time zones and the clock, and accepts values

@@ -1,4 +1,3 @@
-# Replicated state: CONTRIBUTING.md says how to change it.
 """DST policies for local times that a clock change skips or repeats.
 
 A *fixed* schedule specifies its minute and hour. A *wildcard* schedule has a minute or hour field

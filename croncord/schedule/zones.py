@@ -1,4 +1,3 @@
-# Replicated state: CONTRIBUTING.md says how to change it.
 """Time zones from the `tzdata` package, as intervals of constant UTC offset.
 
 The host's zone files are never read, so all nodes with the same package compute the same times.

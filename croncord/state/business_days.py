@@ -12,9 +12,9 @@ from msgspec.structs import replace
 
 from croncord.domain.calendar_model import MovedRun
 from croncord.domain.model import Instant, Job, JobSpec, MovedTimes
-from croncord.schedule.compile import is_extended
 from croncord.state.command import Part
 from croncord.state.state import ClusterState, refuse
+from croncord.text.schedule_syntax import is_extended
 
 OUTDATED: Final = refuse(
     "behind", "a job or calendar changed while the next run times were computed; try again"

@@ -14,7 +14,6 @@ import msgspec
 
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.eligibility import is_leaving, may_run
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.scheduled_times import due_at, tick_run_id
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Instant, Job, script_sha256
@@ -32,6 +31,7 @@ from croncord.state.runs.endings import not_launched
 from croncord.state.state import ClusterState
 from croncord.state.tables.recent_runs import RECENT_KEPT
 from croncord.state.waiting.date_results import DATES, forget_results
+from croncord.text.timestamps import iso_utc
 
 BY = "restore"
 FENCE_STEP = 2**32

@@ -1,4 +1,3 @@
-# Replicated state: CONTRIBUTING.md says how to change it.
 """Parsing of durations, lists and key-value pairs in options, settings, files and forms.
 
 The parsers raise ValueError with a message that quotes the input and shows the accepted format.

@@ -10,13 +10,13 @@ from functools import lru_cache
 from types import MappingProxyType
 from typing import NamedTuple
 
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.runs.lifecycle import shown_state
 from croncord.domain.runs.outcome import state_words
 from croncord.operations.jobs import JobAnswer, LastRun
 from croncord.operations.runs import RunView
 from croncord.schedule import zone_info
 from croncord.text.format import count as count  # noqa: PLC0414 - templates use `fmt.count`
+from croncord.text.timestamps import iso_utc
 
 _MINUTE, _HOUR, _DAY = 60, 3600, 86400
 _LINE_SHOWN = 160

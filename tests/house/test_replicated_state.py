@@ -1,12 +1,30 @@
-"""Who opens a file of the replicated state reads at its top where it says how to change it."""
+"""The boundary of the replicated state, and the use of feature levels."""
 
-from test_structure import MODULES, ROOT, imports
+import re
 
+from test_structure import MODULES, PACKAGE, ROOT, SYSTEM_ACCESS, forbid_imports, imports, is_in
+
+from croncord.domain.feature_level import FIRST_RELEASES, LEVEL, Rule
 from croncord.state.commands import COMMAND_TYPES
 
 LINE = "# Replicated state: CONTRIBUTING.md says how to change it.\n"
 HARMLESS = {"croncord", "croncord.raft", "croncord.state", "croncord.errors"}
 """Used there, and nothing in them is agreed on or computed."""
+NODE_LOCAL = (
+    *SYSTEM_ACCESS,
+    "croncord.schedule",
+    "zoneinfo",
+    "tzdata",
+    "dateutil",
+    "croniter",
+    "oncalendar",
+    "locale",
+    "unicodedata",
+)
+"""Their results depend on the host or on the versions that are installed on it."""
+_LEVEL = r"(?:\b|_)(?:level|LEVEL|agreed)(?:\([\w., ]*\))?"
+_COMPARED = r" (?:[<>]=?|[=!]=|(?:not )?in) "
+BARE_COMPARISON = re.compile(rf"{_LEVEL}{_COMPARED}[(\[{{]?\d|\b\d+{_COMPARED}[\w.]*{_LEVEL}(?!\w)")
 
 
 def replicated() -> set[str]:
@@ -24,3 +42,30 @@ def test_each_file_of_the_replicated_state_says_how_to_change_it():
     found = {name for name, path in MODULES.items() if path.read_text().startswith(LINE)}
     assert found == replicated(), f"its first line is to be: {LINE}"
     assert LINE in (ROOT / "CONTRIBUTING.md").read_text()
+
+
+def test_replicated_modules_import_nothing_that_differs_between_nodes():
+    inside = replicated()
+    forbid_imports(lambda module, target: module in inside and is_in(target, *NODE_LOCAL))
+
+
+def test_no_feature_level_is_compared_with_a_number():
+    found = [
+        f"{path.relative_to(ROOT)}: {line.strip()}"
+        for path in (*MODULES.values(), *PACKAGE.rglob("*.html"))
+        for line in path.read_text().splitlines()
+        if BARE_COMPARISON.search(line)
+    ]
+    assert found == [], "add a Rule in croncord/domain/feature_level.py, and use state.has(Rule.X)"
+
+
+def test_comparisons_with_a_number_are_recognized():
+    bare = ("state.level >= 4", "4 > it.level", "known_level(node) < 2", "level.agreed in (1, 2)")
+    assert all(map(BARE_COMPARISON.search, bare))
+    assert not BARE_COMPARISON.search("state.level < AddNote.needs_level")
+
+
+def test_each_rule_is_used_and_has_a_supported_feature_level():
+    source = "".join(path.read_text() for path in MODULES.values())
+    assert set(Rule.__members__) <= set(re.findall(r"\bRule\.(\w+)", source))
+    assert max(rule.level for rule in Rule) <= LEVEL == len(FIRST_RELEASES)

@@ -12,7 +12,6 @@ from workflow_cluster import ServiceWorld
 from workflow_history import PARAMETER, History, Pause, Request, RunRecord, Status
 from workflow_jobs import DAY_SECONDS, api_fields
 
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.errors import Conflict, Invalid, NoLeader, NotFound, NotReady, OutcomeUnknown
 from croncord.features.backfills.service import BackfillService
 from croncord.features.notifications.operations import ChannelDefinition
@@ -25,6 +24,7 @@ from croncord.service import Caller, Services
 from croncord.service.auth.users import NODES_TOKEN
 from croncord.service.runs.views import with_outcome
 from croncord.service.state_client import ReadNote, read_note
+from croncord.text.timestamps import iso_utc
 
 USER = Caller(f"token:{NODES_TOKEN}", "admin", "127.0.0.1")
 ACTIONS = {

@@ -5,8 +5,8 @@ from typing import Annotated, Any
 import msgspec
 
 from croncord.domain.audit.entry import AuditEntry, ChainLink
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Instant
+from croncord.text.timestamps import iso_utc
 
 DONE = "done"
 _Count = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]

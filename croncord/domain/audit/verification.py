@@ -12,8 +12,8 @@ from sortedcontainers import SortedDict
 
 from croncord.domain.audit.entry import KEPT_DAYS, AuditEntry, ChainLink
 from croncord.domain.audit.hash_chain import ChainHead, entry_hash
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.errors import FieldError, Invalid
+from croncord.text.timestamps import iso_utc
 
 PROBLEMS_LISTED: Final = 50
 _CLOCK_SKEW: Final = timedelta(minutes=1)

@@ -9,7 +9,7 @@ from croncord.domain.runs.gates import outside_dates
 from croncord.domain.runs.lifecycle import Trigger
 from croncord.domain.runs.record import Run
 from croncord.errors import ScheduleError
-from croncord.schedule import after_end_seconds
+from croncord.text.schedule_syntax import after_end_seconds
 
 _SCHEDULED: Final = frozenset({Trigger.SCHEDULE, Trigger.CATCH_UP, Trigger.EVERY_NODE})
 

@@ -1,7 +1,6 @@
-# Replicated state: CONTRIBUTING.md says how to change it.
 """The schedule preview for the API, the web UI and the CLI."""
 
-from datetime import UTC, datetime
+from datetime import datetime
 from typing import TypedDict
 
 from croncord.schedule import (
@@ -15,6 +14,7 @@ from croncord.schedule import (
     zone_info,
 )
 from croncord.schedule.explain import explain
+from croncord.text.timestamps import iso_utc
 
 
 class Preview(TypedDict):
@@ -63,12 +63,3 @@ def preview(
         notes=reading_notes(expr, hash_key)
         + clock_change_notes(expr, tz, after, dst, hash_key=hash_key, business=business),
     )
-
-
-def iso_utc(instant: datetime) -> str:
-    """Format a time as the API does: 2026-11-24T10:00:00.000Z."""
-    return instant.astimezone(UTC).isoformat(timespec="milliseconds").removesuffix("+00:00") + "Z"
-
-
-def iso_or_none(instant: datetime | None) -> str | None:
-    return None if instant is None else iso_utc(instant)

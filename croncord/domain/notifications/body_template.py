@@ -9,9 +9,9 @@ from collections.abc import Callable, Mapping
 from types import MappingProxyType
 from typing import Any, Final
 
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.notifications.model import Notice
 from croncord.domain.notifications.text import headline, output, text
+from croncord.text.timestamps import iso_utc
 
 _NAME: Final = re.compile(r"\{([a-z_]+)\}")
 

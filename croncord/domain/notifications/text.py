@@ -4,12 +4,12 @@ import re
 from datetime import datetime, timedelta
 from typing import Any
 
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.notifications.alert_rules import alerts_once
 from croncord.domain.notifications.model import Notice
 from croncord.domain.runs.gates import GATES, Source
 from croncord.domain.runs.outcome import state_words
 from croncord.text.ansi import readable
+from croncord.text.timestamps import iso_utc
 
 _HOW = {"failed": "failed", "timed_out": "timed out"}
 _RUN_OF = {

@@ -4,9 +4,9 @@ from collections.abc import Iterable, Mapping
 from datetime import datetime
 from typing import Any, TypedDict
 
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.runs.outcome import event_order
 from croncord.domain.runs.record import Run, milliseconds
+from croncord.text.timestamps import iso_utc
 
 
 class RunSummary(TypedDict):

@@ -4,10 +4,10 @@ import msgspec
 from aiohttp import web
 
 from croncord.domain.audit.entry import AuditFilter
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.errors import Invalid
 from croncord.features.audit import operations as ops
 from croncord.features.audit.service import AuditService
+from croncord.text.timestamps import iso_utc
 from croncord.web import auth
 from croncord.web.pages.frame import Frame
 from croncord.web.pages.paging import SIZE, shown

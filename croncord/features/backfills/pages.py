@@ -7,7 +7,6 @@ from typing import Final
 from aiohttp import web
 from msgspec.structs import asdict
 
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import Conflict, CronCordError, FieldError, Invalid
 from croncord.features.backfills import operations as ops
@@ -16,6 +15,7 @@ from croncord.operations.jobs import JobAnswer
 from croncord.operations.runs import RunsQuery
 from croncord.schedule.relative import past_instant
 from croncord.state.runs.backfills import TICKS_MAX
+from croncord.text.timestamps import iso_utc
 from croncord.web import auth
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, Part, see_other

@@ -9,7 +9,6 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.fields import utc_milliseconds
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.eligibility import is_leaving, may_run
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
 from croncord.domain.runs.business_date import date_for_command
@@ -24,6 +23,7 @@ from croncord.service.implements import implements
 from croncord.service.lookup import find_job
 from croncord.state.runs.backfills import TICKS_MAX, Backfill, CancelBackfill, runs_of_backfill
 from croncord.state.state import ClusterState
+from croncord.text.timestamps import iso_utc
 
 PARALLEL_MAX = 100
 

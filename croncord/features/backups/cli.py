@@ -14,9 +14,9 @@ from croncord.cli.parser import Verbs, add_verb
 from croncord.cli.progress import Progress
 from croncord.client.http import Transport
 from croncord.domain.backup_format import BackupReader, Header
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.errors import ConfigError, Conflict
 from croncord.features.backups.operations import BACK_UP, BackupOrder, BackupRequest
+from croncord.text.timestamps import iso_utc
 
 _QUIET_SECONDS: Final = 300
 """The stream can stall while the node fetches logs from other nodes."""

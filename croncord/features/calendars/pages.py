@@ -13,7 +13,6 @@ from aiohttp import web
 from croncord.domain.calendar_model import CalendarSpec
 from croncord.domain.calendars import WEEKDAYS, Hours, named_hours, read_calendar
 from croncord.domain.fields import write_fields
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.errors import CronCordError, FieldError, Invalid
 from croncord.features.calendars.operations import (
     CalendarDefinition,
@@ -25,6 +24,7 @@ from croncord.features.calendars.service import CalendarService
 from croncord.operations import ReadInput
 from croncord.schedule import zone_info, zone_names
 from croncord.service.auth.rbac import Caller
+from croncord.text.timestamps import iso_utc
 from croncord.web import auth
 from croncord.web.format import instant
 from croncord.web.forms import FILES_BYTES_MAX, Upload, form_of

@@ -8,7 +8,6 @@ import msgspec
 from croncord.clock.pacing import paced
 from croncord.domain.calendar_model import Calendar, CalendarSource, CalendarSpec
 from croncord.domain.calendars import Hours, named_hours, needs_dates, read_calendar
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.errors import FieldError, Invalid, NotFound
 from croncord.features.calendars import operations as ops
 from croncord.features.calendars.feeds import CalendarFeeds
@@ -22,6 +21,7 @@ from croncord.service.implements import implements
 from croncord.service.jobs.references import job_names_by
 from croncord.state.calendars import DeleteCalendar, PutCalendar
 from croncord.state.state import ClusterState
+from croncord.text.timestamps import iso_utc
 
 _READ_ONLY = frozenset({"jobs", "moved", "needs_dates", "updated_at", "updated_by"})
 

@@ -15,7 +15,6 @@ from msgspec.structs import replace
 from croncord.clock.pacing import paced
 from croncord.domain.calendar_model import Calendar
 from croncord.domain.feature_level import Rule
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.jobs.validation import composed
 from croncord.domain.model import Job, JobSpec, Origin, join_names, script_sha256
@@ -73,6 +72,7 @@ from croncord.service.lookup import seen_jobs
 from croncord.state.sources.managed_jobs import MANAGED_JOBS
 from croncord.state.state import ClusterState
 from croncord.text.files import normalize_newlines
+from croncord.text.timestamps import iso_utc
 
 JOBS_MAX: Final = 500
 """Maximum jobs or crontab lines per import. A typical host has a few dozen."""

@@ -10,7 +10,6 @@ import msgspec
 
 from croncord.clock import to_milliseconds
 from croncord.domain.fields import read_fields
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.notifications.body_template import body_template_error
 from croncord.domain.notifications.channel_kinds import KINDS, ChannelField, service_at
 from croncord.domain.notifications.model import (
@@ -49,6 +48,7 @@ from croncord.service.lookup import find_job
 from croncord.service.paging import page
 from croncord.state.notifications.channels import DeleteChannel, PutChannel, SetNotifySettings
 from croncord.state.notifications.deliveries import SendTest
+from croncord.text.timestamps import iso_utc
 
 ANSWER_SECONDS = 15.0
 """How long a test notification waits for the channel's response."""

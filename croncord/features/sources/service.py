@@ -7,7 +7,6 @@ from typing import Final
 from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.source_model import SourceSpec
 from croncord.errors import FieldError, Invalid
 from croncord.features.sources import operations as ops
@@ -22,6 +21,7 @@ from croncord.service.source_status import SourceStatus, source_statuses
 from croncord.state.sources.commands import DeleteSource, PutSource
 from croncord.state.sources.managed_jobs import records_of
 from croncord.state.sources.table import SOURCES
+from croncord.text.timestamps import iso_utc
 
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
 

@@ -6,7 +6,6 @@ from typing import Final
 
 from croncord.clock.pacing import paced
 from croncord.domain.jobs.result import worst_entry
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import Reason, RunState, shown_state
 from croncord.domain.runs.outcome import StepOutcome, event_order
@@ -18,6 +17,7 @@ from croncord.protocol.ports import RunFilter
 from croncord.service import Caller, Services
 from croncord.service.auth.visibility import sees_job_id
 from croncord.service.runs.history import list_order, run_page
+from croncord.text.timestamps import iso_utc
 
 _RECORDS_PER_RUN: Final = 100
 """Workflows with more run records per run get a shorter history, which bounds the cost."""

@@ -159,15 +159,13 @@ class ResultQueue:
         """Remove what the cluster's feature level does not support. Raises CronCordError."""
         if not self._replica.state.has(Rule.EXTENDED_RESULTS) and any(map(_needs_level_4, batch)):
             await self._replica.barrier()  # after a restart, this node may not know the level yet
-        return (
-            batch
-            if self._replica.state.has(Rule.EXTENDED_RESULTS)
-            else tuple(map(_below_level_4, batch))
-        )
+        if self._replica.state.has(Rule.EXTENDED_RESULTS):
+            return batch
+        return tuple(map(_below_level_4, batch))
 
 
 def _needs_level_4(result: RunResult) -> bool:
-    return needed_level(result) >= 4
+    return needed_level(result) >= Rule.EXTENDED_RESULTS.level
 
 
 def _below_level_4(result: RunResult) -> RunResult:

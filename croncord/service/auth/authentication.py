@@ -16,7 +16,6 @@ from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.auth.credentials import Link, Role, Token, User
 from croncord.domain.auth.identity_provider import ProviderUser
 from croncord.domain.fields import read_fields
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.validation import look_alike_errors, name_errors
 from croncord.errors import Conflict, FieldError, Invalid, NotFound, NotReady, Unauthenticated
 from croncord.operations import Json
@@ -44,6 +43,7 @@ from croncord.service.auth.users import NODES_TOKEN, UserService, sha256
 from croncord.service.state_client import StateClient
 from croncord.state.auth.sessions import EndSession, PutLink, UseLink
 from croncord.state.auth.users import AdmitUser, ChangePassword, PutUser
+from croncord.text.timestamps import iso_utc
 
 LINK_SECONDS = 15 * 60
 Purpose = Literal["setup", "signin"]

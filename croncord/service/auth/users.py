@@ -20,7 +20,6 @@ from croncord.domain.auth.credentials import (
     User,
 )
 from croncord.domain.fields import read_fields
-from croncord.domain.jobs.schedule_preview import iso_or_none
 from croncord.domain.jobs.validation import look_alike_errors, name_errors
 from croncord.errors import Conflict, FieldError, Forbidden, Invalid, NotFound
 from croncord.operations import Input, Json
@@ -33,6 +32,7 @@ from croncord.service.state_client import StateClient
 from croncord.state.auth.sessions import EndAllSessions, EndSessions
 from croncord.state.auth.tokens import PutToken, RevokeToken, RotateToken
 from croncord.state.auth.users import PutUser, RemoveUser
+from croncord.text.timestamps import iso_or_none
 
 NODES_TOKEN = "admin"  # noqa: S105  # a name
 """Name of the admin token that is stored in the nodes' own files."""

@@ -8,7 +8,6 @@ import msgspec
 
 from croncord import __version__
 from croncord.domain.feature_level import Rule
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.validation import name_errors
 from croncord.domain.node_model import Node, NodeRole
 from croncord.domain.runs.record import milliseconds
@@ -22,6 +21,7 @@ from croncord.state.cluster.join_tokens import AdmitNode
 from croncord.state.cluster.nodes import DrainNode
 from croncord.state.cluster.worker_orders import members_of
 from croncord.state.cluster.workers import identity_of
+from croncord.text.timestamps import iso_utc
 
 REQUEST_WINDOW_SECONDS: Final = 300
 """Maximum clock skew of a node that joins with the cluster secret."""

@@ -11,7 +11,6 @@ from urllib.parse import urlsplit
 import msgspec
 
 from croncord.domain.feature_level import Rule
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.validation import name_errors
 from croncord.domain.node_model import JoinToken, Node
 from croncord.errors import FieldError, Invalid, NotFound
@@ -35,6 +34,7 @@ from croncord.service.implements import implements
 from croncord.service.state_client import StateClient
 from croncord.state.cluster.join_tokens import PutJoinToken, RevokeJoinToken
 from croncord.state.cluster.worker_orders import members_of
+from croncord.text.timestamps import iso_utc
 
 EXPIRES_SECONDS_MAX: Final = 7 * 86400
 """For a token that is not reusable."""

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Sequence
 
-from croncord.domain.jobs.schedule_preview import iso_or_none
 from croncord.domain.node_model import RemovedNode
 from croncord.errors import NotFound
 from croncord.operations.nodes import (
@@ -19,6 +18,7 @@ from croncord.service.implements import implements
 from croncord.service.state_client import StateClient
 from croncord.state.cluster.workers import removal_record, worker_policy
 from croncord.state.state import ClusterState
+from croncord.text.timestamps import iso_or_none
 
 
 class NodeSecretsService:

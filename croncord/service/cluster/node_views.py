@@ -8,7 +8,6 @@ from collections.abc import Callable, Mapping, Sequence
 from datetime import timedelta
 
 from croncord.clock import to_milliseconds
-from croncord.domain.jobs.schedule_preview import iso_or_none, iso_utc
 from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import RunState
 from croncord.operations.cluster import Elsewhere
@@ -20,6 +19,7 @@ from croncord.service.state_client import StateClient
 from croncord.state.cluster.worker_orders import is_worker
 from croncord.state.cluster.workers import identity_of
 from croncord.state.port import ReplicaStatus
+from croncord.text.timestamps import iso_or_none, iso_utc
 
 SILENT_SECONDS = 5.0
 """Nodes report about once a second. The leader marks a node down after the same timeout."""

@@ -12,7 +12,6 @@ import msgspec
 from croncord import __version__
 from croncord.domain.divergence import superseded_check
 from croncord.domain.health import Health
-from croncord.domain.jobs.schedule_preview import iso_or_none
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
 from croncord.domain.notifications.delay_alert import WINDOW_MINUTES
@@ -73,6 +72,7 @@ from croncord.state.cluster.nodes import DrainNode, SetLogLevel
 from croncord.state.cluster.settings import PauseCluster, SetLabelLimits
 from croncord.state.port import ReplicaStatus
 from croncord.state.state import ClusterState
+from croncord.text.timestamps import iso_or_none
 
 LATE_SECONDS = 30
 """An undecided tick older than this is a misfire. Matches `PlannerTimeouts.late_after_seconds`."""

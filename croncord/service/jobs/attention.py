@@ -9,7 +9,6 @@ from sortedcontainers import SortedList
 
 from croncord.clock.pacing import paced
 from croncord.domain.jobs.result import RunEntry
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import RunState
 from croncord.operations.cluster import TroubledJob
@@ -25,6 +24,7 @@ from croncord.state.failing_jobs import (
     failure_of,
 )
 from croncord.state.state import Outcome
+from croncord.text.timestamps import iso_utc
 
 FAILURE_WINDOW: Final = timedelta(hours=24)
 """How long a failure is reported."""

@@ -7,7 +7,6 @@ from msgspec.structs import replace
 from croncord.clock.pacing import paced
 from croncord.domain.jobs.container_rules import has_image, with_placeholder_script
 from croncord.domain.jobs.parameters import preset_values
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import TIMING_FIELDS, Job, JobSpec
 from croncord.errors import (
@@ -42,6 +41,7 @@ from croncord.service.patterns import PatternChecker
 from croncord.service.state_client import StateClient
 from croncord.state.cluster.feature_level import NeedsUpgrade
 from croncord.state.state import ClusterState
+from croncord.text.timestamps import iso_utc
 
 SHOWN_TIMES = 10
 REJECTIONS = (Invalid, Forbidden, Conflict, NotFound)

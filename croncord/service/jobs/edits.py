@@ -6,13 +6,13 @@ from itertools import islice, takewhile
 
 from croncord.domain.calendar_model import Calendar
 from croncord.domain.fields import write_fields
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job, JobSpec
 from croncord.operations import Json
 from croncord.operations.jobs import FieldChange, JobVersion, TickChanges
 from croncord.service.jobs.views import job_definition, spec_json
 from croncord.text.diff import unified_diff
+from croncord.text.timestamps import iso_utc
 
 _DAY = timedelta(days=1)
 _TICKS_MAX = 2000

@@ -4,7 +4,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 
 from croncord.domain.jobs.after_end import after_end_delay
-from croncord.domain.jobs.schedule_preview import iso_or_none
 from croncord.domain.model import Job
 from croncord.domain.runs.explanation import Step, actor, span, when
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -18,6 +17,7 @@ from croncord.service.jobs.next_allowed_time import OpenTicks, next_manual_run
 from croncord.service.runs.pending_reason import waits_for
 from croncord.state.runs.after_end import has_scheduled_run
 from croncord.state.state import ClusterState
+from croncord.text.timestamps import iso_or_none
 
 _RUNS_SHOWN = 20
 

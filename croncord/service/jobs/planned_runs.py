@@ -7,11 +7,11 @@ from typing import Final
 
 from croncord.clock.pacing import checkpoint, paced
 from croncord.domain.jobs.after_end import after_end_delay
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
 from croncord.operations.timeline import AheadAnswer, Collision, PlannedJob
 from croncord.state.state import ClusterState
+from croncord.text.timestamps import iso_utc
 
 AHEAD_HOURS: Final = 25
 _TICKS_MAX: Final = 2 * 1440

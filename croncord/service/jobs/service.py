@@ -16,7 +16,7 @@ from croncord.domain.calendars import preview_days
 from croncord.domain.fields import merge_patch, utc_milliseconds
 from croncord.domain.jobs.eligibility import job_exclusions, may_run
 from croncord.domain.jobs.input_fields import expand_short_forms
-from croncord.domain.jobs.schedule_preview import Preview, iso_utc, preview
+from croncord.domain.jobs.schedule_preview import Preview, preview
 from croncord.domain.jobs.validation import READ_ONLY, decode_script, environment_errors
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.node_model import Node
@@ -72,6 +72,7 @@ from croncord.state.runs.manual import TriggerRun
 from croncord.state.sources.managed_jobs import VERSION_COMMITS
 from croncord.state.state import ClusterState
 from croncord.state.tables.job_versions import VERSIONS_KEPT
+from croncord.text.timestamps import iso_utc
 
 SEARCHED_SCRIPT_CHARACTERS: Final = 4096
 

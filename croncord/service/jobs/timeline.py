@@ -13,7 +13,6 @@ from functools import partial
 from typing import Generic, TypeVar
 
 from croncord.domain.auth.credentials import Grant
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.operations import timeline as ops
 from croncord.protocol.ports import RunHistory
 from croncord.service.auth.rbac import Caller
@@ -25,6 +24,7 @@ from croncord.service.jobs.planned_runs import PlannedRuns
 from croncord.service.jobs.upcoming import coming
 from croncord.service.lookup import job_ids_with_tags, jobs_of
 from croncord.service.state_client import StateClient
+from croncord.text.timestamps import iso_utc
 
 FRESH_SECONDS = (5.0, 60.0)
 """Minimum and maximum cache lifetime. Within these, it is 100 times the computation time."""

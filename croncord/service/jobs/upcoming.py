@@ -8,12 +8,12 @@ from operator import itemgetter
 import msgspec
 
 from croncord.clock.pacing import checkpoint
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.scheduled_times import pace
 from croncord.domain.model import Job
 from croncord.operations.timeline import Coming, NextJob, Pace
 from croncord.service.jobs.next_allowed_time import OpenTicks
 from croncord.state.state import ClusterState
+from croncord.text.timestamps import iso_utc
 
 OFTEN_SECONDS = 3600
 """Jobs with at most this interval count as frequent."""

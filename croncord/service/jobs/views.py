@@ -10,7 +10,6 @@ import msgspec
 
 from croncord.domain.fields import write_compatible
 from croncord.domain.jobs.result import JobResult
-from croncord.domain.jobs.schedule_preview import iso_or_none, iso_utc
 from croncord.domain.model import Job, JobSpec, script_sha256
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.outcome import describe_states, group_outcome
@@ -20,6 +19,7 @@ from croncord.operations.job_definition import JobDefinition
 from croncord.operations.jobs import JobAnswer, LastRun, ManagedBy, PlacementView
 from croncord.service.jobs.next_allowed_time import next_manual_run
 from croncord.state.state import ClusterState
+from croncord.text.timestamps import iso_or_none, iso_utc
 
 _LISTED_MAX: Final = 500
 

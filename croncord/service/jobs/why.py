@@ -9,7 +9,6 @@ import msgspec
 from croncord.clock import to_milliseconds
 from croncord.domain.jobs.after_end import after_end_delay, is_from_schedule
 from croncord.domain.jobs.business_day_text import explain_day, explain_time
-from croncord.domain.jobs.schedule_preview import iso_or_none, iso_utc
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job, timing
 from croncord.domain.runs.explanation import RULES, Step, explain_run, when
@@ -31,6 +30,7 @@ from croncord.service.lookup import find_job
 from croncord.service.runs.views import run_view, with_business_date
 from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
+from croncord.text.timestamps import iso_or_none, iso_utc
 
 _SPANS = (60, 3600, 86400, 32 * 86400, 400 * 86400)
 _ROWS_MAX = 1000

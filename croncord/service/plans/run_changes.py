@@ -7,11 +7,11 @@ from typing import Final
 from croncord.clock.pacing import paced
 from croncord.domain.calendar_model import Calendar
 from croncord.domain.jobs.after_end import after_end_delay
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job, JobSpec, timing
 from croncord.operations.job_plans import RunChanges, RunTimes
 from croncord.schedule.compile import is_spread
+from croncord.text.timestamps import iso_utc
 
 _WINDOW: Final = timedelta(days=7)
 _TIMES_PER_JOB: Final = 11_000

@@ -5,7 +5,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from croncord.domain.jobs.schedule_preview import iso_or_none
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
@@ -23,6 +22,7 @@ from croncord.service.auth.redaction import redact_job
 from croncord.service.implements import implements
 from croncord.service.runs.neighbors import Neighbors, earliest
 from croncord.state.state import ClusterState
+from croncord.text.timestamps import iso_or_none
 
 FAILURES: Final = (RunState.FAILED, RunState.TIMED_OUT, RunState.LOST)
 

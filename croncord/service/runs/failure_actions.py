@@ -5,7 +5,6 @@ from functools import partial
 from typing import Any
 
 from croncord.clock.pacing import paced
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import CronCordError, FieldError, Invalid, NoLeader, OutcomeUnknown
 from croncord.operations import failures as ops
@@ -18,6 +17,7 @@ from croncord.service.runs.reruns import RerunService
 from croncord.service.state_client import StateClient
 from croncord.state.cluster.feature_level import NeedsUpgrade
 from croncord.state.runs.acknowledgments import AcknowledgeFailure
+from croncord.text.timestamps import iso_utc
 
 _Action = Callable[[Caller, CurrentFailure], Awaitable[ops.FailureResult]]
 

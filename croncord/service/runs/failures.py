@@ -8,7 +8,6 @@ from typing import Final, NamedTuple
 from croncord.clock import to_milliseconds
 from croncord.clock.pacing import paced
 from croncord.domain.jobs.result import Acknowledgment, RunEntry
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Job
 from croncord.domain.runs.failure_cause import Cause, cause_of, unknown_cause
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -27,6 +26,7 @@ from croncord.service.paging import page
 from croncord.service.runs.workflows import run_record
 from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
+from croncord.text.timestamps import iso_utc
 
 _CAUSES_CACHED: Final = 20_000
 

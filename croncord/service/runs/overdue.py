@@ -6,7 +6,6 @@ from itertools import islice
 from typing import Final
 
 from croncord.domain.jobs.eligibility import is_leaving
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Job
 from croncord.domain.runs.explanation import REASONS
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
@@ -19,6 +18,7 @@ from croncord.service.auth.visibility import sees_job_id
 from croncord.service.runs.pending_reason import held_up, node_details
 from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
+from croncord.text.timestamps import iso_utc
 
 AFTER: Final = timedelta(seconds=60)
 """Long enough for a node to restart."""

@@ -6,10 +6,10 @@ from typing import Final, Literal, Protocol
 
 import msgspec
 
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.operations.runs import SeriesView
+from croncord.text.timestamps import iso_utc
 
 LONG: Final = 4
 """Minimum number of consecutive skipped runs that are collapsed."""

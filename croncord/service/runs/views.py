@@ -5,7 +5,6 @@ from types import MappingProxyType
 
 import msgspec
 
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.runs.business_date import date_of_run
 from croncord.domain.runs.outcome import GroupOutcome
 from croncord.domain.runs.record import LogInfo, Run
@@ -25,6 +24,7 @@ from croncord.operations.runs import (
 )
 from croncord.service.runs.waits import wait_view
 from croncord.state.state import ClusterState
+from croncord.text.timestamps import iso_utc
 
 
 def with_business_date(state: ClusterState, run: Run) -> Run:

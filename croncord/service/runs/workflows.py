@@ -8,7 +8,6 @@ from typing import Final
 import msgspec
 
 from croncord.clock.pacing import checkpoint, paced
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.outcome import (
@@ -34,6 +33,7 @@ from croncord.service.runs.service import RunService
 from croncord.service.runs.views import run_view, with_business_date
 from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
+from croncord.text.timestamps import iso_utc
 
 ROWS_MAX: Final = 1000
 """Maximum runs listed in a workflow view, newest first. The outcome counts all runs."""

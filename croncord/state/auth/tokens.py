@@ -5,12 +5,12 @@ import msgspec
 
 from croncord.domain.auth.credentials import Token
 from croncord.domain.feature_level import Rule
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.state.audit import permissions_text
 from croncord.state.auth.accounts import owners_of
 from croncord.state.cluster.join_tokens import drop_join_tokens_of
 from croncord.state.command import AuditText, Command
 from croncord.state.state import ClusterState, Outcome, refuse
+from croncord.text.timestamps import iso_utc
 
 
 class PutToken(Command[Token], frozen=True, kw_only=True, tag="PutToken"):

@@ -7,7 +7,6 @@ from typing import Annotated, Never
 import msgspec
 
 from croncord.domain.feature_level import Rule, reworded, since
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Name
 from croncord.domain.node_model import JoinToken, JoinUse, Node, NodeRole
 from croncord.domain.workers import WorkerIdentity, WorkerKey, name_matches
@@ -17,6 +16,7 @@ from croncord.state.cluster.reservations import unassign_refused
 from croncord.state.cluster.workers import note_exposed_secret, note_secrets, worker_policy
 from croncord.state.command import AuditText, Command, Event, node_events
 from croncord.state.state import ClusterState, Outcome, refuse
+from croncord.text.timestamps import iso_utc
 
 USES_KEPT = 100
 

@@ -9,7 +9,6 @@ import msgspec
 from croncord.domain.capabilities import required_capabilities
 from croncord.domain.feature_level import Rule, reworded, since
 from croncord.domain.jobs.eligibility import accepts
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Instant, Job, Name
 from croncord.domain.node_model import LogLevel, Node
 from croncord.domain.runs.gates import gates_of, stopping_pause
@@ -25,6 +24,7 @@ from croncord.state.runs.endings import end_run
 from croncord.state.runs.starting import new_run, skipped
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.waiting.progress import with_wait
+from croncord.text.timestamps import iso_utc
 
 REMOVED_KEPT = 1000
 """Maximum number of removed disks that are remembered."""

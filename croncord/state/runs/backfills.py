@@ -8,7 +8,6 @@ from typing import Annotated
 import msgspec
 
 from croncord.domain.feature_level import reworded, since
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Instant
 from croncord.domain.runs.gates import GATES, Source
 from croncord.domain.runs.lifecycle import RunState, Trigger
@@ -23,6 +22,7 @@ from croncord.state.runs.starting import fan_out, new_run, size_error
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.waiting.progress import with_wait
 from croncord.state.workflows.inheritance import as_first_step
+from croncord.text.timestamps import iso_utc
 
 TICKS_MAX = 1000
 """Maximum active backfill runs per job."""

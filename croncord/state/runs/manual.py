@@ -9,7 +9,6 @@ from typing import Annotated, Final, Never
 import msgspec
 
 from croncord.domain.feature_level import Rule, reworded, since
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Instant, Job
 from croncord.domain.runs.gates import QUEUE_MAX, gates_of, outside_dates, stopping_pause
 from croncord.domain.runs.lifecycle import Reason, Trigger
@@ -35,6 +34,7 @@ from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.waiting.progress import is_wait_limit_reached, with_wait, with_wait_ended
 from croncord.state.webhooks import use_job_address
 from croncord.state.workflows.inheritance import as_first_step
+from croncord.text.timestamps import iso_utc
 
 _AUDITED_CHARACTERS_MAX: Final = 200
 

@@ -4,10 +4,10 @@ from datetime import timedelta
 
 from aiohttp import web
 
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.operations import Input
 from croncord.operations import auth as ops
 from croncord.service.auth.authentication import LINK_SECONDS
+from croncord.text.timestamps import iso_utc
 from croncord.web import auth
 from croncord.web.api.endpoint import Call, handles, json_response, no_content
 from croncord.web.request_origin import site_of

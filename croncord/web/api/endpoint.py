@@ -12,7 +12,6 @@ import msgspec
 from aiohttp import web
 
 from croncord.domain.fields import field_types, read_fields
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.model import Value
 from croncord.errors import Malformed
 from croncord.operations import AnyOperation, Input, Operation
@@ -20,6 +19,7 @@ from croncord.schedule import instant_in
 from croncord.schedule.relative import expand_relative
 from croncord.service import Caller, Services
 from croncord.service.idempotency import RepeatableRequest, note_content, repeatable
+from croncord.text.timestamps import iso_utc
 from croncord.web import auth
 from croncord.web.api.body import JSON_BYTES_MAX, read_object
 from croncord.web.app_keys import SERVICES

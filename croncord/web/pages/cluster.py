@@ -5,10 +5,10 @@ from typing import Any
 
 from aiohttp import web
 
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.operations import Input, ReadInput
 from croncord.operations.health_checks import CLOCK_WARNING_MS, voters_in
 from croncord.service.auth.rbac import Caller
+from croncord.text.timestamps import iso_utc
 from croncord.tls.node_certificate import WARN_SECONDS
 from croncord.web import auth
 from croncord.web.charts import Quorum

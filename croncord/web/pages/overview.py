@@ -9,7 +9,6 @@ from aiohttp import web
 
 from croncord.clock.pacing import checkpoint, paced
 from croncord.domain.jobs.result import FAILURE_STATES
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
 from croncord.operations import ReadInput
@@ -28,6 +27,7 @@ from croncord.service.jobs.attention import FAILURE_WINDOW
 from croncord.service.lookup import job_ids_with_tags, open_runs_of
 from croncord.service.source_status import source_statuses
 from croncord.state.state import ClusterState
+from croncord.text.timestamps import iso_utc
 from croncord.web import auth
 from croncord.web.charts import Quorum, stacks
 from croncord.web.format import instant, stamp

@@ -7,10 +7,10 @@ from typing import Final, NamedTuple
 
 from multidict import MultiDict
 
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.errors import FieldError, Invalid
 from croncord.schedule import instant_in
 from croncord.schedule.relative import past_instant
+from croncord.text.timestamps import iso_utc
 
 
 class Preset(NamedTuple):

@@ -15,6 +15,7 @@ from croncord.cli.output import ask, can_ask, echo, note, print_json
 from croncord.cli.parser import Nouns, add_noun, add_verb
 from croncord.client.http import Transport
 from croncord.clock import SystemClock
+from croncord.domain.feature_level import Rule
 from croncord.errors import ConfigError, Conflict, CronCordError, Forbidden
 from croncord.features.imports.cli_checks import (
     check_nodes,
@@ -167,7 +168,7 @@ async def _compare(
     client: Transport, found: Found, items: Sequence[ImportedLine], home: ImportOrigin
 ) -> list[Stale]:
     """Record the planned change in each item, and return the jobs whose lines are gone."""
-    if await feature_level(client) == 1:
+    if not Rule.JOB_ORIGINS.applies_at(await feature_level(client)):
         for item in items:
             if item.spec and isinstance(item.line, Entry):
                 item.spec = as_0_1(item.spec, item.crontab.path, item.line)

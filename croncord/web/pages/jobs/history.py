@@ -3,12 +3,12 @@
 from collections.abc import Sequence
 from itertools import groupby
 
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.runs.lifecycle import OPEN_STATES, RunState
 from croncord.domain.runs.outcome import newest_in_slots, success_rank, worst_state
 from croncord.domain.runs.summary import RunSummary, summary_of
 from croncord.service.auth.rbac import Caller
 from croncord.service.services import Services
+from croncord.text.timestamps import iso_utc
 from croncord.web.charts import state_of
 
 _RUNS_MAX = 600

@@ -5,12 +5,12 @@ from itertools import groupby
 from typing import Final, NamedTuple
 
 from croncord.clock.pacing import paced
-from croncord.domain.jobs.schedule_preview import iso_utc
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.outcome import FAILED_STATES, event_order, newest_in_slots, worst_state
 from croncord.domain.runs.record import Run
 from croncord.protocol.ports import RunFilter
 from croncord.service import Caller, Services
+from croncord.text.timestamps import iso_utc
 
 NODES_MAX: Final = 20
 TIMES_MAX: Final = 12
