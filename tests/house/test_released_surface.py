@@ -26,6 +26,7 @@ def test_what_a_release_offered_is_still_offered(release):
 def test_a_public_module_has_every_name_of_the_last_release(name):
     source = (releases()[-1].source / "croncord" / f"{name}.py").read_text()
     defined = re.findall(r"^(?:def |class |(?=[A-Z_]+(?::| =)))([a-zA-Z]\w*)", source, re.MULTILINE)
+    defined += re.findall(r'"(\w+)"', source.partition("__all__ = [")[2].partition("]")[0])
     assert defined
     assert set(defined) - set(dir(importlib.import_module(f"croncord.{name}"))) == set()
 

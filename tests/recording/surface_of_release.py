@@ -127,9 +127,13 @@ def _parameters(name: str) -> list[list[str]]:
     """Return a function's parameters in order, each with its kind and its default."""
     parameters = inspect.signature(pkgutil.resolve_name(name)).parameters.values()
     return [
-        [it.name, it.kind.name, "required" if it.default is it.empty else repr(it.default)]
+        [it.name, it.kind.name, "required" if it.default is it.empty else _stable_repr(it.default)]
         for it in parameters
     ]
+
+
+def _stable_repr(value: object) -> str:
+    return re.sub(r" at 0x[0-9a-f]+", "", repr(value))
 
 
 def _is_module(name: str) -> bool:
