@@ -41,6 +41,8 @@ def fleet(tmp_path_factory):
         make_unprivileged(worker)
         worker.start(environment=os.environ | {"CRONCORD_JOIN_TOKEN": token})
         wait_for(lambda: daemon_users(fleet) == ["root", "nobody"])
+        member.post("/api/v1/jobs", {"name": "plain", "script": "id"})
+        wait_for(lambda: "w1" in run(fleet, "plain"), what="placement to prefer the worker")
         yield fleet
 
 

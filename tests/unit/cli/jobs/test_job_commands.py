@@ -1,11 +1,12 @@
 import json
 import stat
 import sys
-from types import SimpleNamespace
 
 import pytest
+from builders import vitals
 
 from croncord.domain.model import Limits
+from croncord.protocol.vitals import NodeReport
 
 
 @pytest.fixture
@@ -81,9 +82,7 @@ def test_a_job_of_its_machine_s_start_is_shown_as_one(croncord, script):
 def test_what_no_node_can_hold_is_told_on_creation_and_by_why(croncord, node, script):
     names = node.state.nodes
     node.office.node_reports = [
-        SimpleNamespace(
-            vitals=SimpleNamespace(name=name, holds_cpu=False, progress={}, pressure="", faults={})
-        )
+        NodeReport(vitals=vitals(name, node.office.clock.now()), age_seconds=0, clock_offset_ms=0)
         for name in names
     ]
     options = ["--script", script, "--cpu-percent", "50"]
