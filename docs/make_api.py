@@ -83,9 +83,15 @@ request gets 422 and has no effect. The order of JSON keys and form fields does 
 | start a run or a backfill | the same job | the latest 10,000 keys |
 | any other write | the same caller, method and URL | the latest 65,536 changes in the cluster, including those of the scheduler |
 
-The key has no effect on requests that generate a secret, such as creating an API token or a webhook, or on imports,
-which are always safe to repeat. For keys that were first used below cluster feature level 4, only requests that start a
-run are compared.
+You can send the retry to any member, and it needs the same permissions. Live fields, such as a run's progress, show
+their current values. Results are stored for the latest 4,096 changes, up to 8 MiB. After that, a retry with a remembered
+key gets 504 and has no effect.
+
+- A request that creates or rotates an API token, a join token, a setup link or a sign-in link ignores the key, and
+  returns a new credential each time.
+- A webhook's URL is derived from the key and the cluster secret, so that a retry can return it. Use a random key.
+- Imports, source syncs, `jobs:apply`, `jobs:edit` and `failures:…` report only the work that was still left to do.
+- For keys that were first used below cluster feature level 4, only requests that start a run are compared.
 
 ## Errors
 

@@ -16,7 +16,7 @@ class RepeatableRequest:
 
     def __init__(self, identity: str) -> None:
         """`identity` is the key together with its scope (caller and operation)."""
-        self._identity = identity
+        self.identity = identity
         self._changes = 0
         self.content = hashlib.sha256()
         """Hash of the parts of the request that have been read. It may cover secret values."""
@@ -24,7 +24,11 @@ class RepeatableRequest:
     def next_id(self) -> bytes:
         """Return the id of the next change, in the order in which they are proposed."""
         self._changes += 1
-        text = f"{self._identity}\x00{self._changes}"
+        return self.id_of(self._changes)
+
+    def id_of(self, change: int) -> bytes:
+        """Return the ID of the request's nth change, counted from 1."""
+        text = f"{self.identity}\x00{change}"
         return hashlib.blake2b(text.encode(errors="replace"), digest_size=REQUEST_ID_BYTES).digest()
 
     def give_back(self) -> None:

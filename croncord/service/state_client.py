@@ -35,12 +35,12 @@ from croncord.errors import (
 )
 from croncord.protocol.ports import Vault
 from croncord.protocol.vitals import NodeReport
-from croncord.service.idempotency import RepeatableRequest, key_reused, repeatable
+from croncord.service.idempotency import RepeatableRequest, canonical, key_reused, repeatable
 from croncord.state.command import Command
 from croncord.state.commands import COMMAND_BYTES_MAX, encode_command
 from croncord.state.port import Replica
 from croncord.state.requests import with_content
-from croncord.state.state import ClusterState, R_co, Refusal
+from croncord.state.state import ClusterState, Outcome, R_co, Refusal
 
 _Given = ParamSpec("_Given")
 _Made = TypeVar("_Made")
@@ -185,7 +185,7 @@ class StateClient:
                 admin_token_of=self.admin_token_of(command.by),
             )
             require_replicable(command)
-            request_id = None if request is None else self._request_id(request)
+            request_id = None if request is None else self._request_id(request, request.next_id())
             try:
                 outcome = await self.replica.propose(
                     command,
@@ -206,12 +206,38 @@ class StateClient:
                 raise error_of(refusal)
             await self.clock.sleep(_RETRY_SECONDS)
 
-    def _request_id(self, request: RepeatableRequest) -> bytes:
-        """Return the ID for the next change. Raises Invalid if the key was used with other content.
+    def original_outcome(self, command_type: type[Command[R_co]]) -> Outcome[R_co] | None:
+        """Return the outcome of the current request's change, if an earlier attempt has made it.
+
+        Call this after `read` and before any check that the change itself makes fail, such as the
+        lookup of what it deletes. Check the caller's permissions in either case.
+
+        Raises Invalid if the key was used with other content, and OutcomeUnknown.
+        """
+        request, change = repeatable.get(), 1
+        while request and self.replica.applied_variant(plain := request.id_of(change)):
+            outcome = self.replica.stored_outcome(self._request_id(request, plain), command_type)
+            if outcome.refusal is None:
+                return outcome
+            change += 1  # `propose` retries some rejected commands under the next ID
+        return None
+
+    def repeatable_secrets(self, salt: str) -> list[bytes]:
+        """Derive a secret that a retry of the current request can derive again on any member.
+
+        Returns one for each accepted cluster secret, the current one's first, or none if the request
+        has no idempotency key.
+        """
+        request = repeatable.get()
+        if request is None or self._vault is None:
+            return []
+        return [*self._vault.digests(canonical(["secret", ascii(request.identity), salt]))]
+
+    def _request_id(self, request: RepeatableRequest, plain: bytes) -> bytes:
+        """Return the full ID of a change. Raises Invalid if the key was used with other content.
 
         Below feature level 4 the ID ignores the content, because a retry may reach an older node.
         """
-        plain = request.next_id()
         digests = self._vault.digests(request.content.digest()) if self._vault else ()
         variants = [with_content(plain, digest) for digest in digests]
         applied = self.replica.applied_variant(plain)

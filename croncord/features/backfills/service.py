@@ -109,6 +109,8 @@ class BackfillService:
     async def cancel(self, caller: Caller, request: ops.BackfillCancel) -> BackfillView:
         """Cancel a backfill. Raises NotFound if it has finished."""
         job = find_job(await self._state_client.read(), caller, request.job, "run")
+        if self._state_client.original_outcome(CancelBackfill):
+            return self._view(job, request.backfill)
         if not self._view(job, request.backfill).since:
             raise NotFound(
                 f"no active backfill has the ID {request.backfill[:64]!r}",

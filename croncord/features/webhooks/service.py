@@ -5,6 +5,7 @@ reports from an external job. Both act with their creator's permissions, so they
 can no longer run the job.
 """
 
+import base64
 import hmac
 import logging
 import secrets
@@ -18,7 +19,7 @@ from croncord.domain.fields import read_fields
 from croncord.domain.jobs.validation import look_alike_errors, name_errors
 from croncord.domain.model import Job, Parameter
 from croncord.domain.repository_webhook import EVENT_VARIABLES, RepositoryHook
-from croncord.errors import FieldError, Forbidden, Invalid, NotFound
+from croncord.errors import Conflict, FieldError, Forbidden, Invalid, NotFound
 from croncord.features.webhooks import operations as ops
 from croncord.features.webhooks.rate_limits import WebhookLimits
 from croncord.features.webhooks.repository_events import PAYLOAD_PARAMETER, RepositoryEvent
@@ -39,6 +40,7 @@ from croncord.service.state_client import caller_check
 from croncord.state.webhooks import PutJobAddress, WithdrawJobAddress
 
 _PURPOSE: Final = "the end of a run"
+_KEY_BYTES = 24
 _PATHS: Final[Mapping[AddressPurpose, str]] = MappingProxyType(
     {"start": "/api/v1/start", "report": "/api/v1/ping"}
 )
@@ -101,7 +103,8 @@ class WebhookService:
         name = wanted.name
         if errors := [*name_errors(name), *look_alike_errors(name), *_option_errors(wanted)]:
             raise Invalid(errors)
-        key, address_id = secrets.token_urlsafe(24), secrets.token_hex(6)
+        address_id = secrets.token_hex(6)
+        key = next(self._repeatable_keys(address_id), secrets.token_urlsafe(_KEY_BYTES))
         hook = None
         if wanted.sender != "generic":
             hook = RepositoryHook(
@@ -126,11 +129,27 @@ class WebhookService:
                     repository=hook,
                 ),
             ),
-            draws_secret=True,
         )
+        if created.id != address_id:
+            key = self._original_key(created)
         url = f"{site}{_PATHS[wanted.purpose]}/{job.id}/{key}"
         return ops.NewJobAddressAnswer.of(
             self._view(job, created), url=url, secret=_shared_secret(created, key)
+        )
+
+    def _repeatable_keys(self, address_id: str) -> Iterator[str]:
+        for secret in self._state_client.repeatable_secrets(address_id):
+            yield base64.urlsafe_b64encode(secret[:_KEY_BYTES]).decode()
+
+    def _original_key(self, created: JobAddress) -> str:
+        """Derive the key of an earlier attempt again, because only its hash is stored."""
+        for key in self._repeatable_keys(created.id):
+            if sha256(key) == created.sha256:
+                return key
+        raise Conflict(
+            f"{created.name!r} was already created, but its URL cannot be returned because the "
+            "cluster secret has changed since",
+            hint="Revoke it, and create it again with a new idempotency key.",
         )
 
     @implements(ops.REVOKE_WEBHOOK)

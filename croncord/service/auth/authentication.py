@@ -182,6 +182,8 @@ class AccessService:
         wanted = read_fields(PasswordChange, fields)
         self._throttle.attempt(caller.name)
         user = (await self._state_client.read()).users.get(name)
+        if original := self._state_client.original_outcome(ChangePassword):
+            return self._begin(original.value, caller.address)[1]
         if user is None and caller.may("admin"):
             raise NotFound(
                 f"user {name[:128]!r} not found", hint="List users with `croncord user list`."

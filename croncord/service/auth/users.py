@@ -156,10 +156,10 @@ class UserService:
         """Create a user with a password. Raises Conflict if the name is taken."""
         caller.require("admin")
         user = await self.new_user(request.body)
-        await self._state_client.propose(
+        stored = await self._state_client.propose(
             lambda at: PutUser(at=at, by=caller.name, user=user, expect_new=True)
         )
-        return _user_view(user)
+        return _user_view(stored)
 
     @implements(ops.CHANGE_USER)
     async def change_user(self, caller: Caller, request: ops.UserUpdate) -> ops.UserAnswer:
@@ -191,10 +191,10 @@ class UserService:
             grants=grants or (),
             password=user.password if digest is None else digest,
         )
-        await self._state_client.propose(
+        stored = await self._state_client.propose(
             lambda at: PutUser(at=at, by=caller.name, user=changed, must_exist=True)
         )
-        return _user_view(changed)
+        return _user_view(stored)
 
     @implements(ops.LIST_USERS)
     async def list_users(self, caller: Caller, query: ops.PageQuery) -> ops.UserPage:
@@ -243,7 +243,7 @@ class UserService:
         caller.require("admin")
         key = secrets.token_bytes(32)
         await self._state_client.propose(
-            lambda at: EndAllSessions(at=at, by=caller.name, session_key=key), draws_secret=True
+            lambda at: EndAllSessions(at=at, by=caller.name, session_key=key)
         )
 
     async def new_user(self, fields: Json) -> User:

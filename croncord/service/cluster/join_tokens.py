@@ -129,7 +129,10 @@ class JoinTokenService:
     async def revoke(self, caller: Caller, given: JoinTokenRef) -> None:
         """Delete a token. The nodes that it admitted stay. Raises NotFound."""
         caller.require("admin")
-        if given.id not in (await self._state_client.read()).join_tokens:
+        state = await self._state_client.read()
+        if self._state_client.original_outcome(RevokeJoinToken):
+            return
+        if given.id not in state.join_tokens:
             # The id is not repeated: it could be a whole token that was pasted by mistake.
             raise NotFound(
                 "no such join token", hint="List their IDs with `croncord cluster join-tokens`."

@@ -35,6 +35,14 @@ class MembershipService:
         """
         caller.require("admin")
         state = await self._state_client.read()
+        if not self._state_client.original_outcome(RemoveNode):
+            await self._propose_removal(caller, given)
+        elif given.name in state.nodes:
+            return  # a new node has taken the name
+        await self._wait_for_removal(given.name)
+
+    async def _propose_removal(self, caller: Caller, given: NodeRemoval) -> None:
+        state = self._state_client.state
         name, replica = given.name, self._state_client.replica
         if name not in state.nodes and name not in replica.status().members:
             hint = "List nodes with `croncord node list`."
@@ -55,7 +63,9 @@ class MembershipService:
                     revokes_token=given.revoke_token,
                 )
             )
-        clock = self._state_client.clock
+
+    async def _wait_for_removal(self, name: str) -> None:
+        clock, replica = self._state_client.clock, self._state_client.replica
         give_up_at = clock.monotonic() + _REMOVE_SECONDS
         while name in replica.status().members and not replica.status().is_expelled:
             if clock.monotonic() > give_up_at:

@@ -67,7 +67,7 @@ from croncord.service.runs.request import RepeatedRuns, RunRequest
 from croncord.service.runs.service import RunService
 from croncord.service.state_client import StateClient, retry_on_leader_change
 from croncord.state.auth.accounts import find_account
-from croncord.state.jobs import PauseJob
+from croncord.state.jobs import DeleteJob, PauseJob, PutJob
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.sources.managed_jobs import VERSION_COMMITS
 from croncord.state.state import ClusterState
@@ -301,7 +301,10 @@ class JobService:
         self, caller: Caller, ref: str, fields: Json, *, if_match: int | None = None
     ) -> JobAnswer:
         """Replace a job, or create it with the name `ref`. `if_match` 0 only creates."""
-        old = find_job(await self._state_client.read(), caller, ref, "edit", missing_ok=True)
+        state = await self._state_client.read()
+        if saved := self._original(caller, PutJob):
+            return self._shown(caller, saved, state)
+        old = find_job(state, caller, ref, "edit", missing_ok=True)
         if old is not None:
             spec = await self._patterns.read_job(caller, {"name": old.name} | fields, old.spec)
             return await self._put(caller, old.id, spec, expect_version=if_match)
@@ -322,7 +325,10 @@ class JobService:
         caller.require_some_job("edit")
         if fixed := [name for name in patch if name in READ_ONLY]:
             raise Invalid([FieldError(name, "is read-only") for name in fixed])
-        job = find_job(await self._state_client.read(), caller, ref, "edit")
+        state = await self._state_client.read()
+        if saved := self._original(caller, PutJob):
+            return self._shown(caller, saved, state)
+        job = find_job(state, caller, ref, "edit")
         fields = merge_patch(spec_json(job.spec), expand_short_forms(patch))
         spec = await self._patterns.read_job(caller, fields, job.spec)
         expect = job.version if if_match is None else if_match
@@ -342,6 +348,8 @@ class JobService:
         Raises NotFound if that version is no longer retained.
         """
         state = await self._state_client.read()
+        if saved := self._original(caller, PutJob):
+            return self._shown(caller, saved, state)
         job = find_job(state, caller, ref, "edit")
         old = state.job_version(job.id, version)
         if old is None:
@@ -360,7 +368,10 @@ class JobService:
         self, caller: Caller, ref: str, *, kill: bool = False, if_match: int | None = None
     ) -> None:
         """Delete a job; `kill` also kills its active runs."""
-        job = find_job(await self._state_client.read(), caller, ref, "edit")
+        state = await self._state_client.read()
+        if self._original(caller, DeleteJob):
+            return
+        job = find_job(state, caller, ref, "edit")
         await delete_job(self._state_client, caller, job.id, kill=kill, expect_version=if_match)
 
     async def pause(self, caller: Caller, ref: str) -> JobAnswer:
@@ -494,6 +505,21 @@ class JobService:
                 hint="Choose an earlier time, or request the run as a user. Tokens work for "
                 f"{self._policy.token_max_age_days} days after they are created or rotated.",
             )
+
+    def has_applied_request(self) -> bool:
+        """Whether an earlier attempt of the current request has changed or deleted its job."""
+        return self._state_client.original_outcome(PutJob) is not None  # all return the job
+
+    def _original(self, caller: Caller, command_type: type[PutJob | DeleteJob]) -> Job | None:
+        """Return the job that an earlier attempt of this request saved or deleted."""
+        outcome = self._state_client.original_outcome(command_type)
+        if outcome is None:
+            return None
+        job, state = outcome.value, self._state_client.state
+        if job.id in state.jobs:
+            find_job(state, caller, job.id, "edit")
+        caller.require_job("edit", job.spec.tags)
+        return job
 
     async def _put(
         self, caller: Caller, job_id: str, spec: JobSpec, *, expect_version: int | None

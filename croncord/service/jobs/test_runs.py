@@ -61,7 +61,7 @@ class JobTestService:
             run.trigger is Trigger.TRIAL and run.by == caller.name
             for run in state.open_runs.values()
         )
-        if trials >= TRIALS_AT_ONCE:
+        if trials >= TRIALS_AT_ONCE and not self._state_client.original_outcome(TryJob):
             raise Conflict(
                 f"too many test runs: {trials} are already active for {caller.name}",
                 hint="Wait for a test run to finish, or kill one.",

@@ -345,6 +345,9 @@ class RunService:
     async def resolve(self, caller: Caller, request: RunResolution) -> RunView:
         """Manually set the result of a lost run."""
         run = self._find(await self._state_client.read(), caller, request.run, "run")
+        original = self._state_client.original_outcome(FinishRuns)
+        if original and run.id in original.value:
+            return run_view(run)
         if run.state is not RunState.LOST or run.node is None:
             raise Conflict(
                 f"the run's state is {run.state}, not lost", hint="Only lost runs can be resolved."

@@ -177,6 +177,15 @@ async def _version_to_change(call: Call[Any]) -> int | None:
     The cluster compares it when it applies the change. Raises VersionChanged if the preconditions
     cannot hold.
     """
+    try:
+        return await _required_version(call)
+    except VersionChanged:
+        if call.services.jobs.has_applied_request():
+            return None
+        raise
+
+
+async def _required_version(call: Call[Any]) -> int | None:
     wanted, unwanted = (tags_in(call.request, name) for name in ("If-Match", "If-None-Match"))
     if unwanted and ANY in unwanted:
         return 0
@@ -203,7 +212,9 @@ async def _version_to_change(call: Call[Any]) -> int | None:
 async def _require_conditions(call: Call[Any]) -> None:
     """Raise VersionChanged if the preconditions fail. For changes that create no version."""
     version = await _version_to_change(call)
-    if version is not None and version != await _current_version(call):
+    if version is None or version == await _current_version(call):
+        return
+    if not call.services.jobs.has_applied_request():
         raise VersionChanged(
             "the job's current version does not match the request's precondition",
             hint="Fetch the job again to get its current ETag.",

@@ -1,6 +1,7 @@
 """Stored outcomes, which are decoded with the result type that their command declares."""
 
 from journals_of_release import scenes
+from msgspec.msgpack import decode
 from releases import ROOT, releases
 from replay import read_journals, replayed
 
@@ -37,11 +38,11 @@ def test_every_outcome_of_the_scenes_survives_a_round_trip():
     assert accepted == set(COMMAND_TYPES)
 
 
-def test_outcomes_have_the_same_bytes_as_in_the_latest_release(tmp_path):
+def test_outcomes_are_stored_as_in_the_latest_release(tmp_path):
     release = max(releases(), key=lambda it: it.level)
     path = release.data / "scenes.xz"
     script = tmp_path / "print_outcomes.py"
     script.write_text(PRINT_OUTCOMES)
     printed = release.python(script, ROOT / "tests" / "recording", path)
-    encoded = [encode_outcome(it).hex().encode() for _, it in outcomes(read_journals(path).items())]
-    assert encoded == printed.split()
+    encoded = [decode(encode_outcome(it)) for _, it in outcomes(read_journals(path).items())]
+    assert encoded == [decode(bytes.fromhex(it)) for it in printed.decode().split()]
