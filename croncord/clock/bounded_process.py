@@ -12,13 +12,14 @@ async def run_bounded(
     *,
     env: Mapping[str, str] | None = None,
     stderr: int | None = DEVNULL,
+    pass_fds: Sequence[int] = (),
 ) -> tuple[bytes, bytes]:
     """Run a command in `/` and return its stdout and stderr, which are empty after a timeout.
 
     The process is killed on timeout or cancellation. Raises OSError if it cannot be started.
     """
     process = await asyncio.create_subprocess_exec(
-        *command, stdin=PIPE, stdout=PIPE, stderr=stderr, env=env, cwd="/"
+        *command, stdin=PIPE, stdout=PIPE, stderr=stderr, env=env, cwd="/", pass_fds=pass_fds
     )
     try:
         async with asyncio.timeout(seconds):

@@ -5,9 +5,11 @@ structure of both formats. It takes linear time, and leaves syntax errors to the
 """
 
 import re
+import sys
 from collections.abc import Iterator
-from dataclasses import dataclass, field
 from typing import Final
+
+import msgspec
 
 from croncord.domain.spellings import SECONDS_SUFFIX
 from croncord.text.parsing import exact_number
@@ -27,13 +29,29 @@ _TOKEN: Final = re.compile(
 )
 
 
-@dataclass(slots=True)
-class Lines:
-    """The first line of a value, and the lines of its keys or items."""
+_NO_KEYS: Final[dict[str, "Lines"]] = {}
+_NO_ITEMS: Final[list["Lines"]] = []
+
+
+class Lines(msgspec.Struct, array_like=True, gc=False):
+    """The first line of a value, and the lines of its keys or items.
+
+    Most values have neither and share the empty containers, so only the methods may add any.
+    """
 
     line: int
-    keys: dict[str, "Lines"] = field(default_factory=dict)
-    items: list["Lines"] = field(default_factory=list)
+    keys: dict[str, "Lines"] = msgspec.field(default_factory=lambda: _NO_KEYS)
+    items: list["Lines"] = msgspec.field(default_factory=lambda: _NO_ITEMS)
+
+    def add_key(self, name: str, lines: "Lines") -> "Lines":
+        """Add a key unless it exists, and return its lines."""
+        self.keys = self.keys or {}
+        return self.keys.setdefault(sys.intern(name), lines)
+
+    def add_item(self, lines: "Lines") -> "Lines":
+        self.items = self.items or []
+        self.items.append(lines)
+        return lines
 
     def of(self, path: str) -> int:
         """Return the line of a field such as `retries.count`, or else of what contains it."""
@@ -55,8 +73,7 @@ def toml_lines(text: str) -> Lines:
             is_list = scanner.take("[")
             table = scanner.key(root)
             if is_list:
-                table.items.append(Lines(scanner.line))
-                table = table.items[-1]
+                table = table.add_item(Lines(scanner.line))
         elif scanner.is_word():
             scanner.pair(table, 0)
         scanner.advance()
@@ -113,7 +130,7 @@ class _Scanner:
             table = table.items[-1] if table.items else table
             name = self.ahead[1:-1] if self.ahead[0] in "\"'" else self.ahead
             is_repeated = name in table.keys
-            table = table.keys.setdefault(name, Lines(self.line))
+            table = table.add_key(name, Lines(self.line))
             self.advance()
             if self._is_json and is_repeated and self.ahead == ":":
                 raise ValueError(f"line {self.line}: duplicate key {name[:64]!r}")
@@ -135,8 +152,7 @@ class _Scanner:
         elif self.take("["):
             while self.ahead and not self.take("]"):
                 if self.is_word() or self.ahead in "[{":
-                    lines.items.append(Lines(self.line))
-                    self.value(lines.items[-1], depth + 1)
+                    self.value(lines.add_item(Lines(self.line)), depth + 1)
                 else:
                     self.advance()
         elif self._is_json and self.ahead in {"NaN", "Infinity", "-Infinity"}:

@@ -1,18 +1,18 @@
 """The reader of job files: definitions with their locations, and all errors with file and line.
 
-It does no I/O of its own and compiles no patterns, so a node can run it in a thread.
+It does no I/O of its own, compiles no patterns, and leaves limits on memory to its caller.
 """
 
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, NamedTuple, NoReturn
+from typing import Any, Final, NamedTuple, NoReturn, Protocol
 
 import msgspec
 from msgspec.structs import replace
 
 from croncord.domain.jobs.validation import composed, read_job_without_patterns, tidy_script
-from croncord.domain.model import JobSpec
+from croncord.domain.model import SCRIPT_BYTES_MAX, JobSpec
 from croncord.errors import ConfigError, Invalid
 from croncord.jobfiles.formats import CODE_FIELDS, format_of, jobs_in, parse_documents
 from croncord.jobfiles.lines import Lines
@@ -23,9 +23,12 @@ ERRORS_MAX: Final = 1000
 
 _VALUE_SIZE: Final = 16
 """What each value counts toward the size limit, in addition to its text."""
+_DATA_FILE_BYTES: Final = 4 * SCRIPT_BYTES_MAX + 2
+"""A larger file is no script, even in UTF-16 with CRLF. If it has no job, reading stops."""
 _PATH_MAX: Final = 4096
 _MESSAGE_MAX: Final = 2000
 _LINE: Final = re.compile(r"^line (\d+):? |\(at line (\d+), column \d+\)$|: line (\d+) column \d+ ")
+_CODE_FIELD: Final = re.compile(rf"\b(?:{'|'.join(CODE_FIELDS)})\b")
 _SURROGATE: Final = re.compile(r"[\ud800-\udfff]")
 _LFS_POINTER: Final = "version https://git-lfs.github.com/spec/"
 _CONFLICT_MARKERS: Final = ("\n<<<<<<< ", "\n=======\n", "\n>>>>>>> ")
@@ -55,8 +58,12 @@ class Definition:
     @property
     def fields(self) -> dict[str, Any]:
         """The job as an entry of `DesiredJobs.jobs`."""
-        fields: dict[str, Any] = msgspec.json.decode(msgspec.json.encode(self.spec))
-        return fields | ({"renamed_from": self.renamed_from} if self.renamed_from else {})
+        fields = msgspec.json.decode(msgspec.json.encode(self.spec))
+        return with_former_name(fields, self.renamed_from)
+
+
+def with_former_name(fields: dict[str, Any], renamed_from: str) -> dict[str, Any]:
+    return fields | {"renamed_from": renamed_from} if renamed_from else fields
 
 
 @dataclass(frozen=True)
@@ -77,15 +84,27 @@ class JobFiles:
         )
 
     def located(self, plan: Plan) -> Plan:
-        """Move each error of a plan from the first line of its job to the line of its field."""
-        by_name = {composed(it.spec.name): it for it in self.definitions}
-        errors = [
-            replace(error, file=job.file, line=job.lines.of(error.field))
-            if (job := by_name.get(composed(error.job)))
-            else error
-            for error in plan.errors
-        ]
-        return replace(plan, errors=errors)
+        return located(plan, {it.spec.name: it for it in self.definitions})
+
+
+class _JobInFile(Protocol):
+    @property
+    def file(self) -> str: ...
+
+    @property
+    def lines(self) -> Lines: ...
+
+
+def located(plan: Plan, jobs: Mapping[str, _JobInFile]) -> Plan:
+    """Move each error of a plan from the first line of its job to the line of its field."""
+    by_name = {composed(name): it for name, it in jobs.items()}
+    errors = [
+        replace(error, file=job.file, line=job.lines.of(error.field))
+        if (job := by_name.get(composed(error.job)))
+        else error
+        for error in plan.errors
+    ]
+    return replace(plan, errors=errors)
 
 
 def read_files(
@@ -160,30 +179,42 @@ class _Reader:
     def read(self, files: Sequence[str]) -> JobFiles:
         doubtful: dict[str, list[_Entry] | FileError] = {}
         for file in files:
-            try:
-                entries = list(_entries(file, self._read(file)))
-            except FileError as error:
-                doubtful[file] = error
-                continue
-            if not any(it.looks_like_job for it in entries):
-                doubtful[file] = entries
-            elif not all(map(self._add, entries)):
+            size, content = self._parse(file)
+            if isinstance(content, list) and any(it.looks_like_job for it in content):
+                if not all(map(self._add, content)):
+                    return self._result
+            elif content and size > _DATA_FILE_BYTES:
+                self._add_file(file, content)
                 return self._result
+            else:
+                doubtful[file] = content
         # Only now is it known which JSON and YAML files are scripts.
         for file, content in doubtful.items():
-            if file in self._result.scripts:
-                continue
-            if isinstance(content, FileError):
-                self._result.errors.append(file_error(file, content))
-            elif not all(map(self._add, content)):
+            if file not in self._result.scripts and not self._add_file(file, content):
                 return self._result
         self._result.errors.sort(key=lambda it: (it.file, it.line))
         return self._result
+
+    def _parse(self, file: str) -> tuple[int, list[_Entry] | FileError]:
+        """Return the size and the contents of a file."""
+        data = b""
+        try:
+            data = self._read(file)
+            return len(data), list(_entries(file, data))
+        except FileError as error:
+            # The traceback of the original holds all of the parsed data.
+            return len(data), FileError(error.message, line=error.line, hint=error.hint)
 
     def read_entry(self, entry: _Entry) -> Definition | list[PlanError]:
         self._result = JobFiles()
         self._add(entry)
         return self._result.errors or self._result.definitions[0]
+
+    def _add_file(self, file: str, content: list[_Entry] | FileError) -> bool:
+        if isinstance(content, FileError):
+            self._result.errors.append(file_error(file, content))
+            return True
+        return all(map(self._add, content))
 
     def _add(self, entry: _Entry) -> bool:
         """Record a job or its errors. Returns False if a limit ends the reading."""
@@ -245,7 +276,7 @@ class _Reader:
             self._reject(entry, "script_file", f"{place} {script.message}", script.hint)
         else:
             fields["script"] = script
-        entry.lines.keys.setdefault("script", Lines(entry.lines.of("script_file")))
+        entry.lines.add_key("script", Lines(entry.lines.of("script_file")))
         return {"script": ":"} | fields
 
     def _script(self, file: str, script_file: str) -> str | FileError:
@@ -264,6 +295,8 @@ class _Reader:
 
 def _entries(file: str, data: bytes) -> Iterator[_Entry]:
     text, kind = normalize_newlines(_text(data)), format_of(file) or "TOML"
+    if len(text) > SCRIPT_BYTES_MAX and not _CODE_FIELD.search(text):
+        raise FileError("defines no jobs", hint="Keep data files apart from the job files.")
     try:
         documents = [it for it in parse_documents(text, kind) if it[0] is not None]
     except ConfigError as error:

@@ -9,7 +9,9 @@ PyYAML is optional (`pip install 'croncord[yaml]'`). Nodes need it only for git 
 
 import re
 import sys
-from typing import Any, Final
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Any, Final, NamedTuple
 
 from croncord.errors import ConfigError
 from croncord.jobfiles.lines import Lines, exact_number_at
@@ -17,6 +19,7 @@ from croncord.jobfiles.lines import Lines, exact_number_at
 VALUES_MAX: Final = 1_000_000
 """More than 20,000 jobs need."""
 
+_LONG_CHARACTERS: Final = 256 * 1024
 _KEYWORDS: Final = {
     **dict.fromkeys(("", "~", "null", "Null", "NULL"), None),
     **dict.fromkeys(("true", "True", "TRUE"), True),
@@ -25,7 +28,7 @@ _KEYWORDS: Final = {
 _INTEGER = re.compile(r"[-+]?(0|[1-9][0-9]*)")
 _DECIMAL = re.compile(r"[-+]?(0|[1-9][0-9]*)\.[0-9]+([eE][-+]?[0-9]+)?")
 _UNQUOTED = re.compile(r"^[^\"'#]*?[:-]\s+[*@%`]")
-_TAGS: Final = {f"tag:yaml.org,2002:{kind}" for kind in ("str", "seq", "map")}
+_TAGS: Final = {None, "!", *(f"tag:yaml.org,2002:{kind}" for kind in ("str", "seq", "map"))}
 
 
 class _WithPlus(int):
@@ -47,13 +50,11 @@ def parse_yaml(text: str) -> list[tuple[Any, Lines]]:
             "reading YAML needs PyYAML, which is not installed",
             hint=f"Run `{sys.prefix}/bin/pip install 'croncord[yaml]'`, or use TOML or JSON.",
         ) from None
+    if len(text) > _LONG_CHARACTERS and yaml.__with_libyaml__:
+        with suppress(yaml.YAMLError):  # LibYAML is much faster, but its errors say less
+            return _Builder(yaml, yaml.parse(text, Loader=yaml.CBaseLoader)).documents()
     try:
-        roots = list(yaml.compose_all(text, Loader=yaml.BaseLoader))
-        if sum(_size(root, {}) for root in roots) > VALUES_MAX:
-            raise ValueError(
-                f"the file has more than {VALUES_MAX:,} values after expanding aliases"
-            )
-        return [_value(root, {}) for root in roots]
+        return _Builder(yaml, yaml.parse(text, Loader=yaml.BaseLoader)).documents()
     except yaml.MarkedYAMLError as error:
         raise ValueError(_format_error(error, text)) from None
     except yaml.reader.ReaderError as error:
@@ -73,43 +74,90 @@ def _format_error(error: Any, text: str) -> str:
     return f"line {mark.line + 1}: {error.problem or error.context}"
 
 
-def _size(node: Any, known: dict[int, int]) -> int:
-    """Count a node's values without building them, since aliases can multiply them."""
-    if id(node) not in known:
-        inner = [v for _, v in node.value] if node.id == "mapping" else node.value
-        known[id(node)] = 1 + (0 if node.id == "scalar" else sum(_size(i, known) for i in inner))
-    return known[id(node)]
-
-
-def _value(node: Any, known: dict[int, tuple[Any, Lines]]) -> tuple[Any, Lines]:
-    if id(node) in known:
-        return known[id(node)]
-    lines = Lines(node.start_mark.line + 1)
-    if node.tag not in _TAGS:
-        raise ValueError(f"line {lines.line}: tags such as {node.tag!r} are not supported")
+class _Collection(NamedTuple):
     value: Any
-    if node.id == "sequence":
-        items = [_value(item, known) for item in node.value]
-        value, lines.items = [it for it, _ in items], [it for _, it in items]
-    elif node.id == "mapping":
-        value = _mapping(node, lines, known)
-    else:
-        value = node.value if node.style else _plain(node.value, lines.line)
-    known[id(node)] = value, lines
-    return value, lines
+    lines: Lines
+    size: int
 
 
-def _mapping(node: Any, lines: Lines, known: dict[int, tuple[Any, Lines]]) -> dict[str, Any]:
-    made: dict[str, Any] = {}
-    for key, value in node.value:
-        line = key.start_mark.line + 1
-        if key.id != "scalar":
-            raise ValueError(f"line {line}: a key must be a string")
-        if key.value in made:
-            raise ValueError(f"line {line}: duplicate key {key.value!r}")
-        made[key.value], inner = _value(value, known)
-        lines.keys[key.value] = Lines(line, inner.keys, inner.items)
-    return made
+class _Builder:
+    """Builds values from parser events and counts them. PyYAML's nodes take far more memory."""
+
+    def __init__(self, yaml: Any, events: Iterator[Any]) -> None:
+        self._yaml = yaml
+        self._events = events
+        self._size = 0
+        self._anchors: dict[str, Any] = {}
+        """The event of a scalar or of an unfinished collection, or else a `_Collection`."""
+
+    def documents(self) -> list[tuple[Any, Lines]]:
+        documents = []
+        for event in self._events:
+            if isinstance(event, self._yaml.DocumentStartEvent):
+                self._anchors = {}
+                documents.append(self._value(self._next()))
+        return documents
+
+    def _next(self) -> Any:
+        """Return the next event, or what an alias refers to; None at the end of a collection."""
+        event = next(self._events)
+        if isinstance(event, self._yaml.CollectionEndEvent):
+            return None
+        if isinstance(event, self._yaml.AliasEvent):
+            if event.anchor not in self._anchors:
+                raise self._error(event, f"found undefined alias {event.anchor!r}")
+            if isinstance(self._anchors[event.anchor], self._yaml.CollectionStartEvent):
+                raise RecursionError
+            return self._anchors[event.anchor]
+        if event.anchor and self._anchors.setdefault(event.anchor, event) is not event:
+            raise self._error(event, f"duplicate anchor {event.anchor!r}")
+        return event
+
+    def _error(self, event: Any, problem: str) -> Any:
+        return self._yaml.MarkedYAMLError(problem=problem, problem_mark=event.start_mark)
+
+    def _count(self, values: int) -> None:
+        self._size += values
+        if self._size > VALUES_MAX:
+            raise ValueError(
+                f"the file has more than {VALUES_MAX:,} values after expanding aliases"
+            )
+
+    def _value(self, event: Any) -> tuple[Any, Lines]:
+        if isinstance(event, _Collection):
+            self._count(event.size)
+            return event.value, event.lines
+        size_before, lines = self._size, Lines(event.start_mark.line + 1)
+        self._count(1)
+        if event.tag not in _TAGS:
+            raise ValueError(f"line {lines.line}: tags such as {event.tag!r} are not supported")
+        if isinstance(event, self._yaml.ScalarEvent):
+            return event.value if event.style else _plain(event.value, lines.line), lines
+        is_mapping = isinstance(event, self._yaml.MappingStartEvent)
+        value = self._mapping(lines) if is_mapping else self._sequence(lines)
+        if event.anchor:
+            self._anchors[event.anchor] = _Collection(value, lines, self._size - size_before)
+        return value, lines
+
+    def _sequence(self, lines: Lines) -> list[Any]:
+        made = []
+        while event := self._next():
+            value, inner = self._value(event)
+            made.append(value)
+            lines.add_item(inner)
+        return made
+
+    def _mapping(self, lines: Lines) -> dict[str, Any]:
+        made: dict[str, Any] = {}
+        while key := self._next():
+            line = key.lines.line if isinstance(key, _Collection) else key.start_mark.line + 1
+            if not isinstance(key, self._yaml.ScalarEvent):
+                raise ValueError(f"line {line}: a key must be a string")  # noqa: TRY004
+            if key.value in made:
+                raise ValueError(f"line {line}: duplicate key {key.value!r}")
+            made[sys.intern(key.value)], inner = self._value(self._next())
+            lines.add_key(key.value, Lines(line, inner.keys, inner.items))
+        return made
 
 
 def _plain(text: str, line: int) -> Any:

@@ -37,6 +37,7 @@ from croncord.service.jobs.tags import TagService
 from croncord.service.jobs.test_runs import JobTestService
 from croncord.service.jobs.timeline import TimelineService
 from croncord.service.jobs.why import WhyService
+from croncord.service.large_inputs import LargeInputs
 from croncord.service.live_pages import LivePages
 from croncord.service.metrics.service import MetricsService
 from croncord.service.patterns import PatternChecker
@@ -130,6 +131,7 @@ class Services:
         keys = WorkerKeys(replica, vault, state_client.now) if vault else None
         self.admission = AdmissionService(state_client, invitations, keys, authority, ca_with_key)
         given_files = InputFileService(state_client, logs, name)
+        self.large_inputs = LargeInputs()
         self.patterns = patterns = PatternChecker()
         self.runs = RunService(
             state_client,

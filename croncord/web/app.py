@@ -13,6 +13,7 @@ from croncord.web.api.metrics import REQUESTS, RequestTally
 from croncord.web.api.waiting import end_waits_on_shutdown
 from croncord.web.app_keys import SERVICES, SITE, Site
 from croncord.web.errors import ErrorPage
+from croncord.web.large_bodies import release_slots_on_response
 from croncord.web.middleware import (
     check_caller,
     check_site,
@@ -56,6 +57,7 @@ def create_app(
             receive_form,
             check_caller,
             limit_reads,
+            release_slots_on_response,
         ],
         client_max_size=JSON_BYTES_MAX + FORM_OVERHEAD_BYTES,
     )

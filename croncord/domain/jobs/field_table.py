@@ -482,10 +482,15 @@ def section(name: str) -> list[JobField]:
 
 
 @cache
+def _job_type() -> inspect.Type:
+    return inspect.type_info(JobSpec)
+
+
+@cache
 def _typed(name: str) -> Typed:
     if name in {"script", "schedule", "after", "parameters", "wait_for", "container.command"}:
         return Typed(Kind.OWN)
-    found: inspect.Type = inspect.type_info(JobSpec)
+    found: inspect.Type = _job_type()
     for part in name.split("."):
         assert isinstance(found, inspect.StructType)
         found = next(field.type for field in found.fields if field.encode_name == part)

@@ -45,7 +45,7 @@ class CalendarFeeds(LeaderTask):
         self._state_client = services.state_client
         self._by = f"node:{services.name}"
         self._vault = services.vault
-        self.reader = CalendarReader()
+        self.reader = CalendarReader(services.large_inputs)
 
     async def begin(
         self, calendar: str, url: str, timezone: str

@@ -1,36 +1,29 @@
-"""Subprocess that expands one iCalendar file into periods.
+"""Expansion of one iCalendar file into periods, in a subprocess.
 
 It reads a `Request` and writes an `Answer`. A malicious recurrence rule cannot be distinguished
 from a long one in advance, so CPU time and memory are limited.
 """
 
-import os
-import resource
 import signal
-import sys
 from typing import Final, NoReturn
 
 import msgspec
 
 from croncord.errors import FieldError, Invalid
-from croncord.features.calendars.ical import read_periods
 from croncord.features.calendars.ical_files import Answer, Request, calendar_text
 
 SECONDS: Final = 0.5
 SECONDS_PER_MEGABYTE: Final = 3.0
-MEMORY_BYTES: Final = 1024 * 2**20
-_NICENESS: Final = 5
 
 
-def main() -> None:
-    """Handle the request on stdin."""
-    os.nice(_NICENESS)
-    resource.setrlimit(resource.RLIMIT_AS, (MEMORY_BYTES, MEMORY_BYTES))
-    sys.stdout.buffer.write(msgspec.msgpack.encode(answer(sys.stdin.buffer.read())))
+def answer(data: bytes) -> bytes:
+    return msgspec.msgpack.encode(_answer(data))
 
 
-def answer(data: bytes) -> Answer:
+def _answer(data: bytes) -> Answer:
     """Parse the file in an encoded request, with a CPU time limit that depends on its size."""
+    from croncord.features.calendars.ical import read_periods  # noqa: PLC0415  # not in the daemon
+
     signal.signal(signal.SIGPROF, _stop)
     signal.setitimer(signal.ITIMER_PROF, SECONDS + SECONDS_PER_MEGABYTE * len(data) / 2**20)
     try:
@@ -39,7 +32,7 @@ def answer(data: bytes) -> Answer:
         return Answer(periods=read_periods(text, request.timezone, request.now))
     except Invalid as invalid:
         return Answer(errors=invalid.errors, hint=invalid.hint)
-    except (TimeoutError, MemoryError):
+    except TimeoutError:
         return Answer(
             errors=(
                 FieldError(
@@ -53,7 +46,3 @@ def answer(data: bytes) -> Answer:
 
 def _stop(_signal: int, _frame: object) -> NoReturn:
     raise TimeoutError
-
-
-if __name__ == "__main__":
-    main()

@@ -20,6 +20,7 @@ from croncord.web.api.body import read_bytes
 from croncord.web.api.endpoint import Call, json_response
 from croncord.web.app_keys import SERVICES
 from croncord.web.errors import UnsupportedMedia, problem_of
+from croncord.web.large_bodies import admit_json
 from croncord.web.reads import read_budget
 
 _SERVER: Final = {"name": "croncord", "title": "CronCord", "version": __version__}
@@ -43,6 +44,7 @@ async def serve(request: web.Request) -> web.Response:
             "the request body is not JSON", hint="Send `Content-Type: application/json`."
         )
     data = await read_bytes(request, at_most=protocol.MESSAGE_BYTES_MAX, what="the message")
+    await admit_json(request, data)
     auth.confirm(request)
     is_legacy = False
     try:

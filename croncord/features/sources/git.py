@@ -9,13 +9,13 @@ from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
+from croncord.features.sources.commit_files import Commit, CommitFiles, DamagedObject, TreeEntry
 from croncord.features.sources.git_errors import GitError, UnexplainedGitError
-from croncord.features.sources.git_processes import CommandFailed, GitProcesses, Pipes
+from croncord.features.sources.git_processes import CommandFailed, GitProcesses
 from croncord.features.sources.git_remote import Remote, checked_commit, checked_remote
 from croncord.features.sources.git_transport import GitTransport
-from croncord.jobfiles.reader import FileError
 from croncord.jobfiles.tree import FILE_BYTES_MAX
 
 __all__ = ["Commit", "CommitFiles", "GitCache", "GitError", "Limits", "Remote"]
@@ -25,8 +25,6 @@ _GIT_VERSION_MIN: Final = (2, 32)
 _SUBJECT_CHARACTERS: Final = 200
 _LAST_TIMESTAMP: Final = 2**33
 _TREE_ENTRY: Final = re.compile(rb"(\d+) \w+ (\w+) +(\S+)\t([^\0]+)\0")
-_LINK_MODES: Final = (b"120000", b"160000")
-_LFS_POINTER: Final = b"version https://git-lfs.github.com/spec/"
 _SMALLER_REPOSITORY: Final = "Move the job files to a smaller repository or branch."
 
 
@@ -40,59 +38,6 @@ class Limits:
 
 
 LIMITS: Final = Limits()
-
-
-@dataclass(frozen=True)
-class Commit:
-    id: str
-    subject: str
-    at: datetime
-
-
-class _Entry(NamedTuple):
-    mode: bytes
-    object_id: bytes
-    size: int
-
-
-class CommitFiles:
-    """All files of a commit, as `jobfiles.tree.read_tree` takes them. It reports a wrong path."""
-
-    def __init__(self, commit: Commit, listing: bytes, pipes: Pipes, limits: Limits) -> None:
-        self.commit = commit
-        self._entries = _parse_listing(listing, limits)
-        self.links = {path for path, it in self._entries.items() if it.mode in _LINK_MODES}
-        """Symbolic links and submodules."""
-        self.paths = [path for path in self._entries if path not in self.links]
-        self._limits = limits
-        self._requests, self._responses = pipes
-
-    def read(self, path: str) -> bytes:
-        """Return one of `paths`. This blocks, so call it from one worker thread.
-
-        Raises FileError to reject this file, and GitError if reading cannot continue.
-        """
-        entry = self._entries[path]
-        if entry.size > self._limits.file_bytes:
-            raise FileError(
-                f"is larger than {_mib(self._limits.file_bytes)}", hint="Split the file."
-            )
-        data = self._read_object(entry)
-        if data.startswith(_LFS_POINTER):
-            raise FileError("is stored in Git LFS", hint="Commit it as a regular file.")
-        return data
-
-    def _read_object(self, entry: _Entry) -> bytes:
-        try:
-            self._requests.write(entry.object_id + b"\n")
-            self._requests.flush()
-        except BrokenPipeError:
-            raise _damaged_cache() from None
-        if self._responses.readline() == b"%b blob %d\n" % (entry.object_id, entry.size):
-            data = self._responses.read(entry.size + 1)
-            if len(data) > entry.size:
-                return data[:-1]
-        raise _damaged_cache()
 
 
 class GitCache:
@@ -139,6 +84,8 @@ class GitCache:
         try:
             try:
                 yield await self._open(directory, remote, commit, cleanup)
+            except DamagedObject:
+                raise _damaged_cache() from None
             finally:
                 await asyncio.shield(asyncio.to_thread(cleanup.close))
         except UnexplainedGitError:
@@ -159,7 +106,8 @@ class GitCache:
                 found = _parse_commit(await git.run("log", "-1", "--format=%H %ct %s", _REF, "--"))
                 listing = await git.run("ls-tree", "-r", "-l", "-z", _REF)
                 pipes = git.start("cat-file", "--batch")
-            return await asyncio.to_thread(CommitFiles, found, listing, pipes, limits)
+            entries = await asyncio.to_thread(_parse_listing, listing, limits)
+            return CommitFiles(found, entries, pipes, limits.file_bytes)
         except CommandFailed as failure:
             if max(_download_sizes(directory), default=0) >= limits.download_bytes:
                 await _delete(directory)
@@ -215,7 +163,7 @@ def _parse_commit(line: bytes) -> Commit:
     return Commit(commit, subject.strip(), datetime.fromtimestamp(timestamp, UTC))
 
 
-def _parse_listing(listing: bytes, limits: Limits) -> dict[str, _Entry]:
+def _parse_listing(listing: bytes, limits: Limits) -> dict[str, TreeEntry]:
     if listing.count(b"\0") > limits.files:
         raise GitError(f"the commit has more than {limits.files:,} files", _SMALLER_REPOSITORY)
     entries = {}
@@ -223,7 +171,7 @@ def _parse_listing(listing: bytes, limits: Limits) -> dict[str, _Entry]:
         mode, object_id, size, name = match.groups()
         if size == b"BAD":
             raise _damaged_cache()
-        entry = _Entry(mode, object_id, 0 if size == b"-" else int(size))
+        entry = TreeEntry(mode, object_id, 0 if size == b"-" else int(size))
         entries[name.decode(errors="backslashreplace")] = entry
     return entries
 

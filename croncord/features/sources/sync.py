@@ -23,7 +23,7 @@ from croncord.errors import (
     VersionChanged,
 )
 from croncord.features.sources.credentials import stored_remote
-from croncord.features.sources.git import Commit, GitCache, GitError
+from croncord.features.sources.git import Commit, CommitFiles, GitCache, GitError
 from croncord.features.sources.operations import SyncBody
 from croncord.features.sources.pending import is_same, pending_commit
 from croncord.features.sources.planning import CommitPlanner, empty_plan, rejected_plan
@@ -61,7 +61,7 @@ class SourceSync:
     def __init__(self, services: Services) -> None:
         self._services = services
         self._client = services.state_client
-        self._planner = CommitPlanner(services.plans)
+        self._planner = CommitPlanner(services.plans, services.large_inputs)
         self._planned = PlannedCommits(services.state_client)
         self._slots = Slots("syncs", SOURCES_MAX)
 
@@ -126,7 +126,7 @@ class SourceSync:
                 return
             inputs = self._planned.inputs()
             if commit == head:
-                fetched, planned = files.commit, await self._planner.plan(source, files, options)
+                fetched, planned = files.commit, await self._plan_head(source, files, options)
         if commit != head:
             fetched, planned = await self._plan_commit(source, commit, options)
         if _can_apply(planned) and not (source.spec.manual and planned.records):
@@ -137,8 +137,7 @@ class SourceSync:
             except (Forbidden, Invalid, NotFound, TooLarge) as error:
                 planned = rejected_plan(source, error)
             except (Conflict, NotReady) as error:  # temporary, or else the next plan reports it
-                if not source.pending or source.pending.commit != commit:
-                    await self._record_pending(source, commit, empty_plan(), error.message)
+                await self._record_delay(source, commit, error.message)
                 raise
             else:
                 return
@@ -156,10 +155,7 @@ class SourceSync:
                     manual=True, reset=body.reset, allow_deletes=commit == confirmed
                 )
                 if commit == head:
-                    fetched, planned = (
-                        files.commit,
-                        await self._planner.plan(source, files, options),
-                    )
+                    fetched, planned = (files.commit, await self._plan_head(source, files, options))
             if commit != head:
                 fetched, planned = await self._plan_commit(source, commit, options)
         except GitError as error:
@@ -193,6 +189,22 @@ class SourceSync:
         remote = stored_remote(self._services.vault, source)
         async with self._cache.fetch(source.id, remote, commit) as files:
             return files.commit, await self._planner.plan(source, files, options)
+
+    async def _plan_head(
+        self, source: Source, files: CommitFiles, options: SyncOptions
+    ) -> SourcePlan:
+        """Plan the head of the branch. A source whose new commit must wait is not `synced`."""
+        try:
+            return await self._planner.plan(source, files, options)
+        except NotReady as error:
+            head = files.commit.id
+            if head == source.wanted_commit(head) and not source.is_at(head):
+                await self._record_delay(source, head, error.message)
+            raise
+
+    async def _record_delay(self, source: Source, commit: str, reason: str) -> None:
+        if not source.pending or source.pending.commit != commit:
+            await self._record_pending(source, commit, empty_plan(), reason)
 
     def _command(self, source: Source, commit: str, head: str) -> ApplySource:
         return ApplySource(

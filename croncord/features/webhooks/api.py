@@ -5,7 +5,6 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 from http import HTTPStatus
 from typing import Final, TypeVar
-from urllib.parse import parse_qsl
 
 import msgspec
 from aiohttp import web
@@ -13,6 +12,7 @@ from aiohttp import web
 from croncord.domain.model import Parameter
 from croncord.errors import FieldError, Forbidden, Invalid, Malformed, TooLarge
 from croncord.features.webhooks import operations as ops
+from croncord.features.webhooks.form_fields import form_fields
 from croncord.features.webhooks.operations import (
     IgnoredDelivery,
     ResultQuery,
@@ -38,8 +38,9 @@ from croncord.web.forms import (
 )
 from croncord.web.request_origin import site_of
 
-_FORM: Final = re.compile(rb"\w+=[^\s&]*(&\w+=[^\s&]*)*", re.ASCII)
+_FORM: Final = re.compile(rb"\w+=[^\s&]*(?:&\w+=[^\s&]*)*+", re.ASCII)
 """Matches a URL-encoded form. Unlike a typical file, a form has no line breaks."""
+_FIELDS_MAX: Final = 10_000
 Q = TypeVar("Q", bound=ResultQuery)
 
 
@@ -160,7 +161,7 @@ async def _form_or_file(request: web.Request, names: Sequence[str]) -> tuple[Sta
 
 def _pairs(data: bytes) -> list[tuple[str, str]]:
     try:
-        return parse_qsl(data.decode(), keep_blank_values=True, errors="strict")
+        return [(name.decode(), value.decode()) for name, value in form_fields(data, _FIELDS_MAX)]
     except ValueError as error:
         raise Malformed(f"cannot parse the form: {error}") from None
 

@@ -8,12 +8,12 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Final, NamedTuple
 from unicodedata import category
-from urllib.parse import parse_qsl
 
 from aiohttp import web
 
 from croncord.domain.repository_webhook import Forge
 from croncord.errors import Forbidden, Malformed
+from croncord.features.webhooks.form_fields import form_fields
 from croncord.features.webhooks.repository_events import (
     FORGE_NAMES,
     RepositoryEvent,
@@ -54,20 +54,18 @@ async def read_delivery(request: web.Request, sender: Forge, secret: str) -> Del
     headers = request.headers
     if sender == "gitlab":
         _authenticate(request, sender, secret)  # unlike GitHub's, needs no body
-    body = await read_bytes(
-        request.clone(client_max_size=PAYLOAD_BYTES_MAX + 1),
-        at_most=PAYLOAD_BYTES_MAX,
-        what="the payload",
-    )
+    body = await read_bytes(request, at_most=PAYLOAD_BYTES_MAX, what="the payload")
     if sender == "github":
         signature = await asyncio.to_thread(hmac.digest, secret.encode(), body, "sha256")
         _authenticate(request, sender, f"sha256={signature.hex()}")
         if body.startswith(b"payload="):
-            body = await asyncio.to_thread(_payload_of_form, body)
-        event = github_event(headers.get(_EVENT_HEADERS[sender], ""), object_in(body))
+            [(_, body)] = await asyncio.to_thread(form_fields, body, 1)
+        event = github_event(
+            headers.get(_EVENT_HEADERS[sender], ""), await object_in(request, body)
+        )
         delivery_id = headers.get("X-GitHub-Delivery", "")
     else:
-        event = gitlab_event(object_in(body))
+        event = gitlab_event(await object_in(request, body))
         delivery_id = headers.get("Idempotency-Key") or headers.get("X-Gitlab-Event-UUID", "")
     _check(event, sender)
     # Events that trigger each other share one X-Gitlab-Event-UUID.
@@ -85,14 +83,6 @@ def _authenticate(request: web.Request, sender: Forge, expected: str) -> None:
             hint=f"In the webhook's settings in {FORGE_NAMES[sender]}, enter the secret that CronCord "
             "showed together with this URL. If you no longer have it, create a new webhook.",
         )
-
-
-def _payload_of_form(body: bytes) -> bytes:
-    try:
-        fields = parse_qsl(body.decode(), keep_blank_values=True, errors="strict", max_num_fields=1)
-    except ValueError as error:
-        raise Malformed(f"cannot parse the form: {error}") from None
-    return fields[0][1].encode()
 
 
 def _check(event: RepositoryEvent, sender: Forge) -> None:

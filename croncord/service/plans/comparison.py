@@ -10,7 +10,7 @@ from croncord.clock.pacing import paced
 from croncord.domain.fields import write_fields
 from croncord.domain.jobs.validation import composed, read_job_fields
 from croncord.domain.model import Job, JobSpec
-from croncord.errors import Conflict, CronCordError, FieldError, Invalid
+from croncord.errors import Conflict, CronCordError, FieldError, Invalid, TooLarge
 from croncord.operations import Json
 from croncord.operations.job_plans import DesiredJobs, Location, PlanError
 from croncord.service.auth.rbac import Caller
@@ -21,6 +21,7 @@ from croncord.service.patterns import PatternChecker
 from croncord.state.sources.managed_jobs import MANAGED_JOBS
 from croncord.state.state import ClusterState
 
+_ERRORS_MAX: Final = 50_000
 _NAME_MAX: Final = 128
 
 
@@ -85,10 +86,17 @@ class Comparison:
         locations = desired.locations or [Location()] * len(desired.jobs)
         async for fields, location in paced(zip(desired.jobs, locations, strict=True)):
             self.steps.append(self._match(fields.get("name"), location))
+        errors = 0
         async for step, fields in paced(zip(self.steps, desired.jobs, strict=True)):
             if fields.get("renamed_from") not in (None, ""):
                 self._rename(step, fields["renamed_from"])
             await self._parse(step, fields, keep_paused=desired.keep_paused)
+            errors += len(step.errors)
+            if errors > _ERRORS_MAX:
+                raise TooLarge(
+                    f"the jobs have more than {_ERRORS_MAX:,} errors",
+                    hint="Plan a few of the jobs to see their errors.",
+                )
         await self._add_deletions(desired)
 
     def mentions(self, job: Job) -> bool:

@@ -10,13 +10,14 @@ from aiohttp import web
 from croncord.domain.jobs.parameters import as_text
 from croncord.errors import Malformed, TooLarge
 from croncord.service.idempotency import note_content
-from croncord.text.parsing import exact_number
+from croncord.text.json_data import DECODER
 from croncord.web.errors import UnsupportedMedia
+from croncord.web.large_bodies import admit_json, admit_upload
 
 JSON_BYTES_MAX = 2 * 1024 * 1024
 BODY_SECONDS = 60.0
+_BATCH_ENTRIES_MAX = 100_000
 _JSON_TYPES = ("application/json", "application/merge-patch+json")
-_DECODER = msgspec.json.Decoder(float_hook=exact_number)
 
 
 async def read_bytes(request: web.Request, *, at_most: int, what: str) -> bytes:
@@ -29,6 +30,10 @@ async def read_bytes(request: web.Request, *, at_most: int, what: str) -> bytes:
 async def _receive(request: web.Request, *, at_most: int, what: str) -> bytes:
     if request.content_length is not None and request.content_length > at_most:
         raise _too_large(what, at_most)
+    if at_most > request.client_max_size:
+        if _may_be_large(request):
+            await admit_upload(request)
+        request = request.clone(client_max_size=at_most)
     try:
         async with asyncio.timeout(BODY_SECONDS):
             data = await request.read()
@@ -41,6 +46,11 @@ async def _receive(request: web.Request, *, at_most: int, what: str) -> bytes:
     return data
 
 
+def _may_be_large(request: web.Request) -> bool:
+    size = request.content_length
+    return size is None or size > JSON_BYTES_MAX or "Content-Encoding" in request.headers
+
+
 async def read_object(
     request: web.Request, *, optional: bool = False, at_most: int = JSON_BYTES_MAX
 ) -> dict[str, Any]:
@@ -48,8 +58,6 @@ async def read_object(
 
     Raises UnsupportedMedia for another content type, Malformed, TooLarge.
     """
-    if at_most > JSON_BYTES_MAX:
-        request = request.clone(client_max_size=at_most)
     data = await _receive(request, at_most=at_most, what="the JSON body")
     if not data and optional:
         return {}
@@ -58,19 +66,32 @@ async def read_object(
             f"the request body has the content type {request.content_type!r}, not JSON",
             hint="Send `Content-Type: application/json`.",
         )
-    fields = object_in(data)
+    fields = await object_in(request, data)
+    if at_most > JSON_BYTES_MAX:
+        _check_batch(fields)
     if fields:
         note_content(fields)
     return fields
 
 
-def object_in(data: bytes | str) -> dict[str, Any]:
-    """Parse a JSON object. Raises Malformed.
+def _check_batch(fields: dict[str, Any]) -> None:
+    """Each entry of a batch gets a result, which takes far more memory than the entry."""
+    for name, value in fields.items():
+        if isinstance(value, list) and len(value) > _BATCH_ENTRIES_MAX:
+            raise TooLarge(
+                f"{name[:64]} has more than {_BATCH_ENTRIES_MAX:,} entries",
+                hint="Split them into several requests.",
+            )
+
+
+async def object_in(request: web.Request, data: bytes) -> dict[str, Any]:
+    """Parse a JSON object of a request. Raises Malformed, TooLarge, NotReady.
 
     Decimal numbers in `parameters` become strings, so that `1.10` stays `1.10`.
     """
+    await admit_json(request, data)
     try:
-        value = _DECODER.decode(data)
+        value = DECODER.decode(data)
     except RecursionError:
         raise Malformed("the JSON is nested too deeply") from None
     except (msgspec.DecodeError, UnicodeDecodeError) as error:

@@ -25,7 +25,8 @@ async def read_start(call: Call[Any], kind: type[B]) -> tuple[B, Files]:
     if call.request.content_type != MULTIPART:
         return await call.optional_body(kind), {}
     form = await form_of(call.request)
-    fields = object_in(str(form.get(JSON_FIELD, "{}")))
+    data = str(form.get(JSON_FIELD, "{}")).encode(errors="surrogatepass")
+    fields = await object_in(call.request, data)
     if isinstance(given := fields.get("parameters", {}), dict):
         values = {it: text for it, text in form.items() if isinstance(text, str)}
         typed = {it: text for it, text in values.items() if it not in _NO_VALUES}

@@ -7,6 +7,7 @@ from aiohttp import web
 from croncord.service import Services
 from croncord.web.api.endpoint import Call
 from croncord.web.app_keys import has_disconnected
+from croncord.web.large_bodies import release_slots
 
 _PAUSE_SECONDS: Final = 0.2
 _CLOSING: web.AppKey[list[bool]] = web.AppKey("closing", list)
@@ -20,6 +21,7 @@ async def wait_for_end(
     Reads the local state, so leader changes do not interrupt the wait. Returns early if the client
     disconnects or the node shuts down.
     """
+    await release_slots(call.request)
     services, clock = call.services, call.services.clock
     deadline = clock.monotonic() + seconds
     watched = run_id

@@ -195,3 +195,24 @@ def test_strings_do_not_shift_line_numbers(value):
     ):
         line = text.partition("last")[0].count("\n") + 1
         assert scan(text).keys["jobs"].items[1].of("last") == line
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "- name: a\n  script: &s |\n    ä\n  tags: &t [on, '1', 022]\n- {name: b, script: *s, tags: *t}",
+        "name: a\nschedule: */5 * * * *",
+        "name: &n a\nscript: &n b",
+        "name: a\nscript: &s [*s]",
+    ],
+)
+def test_long_yaml_is_read_like_short_yaml(text):
+    short = read({"a.yaml": text})
+    assert len(short.definitions) == 2 or len(short.errors) == 1
+    assert read({"a.yaml": f"{text}\n#{'x' * 2**18}"}) == short
+
+
+def test_reading_stops_at_a_large_data_file_without_parsing_it():
+    files = {"a.json": b"[" * 5 * 2**20, "b.json": b"{}"}
+    (error,) = read_tree(list(files), files.pop).errors
+    assert (error.file, error.message, list(files)) == ("a.json", "defines no jobs", ["b.json"])

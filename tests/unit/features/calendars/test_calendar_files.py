@@ -7,6 +7,7 @@ import pytest
 from croncord.errors import Invalid
 from croncord.features.calendars.ical_files import calendar_text
 from croncord.features.calendars.ical_reader import CalendarReader
+from croncord.service.large_inputs import LargeInputs
 
 NOW = datetime(2026, 12, 18, tzinfo=UTC)
 HOLIDAY = "BEGIN:VCALENDAR\nBEGIN:VEVENT\nSUMMARY:Allerheiligé\nDTSTART;VALUE=DATE:20271101\n{}END:VEVENT\nEND:VCALENDAR\n"
@@ -21,7 +22,7 @@ def test_a_line_may_be_folded_inside_a_character(end):
 
 
 async def test_a_file_is_read_in_a_process_of_its_own():
-    (period,) = await CalendarReader().periods(HOLIDAY.format("").encode(), "UTC", NOW)
+    (period,) = await CalendarReader(LargeInputs()).periods(HOLIDAY.format("").encode(), "UTC", NOW)
     assert period.start == datetime(2027, 11, 1, tzinfo=UTC)
 
 
@@ -35,4 +36,6 @@ async def test_a_file_is_read_in_a_process_of_its_own():
 )
 async def test_an_endless_series_is_given_up(rule):
     with pytest.raises(Invalid, match="line 2: the recurrence rule of this event takes too long"):
-        await CalendarReader().periods(HOLIDAY.format(f"RRULE:{rule}\n").encode(), "UTC", NOW)
+        await CalendarReader(LargeInputs()).periods(
+            HOLIDAY.format(f"RRULE:{rule}\n").encode(), "UTC", NOW
+        )
