@@ -46,6 +46,7 @@ _Given = ParamSpec("_Given")
 _Made = TypeVar("_Made")
 
 BARRIER_SECONDS = 3.0
+_CHANGE_BARRIER_SECONDS = 8.0
 BEHIND_SECONDS = 5.0
 _COMMIT_SECONDS = 5.0
 _SLOW_COMMIT_SECONDS = 20.0
@@ -58,11 +59,17 @@ class SchedulerBehind(NotReady):
     """A command's scheduled times are outdated, and the proposer chose not to wait and retry."""
 
 
+class NameTaken(Conflict):
+    """Another object had the name when the command was applied."""
+
+
 class ReadNote:
     """Records whether a request was served from possibly stale local state."""
 
     def __init__(self) -> None:
         self.own_copy = False
+        self.prepares_change = False
+        """Set until a write request has made its change, which must not be based on stale state."""
 
 
 read_note: ContextVar[ReadNote | None] = ContextVar("read_note", default=None)
@@ -133,21 +140,26 @@ class StateClient:
 
         With `for_change`, inside a function decorated with `retry_on_leader_change`, a leader skips the
         read barrier: the proposal itself detects lost leadership.
+
+        Raises NoLeader instead of returning the local copy while the request `prepares_change`.
         """
+        note = read_note.get() or ReadNote()
         if for_change:
             _own_term.set(self.replica.own_term())
         if not stale and not (for_change and _own_term.get()):
             read_at = self.clock.now()
+            seconds = _CHANGE_BARRIER_SECONDS if note.prepares_change else BARRIER_SECONDS
             try:
-                await self.replica.barrier(timeout_seconds=BARRIER_SECONDS)
+                await self.replica.barrier(timeout_seconds=seconds)
             except NoLeader:
+                if note.prepares_change:
+                    raise
                 stale = True
             else:
                 _own_read.set((caller_check.get(), read_at))
         # A barrier may not wait at all, or release many requests at once.
         await checkpoint()
-        note = read_note.get()
-        if stale and note is not None:
+        if stale:
             note.own_copy = True
         _check_caller()
         return self.state
@@ -199,6 +211,8 @@ class StateClient:
                 raise
             refusal = outcome.refusal
             if refusal is None:
+                if note := read_note.get():
+                    note.prepares_change = False
                 return outcome.value
             if refusal.code == "behind" and not waits_for_scheduler:
                 raise SchedulerBehind(refusal.message)
@@ -301,6 +315,8 @@ def error_of(refusal: Refusal) -> CronCordError:
             "`--override REASON`, or `?override=REASON` in the API.",
         )
     kind = _KINDS.get(refusal.code)
+    if kind is Conflict and refusal.field == "name":
+        kind = NameTaken
     if kind is not None:
         return kind(refusal.message)
     return NotReady(refusal.message, hint="Try again in a few seconds.")

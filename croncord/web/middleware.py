@@ -65,6 +65,8 @@ def observe(count: RequestCounter) -> Middleware:
     async def middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
         started = time.monotonic()
         note = ReadNote()
+        # Not POST: previews, checks and sign-in work without a leader.
+        note.prepares_change = request.method in {"PUT", "PATCH", "DELETE"}
         request[_NOTE] = note
         token = read_note.set(note)
         address = caller_address.set(auth.address_of(request))

@@ -307,7 +307,9 @@ class JobService:
         old = find_job(state, caller, ref, "edit", missing_ok=True)
         if old is not None:
             spec = await self._patterns.read_job(caller, {"name": old.name} | fields, old.spec)
-            return await self._put(caller, old.id, spec, expect_version=if_match)
+            # If `old` is deleted first, edits that are based on it must not apply to the new job.
+            job_id = secrets.token_hex(8) if if_match == 0 and spec.name == old.name else old.id
+            return await self._put(caller, job_id, spec, expect_version=if_match)
         if if_match:
             raise VersionChanged(
                 "the job does not exist", hint="Omit the If-Match header to create the job."
@@ -331,8 +333,7 @@ class JobService:
         job = find_job(state, caller, ref, "edit")
         fields = merge_patch(spec_json(job.spec), expand_short_forms(patch))
         spec = await self._patterns.read_job(caller, fields, job.spec)
-        expect = job.version if if_match is None else if_match
-        return await self._put(caller, job.id, spec, expect_version=expect)
+        return await self._put(caller, job.id, spec, expect_version=_base_version(job, if_match))
 
     async def set_script(
         self, caller: Caller, ref: str, data: bytes, *, if_match: int | None = None
@@ -361,8 +362,7 @@ class JobService:
         seen = redact_job(state, caller, old).spec
         fields = spec_json(seen) | {"paused": job.spec.paused}
         spec = await self._patterns.read_job(caller, fields, seen)
-        expect = job.version if if_match is None else if_match
-        return await self._put(caller, job.id, spec, expect_version=expect)
+        return await self._put(caller, job.id, spec, expect_version=_base_version(job, if_match))
 
     async def delete(
         self, caller: Caller, ref: str, *, kill: bool = False, if_match: int | None = None
@@ -548,6 +548,19 @@ class JobService:
         definition = job_definition(redact_job(state, caller, job).spec)
         managed = managed_by(state, caller, job, with_diff=True)
         return job_view(job, definition, state, next_run=next_run, managed_by=managed, where=where)
+
+
+def _base_version(job: Job, if_match: int | None) -> int:
+    """Return the version that an edit of `job` may replace. Raises VersionChanged.
+
+    It is never a later one, even if that exists by the time of the commit: the edit would undo it.
+    """
+    if if_match is not None and if_match > job.version:
+        raise VersionChanged(
+            f"the job is at version {job.version}, but your change is based on version {if_match}",
+            hint="Fetch the latest version and apply your change again.",
+        )
+    return job.version if if_match is None else if_match
 
 
 def _within_script_limit(jobs: Sequence[Job]) -> int:

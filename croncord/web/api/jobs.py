@@ -15,6 +15,7 @@ from croncord.operations import jobs as ops
 from croncord.operations.timeline import PREVIEW_SCHEDULE, PreviewQuery
 from croncord.service import Caller
 from croncord.service.runs.views import with_outcome
+from croncord.service.state_client import NameTaken
 from croncord.web.api.body import read_bytes
 from croncord.web.api.endpoint import Call, handles, json_response, no_content
 from croncord.web.api.start_body import read_start
@@ -69,7 +70,7 @@ async def replace(call: Call[ops.JobUpdate]) -> web.Response:
     ref, fields, version = call.input.job, call.input.body, await _version_to_change(call)
     try:
         job = await call.services.jobs.replace(_editor(call), ref, fields, if_match=version)
-    except VersionChanged:
+    except (VersionChanged, NameTaken):
         if version != 0:
             raise
         hint = "Omit the If-None-Match header to replace the job."
