@@ -61,3 +61,12 @@ def pytest_collection_modifyitems(items):
         item.path for item in items if LONG_KINDS & {it.name for it in item.iter_markers()}
     }
     items.sort(key=lambda item: item.path not in long_files)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport():
+    """Summarize skips in one line for each file and reason, instead of one for each test."""
+    report = yield
+    if report.skipped and isinstance(report.longrepr, tuple):
+        report.longrepr = (report.fspath, 1, report.longrepr[2])
+    return report

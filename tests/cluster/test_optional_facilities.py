@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 from fleet import Fleet, wait_for
+from prerequisites import needs_compiled_shim
 from restricted_machine import restricted
 
 from croncord.node.process.launcher import PROGRAM
 
 pytestmark = pytest.mark.cluster
 
-needs_compiled_shim = pytest.mark.skipif(not PROGRAM.exists(), reason="there is no C compiler")
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root runs jobs as another user")
 HANG_SECONDS = 60
 WHICH_SHIM = "readlink /proc/$PPID/exe"

@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from croncord.node.process.launcher import PROGRAM
+
 _DEBIAN_PACKAGES = {
     "busybox": "busybox-static",
     "cc": "gcc libc6-dev",
@@ -57,3 +59,8 @@ def _find(name: str) -> str | None:
 def _reason(name: str) -> str:
     from_debian = f"sudo apt-get install {_DEBIAN_PACKAGES.get(name, name)}"
     return f"needs {name}: {_OTHER_SOURCES.get(name, from_debian)}"
+
+
+needs_compiled_shim = pytest.mark.skipif(
+    not PROGRAM.exists(), reason=f"{_reason('cc')}; make clean"
+)

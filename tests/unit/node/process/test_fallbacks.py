@@ -12,6 +12,7 @@ import subprocess
 import sys
 
 import pytest
+from prerequisites import needs_compiled_shim
 from restricted_machine import restricted
 from waiting import eventually, wait_until
 
@@ -21,7 +22,7 @@ from croncord.node.process.cgroup_root import CgroupRoot, find_home
 from croncord.node.shim import kill, spawn, usage
 
 only_compiled = pytest.mark.parametrize(
-    "watcher", ["compiled"] if launcher.PROGRAM.exists() else []
+    "watcher", [pytest.param("compiled", marks=needs_compiled_shim)]
 )
 
 

@@ -9,6 +9,7 @@ import threading
 
 import psutil
 import pytest
+from prerequisites import needs_compiled_shim
 from waiting import HANG_SECONDS, eventually
 
 from croncord.node.process import launch_spec, launcher
@@ -28,7 +29,9 @@ async def main(directory, witness):
 asyncio.run(main(*sys.argv[1:]))
 """
 
-pytestmark = pytest.mark.parametrize("watcher", ["compiled"] if launcher.PROGRAM.exists() else [])
+pytestmark = pytest.mark.parametrize(
+    "watcher", [pytest.param("compiled", marks=needs_compiled_shim)]
+)
 
 
 def has_ended(process):
