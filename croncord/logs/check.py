@@ -40,6 +40,7 @@ from croncord.logs.output.disk import (
 from croncord.logs.output.keys import KEY_BYTES, LogRow, block_offset, day_of, day_start, unpack_row
 from croncord.logs.store import Store
 from croncord.storage.lmdb_env import is_resource_error
+from croncord.storage.lock_table import inherit_lock_tables
 
 BYTES_PER_SECOND: Final = 16 * 1024 * 1024
 """Read rate of a scrub in compressed bytes. It costs about 5% of a core."""
@@ -53,6 +54,7 @@ _NICE = 19
 def main(arguments: list[str]) -> int:
     what, root, *rest = arguments
     os.nice(_NICE)
+    inherit_lock_tables()
     try:
         if what == "structure":
             check_structure(Path(root))

@@ -11,9 +11,10 @@ import sys
 from pathlib import Path
 from typing import Final
 
+from croncord.storage.lock_table import DATA_FILE, lock_tables
+
 PATIENCE_SECONDS: Final = 30.0
 """On timeout, the file is used anyway; the scrub checks it again later."""
-DATA_FILE: Final = "data.mdb"
 CHECK: Final = (sys.executable, "-m", "croncord.logs.check")
 SOUND: Final = "sound"
 DAMAGED: Final = "damaged"
@@ -52,8 +53,14 @@ def is_damaged(path: Path) -> bool:
     """Check an environment for corruption by traversing all its pages in a subprocess."""
     command = [*CHECK, "structure", str(path)]
     try:
+        tables = lock_tables(path)
         result = subprocess.run(  # noqa: S603 - our own program, no shell
-            command, capture_output=True, text=True, timeout=PATIENCE_SECONDS, check=False
+            command,
+            capture_output=True,
+            text=True,
+            timeout=PATIENCE_SECONDS,
+            check=False,
+            pass_fds=list(tables),
         )
     except (subprocess.TimeoutExpired, OSError) as error:
         _log.warning("could not check the integrity of %s, using it anyway: %s", path, error)

@@ -26,6 +26,7 @@ from croncord.logs.output.days import DAMAGED
 from croncord.logs.output.keys import day_of, day_start, unpack
 from croncord.logs.output.local import LocalLogs
 from croncord.logs.start_check import NEWEST_DAYS
+from croncord.storage.lock_table import lock_tables
 
 FIRST_PAUSE_SECONDS: Final = 5.0
 """Delay of the first pass, to keep it out of the busy startup phase."""
@@ -154,13 +155,18 @@ def _due(days: Iterable[str], share: int) -> list[str]:
 
 async def _read_through(what: str, path: Path, *day: str) -> list[bytes] | None:
     """Run the check process; return the corrupted logs' keys, or None for a corrupted file."""
+    environments = [path / _INDEX, path.joinpath(*day)] if day else [path]
+    tables = await asyncio.to_thread(lock_tables, *environments)
     process = await asyncio.create_subprocess_exec(
-        *CHECK, what, path, *day, stdin=DEVNULL, stdout=PIPE, stderr=PIPE
+        *CHECK, what, path, *day, stdin=DEVNULL, stdout=PIPE, stderr=PIPE, pass_fds=list(tables)
     )
     try:
         stdout, stderr = (data.decode(errors="replace") for data in await process.communicate())
     finally:
         _end(process)
+    if (await asyncio.to_thread(lock_tables, *environments)).keys() - tables.keys():
+        # The day was created meanwhile, so the check may have read it without its lock table.
+        return await _read_through(what, path, *day)
     if shows_damage(path.joinpath(*day), await process.wait(), stdout, stderr):
         return None
     words = [line.split() for line in stdout.splitlines()]

@@ -5,15 +5,16 @@ not await.
 """
 
 import os
+import shutil
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any, Final
 
 from croncord.errors import StoreError
-from croncord.logs.file_integrity import DATA_FILE
 from croncord.logs.output.blocks import DamagedFileError
 from croncord.storage.lmdb_env import Environment, LmdbError, MapFull, is_corruption, next_step
+from croncord.storage.lock_table import DATA_FILE
 
 TEBIBYTE: Final = 1 << 40
 READERS_MAX: Final = 512
@@ -98,10 +99,11 @@ class Store:
     ) -> None:
         self.path = path
         self._file = str(path / DATA_FILE)
-        is_new = not path.is_dir()
+        is_new = False
         try:
-            if not read_only:
-                path.mkdir(parents=True, exist_ok=True, mode=0o700)
+            if not read_only and not path.is_dir():
+                path.mkdir(parents=True, mode=0o700)
+                is_new = True
             self._environment = Environment(
                 path, tables, map_bytes=map_bytes, readers_max=READERS_MAX, read_only=read_only
             )
@@ -110,6 +112,8 @@ class Store:
                 _sync_directory(path.parent)
             self._size_seen = self._file_size()
         except (LmdbError, OSError) as error:
+            if is_new:  # the next attempt would report the remains as corrupted
+                shutil.rmtree(path, ignore_errors=True)
             raise _store_error(error, path) from error
 
     def _file_size(self) -> int:

@@ -9,7 +9,6 @@ transaction uses it.
 """
 
 import errno
-import os
 import threading
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -18,15 +17,13 @@ from typing import Any, Final
 
 import lmdb
 
-from croncord.storage.disk_reserve import overwrite_in_place
+from croncord.storage.lock_table import LockTable, lock_table
 
 LmdbError = lmdb.Error
 MapFull = lmdb.MapFullError
-LOCK_FILE: Final = "lock.mdb"
 
 _FALLBACK_MAP_BYTES: Final = (1 << 36, 1 << 33, 1 << 31, 1 << 30)
 """Tried in order if address space is limited (small hosts, `ulimit -v`)."""
-_READER_BYTES: Final = 64
 _BUSY_SECONDS: Final = 10.0
 _BROKEN: Final = (lmdb.CorruptedError, lmdb.PageNotFoundError, lmdb.InvalidError)
 _NO_SPACE: Final = {errno.ENOSPC, errno.EDQUOT}
@@ -47,13 +44,14 @@ class Environment:
         readahead: bool = True,
         read_only: bool = False,
     ) -> None:
-        """Open the environment. Raises LmdbError, or OSError if the lock file does not fit."""
+        """Open the environment. Raises LmdbError or OSError."""
         self._path, self._names = path, tables
         self._map_bytes, self._readers_max = map_bytes, readers_max
         self._readahead, self._read_only = readahead, read_only
         self._changed = threading.Condition()
         self._users = 0
         self._is_closed = False
+        self._lock_table: LockTable | None = None
         self._environment: Any = None
         """None after a panic, until the next transaction reopens it."""
         self.tables: dict[str, Any] = {}
@@ -61,9 +59,13 @@ class Environment:
         self._open()
 
     def _open(self) -> None:
-        if not self._read_only:
-            _fill_lock_file(self._path / LOCK_FILE, _READER_BYTES * (self._readers_max + 2))
-        environment = self._map()
+        table = lock_table(self._path)
+        with table.linked() as links:
+            try:
+                environment = self._map(links)
+            except LmdbError as error:
+                error.args = (str(error).replace(links, str(self._path)),)
+                raise
         try:
             self.tables = {
                 name: environment.open_db(name.encode(), create=not self._read_only)
@@ -73,15 +75,15 @@ class Environment:
             # If it stayed open, this process could not open it again.
             environment.close()
             raise
-        self._environment = environment
+        self._environment, self._lock_table = environment, table
 
-    def _map(self) -> Any:
+    def _map(self, directory: str) -> Any:
         smaller = (size for size in _FALLBACK_MAP_BYTES if size < self._map_bytes)
         sizes = (self._map_bytes, *smaller)
         for size in sizes:
             try:
                 return lmdb.open(
-                    str(self._path),
+                    directory,
                     map_size=size,
                     max_dbs=len(self._names),
                     max_readers=self._readers_max,
@@ -163,23 +165,7 @@ class Environment:
             self._is_closed = True
             if self._environment is not None:
                 self._environment.close()
-
-
-def _fill_lock_file(path: Path, size: int) -> None:
-    """Preallocate the lock file.
-
-    LMDB creates it as a sparse file and writes to it through a memory map, which would crash the
-    process on a full disk.
-    """
-    if path.exists() and path.stat().st_blocks * 512 >= size:
-        return
-    descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-    try:
-        if not os.fstat(descriptor).st_size:
-            overwrite_in_place(descriptor)
-        os.posix_fallocate(descriptor, 0, size)
-    finally:
-        os.close(descriptor)
+            self._lock_table = None
 
 
 def is_corruption(error: BaseException) -> bool:

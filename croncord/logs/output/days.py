@@ -25,7 +25,7 @@ from croncord.logs.store import Store
 
 BLOCKS: Final = "blocks"
 OPEN_MAX: Final = 16
-"""Each open environment costs three file descriptors and address space."""
+"""Each open environment costs five file descriptors and address space."""
 DAMAGED: Final = "damaged-"
 """Name prefix for the directory of a corrupted environment."""
 _DROPPED = "dropped-"

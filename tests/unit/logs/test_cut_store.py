@@ -4,9 +4,9 @@ import os
 
 import pytest
 
-from croncord.logs.file_integrity import DATA_FILE
 from croncord.logs.output.blocks import DamagedFileError
 from croncord.logs.store import Store
+from croncord.storage.lock_table import DATA_FILE
 
 
 @pytest.fixture

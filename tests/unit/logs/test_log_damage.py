@@ -111,7 +111,6 @@ async def test_a_damaged_output_goes_on_from_where_it_is_sound(tmp_path, change)
 async def test_a_whole_day_that_is_gone_is_found(tmp_path):
     await written(tmp_path)
     (tmp_path / DAY / "data.mdb").unlink()
-    (tmp_path / DAY / "lock.mdb").unlink()
     (tmp_path / DAY).rmdir()
     async with store_at(tmp_path) as store:
         await Scrub(store.local).scrub()

@@ -120,7 +120,6 @@ async def test_a_day_that_is_dropped_on_a_full_disk_gives_its_room_back(small_di
 
 
 def test_a_day_that_begins_on_a_full_disk_is_refused_and_does_not_end_the_program(small_disk):
-    """LMDB writes its lock file through memory: without a block for it the kernel sends SIGBUS."""
     fill(small_disk)
     program = f"""
 from pathlib import Path
@@ -136,3 +135,4 @@ except StoreError as error:
     )
     assert said.returncode == 0
     assert said.stdout.startswith("Free up space on the disk that contains")
+    assert not (small_disk / "blocks-20261218").exists()
