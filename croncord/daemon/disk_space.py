@@ -49,7 +49,7 @@ class DiskSpace:
     async def wait_for_start(self, manager: ServiceManager) -> None:
         """Wait for enough space to start. Without a service manager, raise StoreError instead."""
         is_logged = False
-        while start_error := self._start_error():
+        while start_error := self.start_error():
             if not manager.is_there:
                 raise start_error
             if not is_logged:
@@ -63,7 +63,8 @@ class DiskSpace:
             manager.status(f"waiting: {start_error.message}")
             await asyncio.sleep(CHECK_SECONDS)
 
-    def _start_error(self) -> StoreError | None:
+    def start_error(self) -> StoreError | None:
+        """Return an error if there is too little space to start, even without the reserve."""
         room = os.statvfs(self._data_dir)
         needed = int(min(START_BYTES, START_SHARE * room.f_frsize * room.f_blocks))
         if free_bytes(self._data_dir) >= needed:

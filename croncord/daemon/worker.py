@@ -96,6 +96,7 @@ def _has_only_token(settings: Settings, node_dir: DataDir) -> bool:
 async def _join(settings: Settings, node_dir: DataDir) -> NoReturn:
     """Join the cluster, then re-execute to drop the modules that only joining needs."""
     from croncord.daemon.cluster_entry import join  # noqa: PLC0415  # see above
+    from croncord.daemon.disk_space import DiskSpace  # noqa: PLC0415  # likewise
     from croncord.daemon.renewal import node_tls  # noqa: PLC0415  # likewise
 
     if not settings.join and not node_dir.record().joins_anew:
@@ -105,6 +106,9 @@ async def _join(settings: Settings, node_dir: DataDir) -> NoReturn:
         )
     clock = SystemClock()
     node_tls(settings, clock, received_ca_file=node_dir.authority_file)  # fail early on bad files
+    # Joining uses up the token, so there must be space for the key that replaces it.
+    if full := DiskSpace(settings.data_dir).start_error():
+        raise full
     await join(settings, node_dir, clock)
     log.info("%s joined the cluster", settings.name)
     reexec_process(os.environ)
@@ -431,9 +435,12 @@ class Worker:
 
     def _store_member_urls(self, members: Mapping[str, str]) -> None:
         urls = tuple(members.values())
-        self._node_dir.store_cluster_record(
-            msgspec.structs.replace(self._node_dir.record(), urls=urls)
-        )
+        try:
+            self._node_dir.store_cluster_record(
+                msgspec.structs.replace(self._node_dir.record(), urls=urls)
+            )
+        except OSError as error:
+            log.warning("cannot store the members' URLs for the next start: %s", error)
 
     async def _deregister(self) -> None:
         """Remove an ephemeral worker on shutdown, unless active runs suggest a restart."""

@@ -5,7 +5,6 @@ restart. `croncord.node.process.orphaned_attempt` handles a shim that left no re
 """
 
 import asyncio
-import contextlib
 import functools
 import json
 import logging
@@ -61,12 +60,15 @@ class Spool:
         """Payload of the end frame, once it has been read."""
         self.frames: list[Frame] = []
         """The decoded frames of the last `read`."""
+        self._end_frame: dict[int, bytes] = {}
+        """The frame from `complete`, by offset. A full disk stores only part of it, or nothing."""
 
     def read(self, offset: int, end: int = sys.maxsize) -> bytes:
         """Return the next complete frames before `end`, or b"" if there are no valid ones yet."""
         # pread allocates the whole buffer first, which is slower than checking the file size.
         waiting = min(end, os.fstat(self._descriptor).st_size) - offset
         data = os.pread(self._descriptor, min(READ_BYTES, max(0, waiting)), offset)
+        data = self._end_frame.get(offset, data)
         self.frames, _ = decode_frames(data)
         valid_bytes = 0
         for count, frame in enumerate(self.frames):
@@ -94,8 +96,13 @@ class Spool:
         If the store holds more than the spool retained, the gap becomes a file hole. It is never
         read, because the store already has those bytes.
         """
-        os.ftruncate(self._descriptor, offset)
-        os.pwrite(self._descriptor, encode_frame(END, result, 0), offset)
+        frame = encode_frame(END, result, 0)
+        try:
+            os.ftruncate(self._descriptor, offset)
+            os.pwrite(self._descriptor, frame, offset)
+        except OSError as error:
+            log.warning("cannot write the end of a run's log to its spool file: %s", error)
+        self._end_frame = {offset: frame}
 
     def close(self) -> None:
         os.close(self._descriptor)
@@ -297,8 +304,10 @@ class Supervision:
                 self._directory, self.key, shim.meta, shim.forced_at
             )
             result = json.dumps(found).encode()
-            with contextlib.suppress(FileNotFoundError):  # the run directory was deleted
+            try:
                 rundir.write_json(str(self._directory), rundir.RESULT, found)
+            except OSError as error:  # the disk is full, or the run directory was deleted
+                log.warning("cannot write the result file of run %s: %s", self.key.run_id, error)
         if at is not None:
             spool.complete(at, result)
         return result

@@ -41,6 +41,22 @@ async def test_output_and_exit_status_come_back(bench):
     assert end.detail == ""
 
 
+async def test_result_survives_a_disk_without_space_for_the_end_frame(bench, monkeypatch):
+    def full(*_arguments):
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr(os, "pwrite", full)
+    gate = bench.gate()
+    key = await bench.launch(
+        f"seq 5000; {gate}; prlimit --pid $PPID --fsize=8192; exit 3", open_files=64
+    )
+    await bench.logs.until_output(key, b"5000\n")
+    gate.open()
+    end = await bench.runner.wait(key)
+    assert (end.outcome, end.exit_code) == ("exited", 3)
+    assert key in bench.logs.closed
+
+
 @pytest.mark.parametrize("call", ["append", "close"])
 async def test_output_is_handed_over_again_when_another_node_takes_it(bench, monkeypatch, call):
     usual = getattr(bench.logs, call)
