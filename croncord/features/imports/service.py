@@ -5,11 +5,13 @@ Parsing and comparison are in `croncord.features.imports.sources`, which the CLI
 
 import asyncio
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
 from itertools import islice
 from typing import Any, Final, Literal, NamedTuple, Self
 
+import msgspec
 from msgspec.structs import replace
 
 from croncord.clock.pacing import paced
@@ -68,6 +70,7 @@ from croncord.service.implements import implements
 from croncord.service.jobs.matching_nodes import placement, without_hidden_secrets
 from croncord.service.jobs.views import spec_json
 from croncord.service.jobs.warnings import JobWarnings
+from croncord.service.large_inputs import require_fits
 from croncord.service.lookup import seen_jobs
 from croncord.state.sources.managed_jobs import MANAGED_JOBS
 from croncord.state.state import ClusterState
@@ -76,6 +79,7 @@ from croncord.text.timestamps import iso_utc
 
 JOBS_MAX: Final = 500
 """Maximum jobs or crontab lines per import. A typical host has a few dozen."""
+_SMALL_CHARACTERS: Final = 64 * 1024
 _TIMES: Final = 3
 _NOTES: Final[Mapping[TextKind, str]] = {
     "crontab": NOT_CONSIDERED,
@@ -221,6 +225,16 @@ class ImportService:
         if request.node and request.node not in state.nodes:
             raise Invalid([FieldError("node", f"node {request.node[:128]!r} not found")])
         zone_info(request.timezone)
+        if len(request.text) <= _SMALL_CHARACTERS:
+            return await self._run(caller, request, previewed)
+        async with self._services.large_inputs.hold(caller.name):
+            data = msgspec.json.encode((request, state.level, self._state_client.now()))
+            await require_fits(try_reading, data, "the imported text")
+            return await self._run(caller, request, previewed)
+
+    async def _run(
+        self, caller: Caller, request: ImportWish, previewed: Mapping[str, int] | None
+    ) -> ImportResult:
         async with self._slots.hold(caller.name):  # the scheduler needs the CPU too
             state = self._state_client.state
             context = ImportContext(
@@ -367,6 +381,14 @@ def read_text(request: ImportWish, context: ImportContext) -> tuple[TextKind, st
             )
             item.next = list(islice(timetable.undecided(), _TIMES))
     return kind, read_as, items
+
+
+def try_reading(data: bytes) -> None:
+    """Use the memory that `read_text` takes. The real reading reports errors."""
+    request, level, now = msgspec.json.decode(data, type=tuple[ImportWish, int, datetime])
+    with suppress(Invalid):
+        _, _, items = read_text(request, ImportContext(ExistingJobs({}, {}, {}), level, now))
+        msgspec.msgpack.encode([it.spec for it in items])  # saving copies text that jobs share
 
 
 def _bounded(count: int, what: str) -> None:
