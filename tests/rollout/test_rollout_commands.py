@@ -66,6 +66,7 @@ def test_a_backup_is_restored_on_bare_hosts_with_new_addresses(shells):
     join = first(of_worker).stdout.strip()
     assert "--replace-data" in worker(join, status=6).stderr
     worker.twice(f"{join} --replace-data")
+    worker("test -d /var/lib/croncord/job-home/.ssh")
 
     first(blocks("backup.md", "Check the result")[0])
     assert first.node_states() == dict.fromkeys(("node2", "node3", "node4", "node5"), "up")
