@@ -11,7 +11,7 @@ def recovery_advice(name: str) -> str:
     return (
         f"On {name}, save any jobs that only it has with `croncord job export`. Then stop it, move its "
         'data directory away, and join it to the cluster again. See "Recovering a diverged node" in '
-        "docs/operations.md."
+        "docs/operations.md. Do this before you restart or upgrade another node, and before other advice."
     )
 
 

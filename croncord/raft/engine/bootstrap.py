@@ -94,19 +94,20 @@ class Bootstrap(Reads, Membership):
             return
         voters = list(self.members())
         if message.get("voters", voters) != voters:  # releases up to 0.4.0 send no list
-            self._note_other_list(node)
+            self._note_other_list(node, message["voters"])
             return
         self._pristine.add(node.id)
         if self.is_pristine() and self._pristine >= {peer.id for peer in self.peers}:
             self.log.found()
 
-    def _note_other_list(self, node: Node) -> None:
+    def _note_other_list(self, node: Node, names: list[str]) -> None:
         if node.id not in self._with_other_list:
             self._with_other_list.add(node.id)
             _log.warning(
-                "not founding a cluster with %s, which has a different peer list. If no cluster forms, "
+                "not founding a cluster with %s, which has a different peer list: %s. If no cluster forms, "
                 "start all nodes with the same list",
                 node.id,
+                names,
             )
 
     def become_joiner(self) -> None:

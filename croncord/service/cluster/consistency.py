@@ -77,7 +77,7 @@ def judge_members(
     own: str, cluster_id: str, digests: Mapping[int, str], statuses: Mapping[str, PeerStatus | None]
 ) -> list[HealthCheck]:
     """Compare the other members with this node, whose `digests` are by Raft index."""
-    checks, equal, unknown = [], [own], []
+    checks, equal, same_id, unknown = [], [own], [], []
     differences: dict[str, str] = {}
     for name, status in statuses.items():
         if status is None or not status.cluster_id:
@@ -88,14 +88,18 @@ def judge_members(
             differences[name] = f"has cluster ID {status.cluster_id}, but {own} has {cluster_id}"
         elif not status.digest or status.applied_index not in digests:
             unknown.append(name)
+            same_id.append(name)
         elif status.digest != digests[status.applied_index]:
             differences[name] = (
                 f"has a different state digest than {own} at Raft entry {status.applied_index}"
             )
         else:
             equal.append(name)
+    other_id = {name for name, it in statuses.items() if it and it.cluster_id != cluster_id}
     for name, difference in differences.items():
-        advice = _advice(name, own, equal, len(differences))
+        # A member without a comparable digest can still confirm this node's cluster ID.
+        agreeing = [*equal, *same_id] if name in other_id else equal
+        advice = _advice(name, own, agreeing, len(differences))
         checks.append(HealthCheck(CHECK, "bad", f"{name} {difference}", advice))
     if unknown:
         message = f"could not compare the replicated state of {named(unknown)} with that of {own}"
