@@ -1,10 +1,8 @@
 """Earlier releases of CronCord, runnable: their source comes from the repository's own history."""
 
-import io
 import os
 import subprocess
 import sys
-import tarfile
 import tempfile
 import tomllib
 from collections.abc import Mapping
@@ -81,8 +79,8 @@ def _unpack(commit: str, place: Path) -> None:
     )
     place.parent.mkdir(exist_ok=True)
     aside = Path(tempfile.mkdtemp(dir=place.parent))
-    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as tar:
-        tar.extractall(aside, filter="data")
+    # The `tarfile` of Debian 12's Python 3.11.2 has no extraction filters.
+    subprocess.run(["tar", "-x", "--no-same-owner"], input=archive.stdout, cwd=aside, check=True)
     try:
         aside.rename(place)
     except OSError:  # another process was quicker
