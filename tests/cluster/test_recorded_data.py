@@ -109,7 +109,8 @@ class OldFleet(Fleet):
 def test_a_node_goes_on_with_the_disk_of_a_release(release, tmp_path):
     told = recorded(release)
     with tarfile.open(release.data / "node.tar.xz") as tar:
-        tar.extractall(tmp_path, filter="data")
+        tar.extraction_filter = getattr(tarfile, "data_filter", None)  # absent in Python 3.11.2
+        tar.extractall(tmp_path)  # noqa: S202 - the project's own recording
     with OldFleet(tmp_path, told) as fleet:
         node = fleet["n1"]
         hung = node.get("/api/v1/runs?job=hangs")["items"][0]["id"]
