@@ -6,6 +6,7 @@ streams, which saves each worker the 10 MiB that an HTTP library needs.
 
 import asyncio
 import hmac
+import ipaddress
 import itertools
 import secrets
 import ssl
@@ -216,8 +217,13 @@ async def _open(route: Route) -> tuple[asyncio.StreamReader, asyncio.StreamWrite
     place = urlsplit(route.url)
     host, port = place.hostname, place.port or _PORTS[place.scheme]
     tls = route.tls or (True if place.scheme == "https" else None)
-    # Without the delay, one address that drops packets hides the other addresses of the name.
-    connect = partial(asyncio.open_connection, host, port, ssl=tls, happy_eyeballs_delay=0.25)
+    connect = partial(
+        asyncio.open_connection,
+        host,
+        port,
+        ssl=tls,
+        happy_eyeballs_delay=_next_address_delay(host or ""),
+    )
     try:
         return await connect()
     except ssl.SSLCertVerificationError:
@@ -225,6 +231,15 @@ async def _open(route: Route) -> tuple[asyncio.StreamReader, asyncio.StreamWrite
             with suppress(ssl.SSLCertVerificationError):
                 return await connect(server_hostname=name)
         raise
+
+
+def _next_address_delay(host: str) -> float | None:
+    """Without a delay, one address that drops packets hides the other addresses of a name."""
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return 0.25
+    return None
 
 
 def _request_head(url: str, signed: Mapping[str, str]) -> bytes:
