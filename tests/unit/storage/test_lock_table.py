@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import os
 import shutil
 import sys
 from contextlib import closing
@@ -19,16 +20,16 @@ from croncord.raft.journal import LmdbJournal
 
 DAY = "blocks-20261218"
 PAUSING_CHECK = """
-import sys, time
+import sys
 from pathlib import Path
 from croncord.logs import check
 
 def read_twice(root, day):
     with check.Store(root / day, ["blocks"], read_only=True).read() as reading:
         before = list(reading.from_key("blocks", b""))
-        (root / "paused").touch()
-        while not (root / "resume").exists():
-            time.sleep(0.01)
+        if not (root / "paused").exists():  # a replaced day is checked twice
+            (root / "paused").touch()
+            (root / "resume").read_bytes()  # a FIFO, so this waits for the test
         assert list(reading.from_key("blocks", b"")) == before
     return [before[0][1][:1]]
 
@@ -58,12 +59,13 @@ def test_no_file_is_written_through_a_memory_map(tmp_path, opened):
 async def test_writes_do_not_disturb_the_scrub(tmp_path, monkeypatch, is_replaced, value_read):
     monkeypatch.setattr(scrub, "CHECK", (sys.executable, "-c", PAUSING_CHECK))
     overwrite(tmp_path / DAY, 0)
+    os.mkfifo(tmp_path / "resume")
     checking = asyncio.create_task(scrub._read_through("content", tmp_path, DAY))
     await eventually((tmp_path / "paused").exists, "the read transaction")
     if is_replaced:
         shutil.rmtree(tmp_path / DAY)
     overwrite(tmp_path / DAY, *range(1, 10))
-    (tmp_path / "resume").touch()
+    (tmp_path / "resume").write_bytes(b"")
     assert await checking == [bytes([value_read])]
 
 
