@@ -1,1 +1,1 @@
-"""Storage primitives: LMDB environments, reserved disk space and file permissions."""
+"""Storage primitives: LMDB environments, memory files, reserved disk space and permissions."""

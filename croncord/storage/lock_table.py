@@ -15,6 +15,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from croncord.storage.memory_file import create_memory_file
+
 DATA_FILE: Final = "data.mdb"
 
 _DESCRIPTORS: Final = Path("/proc/self/fd")
@@ -32,7 +34,7 @@ class LockTable:
         if name in _inherited:
             self.descriptor = _inherited[name]
         else:
-            self.descriptor = os.memfd_create(name)
+            self.descriptor = create_memory_file(name)
             weakref.finalize(self, os.close, self.descriptor).atexit = False
 
     def linked(self) -> tempfile.TemporaryDirectory[str]:

@@ -22,6 +22,7 @@ from croncord.features.sources import git_tunnel
 from croncord.features.sources.git_errors import GitError, explain, unexplained
 from croncord.features.sources.git_remote import Remote, parse_repository
 from croncord.net.proxies import Proxy, proxy_for, without_passwords
+from croncord.storage.memory_file import create_memory_file
 from croncord.tls.trust import CA_VARIABLES
 
 _DEFAULT_HTTPS_USER: Final = "x-access-token"
@@ -146,7 +147,7 @@ class GitTransport:
 
     def _memory_file(self, text: str) -> str:
         """Return a path to the text. Passing the descriptor would not work: ssh closes it."""
-        file = self._cleanup.enter_context(os.fdopen(os.memfd_create("git"), "wb"))
+        file = self._cleanup.enter_context(os.fdopen(create_memory_file("git"), "wb"))
         os.fchmod(file.fileno(), 0o600)
         file.write(text.encode(errors="surrogateescape"))
         file.flush()

@@ -40,6 +40,7 @@ from croncord.node.executors.container_variables import (
     pass_variables,
 )
 from croncord.node.shim import rundir
+from croncord.storage.memory_file import create_memory_file
 
 PULL_SECONDS: Final = 3600.0
 SETUP_SECONDS: Final = 600.0
@@ -525,7 +526,7 @@ def result_fields(report: Report) -> dict[str, Any]:
 
 
 def _memory_file(content: bytes) -> BinaryIO:
-    file = os.fdopen(os.memfd_create("variables"), "w+b")
+    file = os.fdopen(create_memory_file("variables"), "w+b")
     file.write(content)
     file.seek(0)
     return file

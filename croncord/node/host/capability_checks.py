@@ -19,6 +19,7 @@ from croncord.node.executors.container_options import ContainerSettings, contain
 from croncord.node.host.vitals import VitalsProbe
 from croncord.node.pace import in_own_thread
 from croncord.protocol.capability_faults import VOLUMES, bounded_faults
+from croncord.storage.memory_file import create_memory_file
 from croncord.text.os_errors import os_error_text
 
 log = logging.getLogger(__name__)
@@ -72,7 +73,7 @@ async def _runtime_fault(settings: ContainerSettings) -> str:
     runtime = settings.runtime
     try:
         # Not a pipe: a background process of the runtime could keep that open.
-        with os.fdopen(os.memfd_create("stderr"), "rb") as errors:
+        with os.fdopen(create_memory_file("stderr"), "rb") as errors:
             status = await _list_containers(settings, errors.fileno())
             text = os.pread(errors.fileno(), _STDERR_BYTES, 0).decode(errors="replace")
     except TimeoutError:

@@ -432,7 +432,7 @@ async def test_busy_runtime_delays_runs_without_failing_them(node, podman, monke
 
 async def test_timeout_needs_neither_the_daemon_nor_its_code(node, podman, monkeypatch, tmp_path):
     installed = tmp_path / "installed" / "croncord"
-    for name in ("node", "protocol"):
+    for name in ("node", "protocol", "storage"):
         shutil.copytree(Path(croncord.__file__).parent / name, installed / name)
     with monkeypatch.context() as patch:
         patch.setattr(container, "_ZYGOTE", installed / "node/executors/container_shim.py")
