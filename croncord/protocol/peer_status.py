@@ -28,6 +28,6 @@ class PeerAnswer(msgspec.Struct, frozen=True):
     """The result of querying another node's status."""
 
     status: PeerStatus | None
-    """None if the node did not respond."""
+    """None if the node did not respond, or belongs to another cluster."""
     problem: str = ""
     """The problem, phrased as a predicate to follow the node's name; empty if there is none."""

@@ -71,12 +71,8 @@ class PeerCheck:
         self._answers = {} if _has_leader(self._replica.status()) else found
 
     def _identify(self, status: PeerStatus | None) -> str | None:
-        """Return the responder's name if it belongs to this cluster, and report Raft addresses."""
+        """Return the responder's name, and report Raft addresses."""
         if status is None or status.name in ("", self._name):
-            return None
-        # A node knows the cluster ID only after its first contact with a leader since startup.
-        known = {self._replica.state.cluster_id, status.cluster_id} - {""}
-        if len(known) > 1:
             return None
         for name, raft in ((status.name, status.raft), (status.leader, status.leader_raft)):
             if name and raft and name != self._name:
@@ -93,12 +89,19 @@ class PeerCheck:
     async def _answer_of(self, http: str) -> PeerAnswer:
         problem = ""
         try:
-            return PeerAnswer(await self._peers.status(http))
+            return self._unless_foreign(await self._peers.status(http))
         except NotFound:
             pass  # an older release
         except RefusedCall as refusal:
             problem = f"rejects requests from this node: {refusal.reason}"
         return PeerAnswer(PeerStatus(has_leader=await self._peers.is_ready(http)), problem)
+
+    def _unless_foreign(self, status: PeerStatus) -> PeerAnswer:
+        # A node knows the cluster ID only after its first contact with a leader since startup.
+        known = {self._replica.state.cluster_id, status.cluster_id} - {""}
+        if len(known) > 1:
+            return PeerAnswer(None, "belongs to a different cluster")
+        return PeerAnswer(status)
 
 
 def _has_leader(status: ReplicaStatus) -> bool:

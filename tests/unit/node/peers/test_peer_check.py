@@ -67,6 +67,12 @@ async def test_a_node_that_refuses_our_calls_is_asked_as_anybody_may(office):
     assert told["n2"] == PeerAnswer(PeerStatus(has_leader=True), problem)
 
 
+async def test_a_member_that_leads_another_cluster_is_not_taken_for_the_leader(office):
+    wiped = PeerStatus(name="n2", cluster_id="c9", leader="n2", has_leader=True)
+    answers = await answers_of(office, n2=wiped, n3=Unreachable("no"))
+    assert answers["n2"] == PeerAnswer(None, "belongs to a different cluster")
+
+
 async def test_while_a_leader_is_heard_nobody_is_asked(office):
     office.replica.state_of_things = ""
     assert await answers_of(office, n2=AssertionError("asked"), n3=AssertionError("asked")) == {}
