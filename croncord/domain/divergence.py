@@ -25,6 +25,20 @@ def foreign_check(names: Sequence[str]) -> HealthCheck:
     )
 
 
+def unproven_check(host: str) -> HealthCheck:
+    """Return the check for a single node that the members of another cluster keep connecting to."""
+    message = (
+        f"this node is a single-node cluster, but {host} keeps connecting to it with another cluster "
+        "secret or CA, so it may be a member of another cluster that has lost its data"
+    )
+    advice = (
+        "If this node belongs to that cluster, make no changes here, because the other members do not get "
+        'them. Follow "Recovering a diverged node" in docs/operations.md. If it does not, run '
+        "`croncord node remove` in that cluster for the member that had this address."
+    )
+    return HealthCheck(CHECK, "warning", message, advice)
+
+
 def superseded_check(name: str, leader: str) -> HealthCheck:
     """Return the check for a node that ran alone although it is a member of a working cluster."""
     message = (

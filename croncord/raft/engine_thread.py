@@ -443,6 +443,7 @@ class EngineThread:
             is_expelled=known.is_expelled,
             rolled_back=known.rolled_back,
             foreign_nodes=self._transport.foreign_nodes(),
+            unproven_host=self._transport.unproven_host(),
             superseded_by=known.superseded_by,
             refusal="" if refusal is None else refusal.message,
         )

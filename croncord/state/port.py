@@ -73,6 +73,8 @@ class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True):
     """Whether other nodes reported that this node's disk was permanently removed."""
     foreign_nodes: tuple[str, ...] = ()
     """Nodes of other clusters whose Raft connections this node has refused in the last seconds."""
+    unproven_host: str = ""
+    """On a single node: a host that keeps connecting with another cluster secret or CA."""
     superseded_by: RaftPeer | None = None
     """The leader of a cluster that has this node as a member, if this node's data is that of a
     separate single-node cluster. The node does not participate in either until it restarts."""

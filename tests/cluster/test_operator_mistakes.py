@@ -118,6 +118,30 @@ def test_a_wiped_or_restored_first_node_never_merges_with_its_cluster(tmp_path):
         assert len(set(ticks.times())) == len(ticks.times())
 
 
+def test_a_wiped_first_node_with_a_new_secret_warns_until_it_joins(tmp_path):
+    with GrowingFleet(tmp_path) as fleet:
+        first = fleet["n1"]
+        create_job(first, "old")
+        fleet.grow("n2")
+        fleet.grow("n3")
+        fleet.wait_voters("n1", "n2", "n3")
+        restart_empty(first)
+        wait_for(first.is_ready, what="n1 to run alone")
+        wait_for(lambda: cluster_of(first)["health"]["verdict"] == "warning", what="the warning")
+        assert "127.0.0.1 keeps connecting" in fleet.command("doctor", "--url", first.url).stdout
+        assert "127.0.0.1 keeps connecting" in first.log.read_text()
+        wait_for(lambda: "n1 (" in doctor(fleet, fleet["n2"]), what="n2 to report n1")
+        assert "has a different cluster secret" in doctor(fleet, fleet["n2"])
+
+        first.stop()
+        wipe(first)
+        replacement = fleet.machine("n1")
+        fleet.give(replacement, fleet.make_token(name="n1")["token"])
+        fleet.take(replacement)
+        wait_consistent(fleet)
+        assert jobs_of(replacement) == {"old"}
+
+
 def test_an_empty_first_node_rejoins_a_cluster_of_the_previous_release(tmp_path):
     release = next(it for it in releases() if it.level == 4)
     with fleet_with_secret(tmp_path, release) as fleet:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from croncord.clock import Clock, to_milliseconds
-from croncord.domain.divergence import foreign_check
+from croncord.domain.divergence import foreign_check, unproven_check
 from croncord.domain.health import HealthCheck
 from croncord.domain.node_model import Node
 from croncord.errors import DuplicateMember, NoLeader, OutcomeUnknown
@@ -83,6 +83,8 @@ class MemberIdentity:
         status = self._replica.status()
         if status.foreign_nodes and status.role == "leader":  # the followers would repeat it
             yield foreign_check(status.foreign_nodes)
+        if status.unproven_host:
+            yield unproven_check(status.unproven_host)
         for name, copy in sorted(status.refused_copies.items()):
             if copy.seconds <= REPORTED_SECONDS:
                 yield HealthCheck(

@@ -67,6 +67,8 @@ class Connection:
         self._theirs: Hello | None = None
         self.node: Node | None = None
         """The peer, once it is authenticated."""
+        self.unproven_host = ""
+        """The peer's IP address, if it began TLS or a node's handshake and has not authenticated."""
         self.closed = False
         self.reads = 0
         """Number of reads that returned data."""
@@ -132,6 +134,8 @@ class Connection:
             except BlockingIOError:
                 break
             except OSError as error:
+                if self.node is None and not error.errno:  # TLS failed
+                    self.unproven_host = self.peer_host
                 self.close(_disconnect_reason(error))
                 return
             if not data:
@@ -161,6 +165,7 @@ class Connection:
             if hello is None:
                 return False
             self._theirs = self._handshake.receive_hello(hello)
+            self.unproven_host = self.peer_host
             if not self.is_client:
                 self._queue(_HEADER.pack(len(self._handshake.hello)) + self._handshake.hello)
                 if self._handshake.needs_proof:
@@ -179,6 +184,7 @@ class Connection:
         return True
 
     def _open(self, theirs: Hello) -> None:
+        self.unproven_host = ""
         self._send_cipher, self._receive_cipher = self._handshake.ciphers()
         node = self._on_open(self, theirs)
         if node is None:
@@ -192,6 +198,7 @@ class Connection:
         (length,) = _HEADER.unpack_from(self._received)
         if length > limit:
             if bytes(self._received[:2]) in _TLS_RECORDS and self.node is None:
+                self.unproven_host = self.peer_host
                 raise ValueError("it uses TLS, but this node has no certificate")
             raise ValueError(f"it sent a message of {length} bytes; the limit is {limit} bytes")
         end = _HEADER.size + length

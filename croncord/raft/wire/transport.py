@@ -18,6 +18,7 @@ from pysyncobj.poller import POLL_EVENT_TYPE as EVENTS
 from pysyncobj.poller import createPoller
 from pysyncobj.transport import Transport
 
+from croncord.domain.divergence import unproven_check
 from croncord.domain.feature_level import LEVEL
 from croncord.errors import DuplicateMember
 from croncord.raft.engine.membership import Member, voter
@@ -28,6 +29,7 @@ from croncord.raft.wire.handshake import Handshake, Hello
 from croncord.raft.wire.messages import Message
 from croncord.raft.wire.resolve import Resolver, Target, split_address
 from croncord.raft.wire.stream import EitherStream, PlainStream, Stream, TlsStream
+from croncord.raft.wire.unproven import UnprovenCalls
 from croncord.state.port import RefusedCopy
 from croncord.text.os_errors import cannot_listen, os_error_text
 from croncord.tls.node_certificate import NodeTls
@@ -96,6 +98,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         self.cluster_id = ""
         self.is_leader = False
         self._foreign_at: dict[str, float] = {}
+        self._unproven = UnprovenCalls()
         self._unknown_level = 0
         self.advertised = ""
         """The address that other nodes connect to. Empty means the listen address."""
@@ -488,6 +491,7 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
         node = connection.node
         if node is None and not connection.is_client and reason != _HAS_RIVAL:
             self._log_failure("an unidentified client", reason, "from")
+            self._note_unproven(connection.unproven_host)
         if node is None:
             return
         if self._connections.get(node.id) is connection:
@@ -495,6 +499,18 @@ class WireTransport(Transport):  # type: ignore[misc]  # pysyncobj ships no type
             self._guard.forget(node.id)
             self._log_failure(node.id, reason)
             self._onNodeDisconnected(node)
+
+    def _note_unproven(self, host: str) -> None:
+        if not host or self._nodes:
+            return
+        self._unproven.note(host, time.monotonic())
+        if (first := self.unproven_host()) and self._is_time_to_log("unproven calls"):
+            check = unproven_check(first)
+            _log.warning("%s. %s", check.message, check.advice)
+
+    def unproven_host(self) -> str:
+        """Return a host that keeps failing to authenticate at this single node. Any thread."""
+        return self._unproven.persistent_host(time.monotonic())
 
     def unreached(self) -> dict[str, tuple[str, float]]:
         """Return why there is no connection to a node, and since when (monotonic). Any thread."""
