@@ -76,7 +76,8 @@ class Joiner:
                         return self._call.read(await self._post(session, url))
                     except _Refused as refusal:
                         is_early = self._clock.monotonic() < give_up_at
-                        if refusal.status != _CONFLICT or not is_early:
+                        is_early_conflict = refusal.status == _CONFLICT and is_early
+                        if refusal.status not in _SERVER_ERRORS and not is_early_conflict:
                             kind = StartBlocked if refusal.may_end else ConfigError
                             raise kind(
                                 f"the cluster rejected this node's join request: {refusal.message}",
@@ -97,8 +98,6 @@ class Joiner:
             if response.status == 200:
                 return body
             message, hint = _problem(body, response.status)
-            if response.status in _SERVER_ERRORS:
-                raise OSError(message)
             raise _Refused(message, hint=hint, status=response.status)
 
     def _warn_once(self, message: str) -> None:
