@@ -67,6 +67,17 @@ def test_a_learner_joins_again_if_the_only_voter_lost_its_promotion():
         assert list(world.leader().engine.members()) == ["n1", "n2"]
 
 
+def test_a_wiped_first_node_ends_its_connection_to_a_cluster_without_a_leader():
+    """The connection may be older than its own ID, and only a new handshake reports the cluster."""
+    with GrownWorld(1, voters=2) as world:
+        assert world.leader().name == "n1"
+        world.replace_disk("n1", SimDisk(), is_stray=True)
+        stray, closed = world.nodes["n1"].engine, []
+        stray.transport.disconnect = closed.append
+        world.heal(300)
+        assert ({node.id for node in closed}, stray.superseded_by) == ({"n2"}, None)
+
+
 def test_a_restored_cluster_removes_an_old_node_only_if_that_can_have_no_quorum():
     with GrownWorld(1) as world:
         engine = world.nodes["n3"].engine

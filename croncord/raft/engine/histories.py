@@ -74,8 +74,13 @@ class Histories(Removal):
         kind = message["type"]
         if kind == "foreign":
             self._on_foreign(node, message)
-        elif kind == "gone" or (self._expects(node, kind) and self._shares_history(node, message)):
+        elif kind == "gone":
             super().on_message(node, message)
+        else:
+            is_expected = self._expects(node, kind)
+            # Also check an unexpected message: it may be the only sign of a cluster without a leader.
+            if self._shares_history(node, message) and is_expected:
+                super().on_message(node, message)
 
     def _shares_history(self, node: Node, message: Message) -> bool:
         ours = self.log.cluster_id
