@@ -10,7 +10,8 @@ CHECK = "consistency"
 def recovery_advice(name: str) -> str:
     return (
         f"On {name}, save any jobs that only it has with `croncord job export`. Then stop it, move its "
-        'data directory away, and join it to the cluster again. See "Recovering a diverged node" in '
+        "data directory away, and join it to the cluster again. If the other voters are too few for a quorum, "
+        'first run `croncord cluster recover` on one of them. See "Recovering a diverged node" in '
         "docs/operations.md. Do this before you restart or upgrade another node, and before other advice."
     )
 
@@ -21,7 +22,7 @@ def foreign_check(names: Sequence[str]) -> HealthCheck:
     )
     advice = "If both clusters have the same jobs, the jobs can run twice. Decide which cluster to keep. "
     return HealthCheck(
-        CHECK, "bad", message, advice + recovery_advice("each node of the other cluster")
+        CHECK, "bad", message, advice + recovery_advice("each node of the cluster that you discard")
     )
 
 
@@ -29,7 +30,7 @@ def unproven_check(host: str) -> HealthCheck:
     """Return the check for a single node that the members of another cluster keep connecting to."""
     message = (
         f"this node is a single-node cluster, but {host} keeps connecting to it with another cluster "
-        "secret or CA, so it may be a member of another cluster that has lost its data"
+        "secret or CA; this node may have lost its data directory as a member of that cluster"
     )
     advice = (
         "If this node belongs to that cluster, make no changes here, because the other members do not get "

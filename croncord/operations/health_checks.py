@@ -181,7 +181,7 @@ def _quorum(cluster: ClusterFacts) -> HealthCheck:
     advice = (
         f"Start nodes until {majority} of the {cluster.voters} voters are running and can reach each other's "
         "Raft port. If all nodes have new addresses, start one node with --join and the URL of another node. "
-        "Use `cluster recover` only if most voters have permanently lost their disks. See: croncord cluster recover --help"
+        "Use `cluster recover` only if half or more of the voters have permanently lost their disks. See: croncord cluster recover --help"
     )
     return HealthCheck("quorum", "bad", f"{summary}; {_reasons(unreachable)}", advice)
 

@@ -142,6 +142,21 @@ def test_a_wiped_first_node_with_a_new_secret_warns_until_it_joins(tmp_path):
         assert jobs_of(replacement) == {"old"}
 
 
+def test_a_wiped_first_node_reports_its_cluster_although_that_has_no_leader(tmp_path):
+    with fleet_with_secret(tmp_path) as fleet:
+        first, second = fleet["n1"], fleet.grow("n2")
+        fleet.wait_voters("n1", "n2")
+        first.stop()
+        wait_for(lambda: cluster_of(second)["leader"] is None, what="n2 to have no leader")
+        wipe(first)
+        first.start()
+        wait_for(first.is_ready, what="n1 to run alone")
+        wait_for(lambda: "same secret: n2" in doctor(fleet, first), what="n1 to report n2")
+        wait_for(lambda: "n1 has cluster ID" in doctor(fleet, second), what="n2 to report n1")
+        assert [node["state"] for node in cluster_of(second)["nodes"]] == ["down", "up"]
+        assert "first run `croncord cluster recover`" in doctor(fleet, second)
+
+
 def test_an_empty_first_node_rejoins_a_cluster_of_the_previous_release(tmp_path):
     release = next(it for it in releases() if it.level == 4)
     with fleet_with_secret(tmp_path, release) as fleet:
