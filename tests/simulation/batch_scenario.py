@@ -8,11 +8,9 @@ python tests/simulation/batch_scenario.py 0 200      200 seeds, starting at 0
 
 import asyncio
 import random
-import secrets
 import sys
 from collections.abc import Iterator
 from datetime import date, timedelta
-from unittest import mock
 
 from batch_checker import check
 from batch_cluster import BatchWorld
@@ -40,8 +38,7 @@ _DAYS = 9
 
 def run_seed(seed: int) -> Report:
     """Simulate a seed and check its history."""
-    with mock.patch.object(secrets, "token_bytes", random.Random(f"ids {seed}").randbytes):
-        history, world = simulate(_simulate(seed))
+    history, world = simulate(_simulate(seed), seed)
     report = check(history)
     report.violations += [it for it in world.account.problems if it[0] == "diverged"]
     report.violations += [("leftover", it) for it in _leftovers(world.account.state)]

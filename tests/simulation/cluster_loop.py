@@ -8,7 +8,9 @@ drops those of a dead one (SIGKILL), so that not even a `finally` runs.
 import asyncio
 import contextvars
 import heapq
+import random
 from enum import Enum
+from unittest import mock
 
 
 class LifeState(Enum):
@@ -111,7 +113,7 @@ class SimulatedLoop(asyncio.BaseEventLoop):
         """Called for work from other threads, of which there are none."""
 
 
-def simulate(work) -> object:
+def simulate(work, seed: int = 0) -> object:
     """Run a coroutine on a loop of its own to its end; returns what it returns.
 
     An exception that nobody awaited fails it too.
@@ -126,7 +128,9 @@ def simulate(work) -> object:
     loop.set_exception_handler(stop)
     task = loop.create_task(work)
     try:
-        loop.run_until_complete(task)
+        # The services draw random IDs, and a job's ID decides where its runs are placed.
+        with mock.patch("secrets.token_bytes", random.Random(f"ids {seed}").randbytes):
+            loop.run_until_complete(task)
     except RuntimeError:
         if not broken:  # else it is the loop that says that it was stopped
             raise

@@ -10,11 +10,9 @@ import argparse
 import asyncio
 import logging
 import random
-import secrets
 import sys
 from collections import Counter
 from collections.abc import Callable
-from unittest import mock
 
 from cluster_faults import Faults
 from cluster_loop import simulate
@@ -42,9 +40,7 @@ _OUTPUT_PREFIX = "CRONCORD_OUTPUT_"
 
 def run_seed(seed: int) -> Report:
     """Simulate a seed and check its history."""
-    ids = random.Random(f"ids {seed}")
-    with mock.patch.object(secrets, "token_bytes", ids.randbytes):  # the services draw random IDs
-        history, failovers = simulate(_simulate(seed))
+    history, failovers = simulate(_simulate(seed), seed)
     report = check(history)
     report.counts["leader changes"] = failovers
     report.counts.update("job pauses" if it.job else "cluster pauses" for it in history.pauses)
