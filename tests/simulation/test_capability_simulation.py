@@ -79,4 +79,4 @@ def test_no_container_job_starts_on_a_node_without_a_runtime(seed):
 )
 def test_the_simulation_finds_a_planted_bug(monkeypatch, bug):
     monkeypatch.setattr(*bug)
-    assert any(simulate(misplaced_scripts(seed), seed) for seed in SEEDS)
+    assert any(simulate(misplaced_scripts(seed), seed) for seed in range(20))
