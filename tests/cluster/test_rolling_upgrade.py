@@ -10,7 +10,8 @@ from croncord.domain.feature_level import LEVEL
 
 pytestmark = pytest.mark.cluster
 
-*OLDER, NEWEST = releases()
+NEWEST = releases()[-1]
+OLDER = [pytest.param(it, marks=pytest.mark.slow) for it in releases()[:-1]]
 NOW = None
 """The present code."""
 
@@ -52,7 +53,7 @@ def test_nodes_are_upgraded_one_by_one_under_an_old_and_a_new_leader(fleet):
     fleet.check_states()
 
 
-@pytest.mark.parametrize("release", releases(), ids=lambda it: it.name)
+@pytest.mark.parametrize("release", [*OLDER, NEWEST], ids=lambda it: it.name)
 def test_an_upgrade_is_turned_back_while_the_level_is_held(fleet, release):
     first, second = fleet.followers()
     old_leader = fleet.leader()
