@@ -127,11 +127,12 @@ def test_a_wiped_first_node_with_a_new_secret_warns_until_it_joins(tmp_path):
         fleet.wait_voters("n1", "n2", "n3")
         restart_empty(first)
         wait_for(first.is_ready, what="n1 to run alone")
-        wait_for(lambda: cluster_of(first)["health"]["verdict"] == "warning", what="the warning")
+        wait_for(lambda: "keeps connecting" in str(cluster_of(first)["health"]), what="the warning")
+        assert cluster_of(first)["health"]["verdict"] == "warning"
         assert "127.0.0.1 keeps connecting" in fleet.command("doctor", "--url", first.url).stdout
         assert "127.0.0.1 keeps connecting" in first.log.read_text()
-        wait_for(lambda: "n1 (" in doctor(fleet, fleet["n2"]), what="n2 to report n1")
-        assert "has a different cluster secret" in doctor(fleet, fleet["n2"])
+        report = f"n1 ({first.raft}) has a different cluster secret"
+        wait_for(lambda: report in doctor(fleet, fleet["n2"]), what="n2 to report n1")
 
         first.stop()
         wipe(first)
@@ -153,7 +154,10 @@ def test_a_wiped_first_node_reports_its_cluster_although_that_has_no_leader(tmp_
         wait_for(first.is_ready, what="n1 to run alone")
         wait_for(lambda: "same secret: n2" in doctor(fleet, first), what="n1 to report n2")
         wait_for(lambda: "n1 has cluster ID" in doctor(fleet, second), what="n2 to report n1")
-        assert [node["state"] for node in cluster_of(second)["nodes"]] == ["down", "up"]
+        wait_for(
+            lambda: [node["state"] for node in cluster_of(second)["nodes"]] == ["down", "up"],
+            what="n2 to list n1 as down",
+        )
         assert "first run `croncord cluster recover`" in doctor(fleet, second)
 
 

@@ -55,7 +55,8 @@ def test_two_dead_machines_of_three_are_not_called_up():
         "No leader: without a leader, no runs start and no changes are accepted; n2 (10.0.0.2:8471) does not "
         "answer, n3 (10.0.0.3:8471) does not answer; 1 of 3 nodes up."
     )
-    assert "only if half or more of the voters have permanently lost" in advice(told, "quorum")
+    condition = "only if half or more of the voters have permanently lost their disks"
+    assert condition in advice(told, "quorum")
     assert "node remove" not in advice(told, "nodes")  # nobody could agree to it
     assert "node remove" in advice(cluster({}, {}, SILENT), "nodes")
 
