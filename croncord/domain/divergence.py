@@ -10,7 +10,7 @@ CHECK = "consistency"
 def recovery_advice(name: str) -> str:
     return (
         f"On {name}, save any jobs that only it has with `croncord job export`. Then stop it, move its "
-        "data directory away, and join it to the cluster again. If the other voters are too few for a quorum, "
+        "data directory away, and join it to the cluster again. If the other voters are permanently too few for a quorum, "
         'first run `croncord cluster recover` on one of them. See "Recovering a diverged node" in '
         "docs/operations.md. Do this before you restart or upgrade another node, and before other advice."
     )
