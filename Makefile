@@ -58,11 +58,11 @@ linearizability: $(VENV)/.tested go
 	$(PYTEST) -m slow -raP tests/linearizability
 
 soaks: $(VENV)/.tested
-	$(BIN)/python tests/soak/ledger_soak.py --minutes 30
-	$(BIN)/python tests/soak/raft_soak.py --minutes 60
-	$(BIN)/python tests/soak/raft_fuzz.py --minutes 10
-	$(BIN)/python tests/soak/raft_large_state.py
-	$(BIN)/python tests/soak/steady_hour.py
+	$(BIN)/python -m tests.soak.ledger_soak --minutes 30
+	$(BIN)/python -m tests.soak.raft_soak --minutes 60
+	$(BIN)/python -m tests.soak.raft_fuzz --minutes 10
+	$(BIN)/python -m tests.soak.raft_large_state
+	$(BIN)/python -m tests.soak.steady_hour
 
 test-containers: $(VENV)/.tested  ## build the container image and run it; needs Podman or Docker
 	CRONCORD_TEST_PYTHON=$(BIN)/python tests/containers/run.sh

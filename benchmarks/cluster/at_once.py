@@ -21,7 +21,7 @@ from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 
-from stage import (
+from harness import (
     WITNESS,
     Client,
     Fleet,
@@ -36,13 +36,14 @@ from stage import (
     tell,
     wait_for,
 )
-from system_cron import can_run, system_cron
+
+from tests.support.system.system_cron import can_run, system_cron
 
 WAIT_SECONDS = 300
 AT_ONCE = 8
 LOOK_SECONDS = 0.25
 AHEAD_SECONDS = 2
-VISITORS = 32
+PAGE_CLIENTS = 32
 
 
 def witnessed(place: Path, name: str) -> tuple[Path, Path]:
@@ -108,22 +109,22 @@ def visits(nodes: Fleet) -> Iterator[dict[float, float]]:
         Client(follower).raw("GET", "/jobs")
         took[at] = 1000 * (time.time() - at)
 
-    def keep_visiting() -> None:
+    def keep_requesting() -> None:
         at, asked = time.time(), []
         while not stop.wait((at := at + LOOK_SECONDS) - time.time()):
             asked.append(pool.submit(visit, at))
         for each in asked:
             each.result()
 
-    with ThreadPoolExecutor(VISITORS) as pool:
-        visiting = pool.submit(keep_visiting)
+    with ThreadPoolExecutor(PAGE_CLIENTS) as pool:
+        open_pages = pool.submit(keep_requesting)
         try:
             yield took
             running = partial(nodes.leader().get, "/api/v1/runs?state=running&limit=1")
             wait_for(lambda: not running()["items"], WAIT_SECONDS, "the last row")
         finally:
             stop.set()
-        visiting.result()
+        open_pages.result()
 
 
 def main() -> None:

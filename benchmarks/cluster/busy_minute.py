@@ -14,7 +14,7 @@ from collections import Counter
 from datetime import UTC, datetime
 from pathlib import Path
 
-from stage import (
+from harness import (
     WITNESS,
     Client,
     Fleet,
@@ -47,7 +47,7 @@ def plan(nodes: Fleet, witness: Path, count: int) -> float:
     return minute
 
 
-class Visitor(threading.Thread):
+class PageClient(threading.Thread):
     """Looks at the list of jobs, and at the memory of the daemons."""
 
     def __init__(self, nodes: Fleet) -> None:
@@ -80,21 +80,21 @@ def main() -> None:
         minute = plan(nodes, witness, count)
         before = memory_mib(nodes)
         time.sleep(max(0.0, minute - time.time() - 1))
-        visitor = Visitor(nodes)
-        visitor.start()
+        page_client = PageClient(nodes)
+        page_client.start()
         give_up_at = minute + PATIENCE_SECONDS
         while len(starts(witness)) < 60 * count and time.time() < give_up_at:
             time.sleep(1)
-        visitor.stop.set()
-        visitor.join()
+        page_client.stop.set()
+        page_client.join()
         time.sleep(2)  # for one that starts twice
         begun = starts(witness)
         heading(f"{60 * count} runs due within a minute ({machine()})")
         tell("late", [start.late_ms for start in begun])
-        tell("a page of jobs meanwhile", visitor.milliseconds)
+        tell("a page of jobs meanwhile", page_client.milliseconds)
         ticks = Counter((start.job, start.nominal) for start in begun)
         echo(f"not started: {60 * count - len(ticks)}; started twice: {len(begun) - len(ticks)}")
-        echo(f"memory of a daemon: {before:.0f} MiB before, {visitor.most_mib:.0f} at most")
+        echo(f"memory of a daemon: {before:.0f} MiB before, {page_client.most_mib:.0f} at most")
 
 
 if __name__ == "__main__":

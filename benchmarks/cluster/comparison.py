@@ -28,8 +28,7 @@ import at_once
 import psutil
 from dkron import Dkron
 from failover import WATCHED_SECONDS, kill_leader
-from lateness import spawn_each_second
-from stage import (
+from harness import (
     Client,
     Fleet,
     Start,
@@ -41,7 +40,9 @@ from stage import (
     spawn,
     starts,
 )
-from system_cron import can_run
+from lateness import spawn_each_second
+
+from tests.support.system.system_cron import can_run
 
 PAUSE_SECONDS = 0.2
 CALM_PERCENT = 20

@@ -12,7 +12,7 @@ import urllib.request
 from pathlib import Path
 from typing import Any, Self
 
-from stage import free_ports, wait_for
+from harness import free_ports, wait_for
 
 READY_SECONDS = 60
 BEGIN_SECONDS = 15

@@ -18,7 +18,7 @@ import time
 from datetime import datetime
 from pathlib import Path
 
-from stage import Fleet, echo, fleet, heading, machine, one_tick_a_second, starts, tell
+from harness import Fleet, echo, fleet, heading, machine, one_tick_a_second, starts, tell
 
 WATCHED_SECONDS = 6.0
 """How long ticks after a kill count."""

@@ -18,7 +18,7 @@ import statistics
 import time
 from datetime import datetime
 
-from stage import (
+from harness import (
     Client,
     Fleet,
     cpu_percent,

@@ -21,7 +21,7 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from pathlib import Path
 
-from stage import (
+from harness import (
     WITNESS,
     cpu_percent,
     echo,
@@ -33,7 +33,8 @@ from stage import (
     starts,
     tell,
 )
-from system_cron import can_run, system_cron
+
+from tests.support.system.system_cron import can_run, system_cron
 
 SCHEDULER_PHASE, SPAWN_PHASE = 0.4, 0.7
 """Parts of the second at which the others are due."""

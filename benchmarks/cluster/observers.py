@@ -17,7 +17,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from stage import (
+from harness import (
     WITNESS,
     FleetNode,
     GrowingFleet,

@@ -18,7 +18,7 @@ import time
 from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 
-from stage import (
+from harness import (
     Client,
     Fleet,
     FleetNode,

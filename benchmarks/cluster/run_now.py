@@ -11,7 +11,7 @@ import argparse
 import time
 from pathlib import Path
 
-from stage import WITNESS, Client, FleetNode, fleet, heading, machine, spawn, starts, tell
+from harness import WITNESS, Client, FleetNode, fleet, heading, machine, spawn, starts, tell
 
 PAUSE_SECONDS = 0.2
 

@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any, NamedTuple, Self
 
 from at_once import bare
-from stage import (
+from harness import (
     WITNESS,
     Client,
     Fleet,

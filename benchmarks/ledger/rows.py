@@ -34,9 +34,9 @@ from croncord.protocol.ports import RunFilter
 from croncord.service.jobs.why import nearest
 from croncord.state.state import ClusterState
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tests" / "support"))
+sys.path.append(str(Path(__file__).resolve().parents[2]))  # for `tests.support`
 
-from manual_clock import ManualClock
+from tests.support.manual_clock import ManualClock
 
 NOW = datetime(2026, 11, 24, 12, tzinfo=UTC)
 DAYS = 80

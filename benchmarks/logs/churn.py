@@ -28,9 +28,9 @@ from croncord.logs.retention import Retention
 from croncord.protocol.log_frames import END, STDOUT, encode_frame
 from croncord.protocol.ports import LogKey
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tests" / "support"))
+sys.path.append(str(Path(__file__).resolve().parents[2]))  # for `tests.support`
 
-from manual_clock import ManualClock
+from tests.support.manual_clock import ManualClock
 
 START = datetime(2026, 5, 1, tzinfo=UTC)
 

@@ -18,16 +18,15 @@ import time
 from datetime import UTC, datetime
 from pathlib import Path
 
-sys.path[:0] = [str(Path(__file__).parents[2] / "tests" / "support")]
+sys.path.append(str(Path(__file__).resolve().parents[2]))  # for `tests.support`
 
-from peer_server import Member  # noqa: E402 - from the tests' folder
-
-from croncord.domain.runs.lifecycle import RunState, Trigger  # noqa: E402
-from croncord.domain.runs.record import Run, run_id  # noqa: E402
-from croncord.logs.history.run_history import RunHistoryStore  # noqa: E402
-from croncord.logs.log_store import LogStore  # noqa: E402
-from croncord.protocol.log_frames import END, STDOUT, encode_frame  # noqa: E402
-from croncord.protocol.ports import LogKey, LogSearchRequest, RunFilter  # noqa: E402
+from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.record import Run, run_id
+from croncord.logs.history.run_history import RunHistoryStore
+from croncord.logs.log_store import LogStore
+from croncord.protocol.log_frames import END, STDOUT, encode_frame
+from croncord.protocol.ports import LogKey, LogSearchRequest, RunFilter
+from tests.support.backend.peer_server import Member
 
 NOMINAL = datetime(2026, 5, 1, tzinfo=UTC)
 LINE = b"2026-05-01 03:00:00 INFO worker %d: copied object number %d of the nightly set\n"

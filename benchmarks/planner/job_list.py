@@ -29,9 +29,9 @@ from croncord.service.runs.service import RunService
 from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tests" / "support"))
+sys.path.append(str(Path(__file__).resolve().parents[2]))  # for `tests.support`
 
-from solo_replica import SoloReplica
+from tests.support.backend.solo_replica import SoloReplica
 
 READER = Caller("user:ada", "viewer", "127.0.0.1")
 LISTS: dict[str, dict[str, Any]] = {

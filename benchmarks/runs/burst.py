@@ -165,28 +165,26 @@ def _wait_ready(node: Node) -> None:
 
 def burst(nodes: list[Node], count: int) -> Result:
     """Have so many jobs run at one instant and wait for all."""
-    door = nodes[0]
+    api = nodes[0]
     # Far ahead at first, so that none is due before all are there.
     draft = {"script": "true\n", "schedule": "@at 2099-01-01T00:00:00Z", "tags": ["burst"]}
     with ThreadPoolExecutor(8) as pool:
         names = [f"burst-{number:05}" for number in range(count)]
-        list(
-            pool.map(lambda name: door.call("POST", "/api/v1/jobs", draft | {"name": name}), names)
-        )
+        list(pool.map(lambda name: api.call("POST", "/api/v1/jobs", draft | {"name": name}), names))
         seconds = LEAD_SECONDS + count / 100
         due = (datetime.now(UTC) + timedelta(seconds=seconds)).replace(microsecond=0)
         patch = {"schedule": f"@at {due.isoformat().replace('+00:00', 'Z')}"}
-        list(pool.map(lambda name: door.call("PATCH", f"/api/v1/jobs/{name}", patch), names))
+        list(pool.map(lambda name: api.call("PATCH", f"/api/v1/jobs/{name}", patch), names))
     time.sleep(1)  # what follows from the creation
     idle, begun = _spent(nodes), time.monotonic()
     time.sleep(max(0.0, (due - datetime.now(UTC)).total_seconds() - 2))
-    leader = door.call("GET", "/api/v1/cluster")["leader"]
+    leader = api.call("GET", "/api/v1/cluster")["leader"]
     before = _spent(nodes)
     idle_share = sum(after.since(idle[name]).daemon for name, after in before.items()) / (
         time.monotonic() - begun
     )
     begun = time.monotonic()
-    runs = _wait_runs(door, count)
+    runs = _wait_runs(api, count)
     time.sleep(1)  # what follows a run: ledgers, directories
     spent = {name: after.since(before[name]) for name, after in _spent(nodes).items()}
     idle_seconds = idle_share * (time.monotonic() - begun)
@@ -208,16 +206,16 @@ def burst(nodes: list[Node], count: int) -> Result:
     )
 
 
-def _wait_runs(door: Node, count: int) -> list[dict[str, Any]]:
+def _wait_runs(api: Node, count: int) -> list[dict[str, Any]]:
     """Wait until all have ended, asking little: what is asked is paid by the daemons."""
     time.sleep(3)
     for state in ("pending", "running"):
-        while door.call("GET", f"/api/v1/runs?state={state}&limit=1")["items"]:
+        while api.call("GET", f"/api/v1/runs?state={state}&limit=1")["items"]:
             time.sleep(1)
     runs: list[dict[str, Any]] = []
     cursor = ""
     while len(runs) < count and cursor is not None:
-        page = door.call("GET", f"/api/v1/runs?limit=500&cursor={cursor}")
+        page = api.call("GET", f"/api/v1/runs?limit=500&cursor={cursor}")
         runs += page["items"]
         cursor = page["next_cursor"]
     return runs

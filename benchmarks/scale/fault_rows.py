@@ -11,9 +11,9 @@ from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
+from harness import Fleet, FleetNode, free_ports, wait_for
 from measuring import Result, job_every_second, next_seconds
 from slow_link import LOOPBACK, slow_links
-from stage import Fleet, FleetNode, free_ports, wait_for
 
 BACKFILL_DAYS = 8
 LOG_SPACE_BYTES = 6_000_000

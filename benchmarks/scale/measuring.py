@@ -13,7 +13,7 @@ from year_old_cluster import START_SECONDS, YearOldCluster
 
 # isort: split
 # year_old_cluster adds the directory of this module to the path.
-from stage import WITNESS, Fleet, FleetNode, starts
+from harness import WITNESS, Fleet, FleetNode, starts
 
 REST_SHARE = 0.1
 """A node is at rest when it uses less than this share of a core for `REST_SECONDS`."""

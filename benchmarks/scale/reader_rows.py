@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from functools import partial
 
 import probe
+from harness import FleetNode, share
 from measuring import (
     Bench,
     Result,
@@ -20,7 +21,6 @@ from measuring import (
 )
 from page_clients import browse, overview_tab, reader
 from sample_jobs import QUARTER_HOURLY, TEAMS
-from stage import FleetNode, share
 from year_old_cluster import ADMINS, VIEWERS
 
 ROUNDS = 2

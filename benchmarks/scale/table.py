@@ -29,8 +29,8 @@ from year_old_cluster import SIZES, YearOldCluster
 import fault_rows
 import reader_rows
 import upkeep_rows
+from harness import machine
 from measuring import Bench, Result
-from stage import machine
 
 SIZED_ROWS = {
     "memory": upkeep_rows.memory,

@@ -6,9 +6,9 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 import probe
+from harness import WITNESS, Client, Fleet, FleetNode, each_at_once, footprint, starts, wait_for
 from measuring import Bench, Result, cpu_seconds, median_cpu_ms, wait_for_rest
 from sample_jobs import DAILY
-from stage import WITNESS, Client, Fleet, FleetNode, each_at_once, footprint, starts, wait_for
 from year_old_cluster import START_SECONDS, queue_behind_lock
 
 QUEUED = 5000

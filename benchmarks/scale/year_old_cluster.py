@@ -43,7 +43,7 @@ from croncord.state.tables.recent_runs import RECENT_KEPT
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "cluster"))
 
 # Found by the line above.
-from stage import Fleet, FleetNode, wait_for
+from harness import Fleet, FleetNode, wait_for
 
 SIZES = {"tenth": 1000, "full": 10_000}
 SEED = 1

@@ -49,9 +49,9 @@ from croncord.web.app import create_app
 from croncord.web.pages import render_error, setup_pages
 from croncord.web.query import job_path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tests" / "support"))
+sys.path.append(str(Path(__file__).resolve().parents[2]))  # for `tests.support`
 
-from solo_replica import SoloReplica
+from tests.support.backend.solo_replica import SoloReplica
 
 TOKEN = "the token of this benchmark"  # noqa: S105  # of a node that lives as long as this
 ADMIN = Caller("user:ada", "admin", "127.0.0.1")
@@ -68,7 +68,7 @@ def echo(text: str) -> None:
     print(text, flush=True)
 
 
-class House:
+class NodeParts:
     """One node's parts, without the processes around them."""
 
     def __init__(
@@ -168,7 +168,7 @@ def ended_runs(jobs: list[Job], count: int, now: datetime) -> Iterator[Run]:
 
 
 @contextlib.asynccontextmanager
-async def house(directory: Path) -> AsyncIterator[House]:
+async def open_parts(directory: Path) -> AsyncIterator[NodeParts]:
     """Open the parts in that directory."""
     replica = SoloReplica("n1")
     await replica.start()
@@ -201,7 +201,7 @@ async def house(directory: Path) -> AsyncIterator[House]:
         vault=SecretVault(b"the secret of this cluster"),
         authority=str,
     )
-    yield House(services, ledger, logs, replica)
+    yield NodeParts(services, ledger, logs, replica)
     await replica.stop()
     await logs.stop()
     await ledger.stop()
@@ -209,7 +209,7 @@ async def house(directory: Path) -> AsyncIterator[House]:
 
 
 @contextlib.asynccontextmanager
-async def served(parts: House) -> AsyncIterator[str]:
+async def served(parts: NodeParts) -> AsyncIterator[str]:
     """Serve the pages on a port of loopback."""
     app = create_app(parts.services, ENDPOINTS, error_page=render_error)
     setup_pages(app, parts.services, PAGE_MODULES)
@@ -221,7 +221,7 @@ async def served(parts: House) -> AsyncIterator[str]:
     await runner.cleanup()
 
 
-def addresses(parts: House) -> dict[str, str]:
+def addresses(parts: NodeParts) -> dict[str, str]:
     """Return each page of a list, as people come to it."""
     jobs = list(parts.replica.state.jobs.values())
     old = (parts.services.clock.now() - timedelta(days=40)).strftime("%Y-%m-%dT%H:%M:%SZ")
@@ -263,7 +263,7 @@ async def ask(client: aiohttp.ClientSession, path: str) -> tuple[float, float, b
     return time.perf_counter() - begun, time.process_time() - worked, body
 
 
-async def measure(parts: House, times: int) -> bool:
+async def measure(parts: NodeParts, times: int) -> bool:
     """Ask for every page; True if each keeps both limits."""
     is_well = True
     async with (
@@ -293,7 +293,7 @@ async def measure(parts: House, times: int) -> bool:
 async def run(options: argparse.Namespace, directory: Path) -> bool:
     """Fill a node and measure its pages."""
     echo(f"load average {os.getloadavg()[0]:.1f} on {os.cpu_count()} processors")
-    async with house(directory) as parts:
+    async with open_parts(directory) as parts:
         await parts.fill(options.jobs, options.rows)
         return await measure(parts, options.times)
 

@@ -11,15 +11,16 @@ from contextlib import AsyncExitStack
 
 import pytest
 import pytest_asyncio
-from fleet import TOKEN, Fleet
-from page_visitor import serving
-from sample_cluster import fill
-from sample_services import PASSWORD, Office, fast_directory
+
+from tests.support.backend.sample_data import fill
+from tests.support.backend.services import PASSWORD, Backend, fast_directory
+from tests.support.nodes.fleet import TOKEN, Fleet
+from tests.support.web.page_client import serving
 
 
 @pytest_asyncio.fixture(scope="session", loop_scope="session")
 async def browser():
-    from browser_window import chromium  # noqa: PLC0415  # see above
+    from tests.support.web.browser_window import chromium  # noqa: PLC0415  # see above
 
     async with chromium() as browser:
         yield browser
@@ -29,21 +30,21 @@ async def browser():
 
 
 @pytest_asyncio.fixture(loop_scope="session")
-async def office():
+async def backend():
     with fast_directory() as path:
-        office = await Office.open(path)
-        await office.add_user("ada", "admin")
-        await fill(office)
-        async with serving(office):
-            yield office
+        backend = await Backend.open(path)
+        await backend.add_user("ada", "admin")
+        await fill(backend)
+        async with serving(backend):
+            yield backend
 
 
 @pytest_asyncio.fixture(loop_scope="session")
-async def desk_window(browser, office, request):
+async def desk_window(browser, backend, request):
     """Give a window on the pages, signed in; parametrise it with options of the browser."""
-    from browser_window import window  # noqa: PLC0415  # see above
+    from tests.support.web.browser_window import window  # noqa: PLC0415  # see above
 
-    async with window(browser, office.base, **getattr(request, "param", {})) as watched:
+    async with window(browser, backend.base, **getattr(request, "param", {})) as watched:
         await watched.sign_in(name="ada", password=PASSWORD)
         yield watched
 
@@ -51,7 +52,7 @@ async def desk_window(browser, office, request):
 @pytest_asyncio.fixture(scope="session", loop_scope="session")
 async def tab_of():
     """Give a function that returns the tab of a browser, which it starts on first use."""
-    from webdriver import open_tab  # noqa: PLC0415  # see above
+    from tests.support.web.webdriver import open_tab  # noqa: PLC0415  # see above
 
     tabs = {}
     async with AsyncExitStack() as stack:
@@ -65,10 +66,10 @@ async def tab_of():
 
 
 @pytest_asyncio.fixture(loop_scope="session", params=["chromium", "firefox", "webkit"])
-async def any_browser(request, tab_of, office):
+async def any_browser(request, tab_of, backend):
     """Give a new tab on the sign-in page: in Chromium, in Firefox and in WebKit."""
     tab = await tab_of(request.param)
-    await tab.begin(office.base)
+    await tab.begin(backend.base)
     yield tab
     await tab.renew()
 
@@ -93,7 +94,7 @@ def node(tmp_path_factory):
 @pytest_asyncio.fixture(loop_scope="session")
 async def node_window(browser, node, request):
     """Give a window on the real node's pages, signed in with the admin's token."""
-    from browser_window import window  # noqa: PLC0415  # see above
+    from tests.support.web.browser_window import window  # noqa: PLC0415  # see above
 
     async with window(browser, node.url, **getattr(request, "param", {})) as watched:
         await watched.sign_in(token=TOKEN)

@@ -4,11 +4,12 @@ import asyncio
 import re
 
 import pytest
-from browser_window import expect, window
-from fleet import Fleet, wait_for
-from nginx import NAME, nginx_before
-from notice_servers import http_sink
-from oidc_provider import client_settings, company_at_work
+
+from tests.support.nodes.fleet import Fleet, wait_for
+from tests.support.servers.nginx import NAME, nginx_before
+from tests.support.servers.notification_sinks import http_sink
+from tests.support.servers.oidc_provider import client_settings, company_at_work
+from tests.support.web.browser_window import expect, window
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 

@@ -3,8 +3,9 @@
 import asyncio
 
 import pytest
-from browser_window import expect, window
-from fleet import TOKEN, Fleet, wait_for
+
+from tests.support.nodes.fleet import TOKEN, Fleet, wait_for
+from tests.support.web.browser_window import expect, window
 
 pytestmark = [
     pytest.mark.browser,

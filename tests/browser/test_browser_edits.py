@@ -1,12 +1,12 @@
 """Review, bulk actions and spreading, as a person does them."""
 
 import pytest
-from browser_window import expect
-from sample_services import ADMIN, PASSWORD
 
 from croncord.domain.auth.credentials import Grant
 from croncord.operations.jobs import JobsQuery
 from croncord.operations.runs import RunsQuery
+from tests.support.backend.services import ADMIN, PASSWORD
+from tests.support.web.browser_window import expect
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 NO_SCRIPTS = {"java_script_enabled": False}
@@ -18,11 +18,11 @@ def button(page, name):
 
 @pytest.mark.parametrize("desk_window", [{}, NO_SCRIPTS], indirect=True, ids=["js", "no-js"])
 async def test_a_change_is_reviewed_taken_back_and_saved_with_nothing_typed_again(
-    desk_window, office, request
+    desk_window, backend, request
 ):
     page = desk_window.page
     name = f"reviewed {request.node.callspec.id}"
-    await office.job(name, schedule="0 3 * * *", script="echo one\n")
+    await backend.job(name, schedule="0 3 * * *", script="echo one\n")
     await desk_window.go(f"/jobs/{name}/edit")
     await page.get_by_label("Script", exact=True).fill("echo two\n")
     await page.get_by_label("Owner").fill("ops")
@@ -35,38 +35,38 @@ async def test_a_change_is_reviewed_taken_back_and_saved_with_nothing_typed_agai
     await button(page, "Review changes").click()
     await button(page, "Save").click()
     await expect(page.locator(".note")).to_contain_text("Saved as version 2.")
-    assert (await office.services.jobs.get(ADMIN, name)).script == "echo two\n"
+    assert (await backend.services.jobs.get(ADMIN, name)).script == "echo two\n"
 
 
 async def test_ticked_jobs_stay_ticked_while_the_list_lives_and_are_paused_together(
-    desk_window, office
+    desk_window, backend
 ):
     page = desk_window.page
     for name in ("bulk one", "bulk two"):
-        await office.job(name, tags=["bulk"])
+        await backend.job(name, tags=["bulk"])
     await desk_window.go("/jobs?q=tag:bulk")
     await page.get_by_role("checkbox", name="bulk one").check()
     await page.get_by_role("checkbox", name="bulk two").focus()
     await page.keyboard.press("Enter")
-    await office.ran("bulk two")
+    await backend.ran("bulk two")
     await expect(page.get_by_role("row", name="bulk two")).to_contain_text("Succeeded")
     await expect(page.get_by_role("checkbox", name="bulk one")).to_be_checked()
     await page.get_by_role("button", name="Pause…").click()
     await button(page, "Pause 1 job").click()
     await expect(page.get_by_role("heading", level=1)).to_have_text("1 job was paused")
-    assert (await office.services.jobs.get(ADMIN, "bulk one")).paused
-    assert (await office.services.runs.list(ADMIN, RunsQuery(job="bulk one"))).items == []
+    assert (await backend.services.jobs.get(ADMIN, "bulk one")).paused
+    assert (await backend.services.runs.list(ADMIN, RunsQuery(job="bulk one"))).items == []
 
 
 async def test_all_that_a_filter_finds_on_any_page_are_paused_but_those_that_are_refused(
-    desk_window, office
+    desk_window, backend
 ):
     page = desk_window.page
-    await office.add_user(
+    await backend.add_user(
         "pat", grants=(Grant(role="viewer"), Grant(role="operator", tags=("ours",)))
     )
     for number in range(65):
-        await office.job(f"fleet {number:02d}", tags=["fleet", "ours" if number > 2 else "theirs"])
+        await backend.job(f"fleet {number:02d}", tags=["fleet", "ours" if number > 2 else "theirs"])
     await desk_window.sign_in(name="pat", password=PASSWORD)
     await desk_window.go("/jobs?q=tag:fleet")
     await expect(page.get_by_text("1–60 of 65 jobs")).to_be_visible()
@@ -80,19 +80,19 @@ async def test_all_that_a_filter_finds_on_any_page_are_paused_but_those_that_are
     await expect(heading).to_have_text("62 jobs were paused, 3 failed")
     refused = page.get_by_role("row", name="fleet 02")
     await expect(refused).to_contain_text("requires the operator role")
-    found = await office.services.jobs.list(
+    found = await backend.services.jobs.list(
         ADMIN, JobsQuery(tag=("fleet",), state=("paused",), limit=100)
     )
     assert {job.name for job in found.items} == {f"fleet {n:02d}" for n in range(3, 65)}
 
 
 @pytest.mark.parametrize("desk_window", [NO_SCRIPTS], indirect=True)
-async def test_enter_on_a_box_starts_nothing_even_without_scripts(desk_window, office):
+async def test_enter_on_a_box_starts_nothing_even_without_scripts(desk_window, backend):
     page = desk_window.page
-    await office.job("quiet one", tags=["quiet"])
+    await backend.job("quiet one", tags=["quiet"])
     await desk_window.go("/jobs?q=tag:quiet")
     await page.get_by_role("checkbox", name="quiet one").focus()
     await page.keyboard.press("Space")
     await page.keyboard.press("Enter")
     await expect(page.get_by_role("heading", level=1)).to_have_text("Pause 1 job?")
-    assert (await office.services.runs.list(ADMIN, RunsQuery(job="quiet one"))).items == []
+    assert (await backend.services.runs.list(ADMIN, RunsQuery(job="quiet one"))).items == []

@@ -4,8 +4,9 @@ import asyncio
 import contextlib
 
 import pytest
-from browser_window import expect, window
-from fleet import TOKEN, Fleet
+
+from tests.support.nodes.fleet import TOKEN, Fleet
+from tests.support.web.browser_window import expect, window
 
 pytestmark = [
     pytest.mark.browser,

@@ -5,12 +5,12 @@ import json
 from types import SimpleNamespace
 
 import pytest
-from browser_window import expect
-from sample_services import ADMIN, PASSWORD
-from waiting import eventually
 
 from croncord.domain.jobs.validation import read_job
 from croncord.web.pages.preferences import CommonRoutes
+from tests.support.backend.services import ADMIN, PASSWORD
+from tests.support.waiting import eventually
+from tests.support.web.browser_window import expect
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
@@ -150,19 +150,19 @@ async def test_a_window_that_gets_narrow_never_scrolls_sideways_for_the_scripts_
     assert not await desk_tab.run(f"({painted_when_wide}, {wider})")
 
 
-async def test_a_script_is_tried_beside_the_form(desk_tab, office):
+async def test_a_script_is_tried_beside_the_form(desk_tab, backend):
     await desk_tab.go("/jobs/new")
     await desk_tab.fill("Name", "not saved yet")
     await desk_tab.fill("Script", "echo trying\n")
     for state, words in (("succeeded", "Succeeded"), ("failed", "Failed, exit 1")):
-        before = {*office.replica.state.open_runs}
+        before = {*backend.replica.state.open_runs}
         await desk_tab.click("Test run")
         await desk_tab.see("No logs yet.")
-        (run,) = {*office.replica.state.open_runs} - before
-        await office.launch(run)
-        await office.write(run, f"it {state}\n".encode())
+        (run,) = {*backend.replica.state.open_runs} - before
+        await backend.launch(run)
+        await backend.write(run, f"it {state}\n".encode())
         await desk_tab.see(f"it {state}")
-        await office.finish(run, state)
+        await backend.finish(run, state)
         await desk_tab.see(words)
     assert await desk_tab.run("document.querySelectorAll('.log').length") == 1
     await desk_tab.click("Test run")
@@ -171,7 +171,7 @@ async def test_a_script_is_tried_beside_the_form(desk_tab, office):
     await desk_tab.see("Killed")
     await desk_tab.holds("Name", "not saved yet")
     await desk_tab.holds("Script", "echo trying\n")
-    assert office.replica.state.job_named("not saved yet") is None
+    assert backend.replica.state.job_named("not saved yet") is None
 
 
 async def test_what_was_typed_is_there_after_back(desk_tab):
@@ -194,7 +194,7 @@ async def test_what_was_typed_is_there_after_back(desk_tab):
     await desk_tab.see("Nodes: n1")
 
 
-async def test_back_leads_to_the_values_that_a_run_was_started_with(desk_tab, office):
+async def test_back_leads_to_the_values_that_a_run_was_started_with(desk_tab, backend):
     name = f"asks in {desk_tab.name}"
     kinds = {
         "NOTE": "text",
@@ -205,7 +205,7 @@ async def test_back_leads_to_the_values_that_a_run_was_started_with(desk_tab, of
     }
     asked = [{"name": it, "kind": kind} for it, kind in kinds.items()]
     asked[3]["default"] = True
-    await office.job(name, schedule="@manual", parameters=asked)
+    await backend.job(name, schedule="@manual", parameters=asked)
     await desk_tab.go(f"/jobs/{name}/run")
     for label, typed in (("NOTE", "a & b"), ("AMOUNT", "1,5"), ("KEY", "hush-hush")):
         await desk_tab.fill(label, typed)
@@ -226,19 +226,19 @@ async def test_back_leads_to_the_values_that_a_run_was_started_with(desk_tab, of
     await desk_tab.until("document.getElementsByName('parameters.NOTE')[0].value === ''")
 
 
-async def test_after_back_a_job_is_not_saved_over_a_version_that_came_meanwhile(desk_tab, office):
+async def test_after_back_a_job_is_not_saved_over_a_version_that_came_meanwhile(desk_tab, backend):
     name = f"shared in {desk_tab.name}"
-    await office.job(name, schedule="@manual")
+    await backend.job(name, schedule="@manual")
     await desk_tab.go(f"/jobs/{name}/edit")
     await desk_tab.fill("Description", "mine")
     await desk_tab.click("Runs")
     await desk_tab.until("location.pathname === '/runs'")
-    await office.services.jobs.patch(ADMIN, name, {"description": "theirs"})
+    await backend.services.jobs.patch(ADMIN, name, {"description": "theirs"})
     await desk_tab.back()
     await desk_tab.holds("Description", "mine")
     await desk_tab.click("Save")
     await desk_tab.see("Version 2 was saved after you opened this form")
-    assert (await office.services.jobs.get(ADMIN, name)).description == "theirs"
+    assert (await backend.services.jobs.get(ADMIN, name)).description == "theirs"
 
 
 @pytest.fixture
@@ -256,7 +256,9 @@ def held_polls(monkeypatch):
     return held
 
 
-async def test_leaving_during_a_poll_does_not_block_saving_after_back(held_polls, desk_tab, office):
+async def test_leaving_during_a_poll_does_not_block_saving_after_back(
+    held_polls, desk_tab, backend
+):
     try:
         await desk_tab.go("/jobs/crm-sync/edit")
         await desk_tab.fill("Description", "mine")
@@ -270,7 +272,7 @@ async def test_leaving_during_a_poll_does_not_block_saving_after_back(held_polls
     await desk_tab.holds("Description", "mine")
     await desk_tab.click("Save")
     await desk_tab.until("location.pathname === '/jobs/crm-sync'")
-    assert office.replica.state.job_named("crm-sync").spec.description == "mine"
+    assert backend.replica.state.job_named("crm-sync").spec.description == "mine"
 
 
 async def test_a_filter_follows_the_typing_and_is_there_after_back(desk_tab):
@@ -311,7 +313,7 @@ async def test_check_finds_what_is_wrong_without_saving(desk_window):
 
 
 async def test_a_windows_script_is_dropped_on_the_box_and_saved_with_plain_line_ends(
-    desk_window, office, tmp_path
+    desk_window, backend, tmp_path
 ):
     page = desk_window.page
     dropped = tmp_path / "report.sh"
@@ -331,7 +333,7 @@ async def test_a_windows_script_is_dropped_on_the_box_and_saved_with_plain_line_
     await expect(script).to_have_value("#!/bin/sh\necho dropped\n")
     await button(page, "Save").click()
     await expect(page.get_by_role("heading", level=1)).to_have_text("dropped")
-    job = await office.services.jobs.get(ADMIN, "dropped")
+    job = await backend.services.jobs.get(ADMIN, "dropped")
     assert job.script == "#!/bin/sh\necho dropped\n"
 
 
@@ -349,10 +351,10 @@ async def test_a_new_job_with_dependencies_gets_warnings_and_loses_the_default_s
 
 
 async def test_picked_values_are_saved_and_can_be_copied_while_the_node_is_down(
-    desk_window, office
+    desk_window, backend
 ):
     page = desk_window.page
-    await office.job(
+    await backend.job(
         "template",
         tags=["a, b"],
         environment={"TEXT": 'two\n"lines"', "QUERY": "a=b"},
@@ -396,7 +398,7 @@ async def test_picked_values_are_saved_and_can_be_copied_while_the_node_is_down(
     await expect(page.locator(".offline")).to_be_hidden()
     await button(page, "Save").click()
     await expect(page.get_by_role("heading", level=1)).to_have_text("picked")
-    job = office.replica.state.job_named("picked").spec
+    job = backend.replica.state.job_named("picked").spec
     assert (job.tags, job.after[0].on) == (("a, b", "backup"), "failure")
     assert read_job(copied) == job
 

@@ -1,8 +1,9 @@
 """Importing a crontab in the browser: by keyboard alone, from a file, some of its jobs."""
 
 import pytest
-from browser_window import expect
-from page_steps import player
+
+from tests.support.web.browser_window import expect
+from tests.support.web.page_steps import player
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
@@ -20,5 +21,5 @@ async def test_jobs_of_a_file_are_chosen_and_made_by_keyboard(browser):
         await page.get_by_role("checkbox", name="plain.sh-report").press("Space")
         await page.get_by_role("button", name="Import selected jobs").press("Enter")
         await expect(page.get_by_role("heading", name="1 job was imported")).to_be_visible()
-        jobs = person.office.replica.state.jobs.values()
+        jobs = person.backend.replica.state.jobs.values()
         assert [(job.name, job.spec.user) for job in jobs] == [("plain.sh-backup", "ada")]

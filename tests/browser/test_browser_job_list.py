@@ -1,15 +1,16 @@
 """The job list with 500 jobs on a phone: the tag bar and bulk edit."""
 
 import pytest
-from page_steps import player
+
+from tests.support.web.page_steps import player
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
 
-async def five_hundred_jobs(office):
+async def five_hundred_jobs(backend):
     for number in range(500):
         tag = "billing" if number < 40 else f"team-{number % 29}"
-        await office.job(f"{tag}-export-{number}", tags=[tag], schedule="30 2 * * *")
+        await backend.job(f"{tag}-export-{number}", tags=[tag], schedule="30 2 * * *")
 
 
 async def test_one_form_changes_the_timeout_of_40_jobs(browser):
@@ -25,6 +26,6 @@ async def test_one_form_changes_the_timeout_of_40_jobs(browser):
             " | press Preview changes | see Timeout: none → 10 min"
             " | press Change 40 jobs | see 40 jobs were changed"
         )
-        specs = [job.spec for job in person.office.replica.state.jobs.values()]
+        specs = [job.spec for job in person.backend.replica.state.jobs.values()]
         changed = [(it.tags, it.timeout_seconds) for it in specs if it.timeout_seconds]
         assert changed == [(("billing",), 600)] * 40

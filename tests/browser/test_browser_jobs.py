@@ -4,8 +4,9 @@ import asyncio
 import re
 
 import pytest
-from browser_window import expect, window
-from fleet import wait_for
+
+from tests.support.nodes.fleet import wait_for
+from tests.support.web.browser_window import expect, window
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 

@@ -1,8 +1,9 @@
 """Shortcuts, their list and their switch; and the palette."""
 
 import pytest
-from browser_window import expect
-from waiting import eventually
+
+from tests.support.waiting import eventually
+from tests.support.web.browser_window import expect
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
@@ -43,7 +44,7 @@ async def test_keys_lead_from_row_to_row(desk_window):
     await expect(page).to_have_url(f"{desk_window.base}/jobs/crm-sync")
 
 
-async def test_no_key_acts_inside_a_field_and_none_starts_or_ends_anything(desk_window, office):
+async def test_no_key_acts_inside_a_field_and_none_starts_or_ends_anything(desk_window, backend):
     page = desk_window.page
     await desk_window.go("/jobs")
     await press(page, "/")
@@ -54,7 +55,7 @@ async def test_no_key_acts_inside_a_field_and_none_starts_or_ends_anything(desk_
     await desk_window.go("/jobs/resting")
     await press(page, ".")
     await expect(page.get_by_role("button", name="Run now")).to_be_focused()
-    await desk_window.go(f"/runs/{office.run_ids['live']}")
+    await desk_window.go(f"/runs/{backend.run_ids['live']}")
     await press(page, ".")
     await expect(page.get_by_role("dialog")).to_contain_text("Kill this run?")
 

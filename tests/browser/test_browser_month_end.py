@@ -7,9 +7,10 @@ import time
 from datetime import datetime
 
 import pytest
-from browser_window import expect, window
-from fake_clocks import ClockFleet, needs_faketime
-from fleet import TOKEN, wait_for
+
+from tests.support.nodes.fake_clocks import ClockFleet, needs_faketime
+from tests.support.nodes.fleet import TOKEN, wait_for
+from tests.support.web.browser_window import expect, window
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session"), needs_faketime]
 

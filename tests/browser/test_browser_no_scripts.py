@@ -1,10 +1,11 @@
 """Every form of the pages does its work in a browser that runs no scripts."""
 
 import pytest
-from page_forms import FORMS
-from page_states import STATES
-from page_steps import player
-from sample_cluster import fill
+
+from tests.support.backend.sample_data import fill
+from tests.support.web.page_forms import FORMS
+from tests.support.web.page_states import STATES
+from tests.support.web.page_steps import player
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
@@ -17,7 +18,7 @@ async def test_every_form_works(browser):
         person.watched.expect_status(503)
         for route, line in FORMS.items():
             await person.play(line)
-            assert person.office.shown in {*STATES, *PARTS}, route
+            assert person.backend.shown in {*STATES, *PARTS}, route
 
 
 async def test_a_run_group_is_created_killed_and_continued(browser):
@@ -27,6 +28,6 @@ async def test_a_run_group_is_created_killed_and_continued(browser):
             " | fill Items: eu, us | fill Canary runs: 1 | press Save and run"
             " | press Kill group | press Kill group | see 2 killed | press Continue group"
         )
-        state = person.office.replica.state
+        state = person.backend.replica.state
         runs = state.runs_of_job(state.job_named("shops").id)
         assert {(run.item, bool(run.turn)) for run in runs} == {("eu", True), ("us", False)}

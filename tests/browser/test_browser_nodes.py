@@ -1,10 +1,11 @@
 """Hundreds of nodes in a browser: counted, found while typing, and there again after *Back*."""
 
 import pytest
-from browser_window import expect
-from many_nodes import crowd_of_nodes
-from page_looks import faults_in
-from page_steps import player
+
+from tests.support.backend.many_nodes import crowd_of_nodes
+from tests.support.web.browser_window import expect
+from tests.support.web.page_accessibility import faults_in
+from tests.support.web.page_steps import player
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
@@ -12,7 +13,7 @@ pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 async def test_a_rack_is_found_among_five_hundred_nodes_and_back_leads_to_the_racks(browser):
     async with player(browser) as person:
         page = person.page
-        crowd_of_nodes(person.office, 500)
+        crowd_of_nodes(person.backend, 500)
         await person.play("/nodes")
         assert await faults_in(page) == []
         await page.get_by_label("Group by").select_option("Group by rack")

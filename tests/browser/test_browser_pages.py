@@ -1,8 +1,9 @@
 """Pages are alive: what moves while somebody looks, types or watches."""
 
 import pytest
-from browser_window import expect
-from sample_services import ADMIN
+
+from tests.support.backend.services import ADMIN
+from tests.support.web.browser_window import expect
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
@@ -28,9 +29,9 @@ async def test_the_filter_follows_the_typing_keeps_the_focus_and_the_address(des
     await expect(page.get_by_text("1–1 of 1 jobs")).to_be_visible()
 
 
-async def test_a_dialog_asks_first_keeps_the_focus_and_gives_it_back(desk_window, office):
+async def test_a_dialog_asks_first_keeps_the_focus_and_gives_it_back(desk_window, backend):
     page = desk_window.page
-    await desk_window.go(f"/runs/{office.run_ids['live']}")
+    await desk_window.go(f"/runs/{backend.run_ids['live']}")
     kill = page.get_by_role("button", name="Kill", exact=True)
     await kill.focus()
     await page.keyboard.press("Enter")
@@ -39,7 +40,7 @@ async def test_a_dialog_asks_first_keeps_the_focus_and_gives_it_back(desk_window
     await page.keyboard.press("Escape")
     await expect(dialog).to_be_hidden()
     await expect(kill).to_be_focused()
-    assert (await office.services.runs.get(ADMIN, office.run_ids["live"])).kill is None
+    assert (await backend.services.runs.get(ADMIN, backend.run_ids["live"])).kill is None
 
 
 async def test_the_first_tab_offers_to_skip_to_the_content(desk_window):
@@ -51,18 +52,18 @@ async def test_the_first_tab_offers_to_skip_to_the_content(desk_window):
     await expect(page.locator("main")).to_be_focused()
 
 
-async def test_a_page_shows_what_happens_while_it_is_open(desk_window, office):
+async def test_a_page_shows_what_happens_while_it_is_open(desk_window, backend):
     page = desk_window.page
     await desk_window.go("/jobs/resting")
     await expect(page.locator(".tile .badge")).to_have_text("Paused")
-    await office.services.jobs.resume(ADMIN, "resting")
+    await backend.services.jobs.resume(ADMIN, "resting")
     await expect(page.locator(".tile .badge")).to_have_text("Not run yet")
     await expect(page.get_by_role("button", name="Pause", exact=True)).to_be_visible()
-    await office.services.jobs.pause(ADMIN, "resting")
+    await backend.services.jobs.pause(ADMIN, "resting")
     await expect(page.locator(".tile .badge")).to_have_text("Paused")
 
 
-async def test_the_page_of_a_job_refreshes_only_for_that_job(desk_window, office):
+async def test_the_page_of_a_job_refreshes_only_for_that_job(desk_window, backend):
     page, indexes = desk_window.page, []
 
     def is_refresh(request):
@@ -71,53 +72,53 @@ async def test_the_page_of_a_job_refreshes_only_for_that_job(desk_window, office
     async with page.expect_request(is_refresh):
         await desk_window.go("/jobs/resting")
     page.on("request", lambda request: indexes.append(request.headers.get("x-croncord-index")))
-    batches = office.services.live.follow(ADMIN)
+    batches = backend.services.live.follow(ADMIN)
     await anext(batches)
-    other = await office.job("unrelated")
+    other = await backend.job("unrelated")
     while other.id not in ((batch := await anext(batches)).jobs or ()):
         pass
     await batches.aclose()
     async with page.expect_request(is_refresh):
-        await office.services.jobs.resume(ADMIN, "resting")
+        await backend.services.jobs.resume(ADMIN, "resting")
     assert str(batch.log_index) not in indexes
 
 
-async def test_output_with_colours_arrives_while_one_watches(desk_window, office):
+async def test_output_with_colours_arrives_while_one_watches(desk_window, backend):
     page = desk_window.page
-    run = await office.run("by hand")
-    await office.launch(run.id)
+    run = await backend.run("by hand")
+    await backend.launch(run.id)
     await desk_window.go(f"/runs/{run.id}")
-    await office.write(run.id, b"\x1b[32mgreen\x1b[0m <i>\nProceed? ")
+    await backend.write(run.id, b"\x1b[32mgreen\x1b[0m <i>\nProceed? ")
     log = page.get_by_role("log")
     await expect(log.locator(".f2")).to_have_text("green")
     await expect(log).to_contain_text("green <i>\nProceed? ")
-    await office.write(run.id, b"yes\n")
+    await backend.write(run.id, b"yes\n")
     await expect(log).to_contain_text("Proceed? yes\n")
-    await office.finish(run.id, "failed")
+    await backend.finish(run.id, "failed")
     await expect(page.locator(".head .badge")).to_have_text("Failed")
     await expect(page.locator("main")).to_contain_text("general error")
 
 
-async def test_the_question_before_killing_tells_what_the_run_does_now(desk_window, office):
-    run = await office.run("by hand")
+async def test_the_question_before_killing_tells_what_the_run_does_now(desk_window, backend):
+    run = await backend.run("by hand")
     await desk_window.go(f"/runs/{run.id}")
     question = desk_window.page.get_by_role("dialog", name="Kill this run?")
     words = desk_window.page.locator("#kill p")
     await expect(words).to_contain_text("This run has not started yet.")
-    await office.launch(run.id)
+    await backend.launch(run.id)
     await expect(words).to_contain_text("sends SIGTERM to all processes")
     await desk_window.page.get_by_role("button", name="Kill", exact=True).click()
     await expect(question).to_be_visible()
-    await office.finish(run.id)
+    await backend.finish(run.id)
 
 
-async def test_nine_tabs_with_live_output_are_all_alive(desk_window, office):
+async def test_nine_tabs_with_live_output_are_all_alive(desk_window, backend):
     pages = [desk_window.page]
     pages += [await desk_window.context.new_page() for _ in range(8)]
     for page in pages:
-        await page.goto(f"{desk_window.base}/runs/{office.run_ids['live']}")
+        await page.goto(f"{desk_window.base}/runs/{backend.run_ids['live']}")
         await expect(page.get_by_role("log")).to_contain_text("line 2\n")
-    await office.write(office.run_ids["live"], b"for all\n")
+    await backend.write(backend.run_ids["live"], b"for all\n")
     for page in pages:
         await expect(page.get_by_role("log")).to_contain_text("for all\n")
     tenth = await desk_window.context.new_page()

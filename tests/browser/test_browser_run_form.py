@@ -1,10 +1,10 @@
 """The run form submits exactly what the user entered, and shows wrong values of a link."""
 
 import pytest
-from browser_window import expect
 
 from croncord.domain.runs.record import PARAMETER_SEAL
 from croncord.node.vault import SecretVault
+from tests.support.web.browser_window import expect
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
@@ -25,8 +25,8 @@ async def paste(page, label, text):
     await page.keyboard.press("Control+V")
 
 
-async def test_the_run_gets_the_values_as_entered(desk_window, office):
-    await office.job("deploy", parameters=PARAMETERS)
+async def test_the_run_gets_the_values_as_entered(desk_window, backend):
+    await backend.job("deploy", parameters=PARAMETERS)
     page = desk_window.page
     await desk_window.go("/jobs/deploy/run?STAGE=Test&DRY=y")
     await expect(page.get_by_role("alert")).to_contain_text("'Test' is not one of prod, test")
@@ -43,7 +43,7 @@ async def test_the_run_gets_the_values_as_entered(desk_window, office):
     await expect(page.get_by_label("KEY", exact=True)).to_have_css("-webkit-text-security", "disc")
     await page.get_by_role("button", name="Run", exact=True).click()
     await page.wait_for_url("**/runs/*")
-    run = office.replica.state.run(page.url.rpartition("/")[2])
+    run = backend.replica.state.run(page.url.rpartition("/")[2])
     assert run.environment == {
         "STAGE": "a  b",
         "DRY": "true",

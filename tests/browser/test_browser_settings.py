@@ -1,10 +1,10 @@
 """Copy buttons, and grants that pass through the permissions picker."""
 
 import pytest
-from browser_window import expect
-from sample_services import ADMIN, PASSWORD
 
 from croncord.operations.auth import Creation
+from tests.support.backend.services import ADMIN, PASSWORD
+from tests.support.web.browser_window import expect
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
@@ -29,8 +29,8 @@ async def test_copy_button_copies_exactly_the_token(desk_window, has_clipboard_a
     await expect(field).to_have_value(token)
 
 
-async def test_saving_an_untouched_form_keeps_all_grants(desk_window, office):
-    await office.job(tags=["a, b", "billing"])
+async def test_saving_an_untouched_form_keeps_all_grants(desk_window, backend):
+    await backend.job(tags=["a, b", "billing"])
     grants = [
         {"role": "viewer"},
         {"role": "operator", "run_on": ["team=a,b", "disk=x=y"]},
@@ -38,9 +38,9 @@ async def test_saving_an_untouched_form_keeps_all_grants(desk_window, office):
         *({"tags": ["billing", f"team-{number}"]} for number in range(47)),
     ]
     body = {"name": "bob", "password": PASSWORD, "grants": grants}
-    await office.services.users.create_user(ADMIN, Creation(body=body))
-    before = office.replica.state.users["bob"].grants
+    await backend.services.users.create_user(ADMIN, Creation(body=body))
+    before = backend.replica.state.users["bob"].grants
     await desk_window.go("/settings/users/bob")
     await desk_window.page.get_by_role("button", name="Save").click()
     await expect(desk_window.page.get_by_text("User bob updated.")).to_be_visible()
-    assert office.replica.state.users["bob"].grants == before
+    assert backend.replica.state.users["bob"].grants == before

@@ -1,13 +1,13 @@
 """The company's provider lives on another site: what browsers make of cookies, redirects and policies."""
 
 import pytest
-from browser_window import expect, window
-from oidc_provider import company_at_work, provider_for
-from page_looks import faults_in
-from page_visitor import serving
-from sample_services import ADMIN, PASSWORD, Office, fast_directory
 
 from croncord.operations.auth import UserRef
+from tests.support.backend.services import ADMIN, PASSWORD, Backend, fast_directory
+from tests.support.servers.oidc_provider import company_at_work, provider_for
+from tests.support.web.browser_window import expect, window
+from tests.support.web.page_accessibility import faults_in
+from tests.support.web.page_client import serving
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
@@ -22,14 +22,14 @@ async def test_user_signs_in_with_a_password(any_browser):
 async def test_the_company_s_login_leads_where_one_wanted_and_keeps_what_was_typed(browser):
     async with company_at_work() as company:
         with fast_directory() as path:
-            office = await Office.open(path, provider=provider_for(company, path))
-            async with serving(office):
-                company.returns.add(f"{office.base}/login/oidc/callback")
-                async with window(browser, office.base, java_script_enabled=False) as watched:
+            backend = await Backend.open(path, provider=provider_for(company, path))
+            async with serving(backend):
+                company.returns.add(f"{backend.base}/login/oidc/callback")
+                async with window(browser, backend.base, java_script_enabled=False) as watched:
                     await _sign_in(watched)
-                async with window(browser, office.base) as watched:
+                async with window(browser, backend.base) as watched:
                     await _sign_in(watched)
-                    await _send_a_form_after_its_session(watched, office)
+                    await _send_a_form_after_its_session(watched, backend)
 
 
 async def _sign_in(watched):
@@ -41,7 +41,7 @@ async def _sign_in(watched):
     await expect(page.get_by_role("heading", level=1)).to_have_text("Runs")
 
 
-async def _send_a_form_after_its_session(watched, office):
+async def _send_a_form_after_its_session(watched, backend):
     """Sign in in another tab; the form waits in its own."""
     page = watched.page
     watched.expect_status(401)
@@ -49,7 +49,7 @@ async def _send_a_form_after_its_session(watched, office):
     await page.get_by_label("Name", exact=True).fill("night")
     await page.get_by_label("Schedule", exact=True).fill("0 3 * * *")
     await page.locator("[name=script]").fill("true")
-    await office.services.users.end_sessions(ADMIN, UserRef(name="ada"))
+    await backend.services.users.end_sessions(ADMIN, UserRef(name="ada"))
     await page.get_by_role("button", name="Save", exact=True).click()
     link = page.get_by_role("link", name="Sign in with Example & Co in a new tab")
     await link.wait_for()
@@ -67,11 +67,11 @@ async def _send_a_form_after_its_session(watched, office):
 async def test_a_link_in_a_chat_opens_its_page_once_one_has_signed_in(browser):
     async with company_at_work() as company:
         with fast_directory() as path:
-            office = await Office.open(path, provider=provider_for(company, path))
-            async with serving(office):
-                company.returns.add(f"{office.base}/login/oidc/callback")
-                company.chat = f"{office.base}/runs?state=failed"
-                async with window(browser, office.base) as watched:
+            backend = await Backend.open(path, provider=provider_for(company, path))
+            async with serving(backend):
+                company.returns.add(f"{backend.base}/login/oidc/callback")
+                company.chat = f"{backend.base}/runs?state=failed"
+                async with window(browser, backend.base) as watched:
                     page = watched.page
                     await page.goto(f"{company.base}/chat")
                     await page.get_by_role("link", name="night failed").click()
@@ -81,10 +81,10 @@ async def test_a_link_in_a_chat_opens_its_page_once_one_has_signed_in(browser):
                     await expect(page.get_by_role("heading", level=1)).to_have_text("Runs")
 
 
-async def test_a_link_in_a_chat_opens_its_page_for_who_is_signed_in(desk_tab, office):
+async def test_a_link_in_a_chat_opens_its_page_for_who_is_signed_in(desk_tab, backend):
     """The chat is another site, from which browsers do not bring the session along."""
     async with company_at_work() as company:
-        company.chat = f"{office.base}/runs?state=failed"
+        company.chat = f"{backend.base}/runs?state=failed"
         await desk_tab.visit(f"{company.base}/chat")
         await desk_tab.click("night failed")
         await desk_tab.until("document.querySelector('h1')?.textContent === 'Runs'")

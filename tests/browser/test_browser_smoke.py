@@ -3,7 +3,8 @@
 import re
 
 import pytest
-from browser_window import expect, window
+
+from tests.support.web.browser_window import expect, window
 
 pytestmark = [pytest.mark.browser, pytest.mark.smoke, pytest.mark.asyncio(loop_scope="session")]
 

@@ -1,13 +1,14 @@
 """Every page in every state: axe finds nothing in light or dark, nothing is wider than a phone, Tab works."""
 
 import pytest
-from browser_window import expect, window
-from cut_replica import BROKEN, NO_LEADER, STALE
-from many_jobs import LONG, crowd
-from page_looks import faults_in, walk
-from page_states import PAGES, STATES
-from page_steps import player
-from sample_cluster import fill, fill_corners
+
+from tests.support.backend.leaderless_replica import BROKEN, NO_LEADER, STALE
+from tests.support.backend.many_jobs import LONG, crowd
+from tests.support.backend.sample_data import fill, fill_corners
+from tests.support.web.browser_window import expect, window
+from tests.support.web.page_accessibility import faults_in, walk
+from tests.support.web.page_states import PAGES, STATES
+from tests.support.web.page_steps import player
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
@@ -76,7 +77,7 @@ async def test_every_page_in_every_state(browser, section, measures_all):
         found = {}
         for route, lines in states.items():
             found |= await faults_of(person, lines, measures_all=measures_all)
-            assert person.office.shown == route
+            assert person.backend.shown == route
         assert found == {}
 
 
@@ -110,7 +111,7 @@ async def test_scripts_and_forms_work_below_the_path_of_a_public_address(browser
         person.watched.expect_status(401, 422)
         for line in BELOW_A_PATH:
             await person.play(line)
-            assert person.page.url.startswith(person.office.base), line
+            assert person.page.url.startswith(person.backend.base), line
 
 
 async def test_tab_comes_to_everything_in_order_and_the_focus_is_always_seen(browser):
@@ -181,7 +182,7 @@ async def test_without_a_leader_and_on_an_old_copy_each_page_says_so(
 ):
     async with player(browser, fill) as person:
         await person.play("/")
-        person.office.replica.state_of_things = state_of_things
+        person.backend.replica.state_of_things = state_of_things
         person.watched.expect_status(503)
         lines = [f"{path} | see {said}" for path in [*PAGES, "/runs/{live}"]]
         assert await faults_of(person, lines) == {}
@@ -191,18 +192,18 @@ async def test_a_form_without_a_leader_and_a_fault_of_ours_are_told(browser):
     async with player(browser, fill) as person:
         await person.play("/")
         person.watched.expect_status(500, 503)
-        person.office.replica.state_of_things = NO_LEADER
+        person.backend.replica.state_of_things = NO_LEADER
         kept = "/jobs/new | fill Name: kept | press Save | see Your input is preserved"
         again = "/jobs/resting | press Resume | see Try again"
         assert await faults_of(person, [kept, again]) == {}
-        person.office.replica.state_of_things = BROKEN
+        person.backend.replica.state_of_things = BROKEN
         assert await faults_of(person, ["/jobs/resting | see Internal error"]) == {}
 
 
 async def test_ten_thousand_jobs_are_sixty_rows_and_one_step_to_any(browser):
     async with player(browser) as person:
         page = person.page
-        assert await crowd(person.office, 10_000, strips=100) == 10_000
+        assert await crowd(person.backend, 10_000, strips=100) == 10_000
         assert await faults_of(person, CROWDED) == {}
         await person.play("/jobs")
         await expect(page.get_by_text("1–60 of 10,000 jobs")).to_be_visible()

@@ -1,7 +1,8 @@
 """Building a workflow from its graph."""
 
 import pytest
-from browser_window import expect
+
+from tests.support.web.browser_window import expect
 
 pytestmark = [pytest.mark.browser, pytest.mark.asyncio(loop_scope="session")]
 
@@ -38,10 +39,10 @@ async def test_eight_steps_with_a_join_take_at_most_20_clicks(node_window, node)
     assert not any(it["schedule"] for it in steps[1:])
 
 
-async def test_long_names_fit_their_boxes_and_selected_steps_are_joined(desk_tab, office):
+async def test_long_names_fit_their_boxes_and_selected_steps_are_joined(desk_tab, backend):
     names = ["W" * 30, "reconcile the customer-accounts of all regions, then archive"]
     for name in names:
-        await office.job(name, after=[{"job": "crm-sync", "on": "always"}])
+        await backend.job(name, after=[{"job": "crm-sync", "on": "always"}])
     await desk_tab.go("/workflows/crm-sync")
     fits = "(it) => it.scrollHeight <= it.clientHeight && it.scrollWidth <= it.clientWidth"
     assert (

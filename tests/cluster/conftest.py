@@ -1,8 +1,9 @@
 import signal
 
 import pytest
-from fleet import Fleet
-from tuned_nodes import STEADY, tuned
+
+from tests.support.nodes.fleet import Fleet
+from tests.support.nodes.tuned_nodes import STEADY, tuned
 
 
 @pytest.fixture(scope="module")

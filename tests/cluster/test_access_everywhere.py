@@ -6,8 +6,9 @@ import shutil
 
 import aiohttp
 import pytest
-from fleet import HANG_SECONDS, Fleet, wait_for
-from oidc_provider import agree_at, client_settings, company_at_work
+
+from tests.support.nodes.fleet import HANG_SECONDS, Fleet, wait_for
+from tests.support.servers.oidc_provider import agree_at, client_settings, company_at_work
 
 pytestmark = pytest.mark.cluster
 

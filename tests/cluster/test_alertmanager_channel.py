@@ -7,8 +7,9 @@ import subprocess
 from http.client import HTTPConnection
 
 import pytest
-from fleet import Fleet, free_ports, wait_for
-from prerequisites import require
+
+from tests.support.nodes.fleet import Fleet, free_ports, wait_for
+from tests.support.prerequisites import require
 
 pytestmark = pytest.mark.cluster
 

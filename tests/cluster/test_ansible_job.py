@@ -10,13 +10,13 @@ import sys
 from pathlib import Path
 
 import pytest
-from fleet import HANG_SECONDS, TOKEN, free_ports
-from tls_fleet import TlsFleet
-from tuned_nodes import STEADY, tuned
+
+from tests import ROOT
+from tests.support.nodes.fleet import HANG_SECONDS, TOKEN, free_ports
+from tests.support.nodes.tls_fleet import TlsFleet
+from tests.support.nodes.tuned_nodes import STEADY, tuned
 
 pytestmark = pytest.mark.cluster
-
-ROOT = Path(__file__).parents[2]
 
 
 @pytest.fixture(scope="module")

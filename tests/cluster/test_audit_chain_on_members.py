@@ -4,10 +4,11 @@ import json
 import shutil
 
 import pytest
-from audit_tampering import rehashed, stored_entries
-from fleet import Fleet, wait_for
-from growing_fleet import GrowingFleet
 from msgspec.structs import replace
+
+from tests.support.audit_tampering import rehashed, stored_entries
+from tests.support.nodes.fleet import Fleet, wait_for
+from tests.support.nodes.growing_fleet import GrowingFleet
 
 pytestmark = pytest.mark.cluster
 

@@ -1,8 +1,9 @@
 """An autoscaled pool of reserved, ephemeral workers beside a member that runs no jobs."""
 
 import pytest
-from fleet import Fleet, wait_for
-from growing_fleet import GrowingFleet, start_in_vain
+
+from tests.support.nodes.fleet import Fleet, wait_for
+from tests.support.nodes.growing_fleet import GrowingFleet, start_in_vain
 
 pytestmark = pytest.mark.cluster
 

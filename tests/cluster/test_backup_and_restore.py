@@ -8,11 +8,11 @@ from collections import Counter
 from datetime import datetime
 
 import pytest
-from fleet import HANG_SECONDS, wait_for
-from growing_fleet import GrowingFleet
-from script_probes import EverySecond
 
 from croncord.errors import NodeRemoved
+from tests.support.nodes.fleet import HANG_SECONDS, wait_for
+from tests.support.nodes.growing_fleet import GrowingFleet
+from tests.support.script_probes import EverySecond
 
 pytestmark = pytest.mark.cluster
 

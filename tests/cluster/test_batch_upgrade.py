@@ -1,10 +1,11 @@
 """Batch scheduling is refused during an upgrade from 0.3.0, and then works with the old history."""
 
 import pytest
-from fleet import wait_for
-from mixed_fleet import PATIENCE, MixedFleet
-from notice_servers import http_sink
-from releases import releases
+
+from tests.support.nodes.fleet import wait_for
+from tests.support.nodes.mixed_fleet import PATIENCE, MixedFleet
+from tests.support.releases import releases
+from tests.support.servers.notification_sinks import http_sink
 
 pytestmark = pytest.mark.cluster
 

@@ -8,16 +8,17 @@ import ssl
 
 import aiohttp
 import pytest
-from certificates import AUTHORITY
-from fleet import HANG_SECONDS, Fleet, wait_for
-from nginx import NAME, nginx_before
-from notice_servers import http_sink
-from script_probes import Gate
+
+from tests.support.certificates import AUTHORITY
+from tests.support.nodes.fleet import HANG_SECONDS, Fleet, wait_for
+from tests.support.script_probes import Gate
+from tests.support.servers.nginx import NAME, nginx_before
+from tests.support.servers.notification_sinks import http_sink
 
 pytestmark = pytest.mark.cluster
 
 PASSWORD = "correct horse battery"
-PERSON, STRANGER = "127.0.0.2", "127.0.0.3"
+PERSON, OUTSIDER = "127.0.0.2", "127.0.0.3"
 
 
 @pytest.fixture(scope="module")
@@ -73,8 +74,8 @@ async def test_people_work_through_the_proxy(proxied, tmp_path, path):
         tell(proxied, base)
         channel = {"kind": "webhook", "url": sink.url}
         proxied["n2"].change("PUT", "/api/v1/notifications/channels/chat", channel, expect=(200,))
-        async with browser(PERSON) as person, browser(STRANGER) as stranger:
-            await guess(stranger, base)
+        async with browser(PERSON) as person, browser(OUTSIDER) as outsider:
+            await guess(outsider, base)
             csrf = await sign_in(person, base, path)
             await run_and_kill(person, base, csrf, tmp_path)
             await open_a_link(person, base, csrf, sink, f"broken-{port}")
@@ -83,10 +84,10 @@ async def test_people_work_through_the_proxy(proxied, tmp_path, path):
         assert (entry["by"], entry["from"]) == ("user:ada", PERSON)
 
 
-async def guess(stranger, base):
+async def guess(outsider, base):
     for _ in range(30):
         fields = {"name": "ada", "password": "a guess"}
-        async with stranger.post(f"{base}/login", data=fields) as answer:
+        async with outsider.post(f"{base}/login", data=fields) as answer:
             assert answer.status == 401
 
 

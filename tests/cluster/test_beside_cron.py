@@ -8,12 +8,13 @@ import time
 from pathlib import Path
 
 import pytest
-from fake_clocks import FAKETIME, SleepyMachine, needs_faketime
-from fleet import TOKEN, wait_for
-from growing_fleet import GrowingFleet
-from prerequisites import require
-from system_cron import can_run, finish_commands, isolated, system_cron
-from waiting import HANG_SECONDS
+
+from tests.support.nodes.fake_clocks import FAKETIME, SleepyMachine, needs_faketime
+from tests.support.nodes.fleet import TOKEN, wait_for
+from tests.support.nodes.growing_fleet import GrowingFleet
+from tests.support.prerequisites import require
+from tests.support.system.system_cron import can_run, finish_commands, isolated, system_cron
+from tests.support.waiting import HANG_SECONDS
 
 pytestmark = [
     pytest.mark.cluster,

@@ -3,7 +3,8 @@
 import os
 
 import pytest
-from fleet import Fleet, FleetNode, free_ports, wait_for
+
+from tests.support.nodes.fleet import Fleet, FleetNode, free_ports, wait_for
 
 pytestmark = pytest.mark.cluster
 

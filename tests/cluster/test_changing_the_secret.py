@@ -3,12 +3,12 @@
 import time
 
 import pytest
-from fleet import TOKEN, Fleet, wait_for
-from script_probes import EverySecond
-from tls_fleet import croncord
-from wire_ends import End, turn_until
 
 from croncord.net.peer_auth import PeerSigner
+from tests.support.nodes.fleet import TOKEN, Fleet, wait_for
+from tests.support.nodes.tls_fleet import croncord
+from tests.support.raft_endpoints import End, turn_until
+from tests.support.script_probes import EverySecond
 
 pytestmark = pytest.mark.cluster
 

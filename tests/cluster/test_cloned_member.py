@@ -4,9 +4,9 @@ import signal
 import subprocess
 
 import pytest
-from fleet import HANG_SECONDS, FleetNode, free_ports, wait_for
 
 from croncord.daemon.setup.service_unit import EXIT_INVALID_SETTINGS
+from tests.support.nodes.fleet import HANG_SECONDS, FleetNode, free_ports, wait_for
 
 pytestmark = pytest.mark.cluster
 

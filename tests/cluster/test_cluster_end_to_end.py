@@ -6,8 +6,9 @@ from datetime import UTC, datetime
 
 import psutil
 import pytest
-from fleet import wait_for
-from script_probes import EverySecond, Gate
+
+from tests.support.nodes.fleet import wait_for
+from tests.support.script_probes import EverySecond, Gate
 
 pytestmark = [pytest.mark.cluster, pytest.mark.smoke]
 

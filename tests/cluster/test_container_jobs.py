@@ -7,10 +7,11 @@ import re
 
 import psutil
 import pytest
-from fleet import TOKEN, wait_for
-from growing_fleet import GrowingFleet
-from podman import IMAGE, PASSWORD, USER, private_podman
-from tls_fleet import croncord
+
+from tests.support.nodes.fleet import TOKEN, wait_for
+from tests.support.nodes.growing_fleet import GrowingFleet
+from tests.support.nodes.tls_fleet import croncord
+from tests.support.system.podman import IMAGE, PASSWORD, USER, private_podman
 
 pytestmark = pytest.mark.cluster
 

@@ -9,8 +9,6 @@ import tempfile
 from pathlib import Path
 
 import pytest
-from fleet import HANG_SECONDS, Fleet
-from podman import IMAGE, private_podman
 
 from croncord.domain.model import Container
 from croncord.node.executors.container_groups import check_process_groups
@@ -18,6 +16,8 @@ from croncord.node.executors.container_options import ContainerSettings, create_
 from croncord.node.process.launch_spec import Account
 from croncord.node.shim.rundir import StartRefused
 from croncord.protocol.ports import LaunchRequest, LogKey
+from tests.support.nodes.fleet import HANG_SECONDS, Fleet
+from tests.support.system.podman import IMAGE, private_podman
 
 pytestmark = pytest.mark.cluster
 

@@ -1,11 +1,12 @@
 """Container jobs and external secrets are refused during an upgrade from 0.3.0, and work after it."""
 
 import pytest
-from fleet import wait_for
-from mixed_fleet import PATIENCE, MixedFleet, old_cli
-from notice_servers import http_sink
-from podman import IMAGE, private_podman
-from releases import releases
+
+from tests.support.nodes.fleet import wait_for
+from tests.support.nodes.mixed_fleet import PATIENCE, MixedFleet, old_cli
+from tests.support.releases import releases
+from tests.support.servers.notification_sinks import http_sink
+from tests.support.system.podman import IMAGE, private_podman
 
 pytestmark = pytest.mark.cluster
 

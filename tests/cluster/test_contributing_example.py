@@ -5,14 +5,14 @@ import re
 import shutil
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
-from fleet import TOKEN, Fleet, wait_for
+
+from tests import ROOT
+from tests.support.nodes.fleet import TOKEN, Fleet, wait_for
 
 pytestmark = pytest.mark.cluster
 
-ROOT = Path(__file__).parents[2]
 FILES = re.findall(
     r"```python\n# (croncord/\S+)\n(.*?)```", (ROOT / "CONTRIBUTING.md").read_text(), re.DOTALL
 )

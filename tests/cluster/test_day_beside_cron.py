@@ -13,12 +13,13 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
-from fake_clocks import FAKETIME, SleepyMachine, needs_faketime
-from fleet import wait_for
-from growing_fleet import GrowingFleet
-from prerequisites import require
-from system_cron import can_run, system_cron
-from test_beside_cron import facts, place  # noqa: F401  # a fixture
+
+from tests.cluster.test_beside_cron import facts, place  # noqa: F401  # a fixture
+from tests.support.nodes.fake_clocks import FAKETIME, SleepyMachine, needs_faketime
+from tests.support.nodes.fleet import wait_for
+from tests.support.nodes.growing_fleet import GrowingFleet
+from tests.support.prerequisites import require
+from tests.support.system.system_cron import can_run, system_cron
 
 pytestmark = [
     pytest.mark.cluster,

@@ -3,13 +3,13 @@
 import asyncio
 
 import pytest
-from fleet import TOKEN, Fleet, wait_for
 from yarl import URL
 
 from croncord.client.connection import Connection
 from croncord.client.http import Transport
 from croncord.daemon import demo_data
 from croncord.daemon.bootstrap import admin_token
+from tests.support.nodes.fleet import TOKEN, Fleet, wait_for
 
 pytestmark = pytest.mark.cluster
 

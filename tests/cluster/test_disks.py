@@ -4,9 +4,10 @@ import os
 import shutil
 
 import pytest
-from fleet import Fleet, wait_for
-from shaky_disk import ShakyDisk
-from tuned_nodes import STEADY, tuned
+
+from tests.support.nodes.fleet import Fleet, wait_for
+from tests.support.nodes.tuned_nodes import STEADY, tuned
+from tests.support.system.faulty_disk import FaultyDisk
 
 pytestmark = pytest.mark.cluster
 
@@ -51,7 +52,7 @@ def test_a_node_with_an_older_copy_of_its_disk_is_told_of_filled_and_counts_agai
 
 
 def test_a_node_whose_disk_takes_nothing_says_so_and_goes_on_when_it_does_again(tmp_path):
-    disk = ShakyDisk(tmp_path)
+    disk = FaultyDisk(tmp_path)
     with Fleet(tmp_path) as fleet:
         leader, full, _ = fleet.leader_first()
         full.stop()

@@ -3,8 +3,9 @@
 import re
 
 import pytest
-from fleet import TOKEN, Fleet, wait_for
-from tls_fleet import croncord
+
+from tests.support.nodes.fleet import TOKEN, Fleet, wait_for
+from tests.support.nodes.tls_fleet import croncord
 
 pytestmark = pytest.mark.cluster
 

@@ -3,8 +3,9 @@
 import json
 
 import pytest
-from fleet import Fleet
-from test_rollouts_on_workers import add_worker, outcome
+
+from tests.cluster.test_rollouts_on_workers import add_worker, outcome
+from tests.support.nodes.fleet import Fleet
 
 pytestmark = pytest.mark.cluster
 

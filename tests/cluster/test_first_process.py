@@ -6,7 +6,8 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from fleet import HANG_SECONDS, Fleet, wait_for
+
+from tests.support.nodes.fleet import HANG_SECONDS, Fleet, wait_for
 
 pytestmark = pytest.mark.cluster
 

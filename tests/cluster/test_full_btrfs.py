@@ -7,9 +7,10 @@ import subprocess
 import time
 
 import pytest
-from fleet import HANG_SECONDS, Fleet, wait_for
-from growing_fleet import GrowingFleet
-from releases import releases
+
+from tests.support.nodes.fleet import HANG_SECONDS, Fleet, wait_for
+from tests.support.nodes.growing_fleet import GrowingFleet
+from tests.support.releases import releases
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

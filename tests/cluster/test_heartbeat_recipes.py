@@ -8,12 +8,13 @@ import sys
 from pathlib import Path
 
 import pytest
-from fleet import HANG_SECONDS, TOKEN, Fleet, wait_for
-from notice_servers import http_sink
+
+from tests import ROOT
+from tests.support.nodes.fleet import HANG_SECONDS, TOKEN, Fleet, wait_for
+from tests.support.servers.notification_sinks import http_sink
 
 pytestmark = pytest.mark.cluster
 
-ROOT = Path(__file__).parents[2]
 GUIDE = (ROOT / "docs/heartbeats.md").read_text()
 (SETUP,) = re.findall(r"^```\n(echo .*?)^```", GUIDE, re.DOTALL | re.MULTILINE)
 ONE_LINE, WRAPPER = re.findall(r"^```sh\n(.*?)^```", GUIDE, re.DOTALL | re.MULTILINE)

@@ -1,7 +1,8 @@
 """Every node tells a retry from a different request with the same key, also after a failover."""
 
 import pytest
-from fleet import Fleet
+
+from tests.support.nodes.fleet import Fleet
 
 pytestmark = pytest.mark.cluster
 

@@ -3,10 +3,10 @@
 import json
 
 import pytest
-from fleet import TOKEN, Fleet
-from releases import releases
 
 from croncord.__main__ import main
+from tests.support.nodes.fleet import TOKEN, Fleet
+from tests.support.releases import releases
 
 pytestmark = pytest.mark.cluster
 

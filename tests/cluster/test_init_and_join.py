@@ -5,10 +5,10 @@ import subprocess
 import sys
 
 import pytest
-from fleet import HANG_SECONDS, Fleet, FleetNode, free_ports, wait_for
-from tls_fleet import croncord
 
 from croncord.domain.feature_level import LEVEL
+from tests.support.nodes.fleet import HANG_SECONDS, Fleet, FleetNode, free_ports, wait_for
+from tests.support.nodes.tls_fleet import croncord
 
 pytestmark = pytest.mark.cluster
 

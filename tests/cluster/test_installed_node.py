@@ -6,10 +6,11 @@ import subprocess
 import sys
 
 import pytest
-from fleet import Fleet, wait_for
-from manual import blocks
-from outbound_proxy import resolving
-from tls_fleet import croncord
+
+from tests.support.manual import blocks
+from tests.support.nodes.fleet import Fleet, wait_for
+from tests.support.nodes.tls_fleet import croncord
+from tests.support.servers.outbound_proxy import resolving
 
 pytestmark = pytest.mark.cluster
 

@@ -7,8 +7,9 @@ import sys
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from fake_clocks import ClockFleet, needs_faketime
-from fleet import TOKEN, wait_for
+
+from tests.support.nodes.fake_clocks import ClockFleet, needs_faketime
+from tests.support.nodes.fleet import TOKEN, wait_for
 
 pytestmark = pytest.mark.cluster
 

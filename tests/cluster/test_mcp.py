@@ -13,11 +13,11 @@ import mcp
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
-from fleet import TOKEN, free_ports, wait_for
 from jsonschema import Draft202012Validator
 from mcp.client.streamable_http import streamable_http_client
 
 from croncord.features.mcp.protocol import CAPABILITIES_KEY, VERSION_KEY
+from tests.support.nodes.fleet import TOKEN, free_ports, wait_for
 
 pytestmark = pytest.mark.cluster
 

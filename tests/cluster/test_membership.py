@@ -3,11 +3,11 @@
 from datetime import UTC, datetime
 
 import pytest
-from fleet import HANG_SECONDS, wait_for
-from growing_fleet import GrowingFleet, start_in_vain, wipe
-from script_probes import EverySecond
 
 from croncord.errors import NodeRemoved
+from tests.support.nodes.fleet import HANG_SECONDS, wait_for
+from tests.support.nodes.growing_fleet import GrowingFleet, start_in_vain, wipe
+from tests.support.script_probes import EverySecond
 
 pytestmark = pytest.mark.cluster
 

@@ -12,9 +12,10 @@ from urllib.parse import urlsplit
 
 import psutil
 import pytest
-from fleet import Fleet, wait_for
-from git_servers import Repository
-from git_source import job_files
+
+from tests.support.backend.git_source import job_files
+from tests.support.nodes.fleet import Fleet, wait_for
+from tests.support.servers.git_servers import Repository
 
 pytestmark = pytest.mark.cluster
 

@@ -2,15 +2,16 @@
 
 import json
 import re
-from pathlib import Path
 
 import pytest
 import yaml
-from fleet import wait_for
 from prometheus_client.parser import text_string_to_metric_families
-from tls_fleet import TlsFleet
 
-DOCS = Path(__file__).parents[2] / "docs" / "prometheus"
+from tests import ROOT
+from tests.support.nodes.fleet import wait_for
+from tests.support.nodes.tls_fleet import TlsFleet
+
+DOCS = ROOT / "docs" / "prometheus"
 NAME = re.compile(r"\b(?:croncord|process)_\w+")
 
 

@@ -3,9 +3,10 @@
 import json
 
 import pytest
-from fleet import Fleet, wait_for
-from notice_servers import http_sink, smtp_sink
-from tuned_nodes import STEADY, tuned
+
+from tests.support.nodes.fleet import Fleet, wait_for
+from tests.support.nodes.tuned_nodes import STEADY, tuned
+from tests.support.servers.notification_sinks import http_sink, smtp_sink
 
 pytestmark = pytest.mark.cluster
 

@@ -5,10 +5,10 @@ import errno
 
 import psutil
 import pytest
-from fleet import Fleet, wait_for
-from restricted_machine import LINUX_4, restricted
 
 from croncord.node.process.launcher import PROGRAM
+from tests.support.nodes.fleet import Fleet, wait_for
+from tests.support.system.restricted_machine import LINUX_4, restricted
 
 pytestmark = pytest.mark.cluster
 

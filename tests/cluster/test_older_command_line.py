@@ -4,8 +4,9 @@ import subprocess
 import sys
 
 import pytest
-from fleet import TOKEN, Fleet
-from releases import releases
+
+from tests.support.nodes.fleet import TOKEN, Fleet
+from tests.support.releases import releases
 
 pytestmark = pytest.mark.cluster
 

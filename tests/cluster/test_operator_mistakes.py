@@ -7,10 +7,11 @@ import signal
 from datetime import UTC, datetime
 
 import pytest
-from fleet import FleetNode, free_ports, wait_for
-from growing_fleet import GrowingFleet, wipe
-from releases import releases
-from script_probes import EverySecond
+
+from tests.support.nodes.fleet import FleetNode, free_ports, wait_for
+from tests.support.nodes.growing_fleet import GrowingFleet, wipe
+from tests.support.releases import releases
+from tests.support.script_probes import EverySecond
 
 pytestmark = pytest.mark.cluster
 

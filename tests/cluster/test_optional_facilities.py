@@ -6,11 +6,11 @@ import tempfile
 from pathlib import Path
 
 import pytest
-from fleet import Fleet, wait_for
-from prerequisites import needs_compiled_shim
-from restricted_machine import restricted
 
 from croncord.node.process.launcher import PROGRAM
+from tests.support.nodes.fleet import Fleet, wait_for
+from tests.support.prerequisites import needs_compiled_shim
+from tests.support.system.restricted_machine import restricted
 
 pytestmark = pytest.mark.cluster
 

@@ -15,11 +15,6 @@ import aiohttp
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
-from certificates import NOW, plain_authority, write_files
-from fleet import HANG_SECONDS, TOKEN, Fleet, free_ports
-from oidc_provider import Company, client_settings
-from outbound_proxy import BLOCKED_HOST, PASSWORD, USER, resolving, tinyproxy
-from tuned_nodes import STEADY, tuned
 from yarl import URL
 
 from croncord.client.connection import find_connection
@@ -28,6 +23,11 @@ from croncord.errors import OutcomeUnknown, Unreachable
 from croncord.features.notifications.channels.webhook import DeliveryError, post_json
 from croncord.net import http_client
 from croncord.operations import Input, Operation
+from tests.support.certificates import NOW, plain_authority, write_files
+from tests.support.nodes.fleet import HANG_SECONDS, TOKEN, Fleet, free_ports
+from tests.support.nodes.tuned_nodes import STEADY, tuned
+from tests.support.servers.oidc_provider import OidcProvider, client_settings
+from tests.support.servers.outbound_proxy import BLOCKED_HOST, PASSWORD, USER, resolving, tinyproxy
 
 pytestmark = pytest.mark.cluster
 
@@ -50,7 +50,7 @@ async def services(tmp_path, monkeypatch, proxy):
     files = write_files(tmp_path / "tls", hosts=(SERVICES,), authority=plain_authority())
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(files.cert, files.key)
-    company = Company()
+    company = OidcProvider()
     company.requests = []
 
     async def respond(request):

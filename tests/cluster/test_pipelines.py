@@ -4,8 +4,9 @@ from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import urlsplit
 
 import pytest
-from fleet import HANG_SECONDS, wait_for
-from script_probes import Gate
+
+from tests.support.nodes.fleet import HANG_SECONDS, wait_for
+from tests.support.script_probes import Gate
 
 pytestmark = pytest.mark.cluster
 

@@ -3,8 +3,9 @@
 import contextlib
 
 import pytest
-from fleet import Fleet, wait_for
-from script_probes import Gate
+
+from tests.support.nodes.fleet import Fleet, wait_for
+from tests.support.script_probes import Gate
 
 pytestmark = pytest.mark.cluster
 

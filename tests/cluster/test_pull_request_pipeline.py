@@ -4,16 +4,17 @@ import os
 import re
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 import yaml
-from fleet import TOKEN, Fleet
-from git_servers import Repository
+
+from tests import ROOT
+from tests.support.nodes.fleet import TOKEN, Fleet
+from tests.support.servers.git_servers import Repository
 
 pytestmark = pytest.mark.cluster
 
-PAGE = (Path(__file__).parents[2] / "docs/jobs-as-code.md").read_text()
+PAGE = (ROOT / "docs/jobs-as-code.md").read_text()
 BLOCKS = re.findall(r"^```\w*\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
 PROGRAMS = {
     "croncord": f'exec "{sys.executable}" -m croncord "$@"',

@@ -8,15 +8,15 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from fleet import TOKEN, Fleet, wait_for
-from lossy_proxy import LossyProxy
 from msgspec.structs import replace
-from releases import ROOT, releases
-from waiting import HANG_SECONDS
 
 from croncord import errors
 from croncord.client import Client
 from croncord.operations import jobs as ops
+from tests.support.nodes.fleet import TOKEN, Fleet, wait_for
+from tests.support.releases import ROOT, releases
+from tests.support.servers.lossy_proxy import LossyProxy
+from tests.support.waiting import HANG_SECONDS
 
 pytestmark = pytest.mark.cluster
 

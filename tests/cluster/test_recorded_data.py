@@ -13,14 +13,15 @@ import time
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
-import life_since_2
 import pytest
-from fake_clocks import FAKETIME
-from fleet import Fleet
-from node_of_release import LEFT_OPEN, PASSWORD, answers
-from prerequisites import require
-from releases import releases
-from test_access_everywhere import ask
+
+from tests.cluster.test_access_everywhere import ask
+from tests.recording import activity_since_2
+from tests.recording.node_of_release import LEFT_OPEN, PASSWORD, answers
+from tests.support.nodes.fake_clocks import FAKETIME
+from tests.support.nodes.fleet import Fleet
+from tests.support.prerequisites import require
+from tests.support.releases import releases
 
 pytestmark = pytest.mark.cluster
 
@@ -121,8 +122,8 @@ def test_a_node_goes_on_with_the_disk_of_a_release(release, tmp_path):
         assert fleet.wait_run(run_id)["state"] == "succeeded", "the secret can be opened"
         surface(release, fleet)
         if release.level >= 2:
-            life_since_2.go_on(fleet, node, told["keys"])
-            life_since_2.end_waiting(fleet, node, told["keys"])
+            activity_since_2.go_on(fleet, node, told["keys"])
+            activity_since_2.end_waiting(fleet, node, told["keys"])
 
 
 def surface(release, fleet) -> None:
@@ -176,4 +177,4 @@ def test_a_new_cluster_begins_with_the_backup_of_a_release(release, tmp_path):
         run_id = node.post("/api/v1/jobs/uses/run")["id"]
         assert fleet.wait_run(run_id)["state"] == "succeeded", "the secret can be opened"
         if release.level >= 2:
-            life_since_2.go_on(fleet, node, told["keys"])
+            activity_since_2.go_on(fleet, node, told["keys"])

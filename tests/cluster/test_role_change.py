@@ -1,7 +1,8 @@
 """A member becomes a worker, and a worker a member, when it is started with the other role."""
 
 import pytest
-from fleet import Fleet, wait_for
+
+from tests.support.nodes.fleet import Fleet, wait_for
 
 pytestmark = pytest.mark.cluster
 

@@ -1,12 +1,12 @@
 """A cluster of an earlier release is upgraded node by node, and turned back half way, while it works."""
 
 import pytest
-from fleet import wait_for
-from mixed_fleet import PATIENCE, MixedFleet
-from notice_servers import http_sink
-from releases import releases
 
 from croncord.domain.feature_level import LEVEL
+from tests.support.nodes.fleet import wait_for
+from tests.support.nodes.mixed_fleet import PATIENCE, MixedFleet
+from tests.support.releases import releases
+from tests.support.servers.notification_sinks import http_sink
 
 pytestmark = pytest.mark.cluster
 

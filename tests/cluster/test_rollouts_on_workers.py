@@ -3,7 +3,8 @@
 from itertools import accumulate
 
 import pytest
-from fleet import Fleet, FleetNode, free_ports, wait_for
+
+from tests.support.nodes.fleet import Fleet, FleetNode, free_ports, wait_for
 
 pytestmark = pytest.mark.cluster
 

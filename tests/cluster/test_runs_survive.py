@@ -8,9 +8,9 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
-from fleet import Fleet, FleetNode, wait_for
 
 import croncord
+from tests.support.nodes.fleet import Fleet, FleetNode, wait_for
 
 pytestmark = pytest.mark.cluster
 

@@ -1,12 +1,12 @@
 """`secret check` on real members and a worker, each with its own secret command."""
 
 import pytest
-from fleet import TOKEN, Fleet, FleetNode, free_ports, wait_for
-from tls_fleet import croncord
-from tuned_nodes import STEADY, tuned
 
 from croncord.client import Client
 from croncord.features.secrets import operations as ops
+from tests.support.nodes.fleet import TOKEN, Fleet, FleetNode, free_ports, wait_for
+from tests.support.nodes.tls_fleet import croncord
+from tests.support.nodes.tuned_nodes import STEADY, tuned
 
 pytestmark = pytest.mark.cluster
 

@@ -11,13 +11,13 @@ from pathlib import Path
 
 import psutil
 import pytest
-from fleet import Fleet, wait_for
-from growing_fleet import GrowingFleet
-from script_probes import EverySecond, Gate
-from tuned_nodes import STEADY, tuned
-from vault_server import VaultServer
 
 from croncord.logs.output.blocks import zstd
+from tests.support.nodes.fleet import Fleet, wait_for
+from tests.support.nodes.growing_fleet import GrowingFleet
+from tests.support.nodes.tuned_nodes import STEADY, tuned
+from tests.support.script_probes import EverySecond, Gate
+from tests.support.servers.vault_server import VaultServer
 
 pytestmark = pytest.mark.cluster
 

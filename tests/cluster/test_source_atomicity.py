@@ -1,9 +1,10 @@
 """A commit of 1,000 jobs on three real members is one change, even if the leader is killed."""
 
 import pytest
-from fleet import Fleet, wait_for
-from git_servers import Repository, sshd
-from tuned_nodes import STEADY, tuned
+
+from tests.support.nodes.fleet import Fleet, wait_for
+from tests.support.nodes.tuned_nodes import STEADY, tuned
+from tests.support.servers.git_servers import Repository, sshd
 
 pytestmark = pytest.mark.cluster
 

@@ -3,10 +3,11 @@
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from fleet import wait_for
-from git_servers import Repository
-from git_source import job_files
-from notice_servers import http_sink
+
+from tests.support.backend.git_source import job_files
+from tests.support.nodes.fleet import wait_for
+from tests.support.servers.git_servers import Repository
+from tests.support.servers.notification_sinks import http_sink
 
 pytestmark = pytest.mark.cluster
 

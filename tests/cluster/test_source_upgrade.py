@@ -1,12 +1,13 @@
 """Git sources are refused during an upgrade from 0.3.0, and then take over the existing jobs."""
 
 import pytest
-from fleet import TOKEN, wait_for
-from git_servers import Repository
-from mixed_fleet import PATIENCE, MixedFleet, old_cli
-from notice_servers import http_sink
-from releases import releases
-from tls_fleet import croncord
+
+from tests.support.nodes.fleet import TOKEN, wait_for
+from tests.support.nodes.mixed_fleet import PATIENCE, MixedFleet, old_cli
+from tests.support.nodes.tls_fleet import croncord
+from tests.support.releases import releases
+from tests.support.servers.git_servers import Repository
+from tests.support.servers.notification_sinks import http_sink
 
 pytestmark = pytest.mark.cluster
 

@@ -1,8 +1,9 @@
 """Scheduling continues on another node when the leader's event loop stalls."""
 
 import pytest
-from fleet import Fleet, wait_for
-from stalling_node import STALLING, Stalled
+
+from tests.support.nodes.fleet import Fleet, wait_for
+from tests.support.nodes.stalling_node import STALLING, Stalled
 
 pytestmark = pytest.mark.cluster
 

@@ -3,9 +3,10 @@
 import json
 
 import pytest
-from fleet import wait_for
-from script_probes import Gate
-from test_workers import ON_WORKERS, FleetWithWorker
+
+from tests.cluster.test_workers import ON_WORKERS, FleetWithWorker
+from tests.support.nodes.fleet import wait_for
+from tests.support.script_probes import Gate
 
 pytestmark = pytest.mark.cluster
 

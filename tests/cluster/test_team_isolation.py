@@ -3,9 +3,9 @@
 import getpass
 
 import pytest
-from fleet import TOKEN, Fleet
 
 from croncord.__main__ import main
+from tests.support.nodes.fleet import TOKEN, Fleet
 
 pytestmark = pytest.mark.cluster
 

@@ -11,7 +11,8 @@ from functools import partial
 
 import psutil
 import pytest
-from fleet import HANG_SECONDS, Fleet, FleetNode, wait_for
+
+from tests.support.nodes.fleet import HANG_SECONDS, Fleet, FleetNode, wait_for
 
 pytestmark = pytest.mark.cluster
 

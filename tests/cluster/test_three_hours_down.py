@@ -14,9 +14,10 @@ from itertools import pairwise
 from pathlib import Path
 
 import pytest
-from fake_clocks import FAKETIME, needs_faketime
-from fleet import Fleet, wait_for
-from prerequisites import require
+
+from tests.support.nodes.fake_clocks import FAKETIME, needs_faketime
+from tests.support.nodes.fleet import Fleet, wait_for
+from tests.support.prerequisites import require
 
 pytestmark = pytest.mark.cluster
 

@@ -9,11 +9,18 @@ import ssl
 import subprocess
 
 import pytest
-from fleet import HANG_SECONDS, TOKEN, wait_for
-from growing_fleet import GrowingFleet, start_in_vain
-from script_probes import EverySecond, Gate
-from tls_fleet import TlsFleet, arguments_of, croncord, init_tls, refuses_plain_http
-from tuned_nodes import STEADY, tuned
+
+from tests.support.nodes.fleet import HANG_SECONDS, TOKEN, wait_for
+from tests.support.nodes.growing_fleet import GrowingFleet, start_in_vain
+from tests.support.nodes.tls_fleet import (
+    TlsFleet,
+    arguments_of,
+    croncord,
+    init_tls,
+    refuses_plain_http,
+)
+from tests.support.nodes.tuned_nodes import STEADY, tuned
+from tests.support.script_probes import EverySecond, Gate
 
 pytestmark = pytest.mark.cluster
 
@@ -197,26 +204,26 @@ def test_strangers_on_both_ports_cost_nothing(certified):
     lines = len(node.log.read_text().splitlines())
     status = node.get("/api/v1/cluster")
     ports = [int(text.rpartition(":")[2]) for text in (node.url, node.raft)]
-    strangers, noise = [], random.Random(1)
+    outsiders, noise = [], random.Random(1)
     for _ in range(100):
         for port in ports:
-            stranger = socket.create_connection(("127.0.0.1", port))
-            strangers.append(stranger)
-            with contextlib.suppress(ConnectionError):  # it may be shown the door in between
-                if len(strangers) % 3:
-                    stranger.sendall(b"\x16\x03\x01\x02\x00" + noise.randbytes(200))
-                if len(strangers) % 7 == 0:
-                    stranger.sendall(noise.randbytes(3000))
+            outsider = socket.create_connection(("127.0.0.1", port))
+            outsiders.append(outsider)
+            with contextlib.suppress(ConnectionError):  # the node may close the connection first
+                if len(outsiders) % 3:
+                    outsider.sendall(b"\x16\x03\x01\x02\x00" + noise.randbytes(200))
+                if len(outsiders) % 7 == 0:
+                    outsider.sendall(noise.randbytes(3000))
 
     def are_all_dropped():
         assert node.get("/api/v1/cluster?stale=allow")["leader"] == status["leader"]
-        return all(map(is_closed_by_node, strangers))
+        return all(map(is_closed_by_node, outsiders))
 
     try:
         wait_for(are_all_dropped, what="the node to close the connections")
     finally:
-        for stranger in strangers:
-            stranger.close()
+        for outsider in outsiders:
+            outsider.close()
     after = fleet["n1"].get("/api/v1/cluster")
     assert (after["leader"], after["term"]) == (status["leader"], status["term"])
     told = node.log.read_text().splitlines()[lines:]

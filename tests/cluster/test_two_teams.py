@@ -7,10 +7,10 @@ from datetime import UTC, datetime
 from http.cookiejar import CookieJar
 
 import pytest
-from fleet import HANG_SECONDS, Fleet, wait_for
-from notice_servers import http_sink
 
 from croncord.__main__ import main
+from tests.support.nodes.fleet import HANG_SECONDS, Fleet, wait_for
+from tests.support.servers.notification_sinks import http_sink
 
 pytestmark = pytest.mark.cluster
 

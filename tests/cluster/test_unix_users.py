@@ -4,9 +4,9 @@ import os
 import shutil
 
 import pytest
-from fleet import TOKEN, Fleet, FleetNode, free_ports, wait_for
 
 from croncord.__main__ import main
+from tests.support.nodes.fleet import TOKEN, Fleet, FleetNode, free_ports, wait_for
 
 pytestmark = [
     pytest.mark.cluster,

@@ -1,7 +1,8 @@
 """A waiting run on real nodes, through a leader failure."""
 
 import pytest
-from fleet import Fleet
+
+from tests.support.nodes.fleet import Fleet
 
 pytestmark = pytest.mark.cluster
 

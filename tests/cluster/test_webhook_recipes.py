@@ -7,16 +7,17 @@ import os
 import re
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from urllib.parse import urlsplit
 
 import pytest
-from fleet import HANG_SECONDS, wait_for
-from script_probes import Gate
+
+from tests import ROOT
+from tests.support.nodes.fleet import HANG_SECONDS, wait_for
+from tests.support.script_probes import Gate
 
 pytestmark = pytest.mark.cluster
 
-GUIDE = (Path(__file__).parents[2] / "docs/webhooks.md").read_text()
+GUIDE = (ROOT / "docs/webhooks.md").read_text()
 WITH_CURL, WITH_JQ = re.findall(r"^```sh\n(.*?)^```", GUIDE, re.DOTALL | re.MULTILINE)
 recipes = pytest.mark.parametrize("recipe", [WITH_CURL, WITH_JQ], ids=["curl", "jq"])
 VERSION = "1.4.2+build5"

@@ -16,14 +16,6 @@ from unittest.mock import Mock
 
 import msgspec
 import pytest
-from access_table import ROWS
-from fleet import HANG_SECONDS, FleetNode, free_ports, wait_for
-from growing_fleet import start_in_vain
-from page_visitor import pages_of
-from sample_services import Office
-from script_probes import EverySecond
-from tls_fleet import TlsFleet, arguments_of, init_tls
-from tuned_nodes import STEADY, tuned
 
 from croncord.domain.feature_level import LEVEL
 from croncord.errors import NodeRemoved
@@ -33,6 +25,14 @@ from croncord.protocol.worker import KEY_HEADER, OwnKey
 from croncord.raft.invitation import JoinCall
 from croncord.web.app_keys import PUBLIC_PATHS, SECRET_PREFIXES
 from croncord.web.peer_routes import join_route, peer_routes
+from tests.support.backend.services import Backend
+from tests.support.nodes.fleet import HANG_SECONDS, FleetNode, free_ports, wait_for
+from tests.support.nodes.growing_fleet import start_in_vain
+from tests.support.nodes.tls_fleet import TlsFleet, arguments_of, init_tls
+from tests.support.nodes.tuned_nodes import STEADY, tuned
+from tests.support.script_probes import EverySecond
+from tests.support.web.access_table import ROWS
+from tests.support.web.page_client import pages_of
 
 pytestmark = pytest.mark.cluster
 
@@ -128,10 +128,10 @@ def send(fleet):
 
 
 async def web_routes(directory):
-    office = await Office.open(directory)
-    routes = pages_of(office).app.router.routes()
+    backend = await Backend.open(directory)
+    routes = pages_of(backend).app.router.routes()
     found = {(it.method, it.resource.canonical) for it in routes if it.method != "HEAD"}
-    await office.close()
+    await backend.close()
     return found
 
 

@@ -4,9 +4,10 @@ import signal
 from datetime import UTC, datetime
 
 import pytest
-from fleet import HANG_SECONDS, Fleet, FleetNode, free_ports, wait_for
-from releases import releases
-from script_probes import EverySecond
+
+from tests.support.nodes.fleet import HANG_SECONDS, Fleet, FleetNode, free_ports, wait_for
+from tests.support.releases import releases
+from tests.support.script_probes import EverySecond
 
 pytestmark = pytest.mark.cluster
 

@@ -6,10 +6,10 @@ import re
 from functools import partial
 
 import pytest
-from fleet import HANG_SECONDS, Fleet, FleetNode, free_ports, wait_for
-from script_probes import Gate
 
 from croncord.errors import NodeRemoved
+from tests.support.nodes.fleet import HANG_SECONDS, Fleet, FleetNode, free_ports, wait_for
+from tests.support.script_probes import Gate
 
 pytestmark = pytest.mark.cluster
 

@@ -4,10 +4,11 @@ import os
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from fake_clocks import ClockFleet, SleepyMachine, needs_faketime
-from fleet import Fleet, wait_for
-from releases import releases
-from tuned_nodes import tuned
+
+from tests.support.nodes.fake_clocks import ClockFleet, SleepyMachine, needs_faketime
+from tests.support.nodes.fleet import Fleet, wait_for
+from tests.support.nodes.tuned_nodes import tuned
+from tests.support.releases import releases
 
 pytestmark = pytest.mark.cluster
 

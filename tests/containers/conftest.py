@@ -5,7 +5,8 @@ import shutil
 from pathlib import Path
 
 import pytest
-from container_engine import CONTAINER_FILES, Engine, header_commands
+
+from tests.support.system.container_engine import CONTAINER_FILES, Engine, header_commands
 
 
 @pytest.fixture(scope="session")

@@ -7,8 +7,15 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from container_engine import CONTAINER_FILES, Container, Engine, header_commands, run
-from waiting import wait_until
+
+from tests.support.system.container_engine import (
+    CONTAINER_FILES,
+    Container,
+    Engine,
+    header_commands,
+    run,
+)
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 

@@ -3,9 +3,10 @@
 import secrets
 
 import pytest
-from container_engine import DATA_DIR, Container
-from releases import releases
-from waiting import wait_until
+
+from tests.support.releases import releases
+from tests.support.system.container_engine import DATA_DIR, Container
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 

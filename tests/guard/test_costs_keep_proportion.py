@@ -15,11 +15,10 @@ from functools import partial
 from itertools import islice
 
 import pytest
-from decisions import NODES, NOON, Leader, state_of
-from fleet import Fleet, wait_for
-from rows import rows
-from stage import footprint
 
+from benchmarks.cluster.harness import footprint
+from benchmarks.ledger.rows import rows
+from benchmarks.planner.decisions import NODES, NOON, Leader, state_of
 from croncord.domain.model import JobSpec, Target
 from croncord.domain.node_model import Node
 from croncord.logs.history.run_history import RunHistoryStore
@@ -31,6 +30,7 @@ from croncord.state.cluster.nodes import PutNode
 from croncord.state.jobs import PutJob
 from croncord.state.requests import REQUESTS_KEPT, AppliedRequests
 from croncord.state.snapshot import decode_state, encode_state
+from tests.support.nodes.fleet import Fleet, wait_for
 
 pytestmark = pytest.mark.guard
 

@@ -10,15 +10,15 @@ from itertools import product
 
 import pytest
 from aiohttp.test_utils import TestClient
-from large_office import populate
-from loop_turns import SECONDS_PER_STEP, CountingLoop
-from page_visitor import Visitor
-from sample_services import ADMIN_TOKEN, Office, fast_directory
-from web_clients import NodeServer
 
 from croncord.features.web import ENDPOINTS, PAGE_MODULES
 from croncord.web.app import create_app
 from croncord.web.pages import render_error, setup_pages
+from tests.support.backend.large_cluster import populate
+from tests.support.backend.services import ADMIN_TOKEN, Backend, fast_directory
+from tests.support.counting_loop import SECONDS_PER_STEP, CountingLoop
+from tests.support.web.api_client import NodeServer
+from tests.support.web.page_client import PageClient
 
 pytestmark = pytest.mark.guard
 
@@ -64,22 +64,22 @@ def test_no_get_request_blocks_the_loop_at_full_size():
 
 async def longest_turns(jobs):
     with fast_directory() as directory:
-        office = await Office.open(directory)
+        backend = await Backend.open(directory)
         try:
             workflow = await populate(
-                office, jobs=jobs, queued=jobs // 2, steps=jobs // 20, hours=1
+                backend, jobs=jobs, queued=jobs // 2, steps=jobs // 20, hours=1
             )
-            ids = {"workflow": workflow, "queued": max(office.replica.state.open_runs)}
-            return await request_everything(office, ids)
+            ids = {"workflow": workflow, "queued": max(backend.replica.state.open_runs)}
+            return await request_everything(backend, ids)
         finally:
-            await office.close()
+            await backend.close()
 
 
-async def request_everything(office, ids):
-    app = create_app(office.services, ENDPOINTS, error_page=render_error)
-    setup_pages(app, office.services, PAGE_MODULES)
+async def request_everything(backend, ids):
+    app = create_app(backend.services, ENDPOINTS, error_page=render_error)
+    setup_pages(app, backend.services, PAGE_MODULES)
     async with TestClient(NodeServer(app)) as client:
-        await Visitor(office, client).sign_in()
+        await PageClient(backend, client).sign_in()
         measure = asyncio.get_running_loop().longest_turn
         return {path: await measure(get(client, path.format(**ids))) for path in paths_of(app)}
 

@@ -3,12 +3,12 @@
 import sys
 
 import pytest
-from builders import Cluster
-from linear_cost import assert_linear
 
 from croncord.domain.model import ITEMS_MAX, ForEach, Rollout, Target
 from croncord.domain.runs.lifecycle import RunState
 from croncord.state.apply import apply
+from tests.support.builders import Cluster
+from tests.support.linear_cost import assert_linear
 
 pytestmark = pytest.mark.guard
 

@@ -5,33 +5,33 @@ import pstats
 from datetime import timedelta
 
 import pytest
-from builders import NOON
-from planned_office import planned_office
-from sample_services import ADMIN
 
 from croncord.features.backfills.service import BackfillService
+from tests.support.backend.planner import planned_office
+from tests.support.backend.services import ADMIN
+from tests.support.builders import NOON
 
 pytestmark = pytest.mark.guard
 
 
 async def calls_per_run(waiting: int) -> list[int]:
     """Count the calls for an unrelated run, and for a failed run of the awaited job."""
-    async with planned_office() as office:
-        office.state.check = lambda: None
-        await office.job("load")
-        await office.job("other")
-        await office.job("report", schedule="* * * * *", wait_for=[{"job": "load"}])
+    async with planned_office() as backend:
+        backend.state.check = lambda: None
+        await backend.job("load")
+        await backend.job("other")
+        await backend.job("report", schedule="* * * * *", wait_for=[{"job": "load"}])
         period = {"since": NOON - timedelta(minutes=waiting), "until": NOON}
-        await office.services.get(BackfillService).start(ADMIN, "report", **period)
-        await office.schedule()
+        await backend.services.get(BackfillService).start(ADMIN, "report", **period)
+        await backend.schedule()
         counts = []
         for name in ("other", "other", "load"):
             with cProfile.Profile() as profile:
-                await office.start(name)
-                await office.end(name, "failed")
+                await backend.start(name)
+                await backend.end(name, "failed")
             stats = pstats.Stats(profile).stats
             counts.append(sum(it[1] for (path, _, _), it in stats.items() if _is_product(path)))
-        assert sum(run.is_waiting for run in office.runs("report")) == waiting
+        assert sum(run.is_waiting for run in backend.runs("report")) == waiting
         return counts[1:]
 
 

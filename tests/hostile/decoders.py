@@ -1,7 +1,7 @@
 """Coverage-guided fuzzing of everything that reads bytes from outside.
 
-python tests/hostile/decoders.py --list
-python tests/hostile/decoders.py command --seconds 60
+python -m tests.hostile.decoders --list
+python -m tests.hostile.decoders command --seconds 60
 
 A target takes any bytes and either succeeds or raises what its docstring promises. Anything else
 ends the fuzzer with a trace and writes the input to a file. Seeds are real messages.

@@ -9,14 +9,15 @@ import random
 import re
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
-from decoders import TARGETS
+
+from tests import ROOT
+from tests.hostile.decoders import TARGETS
 
 pytestmark = pytest.mark.hostile
 
-PROGRAM = Path(__file__).with_name("decoders.py")
+PROGRAM = "tests.hostile.decoders"
 SECONDS = int(os.environ.get("CRONCORD_FUZZ_SECONDS", "3"))
 RUNS = 5000
 LENGTH_MAX = 4096
@@ -68,7 +69,10 @@ def test_nothing_but_the_promised_errors_comes_out_of(target):
 @pytest.mark.slow
 @pytest.mark.parametrize("target", TARGETS)
 def test_coverage_guided_fuzzing_raises_only_the_promised_errors(target, tmp_path):
-    command = [sys.executable, str(PROGRAM), target, "--seconds", str(SECONDS)]
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    command = [sys.executable, "-m", PROGRAM, target, "--seconds", str(SECONDS)]
+    environment = os.environ | {"PYTHONPATH": str(ROOT)}
+    done = subprocess.run(
+        command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False
+    )
     assert done.returncode == 0, done.stderr[-3000:]
     assert re.search(r"Done [1-9]\d* runs", done.stderr), done.stderr[-500:]

@@ -6,16 +6,17 @@ the same, have not grown, and run jobs.
 """
 
 import pytest
-from fleet import Fleet, wait_for
-from hostile_callers import WHO_MAY_NOT
-from hostile_doors import CONTROL, TLS
-from hostile_markup import Page, links_of, mark
-from hostile_nodes import BETWEEN_NODES, RAFT, witness_of
-from hostile_pages import MARKUP
-from hostile_requests import FORGED, ODD_REQUESTS, TOO_MUCH
-from hostile_stage import HostileFleet, forget_peak, memory_of, set_up
 from prometheus_client.parser import text_string_to_metric_families
-from tls_fleet import arguments_of, init_tls
+
+from tests.hostile.caller_cases import WHO_MAY_NOT
+from tests.hostile.harness import HostileFleet, forget_peak, memory_of, set_up
+from tests.hostile.markup import Page, links_of, mark
+from tests.hostile.node_cases import BETWEEN_NODES, RAFT, witness_of
+from tests.hostile.page_cases import MARKUP
+from tests.hostile.request_cases import FORGED, ODD_REQUESTS, TOO_MUCH
+from tests.hostile.socket_cases import CONTROL, TLS
+from tests.support.nodes.fleet import Fleet, wait_for
+from tests.support.nodes.tls_fleet import arguments_of, init_tls
 
 # The last test checks what all the others left, so they share one worker.
 pytestmark = [pytest.mark.hostile, pytest.mark.xdist_group("every_port")]
@@ -26,7 +27,7 @@ GROWTH_BYTES_MAX = 128 << 20
 
 
 @pytest.fixture(scope="module")
-def stage(tmp_path_factory):
+def harness(tmp_path_factory):
     directory = tmp_path_factory.mktemp("hostile")
     init_tls(directory / "tls", "--name", "n1")
     (directory / "certified").mkdir()
@@ -47,18 +48,18 @@ def stage(tmp_path_factory):
 
 
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: f"{row.port}: {row.name}")
-def test_what_strangers_send_is_refused_or_harmless(stage, row):
-    assert row.send(stage) in row.answers
+def test_what_strangers_send_is_refused_or_harmless(harness, row):
+    assert row.send(harness) in row.answers
 
 
-def test_no_page_that_can_be_reached_has_an_element_or_attribute_out_of_a_field(stage):
+def test_no_page_that_can_be_reached_has_an_element_or_attribute_out_of_a_field(harness):
     seen, waiting = set(), ["/"]
     while waiting:
         path = waiting.pop()
         if path in seen:
             continue
         seen.add(path)
-        status, headers, html = stage.page(path)
+        status, headers, html = harness.page(path)
         assert status in {200, 303}, path
         assert headers["Content-Security-Policy"].startswith("default-src 'none'")
         page = Page(html if headers.get_content_type() == "text/html" else "")
@@ -67,32 +68,36 @@ def test_no_page_that_can_be_reached_has_an_element_or_attribute_out_of_a_field(
     assert len(seen) > 60
 
 
-def test_programs_get_markup_as_data(stage):
-    _, headers, body = stage.http("GET", "/metrics", caller="admin")
+def test_programs_get_markup_as_data(harness):
+    _, headers, body = harness.http("GET", "/metrics", caller="admin")
     names = {
         sample.labels.get("job_name")
         for family in text_string_to_metric_families(body.decode())
         for sample in family.samples
     }
     assert mark("job-name") in names
-    for path in ("/api/v1/jobs", f"/api/v1/runs/{stage.long_run}/log", "/api/v1/audit?format=csv"):
-        status, headers, _ = stage.http("GET", path, caller="admin")
+    for path in (
+        "/api/v1/jobs",
+        f"/api/v1/runs/{harness.long_run}/log",
+        "/api/v1/audit?format=csv",
+    ):
+        status, headers, _ = harness.http("GET", path, caller="admin")
         assert status == 200
         assert headers["X-Content-Type-Options"] == "nosniff"
         assert headers.get_content_type() != "text/html"
 
 
-def test_after_all_that_nothing_is_lost_and_the_cluster_works(stage):
-    fleet = stage.fleet
-    assert [node.process.pid for node in stage.nodes if node.is_alive] == stage.pids
-    wait_for(lambda: stage.facts() == stage.before, 60, "the same facts on all nodes as before")
-    assert stage.node.get("/api/v1/cluster")["term"] == stage.term
-    for node in stage.nodes:
-        assert memory_of(node, "VmHWM") - stage.memory[node.url] < GROWTH_BYTES_MAX
+def test_after_all_that_nothing_is_lost_and_the_cluster_works(harness):
+    fleet = harness.fleet
+    assert [node.process.pid for node in harness.nodes if node.is_alive] == harness.pids
+    wait_for(lambda: harness.facts() == harness.before, 60, "the same facts on all nodes as before")
+    assert harness.node.get("/api/v1/cluster")["term"] == harness.term
+    for node in harness.nodes:
+        assert memory_of(node, "VmHWM") - harness.memory[node.url] < GROWTH_BYTES_MAX
         log = node.log.read_text()
         assert "Traceback" not in log
         assert f"\n{FORGED}" not in log
-    assert not witness_of(stage).exists()
+    assert not witness_of(harness).exists()
     for node in fleet.nodes:
         assert node.call("GET", "/readyz").status == 200
     node = fleet.nodes[1]
@@ -103,6 +108,6 @@ def test_after_all_that_nothing_is_lost_and_the_cluster_works(stage):
         return len(runs) == 3 and {run["state"] for run in runs} == {"succeeded"}
 
     wait_for(done, 60, "a run on each node")
-    assert node.get(f"/api/v1/runs/{stage.long_run}")["state"] == "running"
-    killed = node.post(f"/api/v1/runs/{stage.long_run}/kill", {"grace_seconds": 1})
+    assert node.get(f"/api/v1/runs/{harness.long_run}")["state"] == "running"
+    killed = node.post(f"/api/v1/runs/{harness.long_run}/kill", {"grace_seconds": 1})
     fleet.wait_run(killed["id"], "killed", seconds=60)

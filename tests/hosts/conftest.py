@@ -5,8 +5,9 @@ import random
 from pathlib import Path
 
 import pytest
-from hosts_story import Story
-from ssh_hosts import Lab
+
+from tests.hosts.scenario import Scenario
+from tests.support.system.ssh_hosts import Lab
 
 
 @pytest.fixture(scope="module")
@@ -16,7 +17,7 @@ def host_count():
 
 
 @pytest.fixture(scope="module")
-def story(host_count, tmp_path_factory):
+def scenario(host_count, tmp_path_factory):
     """A cluster of so many hosts, rolled out by the playbook, and nothing that happened to it yet."""
     program = os.environ.get("CRONCORD_TEST_HOSTS")
     if not program:
@@ -31,6 +32,6 @@ def story(host_count, tmp_path_factory):
     lab.up(host_count)
     recap = lab.play("site.yml", wheel=Path(os.environ["CRONCORD_TEST_WHEEL"]))
     assert (recap.failed, recap.unreachable) == (0, 0), recap.output
-    yield Story(lab, directory, seed)
+    yield Scenario(lab, directory, seed)
     if not os.environ.get("CRONCORD_TEST_KEEP_HOSTS"):
         lab.down()

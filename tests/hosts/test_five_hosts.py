@@ -4,10 +4,11 @@ import json
 import re
 
 import pytest
-from hosts_faults import all_at_once
-from hosts_promises import broken_promises, prepare
-from hosts_story import others
-from ssh_hosts import wait_for
+
+from tests.hosts.faults import all_at_once
+from tests.hosts.guarantees import broken_promises, prepare
+from tests.hosts.scenario import others
+from tests.support.system.ssh_hosts import wait_for
 
 pytestmark = pytest.mark.slow
 
@@ -18,52 +19,52 @@ def host_count():
 
 
 @pytest.fixture(scope="module")
-def ticking(story):
-    return prepare(story)
+def ticking(scenario):
+    return prepare(scenario)
 
 
 @pytest.fixture(scope="module")
-def cookie(story):
+def cookie(scenario):
     """A browser's session, which every node honours."""
-    lab = story.lab
+    lab = scenario.lab
     token = lab.token_file.read_text().strip()
     answer = lab.curl(lab.hosts[0], "/login", "--data-urlencode", f"token={token}")
     assert answer.status == 303, answer
     return answer.headers["set-cookie"].partition(";")[0]
 
 
-def test_five_hosts_serve_as_one(story):
-    lab = story.lab
+def test_five_hosts_serve_as_one(scenario):
+    lab = scenario.lab
     for host in lab.hosts:
         assert lab.is_ready(host)
         seen = lab.get(host, "/api/v1/cluster")
         assert (seen["voters"], seen["majority"], seen["survives"]) == (5, 3, 2)
 
 
-def test_two_may_fail_and_a_third_is_said_everywhere(story, ticking, cookie):
-    lab = story.lab
-    with story.clients():
-        unlucky = [lab.leader(), story.rng.choice(others(lab, lab.leader()))]
+def test_two_may_fail_and_a_third_is_said_everywhere(scenario, ticking, cookie):
+    lab = scenario.lab
+    with scenario.clients():
+        unlucky = [lab.leader(), scenario.rng.choice(others(lab, lab.leader()))]
         left = [host for host in lab.hosts if host not in unlucky]
         all_at_once(lab, "kill", unlucky)
         wait_for(lambda: creates(lab, left[0], "with-three"), 60, "three to go on")
         for host in left:
             assert creates(lab, host, f"by-{host.name}")
             assert lab.get(host, "/api/v1/jobs/with-three?stale=allow")["name"] == "with-three"
-        story.echo(f"{unlucky[0].name} and {unlucky[1].name} down: the others go on")
+        scenario.echo(f"{unlucky[0].name} and {unlucky[1].name} down: the others go on")
 
-        third = story.rng.choice(left)
+        third = scenario.rng.choice(left)
         left.remove(third)
         all_at_once(lab, "kill", [third])
         for host in left:
             wait_for(lambda h=host: says_no_quorum(lab, h, cookie), 60, f"{host.name} to say it")
-            story.echo(f"{third.name} down as well: {host.name} says it in API, CLI and page")
+            scenario.echo(f"{third.name} down as well: {host.name} says it in API, CLI and page")
         all_at_once(lab, "boot", [*unlucky, third])
         for host in lab.hosts:
             wait_for(lambda h=host: lab.is_ready(h), 180, f"{host.name} to serve again")
         for host in lab.hosts:
             assert creates(lab, host, f"again-by-{host.name}")
-    assert broken_promises(story, ticking) == []
+    assert broken_promises(scenario, ticking) == []
 
 
 def creates(lab, host, name):

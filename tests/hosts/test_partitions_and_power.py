@@ -7,9 +7,10 @@ of faults is gone through (1).
 import os
 
 import pytest
-from hosts_faults import deaf, isolated, mute, parted, paused, shattered, without_power
-from hosts_promises import broken_promises, prepare
-from hosts_story import others
+
+from tests.hosts.faults import deaf, isolated, mute, parted, paused, shattered, without_power
+from tests.hosts.guarantees import broken_promises, prepare
+from tests.hosts.scenario import others
 
 pytestmark = pytest.mark.slow
 
@@ -19,22 +20,22 @@ SHORT, LONG, FOR_LOST = 8, 20, 75
 
 
 @pytest.fixture(scope="module")
-def ticking(story):
-    return prepare(story)
+def ticking(scenario):
+    return prepare(scenario)
 
 
-def a_follower(story):
-    return story.rng.choice(others(story.lab, story.lab.leader()))
+def a_follower(scenario):
+    return scenario.rng.choice(others(scenario.lab, scenario.lab.leader()))
 
 
-def partitions(story):
+def partitions(scenario):
     """Yield faults of the network, each made for who leads when its turn comes."""
-    lab, rng = story.lab, story.rng
+    lab, rng = scenario.lab, scenario.rng
     for _ in range(ROUNDS):
         for make in (isolated, deaf, mute):
             yield make(lab, lab.leader(), rng.choice((SHORT, LONG)))
-            yield make(lab, a_follower(story), rng.choice((SHORT, LONG)))
-        yield parted(lab, lab.leader(), a_follower(story), LONG)
+            yield make(lab, a_follower(scenario), rng.choice((SHORT, LONG)))
+        yield parted(lab, lab.leader(), a_follower(scenario), LONG)
         one, other = others(lab, lab.leader())
         yield parted(lab, one, other, LONG)
         yield shattered(lab, SHORT)
@@ -43,25 +44,25 @@ def partitions(story):
         yield isolated(lab, lab.leader(), SHORT)
 
 
-def pauses(story):
-    lab = story.lab
+def pauses(scenario):
+    lab = scenario.lab
     for _ in range(ROUNDS):
         yield paused(lab, [lab.leader()], SHORT)
         yield paused(lab, [lab.leader()], LONG)
-        yield paused(lab, [a_follower(story)], LONG)
+        yield paused(lab, [a_follower(scenario)], LONG)
         yield paused(lab, others(lab, lab.leader()), LONG)
-        yield paused(lab, [lab.leader(), a_follower(story)], LONG)
+        yield paused(lab, [lab.leader(), a_follower(scenario)], LONG)
         yield paused(lab, lab.hosts, SHORT)
         yield paused(lab, lab.hosts, FOR_LOST)
         yield paused(lab, [lab.leader()], FOR_LOST)
 
 
-def power_cuts(story):
-    lab = story.lab
+def power_cuts(scenario):
+    lab = scenario.lab
     for _ in range(ROUNDS):
         yield without_power(lab, [lab.leader()], 2)
-        yield without_power(lab, [a_follower(story)], LONG)
-        yield without_power(lab, [lab.leader(), a_follower(story)], 5)
+        yield without_power(lab, [a_follower(scenario)], LONG)
+        yield without_power(lab, [lab.leader(), a_follower(scenario)], 5)
         yield without_power(lab, others(lab, lab.leader()), 5)
         for seconds in (1, 3, 5, SHORT, LONG):
             yield without_power(lab, lab.hosts, seconds)
@@ -69,10 +70,10 @@ def power_cuts(story):
 
 
 @pytest.mark.parametrize("faults", [partitions, pauses, power_cuts], ids=lambda f: f.__name__)
-def test_what_was_acknowledged_is_there_once_and_no_tick_starts_twice(story, ticking, faults):
-    before = len(story.recoveries)
-    with story.clients():
-        for fault in faults(story):
-            story.suffer(fault)
-    story.report(story.recoveries[before:])
-    assert broken_promises(story, ticking) == []
+def test_what_was_acknowledged_is_there_once_and_no_tick_starts_twice(scenario, ticking, faults):
+    before = len(scenario.recoveries)
+    with scenario.clients():
+        for fault in faults(scenario):
+            scenario.suffer(fault)
+    scenario.report(scenario.recoveries[before:])
+    assert broken_promises(scenario, ticking) == []

@@ -9,7 +9,8 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from ssh_hosts import Lab, wait_for
+
+from tests.support.system.ssh_hosts import Lab, wait_for
 
 pytestmark = pytest.mark.slow
 

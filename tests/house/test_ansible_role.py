@@ -1,10 +1,9 @@
 """The Ansible playbooks work from a copy of their directory, without the rest of the repository."""
 
-from pathlib import Path
-
 import yaml
 
-ROOT = Path(__file__).parents[2]
+from tests import ROOT
+
 PLAYBOOKS = ROOT / "deploy" / "ansible"
 SIGNING = PLAYBOOKS / "roles/croncord/module_utils/croncord_signing.py"
 AUTHORITY = ROOT / "croncord" / "tls" / "authority.py"

@@ -6,12 +6,13 @@ import shlex
 from functools import cache
 from pathlib import Path
 
-import access_table
 import pytest
-from command_lines import commands_in, is_refused
-from releases import releases
 
-ROOT = Path(__file__).parents[2]
+from tests import ROOT
+from tests.support.command_lines import commands_in, is_refused
+from tests.support.releases import releases
+from tests.support.web import access_table
+
 DOCS = ROOT / "docs"
 PAGES = [
     ROOT / "README.md",
@@ -66,7 +67,7 @@ def test_the_page_of_the_api_is_as_its_script_makes_it():
 
 def test_who_may_do_what_is_told_as_it_is_tested():
     assert access_table.table() in (DOCS / "access-control.md").read_text(), (
-        "run python tests/support/access_table.py"
+        "run python -m tests.support.web.access_table"
     )
 
 

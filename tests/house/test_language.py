@@ -2,14 +2,12 @@
 
 import ast
 import re
-from pathlib import Path
 
 import pytest
 
 from croncord.features.web import ENDPOINTS
 from croncord.web.api.openapi import describe
-
-ROOT = Path(__file__).parents[2]
+from tests import ROOT
 
 REJECTED = {
     r"(is|are|was|were|be|been) told|tells? nobody": "notify, report, log or print",

@@ -3,7 +3,6 @@
 import re
 import textwrap
 import tomllib
-from pathlib import Path
 
 import pytest
 
@@ -12,8 +11,8 @@ from croncord.config.settings import Settings
 from croncord.domain.model import JobSpec
 from croncord.net.proxies import PROXY_VARIABLES
 from croncord.tls.trust import CA_VARIABLES
+from tests import ROOT
 
-ROOT = Path(__file__).parents[2]
 README = (ROOT / "README.md").read_text()
 JOBS = (ROOT / "docs" / "jobs.md").read_text()
 SETTINGS = (ROOT / "docs" / "configuration.md").read_text()

@@ -6,9 +6,10 @@ import lzma
 import re
 
 import pytest
-from released_surface import losses
-from releases import releases
-from surface_of_release import surface
+
+from tests.recording.surface_of_release import surface
+from tests.support.released_surface import losses
+from tests.support.releases import releases
 
 
 @pytest.mark.parametrize("release", releases(), ids=lambda release: release.name)

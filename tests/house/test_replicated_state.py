@@ -2,10 +2,17 @@
 
 import re
 
-from test_structure import MODULES, PACKAGE, ROOT, SYSTEM_ACCESS, forbid_imports, imports, is_in
-
 from croncord.domain.feature_level import FIRST_RELEASES, LEVEL, Rule
 from croncord.state.commands import COMMAND_TYPES
+from tests.house.test_structure import (
+    MODULES,
+    PACKAGE,
+    ROOT,
+    SYSTEM_ACCESS,
+    forbid_imports,
+    imports,
+    is_in,
+)
 
 LINE = "# Replicated state: CONTRIBUTING.md says how to change it.\n"
 HARMLESS = {"croncord", "croncord.raft", "croncord.state", "croncord.errors"}

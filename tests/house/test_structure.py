@@ -5,11 +5,10 @@ import re
 from collections import Counter
 from functools import cache
 from graphlib import TopologicalSorter
-from pathlib import Path
 
 from croncord.features import FEATURES
+from tests import ROOT
 
-ROOT = Path(__file__).parents[2]
 PACKAGE = ROOT / "croncord"
 MODULES = {
     ".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__"): path
@@ -219,9 +218,3 @@ def test_every_module_has_a_docstring():
     assert [
         name for name, path in MODULES.items() if not ast.get_docstring(ast.parse(path.read_text()))
     ] == []
-
-
-def test_test_files_have_unique_names():
-    """Without packages, pytest cannot collect two files of one name, and says so only in a full run."""
-    names = Counter(path.name for path in ROOT.glob("tests/**/test_*.py"))
-    assert not [name for name, count in names.items() if count > 1]

@@ -2,7 +2,8 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from prerequisites import require
+
+from tests.support.prerequisites import require
 
 
 @pytest.fixture(scope="session")

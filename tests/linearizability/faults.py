@@ -2,9 +2,9 @@
 
 import signal
 
-from fleet import Fleet, FleetNode, wait_for
-from raft_links import Links
-from workload import Workload
+from tests.linearizability.workload import Workload
+from tests.support.nodes.fleet import Fleet, FleetNode, wait_for
+from tests.support.nodes.raft_links import Links
 
 WRITES = 10
 """For each available node, during and after each fault."""

@@ -1,8 +1,16 @@
 """The checker accepts what the manual allows, and nothing else."""
 
 import pytest
-from history import Inconclusive, Job, NotLinearizable, Request, check_coverage, check_linearizable
 from msgspec.structs import replace
+
+from tests.linearizability.history import (
+    Inconclusive,
+    Job,
+    NotLinearizable,
+    Request,
+    check_coverage,
+    check_linearizable,
+)
 
 pytestmark = pytest.mark.slow
 

@@ -4,11 +4,17 @@ import os
 import random
 
 import pytest
-from faults import Faults
-from fleet import Fleet, FleetNode, free_ports
-from history import NotLinearizable, check_coverage, check_linearizable, count_outcomes
-from raft_links import Links
-from workload import Workload
+
+from tests.linearizability.faults import Faults
+from tests.linearizability.history import (
+    NotLinearizable,
+    check_coverage,
+    check_linearizable,
+    count_outcomes,
+)
+from tests.linearizability.workload import Workload
+from tests.support.nodes.fleet import Fleet, FleetNode, free_ports
+from tests.support.nodes.raft_links import Links
 
 pytestmark = [pytest.mark.slow, pytest.mark.cluster]
 

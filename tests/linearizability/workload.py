@@ -8,8 +8,9 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import msgspec
-from fleet import Fleet, FleetNode, wait_for
-from history import Job, Outcome, Request
+
+from tests.linearizability.history import Job, Outcome, Request
+from tests.support.nodes.fleet import Fleet, FleetNode, wait_for
 
 SHARED_JOBS = ["shared-1", "shared-2"]
 ROAMING_CLIENTS = 8

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 import yaml
-from container_engine import CONTAINER_FILES, DATA_DIR, header_commands, run
 
 from croncord.client.connection import local_data_dir
 from croncord.config.loading import load_settings
 from croncord.daemon.container_init import EXIT_DELAY
+from tests.support.system.container_engine import CONTAINER_FILES, DATA_DIR, header_commands, run
 
 COMPOSE = CONTAINER_FILES / "compose.yaml"
 IMAGE = (CONTAINER_FILES / "Containerfile").read_text()

@@ -6,8 +6,9 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from debian_packages import next_release
-from manual import blocks
+
+from tests.support.manual import blocks
+from tests.support.system.debian_packages import next_release
 
 ROOT = Path(__file__).parents[2]
 

@@ -7,9 +7,10 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from debian_packages import run
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
+
+from tests.support.system.debian_packages import run
 
 ROOT = Path(__file__).parents[2]
 

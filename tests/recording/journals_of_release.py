@@ -9,39 +9,35 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from replay import Journal, write_journals
-from scene import SCENES, Recorded, Scene
-
-import croncord
 from croncord.state.commands import encode_command
+from tests.recording.replay import Journal, write_journals
+from tests.recording.scene import SCENES, Recorded, Scene
 
 SEEDS = (1, 3, 5, 14)
-"""Stories of the release's own simulation: small ones that differ."""
+"""Small scenarios of the cluster simulation that differ."""
 LOOK_EVERY = 25
 
 
 def scenes(level: int) -> Iterator[Journal]:
     """Play every scene in a cluster at a level; those with what came later are left out."""
-    modules = ["scenes_of_jobs", "scenes_of_runs", "scenes_of_access", "scenes_of_notices"]
+    modules = ["scenes_of_jobs", "scenes_of_runs", "scenes_of_access", "scenes_of_notifications"]
     for number in range(2, level + 1):
         found = Path(__file__).parent.glob(f"scenes_since_{number}*.py")
         modules += sorted(path.stem for path in found)
     Scene.LEVEL = level
     for name in modules:
-        importlib.import_module(name)
-        for play in SCENES[name]:
+        module = importlib.import_module(f"tests.recording.{name}")
+        for play in SCENES[module.__name__]:
             yield play.__name__, play().steps
 
 
 def stories() -> Iterator[Journal]:
-    """Have the cluster simulation of the release tell what was agreed in some of its stories."""
-    tests = Path(croncord.__file__).parents[1] / "tests"
-    sys.path[:0] = [str(tests), str(tests / "support"), str(tests / "simulation")]
-    from cluster_story import plan_of, run_story  # noqa: PLC0415 - that of the release
+    """Yield the committed commands of simulated clusters. Older releases cannot run this simulation."""
+    from tests.simulation.cluster_scenario import plan_of, run_scenario  # noqa: PLC0415
 
     logging.disable()  # what fails on purpose is no news
     for seed in SEEDS:
-        story, _ = run_story(plan_of(seed))
+        story, _ = run_scenario(plan_of(seed))
         agreed = story.world.account.applied
         told = Recorded()
         for number, applied in enumerate(agreed, 1):

@@ -1,7 +1,7 @@
 """The data directory of a node of a release, and a backup of it, with what its API said of them.
 
 The node is a real one. It lives as a user's does: jobs that succeed, fail, are tried again and follow
-each other, secrets, people, channels; at its end a script is still running. `life_since_2` has what it does
+each other, secrets, people, channels; at its end a script is still running. `activity_since_2` has what it does
 besides since that level.
 """
 
@@ -12,10 +12,11 @@ import time
 from collections.abc import Iterable
 from pathlib import Path
 
-import life_since_2
 import psutil
-from fleet import TOKEN, Fleet, FleetNode, wait_for
-from releases import Release
+
+from tests.recording import activity_since_2
+from tests.support.nodes.fleet import TOKEN, Fleet, FleetNode, wait_for
+from tests.support.releases import Release
 
 _CODE = """
 from croncord.__main__ import main
@@ -44,7 +45,7 @@ ASKED = (
 )
 """What must be answered as it was, by a node of any level."""
 
-LEFT_OPEN = ("hangs", *life_since_2.LEFT_OPEN)
+LEFT_OPEN = ("hangs", *activity_since_2.LEFT_OPEN)
 """Jobs of which a run is not over when the node ends."""
 PASSWORD = "correct horse battery"
 WHOLE = {
@@ -98,7 +99,7 @@ class RecordedFleet(Fleet):
 
 def whole(level: int) -> dict:
     """Return a job with all fields that a level knows."""
-    return WHOLE if level < 2 else life_since_2.whole(WHOLE)
+    return WHOLE if level < 2 else activity_since_2.whole(WHOLE)
 
 
 def live(fleet: Fleet, level: int) -> dict[str, str]:
@@ -141,11 +142,11 @@ def live(fleet: Fleet, level: int) -> dict[str, str]:
     assert node.call("DELETE", "/api/v1/jobs/gone").status == 204
     keys = {}
     if level >= 2:
-        keys = life_since_2.settle(
+        keys = activity_since_2.settle(
             node, {"kind": "command", "command": "page"}, {"channels": ["page"]}
         )
-        life_since_2.use(fleet, node, keys)
-        life_since_2.leave_open(fleet, node)
+        activity_since_2.use(fleet, node, keys)
+        activity_since_2.leave_open(fleet, node)
     fleet.wait_run(run("hangs"), "running")
     wait_for((node.data_dir / "raft" / "snapshot").exists, 30, "a snapshot")
     wait_for(lambda: not _is_busy(node), 30, "what follows to be over")
@@ -162,7 +163,7 @@ def _is_busy(node: FleetNode) -> bool:
 
 def asked(node: FleetNode, level: int) -> list[str]:
     """Return what a node of a level is asked for."""
-    return [*ASKED, *(life_since_2.asked(node) if level >= 2 else ())]
+    return [*ASKED, *(activity_since_2.asked(node) if level >= 2 else ())]
 
 
 def answers(node: FleetNode, paths: Iterable[str]) -> dict:
@@ -170,7 +171,7 @@ def answers(node: FleetNode, paths: Iterable[str]) -> dict:
     told = {path: node.get(path) for path in paths}
     runs = [run["id"] for run in told[ASKED[1]]["items"] if run["state"] in ("succeeded", "failed")]
     texts = {run: f"/api/v1/runs/{run}/log" for run in runs}
-    texts |= {path: path for path in life_since_2.files(told)}
+    texts |= {path: path for path in activity_since_2.files(told)}
     outputs = {name: node.call("GET", path).body.decode() for name, path in texts.items()}
     return {"asked": told, "outputs": outputs}
 

@@ -1,4 +1,4 @@
-"""Record what a release keeps and promises: `.venv/bin/python tests/recording/record.py COMMIT LEVEL`.
+"""Record what a release keeps and promises: `.venv/bin/python -m tests.recording.record COMMIT LEVEL`.
 
 LEVEL is the newest level of the replicated state that it knows. Adds the release to the list, if it is not
 in it, and writes `tests/data/releases/COMMIT`; the README there says what the files are. The same command
@@ -11,14 +11,11 @@ import lzma
 import re
 import shutil
 import subprocess
-import sys
 import tempfile
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "support"))
-
-from node_of_release import record
-from releases import LIST, ROOT, Release, releases
+from tests.recording.node_of_release import record
+from tests.support.releases import LIST, ROOT, Release, releases
 
 HERE = Path(__file__).parent
 

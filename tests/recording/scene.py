@@ -7,7 +7,6 @@ from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 
 import msgspec
-from replay import Step
 
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.node_model import Node
@@ -31,6 +30,7 @@ from croncord.state.runs.scheduling import (
 )
 from croncord.state.snapshot import copy_state
 from croncord.state.state import ClusterState, Outcome
+from tests.recording.replay import Step
 
 NOON = datetime(2026, 11, 24, 12, 0, tzinfo=UTC)
 MINUTE = timedelta(minutes=1)

@@ -2,9 +2,6 @@
 
 from datetime import timedelta
 
-from scene import NOON, Scene, at, node, scene
-from scenes_of_jobs import secret, webhook
-
 from croncord.domain.auth.credentials import Account, Grant, Link, Token, User
 from croncord.domain.model import SavedView, Target
 from croncord.domain.node_model import JoinToken, RemovedNode
@@ -25,6 +22,8 @@ from croncord.state.cluster.settings import InitCluster, PauseCluster
 from croncord.state.notifications.channels import PutChannel, SetNotifySettings
 from croncord.state.saved_views import DeleteView, PutView
 from croncord.state.secrets import DeleteSecret, PutSecret, Reseal, Resealed
+from tests.recording.scene import NOON, Scene, at, node, scene
+from tests.recording.scenes_of_jobs import secret, webhook
 
 
 @scene

@@ -2,8 +2,6 @@
 
 from datetime import timedelta
 
-from scene import MINUTE, NOON, Scene, at, node, scene
-
 from croncord.domain.auth.credentials import Secret
 from croncord.domain.calendar_model import CalendarSpec, Period
 from croncord.domain.model import Dependency, JobSpec, Limits, Misfire, Retention, Retries, Target
@@ -16,6 +14,7 @@ from croncord.state.notifications.channels import PutChannel
 from croncord.state.runs.kills import RequestKill
 from croncord.state.runs.scheduling import DecideTicks, Decision
 from croncord.state.secrets import PutSecret
+from tests.recording.scene import MINUTE, NOON, Scene, at, node, scene
 
 FIELDS = {
     "description": "Copies the books",

@@ -2,8 +2,6 @@
 
 from datetime import timedelta
 
-from scene import MINUTE, Scene, node, scene
-
 from croncord.domain.model import Retries, Target
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import LogInfo, Messages, Run
@@ -14,6 +12,7 @@ from croncord.state.runs.kills import ReportKill, RequestKill
 from croncord.state.runs.logs import CloseLogs, LogClosure
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.runs.scheduling import AssignRuns
+from tests.recording.scene import MINUTE, Scene, node, scene
 
 LOG = LogInfo(bytes=20, lines=2, sha256="ab" * 32, complete=True)
 

@@ -3,10 +3,6 @@
 from datetime import timedelta
 
 import msgspec
-from scene import NOON, Scene, at, node, scene
-from scenes_of_jobs import webhook
-from scenes_of_notices import listened
-from scenes_of_runs import lost
 
 from croncord.domain.auth.credentials import JobAddress
 from croncord.domain.calendar_model import CalendarSource, CalendarSpec, Period
@@ -45,6 +41,10 @@ from croncord.state.runs.trials import TryJob
 from croncord.state.saved_views import PutView
 from croncord.state.webhooks import PutJobAddress, WithdrawJobAddress
 from croncord.state.workflows.reruns import ContinueFlow
+from tests.recording.scene import NOON, Scene, at, node, scene
+from tests.recording.scenes_of_jobs import webhook
+from tests.recording.scenes_of_notifications import listened
+from tests.recording.scenes_of_runs import lost
 
 
 @scene

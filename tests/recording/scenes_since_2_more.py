@@ -2,10 +2,6 @@
 
 from datetime import timedelta
 
-from scene import NOON, Scene, scene
-from scenes_of_notices import listened
-from scenes_of_runs import lost
-
 from croncord.domain.auth.credentials import JobAddress, Link
 from croncord.domain.calendar_model import CalendarSource, CalendarSpec
 from croncord.domain.model import Dependency, Job, Retries, Target
@@ -29,6 +25,9 @@ from croncord.state.runs.manual import TriggerRun
 from croncord.state.secrets import Reseal, Resealed
 from croncord.state.webhooks import PutJobAddress
 from croncord.state.workflows.reruns import ContinueFlow
+from tests.recording.scene import NOON, Scene, scene
+from tests.recording.scenes_of_notifications import listened
+from tests.recording.scenes_of_runs import lost
 
 HOUR = timedelta(hours=1)
 

@@ -1,10 +1,10 @@
 """What came with level 3."""
 
 import msgspec
-from scene import NOON, Scene, at, scene
 
 from croncord.state.cluster.clock import NextTick, RescheduleJobs
 from croncord.state.jobs import PutJob
+from tests.recording.scene import NOON, Scene, at, scene
 
 
 @scene

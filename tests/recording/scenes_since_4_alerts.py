@@ -1,13 +1,12 @@
 """Alerts since feature level 4: dropped runs, and deadlines of jobs that have no run."""
 
-from scene import MINUTE, NOON, Scene, scene
-from scenes_of_notices import listened
-
 from croncord.domain.model import Dependency
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.state.notifications.alerts import MissedDeadline
 from croncord.state.notifications.timed_alerts import RaiseAlarms
 from croncord.state.runs.backfills import Backfill
+from tests.recording.scene import MINUTE, NOON, Scene, scene
+from tests.recording.scenes_of_notifications import listened
 
 
 @scene

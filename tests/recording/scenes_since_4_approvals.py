@@ -1,7 +1,5 @@
 """Approvals since feature level 4: workflows, kills, delayed runs and the owners of tokens."""
 
-from scene import MINUTE, Scene, scene
-
 from croncord.domain.auth.credentials import Grant, JobAddress, Token, User
 from croncord.domain.model import Dependency, Parameter, Target
 from croncord.domain.runs.lifecycle import RunState
@@ -13,6 +11,7 @@ from croncord.state.runs.approvals import DecideApproval
 from croncord.state.runs.delayed import BeginLaterRuns
 from croncord.state.runs.kills import RequestKill
 from croncord.state.webhooks import PutJobAddress
+from tests.recording.scene import MINUTE, Scene, scene
 
 
 def _active(cluster: Scene, name: str) -> Run:

@@ -1,10 +1,9 @@
 """Audit entries since feature level 4: events, the inputs of runs, and the node of an admin token."""
 
-from scene import Scene, scene
-
 from croncord.domain.model import JobSpec, Parameter
 from croncord.state.audit import RecordEvent
 from croncord.state.runs.trials import TryJob
+from tests.recording.scene import Scene, scene
 
 
 @scene

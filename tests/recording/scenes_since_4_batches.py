@@ -1,13 +1,13 @@
 """Changes of many jobs since feature level 4."""
 
 import msgspec
-from scene import MINUTE, Scene, scene
 
 from croncord.domain.model import Dependency, JobSpec
 from croncord.state.jobs import DeleteJob, PutJob
 from croncord.state.plans.batch import ApplyJobs, JobBatch
 from croncord.state.plans.new_times import NewTimes
 from croncord.state.plans.staging import DiscardParts, StagePart
+from tests.recording.scene import MINUTE, Scene, scene
 
 
 @scene

@@ -1,13 +1,13 @@
 """Business calendars since feature level 4."""
 
 from msgspec.structs import replace
-from scene import Scene, at, scene
 
 from croncord.domain.calendar_model import CalendarSpec
 from croncord.domain.model import BusinessDays, MovedTimes
 from croncord.state.business_days import JobMove
 from croncord.state.calendars import DeleteCalendar, PutCalendar
 from croncord.state.jobs import PutJob
+from tests.recording.scene import Scene, at, scene
 
 
 @scene

@@ -1,11 +1,10 @@
 """Node capabilities, since feature level 4."""
 
-from scene import Scene, node, scene
-
 from croncord.domain.auth.credentials import Secret
 from croncord.domain.model import Container, Target
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.secrets import PutSecret
+from tests.recording.scene import Scene, node, scene
 
 
 @scene

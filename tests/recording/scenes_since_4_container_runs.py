@@ -1,10 +1,9 @@
 """Records of container runs: the image, its digest, and the confirmation of a kill."""
 
-from scene import Scene, node, scene
-
 from croncord.domain.model import Container, Retries
 from croncord.domain.runs.lifecycle import RunState
 from croncord.state.runs.kills import RequestKill
+from tests.recording.scene import Scene, node, scene
 
 
 @scene

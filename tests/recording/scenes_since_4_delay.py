@@ -2,11 +2,10 @@
 
 from datetime import timedelta
 
-from scene import Scene, scene
-from scenes_of_notices import listened
-
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.state.notifications.timed_alerts import RaiseAlarms
+from tests.recording.scene import Scene, scene
+from tests.recording.scenes_of_notifications import listened
 
 
 @scene

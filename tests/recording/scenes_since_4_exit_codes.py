@@ -1,14 +1,13 @@
 """Exit codes and `@after-end` since feature level 4."""
 
-from scene import Scene, scene
-from scenes_of_notices import listened
-
 from croncord.domain.model import Dependency, ExitCodes, Notify, Retries
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import Messages, run_id
 from croncord.state.cluster.settings import PauseCluster
 from croncord.state.jobs import PauseJob
 from croncord.state.runs.scheduling import Decision
+from tests.recording.scene import Scene, scene
+from tests.recording.scenes_of_notifications import listened
 
 
 @scene

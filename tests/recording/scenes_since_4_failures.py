@@ -1,10 +1,9 @@
 """Acknowledgment of failures, since feature level 4."""
 
-from scene import Scene, scene
-from scenes_of_notices import listened
-
 from croncord.domain.runs.lifecycle import RunState
 from croncord.state.runs.acknowledgments import AcknowledgeFailure
+from tests.recording.scene import Scene, scene
+from tests.recording.scenes_of_notifications import listened
 
 
 @scene

@@ -1,10 +1,9 @@
 """Fan-out over the items of an upstream job, since feature level 4."""
 
-from scene import Scene, scene
-from scenes_of_notices import listened
-
 from croncord.domain.model import Dependency, ForEach
 from croncord.domain.runs.record import Messages
+from tests.recording.scene import Scene, scene
+from tests.recording.scenes_of_notifications import listened
 
 
 @scene

@@ -2,11 +2,10 @@
 
 from datetime import date
 
-from scene import Scene, scene
-
 from croncord.domain.model import WaitCondition
 from croncord.state.waiting.commands import BeginWaits, WaitPlan
 from croncord.state.waiting.file_conditions import Finding, ReportFiles
+from tests.recording.scene import Scene, scene
 
 DAY = date(2025, 12, 31)
 

@@ -1,10 +1,9 @@
 """Inputs since feature level 4: encrypted and rejected outputs, and renamed parameters."""
 
-from scene import MINUTE, Scene, scene
-
 from croncord.domain.model import Parameter
 from croncord.domain.runs.record import Messages
 from croncord.state.runs.delayed import BeginLaterRuns
+from tests.recording.scene import MINUTE, Scene, scene
 
 
 @scene

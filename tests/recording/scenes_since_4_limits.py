@@ -1,12 +1,11 @@
 """Limits for each caller since feature level 4, and the last use of API tokens."""
 
-from scene import Scene, scene
-from scenes_of_notices import listened
-
 from croncord.domain.auth.credentials import JobAddress, Token
 from croncord.state.auth.tokens import PutToken, RecordTokenUse
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.webhooks import PutJobAddress, RecordThrottling
+from tests.recording.scene import Scene, scene
+from tests.recording.scenes_of_notifications import listened
 
 
 @scene

@@ -1,10 +1,9 @@
 """Unconfirmed email and OAuth for SMTP, since feature level 4."""
 
-from scene import Scene, scene
-from scenes_of_notices import listened
-
 from croncord.domain.notifications.model import Smtp, SmtpOAuth
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries, SendTest
+from tests.recording.scene import Scene, scene
+from tests.recording.scenes_of_notifications import listened
 
 
 @scene

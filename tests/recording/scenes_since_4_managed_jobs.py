@@ -1,8 +1,6 @@
 """Managed jobs since feature level 4: rejected edits, overrides and drift."""
 
 from msgspec.structs import replace
-from scene import Scene, scene
-from scenes_of_notices import listened
 
 from croncord.domain.model import Dependency
 from croncord.domain.source_model import ManagedJob, SourceSpec
@@ -11,6 +9,8 @@ from croncord.state.sources.apply import ApplySource
 from croncord.state.sources.commands import PutSource
 from croncord.state.sources.managed_jobs import RecordChange
 from croncord.state.sources.table import SOURCES
+from tests.recording.scene import Scene, scene
+from tests.recording.scenes_of_notifications import listened
 
 
 @scene

@@ -1,14 +1,14 @@
 """External runs since feature level 4: run IDs, logs, alerts and timeouts."""
 
 import msgspec
-from scene import Scene, scene
-from scenes_of_notices import listened
 
 from croncord.domain.auth.credentials import JobAddress
 from croncord.domain.model import Dependency, Job, Notify
 from croncord.domain.runs.record import LogInfo
 from croncord.state.heartbeats import AttachPingLog, CheckExternalRuns, PingUrlCheck, RecordPing
 from croncord.state.webhooks import PutJobAddress, WithdrawJobAddress
+from tests.recording.scene import Scene, scene
+from tests.recording.scenes_of_notifications import listened
 
 
 def _ping_url(cluster: Scene, job: Job) -> dict[str, str]:

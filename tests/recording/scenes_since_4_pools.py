@@ -1,11 +1,10 @@
 """Reserved nodes, members without jobs and ephemeral workers, since feature level 4."""
 
-from scene import Scene, node, scene
-
 from croncord.domain.model import Dependency, Target
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.state.cluster.nodes import MarkNodes, PutNode, RemoveNode
 from croncord.state.cluster.workers import ReserveNode
+from tests.recording.scene import Scene, node, scene
 
 EVERY_NODE = Target(every_node=True)
 

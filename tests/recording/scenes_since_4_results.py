@@ -1,9 +1,8 @@
 """Job results since feature level 4: the newest run of each node."""
 
-from scene import Scene, scene
-
 from croncord.domain.model import Target
 from croncord.domain.runs.lifecycle import Reason, RunState
+from tests.recording.scene import Scene, scene
 
 
 @scene

@@ -1,10 +1,9 @@
 """Job rights since feature level 4: foreign tags and suspended dependencies."""
 
-from scene import Scene, scene
-
 from croncord.domain.model import Dependency, Job, Parameter
 from croncord.domain.runs.record import GivenSecret
 from croncord.state.jobs import DeleteJob, PutJob
+from tests.recording.scene import Scene, scene
 
 
 def save(cluster: Scene, job: Job, **fields) -> None:

@@ -1,8 +1,5 @@
 """Rolling runs, since feature level 4."""
 
-from scene import Scene, scene
-from scenes_of_notices import listened
-
 from croncord.domain.model import Dependency, ForEach, Rollout
 from croncord.domain.runs.group_verdict import Tally
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -12,6 +9,8 @@ from croncord.state.groups.repeating import GroupRepetition, RepeatedMember
 from croncord.state.runs.claims import Claim
 from croncord.state.runs.reconnecting import ReconnectRuns
 from croncord.state.workflows.reruns import ContinueFlow
+from tests.recording.scene import Scene, scene
+from tests.recording.scenes_of_notifications import listened
 
 
 def begun(rollout: Rollout, **fields):

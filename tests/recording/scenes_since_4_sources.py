@@ -1,14 +1,13 @@
 """Git sources since feature level 4: settings, status, notifications and applied commits."""
 
-from scene import Scene, scene
-from scenes_of_notices import listened
-
 from croncord.domain.source_model import ManagedJob, PendingCommit, SourceCredential, SourceSpec
 from croncord.state.secrets import Reseal, Resealed
 from croncord.state.sources.apply import ApplySource
 from croncord.state.sources.commands import DeleteSource, PutSource, RecordSource
 from croncord.state.sources.managed_jobs import RecordChange
 from croncord.state.sources.table import SOURCES
+from tests.recording.scene import Scene, scene
+from tests.recording.scenes_of_notifications import listened
 
 
 @scene

@@ -2,9 +2,6 @@
 
 from datetime import date, timedelta
 
-from scene import Scene, scene
-from scenes_of_notices import listened
-
 from croncord.domain.model import WaitCondition
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
@@ -18,6 +15,8 @@ from croncord.state.waiting.commands import (
     WaitPlan,
 )
 from croncord.state.waiting.date_results import DateResult
+from tests.recording.scene import Scene, scene
+from tests.recording.scenes_of_notifications import listened
 
 DAY = date(2025, 12, 31)
 

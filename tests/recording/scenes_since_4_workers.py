@@ -1,7 +1,5 @@
 """Worker identities since feature level 4: join tokens, keys, labels and removal."""
 
-from scene import NOON, Scene, at, node, scene
-
 from croncord.domain.auth.credentials import Secret, User
 from croncord.domain.node_model import JoinToken
 from croncord.domain.runs.record import GivenSecret
@@ -20,6 +18,7 @@ from croncord.state.cluster.workers import (
     TakeIdentity,
 )
 from croncord.state.secrets import PutSecret, Reseal, Resealed
+from tests.recording.scene import NOON, Scene, at, node, scene
 
 
 def key(key_id: str) -> WorkerKey:

@@ -1,7 +1,6 @@
 """Workflows since feature level 4: joins over all nodes, inherited values, reruns and renames."""
 
 import msgspec
-from scene import Scene, scene
 
 from croncord.domain.auth.credentials import JobAddress
 from croncord.domain.model import Dependency, Parameter, Target
@@ -12,6 +11,7 @@ from croncord.state.jobs import PauseJob, PutJob
 from croncord.state.runs.backfills import Backfill, CancelBackfill
 from croncord.state.webhooks import PutJobAddress
 from croncord.state.workflows.reruns import ContinueFlow
+from tests.recording.scene import Scene, scene
 
 EVERY_NODE = Target(every_node=True)
 

@@ -5,7 +5,7 @@ import sys
 from collections.abc import Iterable
 from pathlib import Path
 
-from replay import Journal, read_journals, replayed
+from tests.recording.replay import Journal, read_journals, replayed
 
 
 def state_digests(journals: Iterable[Journal], level: int) -> list[str]:

@@ -8,9 +8,8 @@ import sys
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from replay import Journal, read_journals, replayed
-
 from croncord.state.audit import audit_entry
+from tests.recording.replay import Journal, read_journals, replayed
 
 
 def stored_text(journals: Iterable[Journal]) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""A cluster on real hosts, rolled out once for the whole story."""
+"""A cluster on real hosts, rolled out once for the whole scenario."""
 
 import os
 import shutil
@@ -6,7 +6,8 @@ import zipfile
 from pathlib import Path
 
 import pytest
-from ssh_hosts import Lab
+
+from tests.support.system.ssh_hosts import Lab
 
 
 @pytest.fixture(scope="module")

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests deployment on real hosts (about two hours on two cores). Needs root, and in
-# CRONCORD_TEST_HOSTS a program that makes the hosts; tests/support/ssh_hosts.py says what it must understand.
+# CRONCORD_TEST_HOSTS a program that makes the hosts; tests/support/system/ssh_hosts.py says what it must understand.
 #
 #   CRONCORD_TEST_HOSTS=/path/to/hosts tests/rollout/run.sh [pytest options]
 #

@@ -1,4 +1,4 @@
-"""The story of a cluster on real hosts: rolled out, used, unplugged, upgraded, removed.
+"""The scenario of a cluster on real hosts: rolled out, used, unplugged, upgraded, removed.
 
 The tests build on each other and run in the order in which they stand here.
 """
@@ -9,7 +9,8 @@ from collections import Counter
 from datetime import datetime, timedelta
 
 import pytest
-from ssh_hosts import ENDED, wait_for
+
+from tests.support.system.ssh_hosts import ENDED, wait_for
 
 pytestmark = pytest.mark.slow
 

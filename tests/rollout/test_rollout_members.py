@@ -8,8 +8,9 @@ import subprocess
 import sys
 
 import pytest
-from releases import releases
-from ssh_hosts import wait_for
+
+from tests.support.releases import releases
+from tests.support.system.ssh_hosts import wait_for
 
 pytestmark = pytest.mark.slow
 

@@ -4,8 +4,9 @@ The tests build on each other and run in the order in which they stand here.
 """
 
 import pytest
-from manual import blocks
-from ssh_hosts import Shell, wait_for
+
+from tests.support.manual import blocks
+from tests.support.system.ssh_hosts import Shell, wait_for
 
 pytestmark = pytest.mark.slow
 

@@ -10,8 +10,9 @@ import shutil
 from pathlib import Path
 
 import pytest
-from debian_packages import next_release
-from ssh_hosts import PLAYBOOKS, wait_for
+
+from tests.support.system.debian_packages import next_release
+from tests.support.system.ssh_hosts import PLAYBOOKS, wait_for
 
 pytestmark = pytest.mark.slow
 

@@ -3,7 +3,8 @@
 import re
 
 import pytest
-from ssh_hosts import wait_for
+
+from tests.support.system.ssh_hosts import wait_for
 
 pytestmark = pytest.mark.slow
 

@@ -11,10 +11,10 @@ from collections import Counter
 from datetime import datetime, timedelta
 
 import pytest
-from releases import releases
-from ssh_hosts import wait_for
 
 from croncord.domain.feature_level import LEVEL
+from tests.support.releases import releases
+from tests.support.system.ssh_hosts import wait_for
 
 pytestmark = pytest.mark.slow
 

@@ -5,9 +5,9 @@ Each run record is first compared with what its script did. The other rules can 
 
 from itertools import pairwise
 
-from batch_days import due_times
-from batch_group_rules import check_group
-from batch_history import (
+from tests.simulation.batch_days import due_times
+from tests.simulation.batch_group_rules import check_group
+from tests.simulation.batch_history import (
     FAILURE,
     NO_RETRY,
     SKEW_SECONDS,
@@ -17,10 +17,10 @@ from batch_history import (
     BatchRun,
     business_date,
 )
-from batch_launches import Evidence, Launch
-from batch_wait_rules import check_new_files, check_wait
-from workflow_checker import Report
-from workflow_history import Status
+from tests.simulation.batch_launches import Evidence, Launch
+from tests.simulation.batch_wait_rules import check_new_files, check_wait
+from tests.simulation.workflow_checker import Report
+from tests.simulation.workflow_history import Status
 
 _STARTING_RESULTS = {
     "success": {"success"},

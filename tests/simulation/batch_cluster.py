@@ -6,14 +6,13 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 
-from batch_history import SAMPLE_SECONDS, File
-from workflow_cluster import ServiceNode, ServiceWorld
-
 from croncord.features.waiting.history import ResultSearch
 from croncord.node.files.watcher import FileWatcher
 from croncord.protocol.file_checks import FileInfo, FileQuery, JobWatch, Listing
 from croncord.protocol.ports import LaunchRequest
 from croncord.scheduler.file_watches import follow_watches
+from tests.simulation.batch_history import SAMPLE_SECONDS, File
+from tests.simulation.workflow_cluster import ServiceNode, ServiceWorld
 
 _RECOVERY_SECONDS = 6.0
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator
 from datetime import date, timedelta
 
-from batch_history import START, BatchHistory
+from tests.simulation.batch_history import START, BatchHistory
 
 DAY_SECONDS = 86400
 DUE_SECONDS = 150

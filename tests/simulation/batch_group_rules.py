@@ -1,7 +1,7 @@
 """Checks the members and the pace of a run group against its processes."""
 
-from batch_history import NEVER, SKEW_SECONDS, SUCCESS_REASONS, Pace
-from batch_launches import FAILED, Evidence, Launch, share
+from tests.simulation.batch_history import NEVER, SKEW_SECONDS, SUCCESS_REASONS, Pace
+from tests.simulation.batch_launches import FAILED, Evidence, Launch, share
 
 
 def check_group(seen: Evidence, launch: Launch) -> None:

@@ -4,7 +4,7 @@ from bisect import bisect_left
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, timedelta
 
-from workflow_history import History, Request, RunRecord
+from tests.simulation.workflow_history import History, Request, RunRecord
 
 START = datetime(2026, 11, 24, 11, 59, 30, tzinfo=UTC)
 DAY_STARTS_AT = timedelta(hours=12, minutes=1)

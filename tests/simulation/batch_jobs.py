@@ -5,8 +5,8 @@ from dataclasses import asdict
 from datetime import timedelta
 from typing import Any
 
-from batch_days import EACH_BUSINESS_DAY, RULES
-from batch_history import (
+from tests.simulation.batch_days import EACH_BUSINESS_DAY, RULES
+from tests.simulation.batch_history import (
     DAY_STARTS_AT,
     FAILURE,
     NEVER,

@@ -4,8 +4,15 @@ from collections import defaultdict
 from dataclasses import dataclass
 from functools import cached_property
 
-from batch_history import NEVER, BatchHistory, BatchJob, BatchRequest, BatchRun, Process
-from workflow_checker import Report
+from tests.simulation.batch_history import (
+    NEVER,
+    BatchHistory,
+    BatchJob,
+    BatchRequest,
+    BatchRun,
+    Process,
+)
+from tests.simulation.workflow_checker import Report
 
 FAILED = ("failed", "timed_out", "lost")
 

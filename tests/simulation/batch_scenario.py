@@ -2,8 +2,8 @@
 
 Most seeds simulate two busy minutes. Every fifth simulates the days around the end of a month.
 
-python tests/simulation/batch_scenario.py 7          one seed
-python tests/simulation/batch_scenario.py 0 200      200 seeds, starting at 0
+python -m tests.simulation.batch_scenario 7          one seed
+python -m tests.simulation.batch_scenario 0 200      200 seeds, starting at 0
 """
 
 import asyncio
@@ -12,23 +12,22 @@ import sys
 from collections.abc import Iterator
 from datetime import date, timedelta
 
-from batch_checker import check
-from batch_cluster import BatchWorld
-from batch_days import DAY_SECONDS, DUE_SECONDS
-from batch_history import NEVER, START, BatchHistory, File, Process
-from batch_jobs import DATED_FILE, INBOX, busy_jobs, month_end_jobs
-from batch_workload import DATES, BatchUsers
-from cluster_loop import simulate
-from cluster_machine import Witness
-from cluster_world import Habits
-from workflow_checker import Report
-from workflow_scenario import act_during_faults, main, wait_until
-
 from croncord.domain.feature_level import LEVEL
 from croncord.scheduler.planner_input import PlannerTimeouts
 from croncord.state.groups.group import GROUPS
 from croncord.state.groups.handover import HANDOVERS
 from croncord.state.state import ClusterState
+from tests.simulation.batch_checker import check
+from tests.simulation.batch_cluster import BatchWorld
+from tests.simulation.batch_days import DAY_SECONDS, DUE_SECONDS
+from tests.simulation.batch_history import NEVER, START, BatchHistory, File, Process
+from tests.simulation.batch_jobs import DATED_FILE, INBOX, busy_jobs, month_end_jobs
+from tests.simulation.batch_workload import DATES, BatchUsers
+from tests.simulation.cluster_loop import simulate
+from tests.simulation.cluster_machine import Witness
+from tests.simulation.cluster_world import Habits
+from tests.simulation.workflow_checker import Report
+from tests.simulation.workflow_scenario import act_during_faults, main, wait_until
 
 _ACTIVE_SECONDS = 80
 _SCHEDULE_SECONDS = 125

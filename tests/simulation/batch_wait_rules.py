@@ -4,9 +4,16 @@ from collections import Counter
 from datetime import date
 from fnmatch import fnmatchcase
 
-from batch_days import shift
-from batch_history import SKEW_SECONDS, STEADY_SECONDS, BatchJob, BatchRun, File, business_date
-from batch_launches import Evidence, Launch
+from tests.simulation.batch_days import shift
+from tests.simulation.batch_history import (
+    SKEW_SECONDS,
+    STEADY_SECONDS,
+    BatchJob,
+    BatchRun,
+    File,
+    business_date,
+)
+from tests.simulation.batch_launches import Evidence, Launch
 
 _FILE_SECONDS = 13
 """Two checks that are five seconds apart, and the report."""

@@ -3,17 +3,16 @@
 from contextlib import suppress
 from datetime import date, timedelta
 
-from batch_days import DAY_SECONDS
-from batch_history import BatchRequest, BatchRun, business_date
-from batch_jobs import CALENDAR, api_fields, revision_fields
-from workflow_workload import USER, Users, parse_time, wait_result
-
 from croncord.errors import Conflict, VersionChanged
 from croncord.features.backfills.service import BackfillService
 from croncord.features.calendars.operations import CalendarDefinition
 from croncord.features.calendars.service import CalendarService
 from croncord.features.waiting.service import ReleaseService
 from croncord.operations.runs import KillBody, RunKill, RunRef, RunsQuery, RunView
+from tests.simulation.batch_days import DAY_SECONDS
+from tests.simulation.batch_history import BatchRequest, BatchRun, business_date
+from tests.simulation.batch_jobs import CALENDAR, api_fields, revision_fields
+from tests.simulation.workflow_workload import USER, Users, parse_time, wait_result
 
 DATES = tuple(business_date(0) + timedelta(days=days) for days in (-3, 0, 1))
 """The Friday before the simulation, and its two business dates."""

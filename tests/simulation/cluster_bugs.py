@@ -1,4 +1,4 @@
-"""Bugs to be found: each replaces one piece of the product while a story is played.
+"""Bugs to be found: each replaces one piece of the product while a scenario is played.
 
 They are the mistakes of our family of programs. A verifier that finds none of them checks nothing.
 """
@@ -10,8 +10,6 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 
 import msgspec
-from cluster_loop import LIFE
-from cluster_machine import SimulatedRunner
 
 from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import CronCordError
@@ -24,6 +22,8 @@ from croncord.state.runs import retries, scheduling
 from croncord.state.runs.claims import ClaimRuns
 from croncord.state.runs.results import FinishRuns
 from croncord.state.runs.scheduling import AssignRuns, DecideTicks
+from tests.simulation.cluster_loop import LIFE
+from tests.simulation.cluster_machine import SimulatedRunner
 
 Patch = Callable[[object, str, object], None]
 

@@ -1,10 +1,9 @@
 """Planted bugs about clocks that are wrong for a while."""
 
-from cluster_bugs import Patch, bug
-
 from croncord.clock import cluster
 from croncord.node.agent import starter
 from croncord.scheduler import planner
+from tests.simulation.cluster_bugs import Patch, bug
 
 
 @bug("unexplained", "no-recovery")

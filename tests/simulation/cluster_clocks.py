@@ -1,12 +1,11 @@
-"""The promises about clocks, checked over a whole story from the clocks as the world set them."""
+"""The promises about clocks, checked over a whole scenario from the clocks as the world set them."""
 
 from collections.abc import Iterator
 from datetime import timedelta
 
-from cluster_telling import seconds, told
-from cluster_world import SimulatedNode
-
 from croncord.state.runs.scheduling import DecideTicks
+from tests.simulation.cluster_descriptions import seconds, told
+from tests.simulation.cluster_world import SimulatedNode
 
 Found = Iterator[tuple[str, str]]
 AGREE_MS = 5000
@@ -21,10 +20,10 @@ def off_by_ms(node: SimulatedNode, since: float, until: float) -> int:
     return max((off for at, off in node.clock_sets if last <= at <= until), key=abs)
 
 
-def scripts_begin_in_time_by_their_own_clock(story) -> Found:
+def scripts_begin_in_time_by_their_own_clock(scenario) -> Found:
     """A script that asks for the date must not read that of the day before."""
-    account, nodes = story.world.account, story.world.nodes
-    for witness in story.world.witnesses:
+    account, nodes = scenario.world.account, scenario.world.nodes
+    for witness in scenario.world.witnesses:
         run, node = account.seen.get(witness.key.run_id), nodes.get(witness.node)
         if run is None or node is None or run.attempt != witness.key.attempt:
             continue
@@ -34,12 +33,12 @@ def scripts_begin_in_time_by_their_own_clock(story) -> Found:
             yield "early", f"began {early_ms:.0f} ms early by its machine's clock: {told(witness)}"
 
 
-def nothing_is_decided_by_one_clock(story) -> Found:
+def nothing_is_decided_by_one_clock(scenario) -> Found:
     """While most clocks are right, ticks are decided by the right time. Asked when only clocks fail."""
-    if not story.plan.faults <= {"clock", "jump", "ahead", "stray"}:
+    if not scenario.plan.faults <= {"clock", "jump", "ahead", "stray"}:
         return
-    nodes = [*story.world.nodes.values()]
-    for each in story.world.account.applied:
+    nodes = [*scenario.world.nodes.values()]
+    for each in scenario.world.account.applied:
         if not isinstance(each.command, DecideTicks):
             continue
         since = each.time - SETTLED_SECONDS

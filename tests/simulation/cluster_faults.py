@@ -4,10 +4,9 @@ import asyncio
 import random
 from collections.abc import Sequence
 
-from cluster_workload import People
-from cluster_world import SimulatedNode, World
-
 from croncord.state.cluster.nodes import DrainNode, RemoveNode
+from tests.simulation.cluster_workload import SimulatedUsers
+from tests.simulation.cluster_world import SimulatedNode, World
 
 JUMPS_MS = (-3_600_000, -40_000, 40_000, 600_000)
 OUTAGES_SECONDS = (0.3, 2.0, 8.0, 8.0, 25.0, 90.0)
@@ -219,7 +218,7 @@ class Faults:
         draining = self._rng.random() < 0.3
         self._say(f"drain {node.name} {draining}")
         build = lambda at: DrainNode(at=at, name=node.name, draining=draining)  # noqa: E731 - one line
-        await People(self._world, self._rng).change(build)
+        await SimulatedUsers(self._world, self._rng).change(build)
 
     async def _member(self) -> None:
         """Replace one node for good by a new one with an empty disk.
@@ -239,9 +238,9 @@ class Faults:
         del world.nodes[old.name]
         world.retired.append(old)
         await self._change_members(lambda names: names - {old.name})
-        people = People(world, rng)
+        users = SimulatedUsers(world, rng)
         for _ in range(50):
-            call = await people.change(lambda at: RemoveNode(at=at, name=old.name))
+            call = await users.change(lambda at: RemoveNode(at=at, name=old.name))
             if call.result == "ok" or old.name not in world.account.state.nodes:
                 break
             await asyncio.sleep(1)

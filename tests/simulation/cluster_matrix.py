@@ -3,11 +3,10 @@
 from datetime import datetime, timedelta
 from itertools import product
 
-from cluster_jobs import OVERLAPS
-from cluster_machine import Witness
-from cluster_world import World
-
 from croncord.domain.runs.record import Run
+from tests.simulation.cluster_jobs import OVERLAPS
+from tests.simulation.cluster_machine import Witness
+from tests.simulation.cluster_world import World
 
 COMBINATIONS = list(product(("skip", "run_once", "run_all"), OVERLAPS, ("most", "least")))
 STEP_SECONDS = 5

@@ -3,24 +3,23 @@
 from collections import defaultdict
 from collections.abc import Iterator
 
-from cluster_machine import Witness
-from cluster_questions import by_run, clocks_differ, has_own_lanes, jumped
-from cluster_rules import was_lost
-from cluster_telling import seconds, told
-from cluster_watch import is_tick
-
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
+from tests.simulation.cluster_descriptions import seconds, told
+from tests.simulation.cluster_invariants import is_tick
+from tests.simulation.cluster_machine import Witness
+from tests.simulation.cluster_queries import by_run, clocks_differ, has_own_lanes, jumped
+from tests.simulation.cluster_rules import was_lost
 
 Found = Iterator[tuple[str, str]]
 
 
-def overlaps_are_real(story) -> Found:
+def overlaps_are_real(scenario) -> Found:
     """An earlier script ran at the scheduled time and would have on time too, or its run waited on purpose."""
-    if jumped(story):
+    if jumped(scenario):
         return
-    account, scripts = story.world.account, by_run(story)
-    margin = 4.0 if clocks_differ(story) else 1.0 if "chaos" in story.plan.faults else 0.1
+    account, scripts = scenario.world.account, by_run(scenario)
+    margin = 4.0 if clocks_differ(scenario) else 1.0 if "chaos" in scenario.plan.faults else 0.1
     of_job: dict[str, list[Run]] = defaultdict(list)
     for run in account.seen.values():
         of_job[run.job_id].append(run)
@@ -32,23 +31,23 @@ def overlaps_are_real(story) -> Found:
         due = seconds(run.nominal_time)
         was_open = {other.id for other in verdict.others}
         if not any(
-            any(_overlaps(story, other, it, due, margin) for it in scripts.get(other.id, ()))
-            or ((other.id in was_open or other.id in run.detail) and _may_wait(story, other))
+            any(_overlaps(scenario, other, it, due, margin) for it in scripts.get(other.id, ()))
+            or ((other.id in was_open or other.id in run.detail) and _may_wait(scenario, other))
             for other in of_job[run.job_id]
             if other.id != run.id and (not per_node or other.target == run.target)
         ):
             yield "false-overlap", f"no script was too long ({run.detail}): {told(run)}"
 
 
-def _overlaps(story, run: Run, script: Witness, due: float, margin: float) -> bool:
-    ended = story.ends_at if script.ended is None else script.ended
+def _overlaps(scenario, run: Run, script: Witness, due: float, margin: float) -> bool:
+    ended = scenario.ends_at if script.ended is None else script.ended
     on_time_end = seconds(run.nominal_time) + ended - script.began
     return script.began - margin <= due <= min(ended, on_time_end) + margin
 
 
-def _may_wait(story, run: Run) -> bool:
+def _may_wait(scenario, run: Run) -> bool:
     """Whether the job's own definition, or a request, lets the run start after its scheduled time."""
-    account = story.world.account
+    account = scenario.world.account
     spec = account.definition_of(run)
     has_failed = any(it.state is not RunState.LOST for it in run.attempts)
     is_retried = has_failed or run.detail.startswith("no further attempt")
@@ -57,21 +56,21 @@ def _may_wait(story, run: Run) -> bool:
     return bool(waits) or not is_tick(run) or (was_lost(account, run) and bool(run.reconnected))
 
 
-def deferred_runs_do_not_follow_long_scripts(story) -> Found:
+def deferred_runs_do_not_follow_long_scripts(scenario) -> Found:
     """A deferred run never starts after a script that would have overlapped it in any case."""
-    if clocks_differ(story):
+    if clocks_differ(scenario):
         return
-    account, scripts = story.world.account, by_run(story)
+    account, scripts = scenario.world.account, by_run(scenario)
     for run in account.seen.values():
         if not run.is_deferred or run.id not in scripts:
             continue
         due = seconds(run.nominal_time)
-        for script in story.world.witnesses:
+        for script in scenario.world.witnesses:
             other = account.seen[script.key.run_id]
             is_before = (other.job_id, other.target) == (run.job_id, run.target) and is_tick(other)
             if not is_before or other.id == run.id or was_lost(account, other):
                 continue
             if account.definition_of(other).overlap == "skip" and _overlaps(
-                story, other, script, due, margin=-1.0
+                scenario, other, script, due, margin=-1.0
             ):
                 yield "late", f"it overlapped {told(script)} and started later: {told(run)}"

@@ -10,9 +10,6 @@ import asyncio
 import functools
 from collections.abc import Callable
 
-from cluster_disk import Disk, Entry
-from cluster_requests import Proposal, answer, sequel_of
-
 from croncord.errors import NoLeader, OutcomeUnknown
 from croncord.raft.applier import Applier
 from croncord.state.commands import encode_command
@@ -20,6 +17,8 @@ from croncord.state.envelope import seal
 from croncord.state.image import decode_image
 from croncord.state.port import AppliedListener, FollowUpPlanner, ReplicaStatus, no_follow_ups
 from croncord.state.state import ClusterState
+from tests.simulation.cluster_disk import Disk, Entry
+from tests.simulation.cluster_requests import Proposal, answer, sequel_of
 
 HEARTBEAT_SECONDS = 0.3
 ELECTION_SECONDS = (0.9, 1.6)

@@ -1,26 +1,25 @@
-"""More promises over a whole story: locks, dependents, backfills, rows per node, what runs on."""
+"""More promises over a whole scenario: locks, dependents, backfills, rows per node, what runs on."""
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from datetime import timedelta
 
-from cluster_machine import Witness
-from cluster_questions import due_ticks, left_out
-from cluster_telling import seconds, told
-from cluster_watch import is_tick
-
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import Run
 from croncord.state.runs.backfills import Backfill
+from tests.simulation.cluster_descriptions import seconds, told
+from tests.simulation.cluster_invariants import is_tick
+from tests.simulation.cluster_machine import Witness
+from tests.simulation.cluster_queries import due_ticks, left_out
 
 Found = Iterator[tuple[str, str]]
 
 
-def locks_are_not_shared(story) -> Found:
+def locks_are_not_shared(scenario) -> Found:
     """Processes that hold one lock at the same time, as the scripts saw it."""
-    account = story.world.account
+    account = scenario.world.account
     holders: dict[str, list[tuple[Witness, int]]] = defaultdict(list)
-    for witness in sorted(story.world.witnesses, key=lambda w: w.began):
+    for witness in sorted(scenario.world.witnesses, key=lambda w: w.began):
         run = account.seen.get(witness.key.run_id)
         if run is None or was_lost(account, run):
             continue  # what was given up holds nothing any more, though its process may live on
@@ -39,8 +38,8 @@ def was_lost(account, run: Run) -> bool:
     return run.id in account.given_up or RunState.LOST in {row.state for row in rows}
 
 
-def dependents_follow_from_an_end(story) -> Found:
-    account = story.world.account
+def dependents_follow_from_an_end(scenario) -> Found:
+    account = scenario.world.account
     made: dict[tuple[str, str], list[Run]] = defaultdict(list)
     for run in account.seen.values():
         if run.trigger is Trigger.AFTER:
@@ -53,8 +52,8 @@ def dependents_follow_from_an_end(story) -> Found:
             yield "double", f"{key} has rows {[told(run) for run in runs]}"
 
 
-def backfills_make_what_was_asked_for(story) -> Found:
-    account = story.world.account
+def backfills_make_what_was_asked_for(scenario) -> Found:
+    account = scenario.world.account
     asked: dict[tuple[str, str], set] = {}
     for each in account.applied:
         if isinstance(each.command, Backfill) and each.outcome.refusal is None:
@@ -76,9 +75,9 @@ def backfills_make_what_was_asked_for(story) -> Found:
                 yield "double", f"backfill {key} has {count} rows for {tick} {target}"
 
 
-def one_shots_are_consumed_once(story) -> Found:
+def one_shots_are_consumed_once(scenario) -> Found:
     """`@at` is due once, whatever failed then."""
-    account = story.world.account
+    account = scenario.world.account
     for timing in account.timings:
         if len(timing.spec.schedule) != 1 or not timing.spec.schedule[0].startswith("@at "):
             continue
@@ -95,10 +94,10 @@ def one_shots_are_consumed_once(story) -> Found:
             yield "double", f"{timing.spec.schedule} was due at {[told(run) for run in runs]}"
 
 
-def what_runs_is_followed(story) -> Found:
+def what_runs_is_followed(scenario) -> Found:
     """A script that lives on a node which answers is known as running, whatever happened before."""
-    account = story.world.account
-    for witness in story.world.witnesses:
+    account = scenario.world.account
+    for witness in scenario.world.witnesses:
         run = account.seen.get(witness.key.run_id)
         is_known = run is None or run.attempt != witness.key.attempt or run.is_open
         if is_known or witness.ended is not None or witness.node not in account.state.nodes:
@@ -107,10 +106,10 @@ def what_runs_is_followed(story) -> Found:
             yield "unfollowed", f"it runs, and its row is final: {told(witness)} {told(run)}"
 
 
-def only_what_history_forgets_has_no_row(story) -> Found:
+def only_what_history_forgets_has_no_row(scenario) -> Found:
     """Of late ticks that never start, as many of the newest have rows as are kept of the job."""
-    account = story.world.account
-    for gap in left_out(story):
+    account = scenario.world.account
+    for gap in left_out(scenario):
         spec = account.definitions[gap.job_id, gap.version].spec
         misfire, kept = spec.misfire, spec.retention.runs or 1000
         catches_all = misfire.policy == "run_all" and misfire.max_runs is None

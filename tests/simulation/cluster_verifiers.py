@@ -1,4 +1,4 @@
-"""The promises, checked over a whole story from what the scripts and the world saw.
+"""The promises, checked over a whole scenario from what the scripts and the world saw.
 
 Names as in Jepsen's checkers and our own list: unexplained, double, extra, early, late, overlap,
 ghost, unkilled, lost-ack, diverged, ledger-lie, no-recovery.
@@ -9,11 +9,22 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta
 from itertools import pairwise
 
-from cluster_account import Verdict
-from cluster_clocks import CLOCKS
-from cluster_machine import Witness
-from cluster_overlaps import deferred_runs_do_not_follow_long_scripts, overlaps_are_real
-from cluster_questions import (
+from croncord.domain.model import JobSpec
+from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.record import Run
+from croncord.state.cluster.settings import PauseCluster
+from croncord.state.commands import encode_command
+from croncord.state.jobs import DeleteJob, PauseJob
+from tests.simulation.cluster_clocks import CLOCKS
+from tests.simulation.cluster_commit_log import Verdict
+from tests.simulation.cluster_descriptions import EPOCH, seconds, told
+from tests.simulation.cluster_invariants import is_named, is_tick
+from tests.simulation.cluster_machine import Witness
+from tests.simulation.cluster_overlaps import (
+    deferred_runs_do_not_follow_long_scripts,
+    overlaps_are_real,
+)
+from tests.simulation.cluster_queries import (
     by_run,
     by_time,
     clocks_differ,
@@ -29,18 +40,9 @@ from cluster_questions import (
     scheduled_rows,
     waits_for,
 )
-from cluster_rules import RULES, was_lost
-from cluster_telling import EPOCH, seconds, told
-from cluster_watch import is_named, is_tick
-from cluster_world import Violation
-from cluster_world import later_than as _later_than
-
-from croncord.domain.model import JobSpec
-from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
-from croncord.domain.runs.record import Run
-from croncord.state.cluster.settings import PauseCluster
-from croncord.state.commands import encode_command
-from croncord.state.jobs import DeleteJob, PauseJob
+from tests.simulation.cluster_rules import RULES, was_lost
+from tests.simulation.cluster_world import Violation
+from tests.simulation.cluster_world import later_than as _later_than
 
 LATE_AFTER_SECONDS = 30.0
 QUIET_SECONDS = 15.0
@@ -63,10 +65,10 @@ _BY_RULE = frozenset(
 _ASKED_FOR = frozenset({Trigger.MANUAL, Trigger.BACKFILL})
 
 
-def verify(story) -> list[Violation]:
-    """Return every broken promise of a story that has ended."""
+def verify(scenario) -> list[Violation]:
+    """Return every broken promise of a scenario that has ended."""
     found: list[Violation] = []
-    world = story.world
+    world = scenario.world
     if world.broken:
         name, error = world.broken[0]
         found.append(Violation("broken", f"{name}: {error!r}"))
@@ -90,20 +92,20 @@ def verify(story) -> list[Violation]:
         *RULES,
         *CLOCKS,
     ):
-        found += [Violation(kind, text) for kind, text in check(story)]
+        found += [Violation(kind, text) for kind, text in check(scenario)]
     return found
 
 
 Found = Iterator[tuple[str, str]]
 
 
-def every_tick_has_one_row(story) -> Found:
-    rows = scheduled_rows(story)
-    end = _later_than(EPOCH, story.ends_at)
-    ahead = timedelta(hours=2) if jumped(story) else timedelta(seconds=5)
+def every_tick_has_one_row(scenario) -> Found:
+    rows = scheduled_rows(scenario)
+    end = _later_than(EPOCH, scenario.ends_at)
+    ahead = timedelta(hours=2) if jumped(scenario) else timedelta(seconds=5)
     allowed: set[tuple[str, datetime]] = set()
-    gaps = left_out(story)
-    for timing in story.world.account.timings:
+    gaps = left_out(scenario)
+    for timing in scenario.world.account.timings:
         closes, back = timing.closes or end, timing.set_back
         due_until = min(timing.closes or end, end - timedelta(seconds=QUIET_SECONDS))
         for tick in due_ticks(timing, closes + ahead):
@@ -115,7 +117,7 @@ def every_tick_has_one_row(story) -> Found:
     for (job_id, tick), runs in rows.items():
         if (job_id, tick) not in allowed:
             yield "extra", f"{job_id} has a row for {tick}, which was never due: {told(runs[0])}"
-        for time, same in by_time(story, runs).items():
+        for time, same in by_time(scenario, runs).items():
             targets = [run.target for run in same]
             if len(set(targets)) != len(targets):
                 yield "double", f"{job_id} has two rows for {tick}: {[told(run) for run in same]}"
@@ -125,10 +127,10 @@ def every_tick_has_one_row(story) -> Found:
                 yield "identity", f"{same[0].id} is not the name of its tick"
 
 
-def every_process_belongs_to_a_row(story) -> Found:
-    seen = story.world.account.seen
+def every_process_belongs_to_a_row(scenario) -> Found:
+    seen = scenario.world.account.seen
     keys = set()
-    for witness in story.world.witnesses:
+    for witness in scenario.world.witnesses:
         if witness.key in keys:
             yield "double", f"an attempt began twice: {told(witness)}"
         keys.add(witness.key)
@@ -139,9 +141,9 @@ def every_process_belongs_to_a_row(story) -> Found:
             yield "ledger-lie", f"{run.state} {run.reason}, and it ran: {told(witness)}"
 
 
-def attempts_have_a_cause(story) -> Found:
-    account = story.world.account
-    for run_id_, witnesses in by_run(story).items():
+def attempts_have_a_cause(scenario) -> Found:
+    account = scenario.world.account
+    for run_id_, witnesses in by_run(scenario).items():
         run = account.seen.get(run_id_)
         if run is None:
             continue
@@ -168,8 +170,8 @@ def attempts_have_a_cause(story) -> Found:
                 yield "fence", f"it did not grow: {told(earlier)} {told(later)}"
 
 
-def rows_tell_the_truth(story) -> Found:
-    world = story.world
+def rows_tell_the_truth(scenario) -> Found:
+    world = scenario.world
     processes = {witness.key: witness for witness in world.witnesses}
     for run in world.account.seen.values():
         if run.is_open:
@@ -187,20 +189,20 @@ def rows_tell_the_truth(story) -> Found:
         if witness and run.state not in _NEVER_RAN and witness.node != run.node:
             yield "ledger-lie", f"it ran on {witness.node}: {told(run)}"
         is_known = run.node in world.nodes and how.startswith("exited") and not witness.is_forgotten
-        if run.state is RunState.LOST and is_known and witness.ended < story.ends_at - 30:
+        if run.state is RunState.LOST and is_known and witness.ended < scenario.ends_at - 30:
             yield "ledger-lie", f"its node knows that it {how}: {told(run)}"
 
 
-def reasons_are_true(story) -> Found:
-    for verdict in story.world.account.verdicts:
-        wrong = _what_is_wrong(story, verdict)
+def reasons_are_true(scenario) -> Found:
+    for verdict in scenario.world.account.verdicts:
+        wrong = _what_is_wrong(scenario, verdict)
         if wrong:
             row = verdict.row
             yield "ledger-lie", f"{row.state} {row.reason}, but {wrong}: {told(row)}"
-    for run in story.world.account.seen.values():
+    for run in scenario.world.account.seen.values():
         late = (run.decided_at - run.nominal_time).total_seconds()
         if run.trigger is Trigger.CATCH_UP and run.state not in _NEVER_RAN:
-            misfire = story.world.account.definition_of(run).misfire
+            misfire = scenario.world.account.definition_of(run).misfire
             if misfire.policy == "skip" or late > misfire.window_seconds:
                 yield "late", f"caught up against {misfire}: {told(run)}"
         elif run.trigger is Trigger.SCHEDULE and run.state not in _NEVER_RAN:  # noqa: SIM102 - reads best
@@ -208,16 +210,16 @@ def reasons_are_true(story) -> Found:
                 yield "late", f"decided {late:.1f} s late as if in time: {told(run)}"
 
 
-def _what_is_wrong(story, verdict: Verdict) -> str:  # noqa: C901, PLR0911, PLR0912 - one case per reason
+def _what_is_wrong(scenario, verdict: Verdict) -> str:  # noqa: C901, PLR0911, PLR0912 - one case per reason
     row, command = verdict.row, verdict.command
     job = verdict.job
-    spec = story.world.account.definition_of(row)
+    spec = scenario.world.account.definition_of(row)
     lane = [o for o in verdict.others if not spec.target.every_node or o.target == row.target]
     late = (verdict.at - row.nominal_time).total_seconds()
     # What waited when the clock was set back became due by the new time.
     late = max(late, (verdict.at - row.due_at).total_seconds())
     in_window = late <= spec.misfire.window_seconds
-    same = [run for run in _decided_with(story, verdict) if run.id != row.id]
+    same = [run for run in _decided_with(scenario, verdict) if run.id != row.id]
     match row.reason:
         case Reason.OVERLAP if row.trigger is Trigger.CATCH_UP and spec.misfire.policy == "run_all":
             return "it was to wait for its turn"
@@ -243,16 +245,16 @@ def _what_is_wrong(story, verdict: Verdict) -> str:  # noqa: C901, PLR0911, PLR0
             return "it was not late"
         case Reason.LATE | Reason.NO_QUORUM if _catches_all(spec.misfire) and in_window:
             return "it was to be caught up"
-        case Reason.NODE_DOWN if row.target in verdict.up and not excludes_nodes(story):
+        case Reason.NODE_DOWN if row.target in verdict.up and not excludes_nodes(scenario):
             return f"{row.target} was up"
-        case Reason.NO_TARGET if matching(story, spec, row.target):
+        case Reason.NO_TARGET if matching(scenario, spec, row.target):
             return "nodes match"
-        case Reason.NO_CAPACITY if not is_limited(story):
+        case Reason.NO_CAPACITY if not is_limited(scenario):
             return "there is no limit"
-        case Reason.CALENDAR if not any(it.calendars for it in _gating_specs(story, row)):
+        case Reason.CALENDAR if not any(it.calendars for it in _gating_specs(scenario, row)):
             return "it has no calendar"
         case Reason.OUTSIDE_DATES if not any(
-            _is_outside_dates(it, verdict.at) for it in _gating_specs(story, row)
+            _is_outside_dates(it, verdict.at) for it in _gating_specs(scenario, row)
         ):
             return "it was within its dates"
         case Reason.LOCK_HELD if not spec.locks:
@@ -270,9 +272,9 @@ def _recency(run: Run) -> tuple[datetime, datetime]:
     return run.nominal_time, run.decided_at
 
 
-def _gating_specs(story, run: Run) -> list[JobSpec]:
+def _gating_specs(scenario, run: Run) -> list[JobSpec]:
     """Return the definitions that can stop a run: a step that waits follows edits of its job."""
-    account = story.world.account
+    account = scenario.world.account
     if run.trigger is not Trigger.AFTER:
         return [account.definition_of(run)]
     return [
@@ -290,21 +292,21 @@ def _catches_all(misfire) -> bool:
     return misfire.policy == "run_all" and misfire.max_runs is None
 
 
-def _decided_with(story, verdict: Verdict) -> list[Run]:
+def _decided_with(scenario, verdict: Verdict) -> list[Run]:
     """Runs of the same job that the same command decided."""
     batches = getattr(verdict.command, "jobs", ())
     ids = {d.run_id for batch in batches for d in getattr(batch, "decisions", ())}
-    seen = story.world.account.seen
+    seen = scenario.world.account.seen
     runs = (seen[each] for each in ids if each in seen)
     return [r for r in runs if r.job_id == verdict.row.job_id and r.target == verdict.row.target]
 
 
-def nothing_starts_too_early_or_beyond_its_window(story) -> Found:
-    if jumped(story):
+def nothing_starts_too_early_or_beyond_its_window(scenario) -> Found:
+    if jumped(scenario):
         return
-    account = story.world.account
-    early = 3.5 if clocks_differ(story) else 1.0 if "chaos" in story.plan.faults else 0.3
-    for witness in story.world.witnesses:
+    account = scenario.world.account
+    early = 3.5 if clocks_differ(scenario) else 1.0 if "chaos" in scenario.plan.faults else 0.3
+    for witness in scenario.world.witnesses:
         run = account.seen.get(witness.key.run_id)
         if run is None or run.attempt != witness.key.attempt:
             continue
@@ -326,10 +328,10 @@ def nothing_starts_too_early_or_beyond_its_window(story) -> Found:
                 )
 
 
-def runs_do_not_overlap(story) -> Found:
-    account = story.world.account
+def runs_do_not_overlap(scenario) -> Found:
+    account = scenario.world.account
     of_job: dict[str, list[Witness]] = defaultdict(list)
-    for witness in sorted(story.world.witnesses, key=lambda w: w.began):
+    for witness in sorted(scenario.world.witnesses, key=lambda w: w.began):
         of_job[witness.job_id].append(witness)
     for witnesses in of_job.values():
         alive: list[Witness] = []
@@ -360,9 +362,9 @@ def _shares_lane(account, spec, earlier: Witness, run: Run) -> bool:
     return not was_lost(account, other)
 
 
-def what_is_stopped_stays_stopped(story) -> Found:
-    account = story.world.account
-    for witness in story.world.witnesses:
+def what_is_stopped_stays_stopped(scenario) -> Found:
+    account = scenario.world.account
+    for witness in scenario.world.witnesses:
         claimed = account.claimed_index.get(witness.key)
         run = account.seen.get(witness.key.run_id)
         if claimed is None or run is None:
@@ -380,17 +382,19 @@ def what_is_stopped_stays_stopped(story) -> Found:
                 yield "ghost", f"claimed after its job was {said}: {told(witness)}"
 
 
-def what_is_killed_ends(story) -> Found:
-    world = story.world
-    processes = by_run(story)
+def what_is_killed_ends(scenario) -> Found:
+    world = scenario.world
+    processes = by_run(scenario)
     for run_id_, asked in world.account.kills.items():
         run = world.account.seen[run_id_]
         grace = run.kill.grace_seconds if run.kill else 10
         for witness in processes.get(run_id_, ()):
             if witness.node not in world.nodes:
                 continue
-            since = max(asked, witness.began, story.healed_at if asked < story.healed_at else 0)
-            ended = witness.ended if witness.ended is not None else story.ends_at
+            since = max(
+                asked, witness.began, scenario.healed_at if asked < scenario.healed_at else 0
+            )
+            ended = witness.ended if witness.ended is not None else scenario.ends_at
             if ended > since + grace + 15:
                 yield "unkilled", f"asked at {asked:.1f}: {told(witness)} {told(run)}"
     for witness in world.witnesses:
@@ -399,20 +403,20 @@ def what_is_killed_ends(story) -> Found:
             continue
         is_current = run.attempt == witness.key.attempt and run.is_open
         if not is_current and run.state is not RunState.LOST:
-            since = max(story.healed_at, witness.began)
-            if story.ends_at > since + 40:
+            since = max(scenario.healed_at, witness.began)
+            if scenario.ends_at > since + 40:
                 yield (
                     "unkilled",
                     f"nobody wants it any more and it runs: {told(witness)} {told(run)}",
                 )
 
 
-def what_was_acknowledged_is_there(story) -> Found:
+def what_was_acknowledged_is_there(scenario) -> Found:
     applied: dict[bytes, list] = defaultdict(list)
-    for each in story.world.account.applied:
+    for each in scenario.world.account.applied:
         applied[encode_command(each.command)].append(each)
-    asked = Counter(encode_command(c.command) for c in story.people.calls if c.command)
-    for call in story.people.calls:
+    asked = Counter(encode_command(c.command) for c in scenario.users.calls if c.command)
+    for call in scenario.users.calls:
         if call.command is None or asked[encode_command(call.command)] > 1:
             continue
         copies = applied.get(encode_command(call.command), ())
@@ -423,14 +427,14 @@ def what_was_acknowledged_is_there(story) -> Found:
             yield "lost-ack", f"said to have failed, and it took effect: {call}"
 
 
-def all_copies_agree(story) -> Found:
-    account = story.world.account
-    settled = story.ends_at - 5
+def all_copies_agree(scenario) -> Found:
+    account = scenario.world.account
+    settled = scenario.ends_at - 5
     rows: dict[str, Run] = {}
     for each in account.applied:
         if each.time < settled:
             rows.update({row.id: row for row in each.outcome.rows})
-    for node in story.world.nodes.values():
+    for node in scenario.world.nodes.values():
         if not node.is_up:
             yield "no-recovery", f"{node.name} is not up"
             continue
@@ -449,37 +453,37 @@ def all_copies_agree(story) -> Found:
                 yield "diverged", f"the ledger of {node.name} has {told(mine)}, not {told(row)}"
 
 
-def scheduling_is_back(story) -> Found:
-    if story.world.leader() is None:
+def scheduling_is_back(scenario) -> Found:
+    if scenario.world.leader() is None:
         yield "no-recovery", "nobody leads"
-    rows = scheduled_rows(story)
-    processes = by_run(story)
-    from cluster_story import RECOVERY_SECONDS  # noqa: PLC0415
+    rows = scheduled_rows(scenario)
+    processes = by_run(scenario)
+    from tests.simulation.cluster_scenario import RECOVERY_SECONDS  # noqa: PLC0415
 
     for (_job, tick), runs in rows.items():
         due = seconds(tick)
-        since = story.healed_at + RECOVERY_SECONDS
-        if not since < due < story.ends_at - QUIET_SECONDS:
+        since = scenario.healed_at + RECOVERY_SECONDS
+        if not since < due < scenario.ends_at - QUIET_SECONDS:
             continue
-        _, newest = max(by_time(story, runs).items())
-        for run in newest if is_in_force(story, newest[0]) else ():
-            wrong = _not_met(story, run, processes.get(run.id, []))
-            if wrong and not _was_over(story, run, since):
+        _, newest = max(by_time(scenario, runs).items())
+        for run in newest if is_in_force(scenario, newest[0]) else ():
+            wrong = _not_met(scenario, run, processes.get(run.id, []))
+            if wrong and not _was_over(scenario, run, since):
                 yield "no-recovery", f"{wrong}: {told(run)}"
 
 
-def _was_over(story, run: Run, since: float) -> bool:
+def _was_over(scenario, run: Run, since: float) -> bool:
     """Whether a tick that is due after that time was at its end before it, by a clock that was ahead."""
-    return any(it.row.id == run.id and it.time < since for it in story.world.account.verdicts)
+    return any(it.row.id == run.id and it.time < since for it in scenario.world.account.verdicts)
 
 
-def _not_met(story, run: Run, witnesses: list[Witness]) -> str:
-    account = story.world.account
+def _not_met(scenario, run: Run, witnesses: list[Witness]) -> str:
+    account = scenario.world.account
     spec = account.definition_of(run)
     if run.state is RunState.SKIPPED:
         return "" if run.reason in _BY_RULE else "skipped"
     if run.state is RunState.MISSED:
-        full = run.reason is Reason.NO_CAPACITY and is_limited(story)
+        full = run.reason is Reason.NO_CAPACITY and is_limited(scenario)
         return "" if run.reason is Reason.NO_TARGET or full else "missed"
     if run.state is RunState.LOST:
         return "lost"
@@ -488,7 +492,7 @@ def _not_met(story, run: Run, witnesses: list[Witness]) -> str:
         queues
         or run.is_deferred
         or spec.locks
-        or is_limited(story)
+        or is_limited(scenario)
         or run.reason in (Reason.NO_TARGET, Reason.START_FAILED)
         or run.kill is not None
     ):
@@ -500,24 +504,24 @@ def _not_met(story, run: Run, witnesses: list[Witness]) -> str:
     return f"{late:.1f} s late" if late > allowed else ""
 
 
-def nothing_is_forgotten(story) -> Found:
-    world = story.world
+def nothing_is_forgotten(scenario) -> Found:
+    world = scenario.world
     state = world.account.state
     alive = {w.key for w in world.witnesses if w.ended is None}
-    old = story.ends_at - 20
+    old = scenario.ends_at - 20
     for run in state.open_runs.values():
         if seconds(run.due_at) > old:
             continue
         spec = world.account.definition_of(run)
-        claimed = world.account.claimed_at.get(key(run), story.ends_at)
+        claimed = world.account.claimed_at.get(key(run), scenario.ends_at)
         if run.state is RunState.RUNNING:
             ended = [w.ended for w in world.witnesses if w.key == key(run)]
             if key(run) not in alive and claimed < old and not (ended and ended[0] >= old):
                 yield "no-recovery", f"open, and no process: {told(run)}"
         elif run.node in state.nodes and seconds(run.assigned_at) < old:
             # One that was taken for lost may have come back since, and holds its turn or its lock.
-            if not any(other.reconnected for other in waits_for(story, run, spec)):
+            if not any(other.reconnected for other in waits_for(scenario, run, spec)):
                 yield "no-recovery", f"assigned and never claimed: {told(run)}"
-        elif run.is_queued and not is_limited(story) and not waits_for(story, run, spec):  # noqa: SIM102
-            if matching(story, spec, run.target):
+        elif run.is_queued and not is_limited(scenario) and not waits_for(scenario, run, spec):  # noqa: SIM102
+            if matching(scenario, spec, run.target):
                 yield "no-recovery", f"waits for nothing: {told(run)}"

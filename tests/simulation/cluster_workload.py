@@ -6,9 +6,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from itertools import islice
 
-from cluster_jobs import CALENDARS, LABEL, JobMaker
-from cluster_world import SimulatedNode, World
-
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.lifecycle import RunState
@@ -22,9 +19,11 @@ from croncord.state.jobs import DeleteJob, PauseJob, PutJob
 from croncord.state.runs.backfills import Backfill, CancelBackfill
 from croncord.state.runs.kills import RequestKill
 from croncord.state.runs.manual import TriggerRun
+from tests.simulation.cluster_jobs import CALENDARS, LABEL, JobMaker
+from tests.simulation.cluster_world import SimulatedNode, World
 
 CALL_SECONDS = 12.0
-DEEDS = {
+ACTIONS = {
     "edit": 3,
     "rename": 2,
     "pause": 2,
@@ -55,7 +54,7 @@ class Call:
     value: object = None
 
 
-class People:
+class SimulatedUsers:
     """Everybody who uses the cluster. They know jobs by id and talk to any node."""
 
     def __init__(
@@ -65,12 +64,12 @@ class People:
         *,
         slowest_seconds: int = 300,
         narrowed: Mapping[str, Sequence[object]] | None = None,
-        deeds: Mapping[str, int] = DEEDS,
+        actions: Mapping[str, int] = ACTIONS,
     ) -> None:
         self._world = world
         self._rng = rng
         self._maker = JobMaker(rng, slowest_seconds, narrowed)
-        self._deeds = deeds
+        self._deeds = actions
         self.calls: list[Call] = []
         self.job_ids: list[str] = []
 

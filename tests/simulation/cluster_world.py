@@ -10,20 +10,6 @@ import random
 from dataclasses import dataclass, field
 from datetime import datetime
 
-from cluster_account import Account
-from cluster_ledger import SimulatedLedger
-from cluster_loop import Life, LifeState
-from cluster_machine import (
-    Machine,
-    SimulatedJournal,
-    SimulatedRunner,
-    SkewedClock,
-    Witness,
-    later_than,
-)
-from cluster_raft import Disk, Member
-from cluster_telling import EPOCH
-
 from croncord.clock.cluster import ClockReading, ClusterClock
 from croncord.domain.feature_level import LEVEL
 from croncord.domain.node_model import Node
@@ -43,6 +29,19 @@ from croncord.scheduler.level_keeper import LevelKeeper
 from croncord.scheduler.planner_input import PlannerTimeouts
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.cluster.settings import InitCluster
+from tests.simulation.cluster_commit_log import Account
+from tests.simulation.cluster_descriptions import EPOCH
+from tests.simulation.cluster_loop import Life, LifeState
+from tests.simulation.cluster_machine import (
+    Machine,
+    SimulatedJournal,
+    SimulatedRunner,
+    SkewedClock,
+    Witness,
+    later_than,
+)
+from tests.simulation.cluster_raft import Disk, Member
+from tests.simulation.cluster_run_history import SimulatedLedger
 
 ANSWER_SECONDS = 5.0
 

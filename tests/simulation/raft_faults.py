@@ -2,9 +2,8 @@
 
 import copy
 
-from raft_disk import SimDisk
-
 from croncord.raft.engine.pysyncobj_base import LEADER
+from tests.simulation.raft_disk import SimDisk
 
 
 def two_of(rng, names):

@@ -6,10 +6,9 @@ alone must keep the histories apart.
 
 import copy
 
-from raft_disk import SimDisk
-from raft_world import CALM, SimNode, Violation, World
-
 from croncord.raft.engine import Engine
+from tests.simulation.raft_disk import SimDisk
+from tests.simulation.raft_world import CALM, SimNode, Violation, World
 
 MISTAKES = ("found again", "restore the first disk", "swap addresses", "wipe")
 FAULTS = frozenset({"cut", "oneway", "chaos", "crash", "pause", "snapshot"})

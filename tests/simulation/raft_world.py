@@ -14,8 +14,6 @@ from types import MappingProxyType
 from pysyncobj import SyncObjConf, syncobj
 from pysyncobj.node import Node
 from pysyncobj.transport import Transport
-from raft_disk import SimDisk, SimLog, SimSnapshots
-from raft_faults import Faults
 
 from croncord.raft.engine import Engine
 from croncord.raft.engine.membership import Member, founding_entry, voter
@@ -25,6 +23,8 @@ from croncord.raft.wire import messages
 from croncord.state.cluster.roster import disk_name
 from croncord.state.envelope import seal, unseal
 from croncord.state.requests import AppliedRequests
+from tests.simulation.raft_disk import SimDisk, SimLog, SimSnapshots
+from tests.simulation.raft_faults import Faults
 
 CALM = frozenset()
 ALL_FAULTS = frozenset(

@@ -2,10 +2,11 @@
 
 from collections import Counter
 
-import batch_bugs as bugs
 import pytest
-from batch_scenario import run_seed
-from workflow_scenario import describe
+
+from tests.simulation import batch_bugs as bugs
+from tests.simulation.batch_scenario import run_seed
+from tests.simulation.workflow_scenario import describe
 
 pytestmark = pytest.mark.simulation
 

@@ -4,14 +4,14 @@ import asyncio
 import random
 
 import pytest
-from cluster_loop import simulate
-from sample_services import ADMIN
-from workflow_cluster import ServiceWorld
-from workflow_scenario import wait_until
 
 from croncord.domain.feature_level import LEVEL
 from croncord.node.agent.agent import Agent
 from croncord.state.cluster import nodes
+from tests.simulation.cluster_loop import simulate
+from tests.simulation.workflow_cluster import ServiceWorld
+from tests.simulation.workflow_scenario import wait_until
+from tests.support.backend.services import ADMIN
 
 pytestmark = pytest.mark.simulation
 

@@ -1,11 +1,11 @@
 """A checker that finds no bug checks nothing: each planted bug has to be found."""
 
-import cluster_bugs_between  # noqa: F401 - its bugs join the list
-import cluster_bugs_clocks  # noqa: F401 - the same
 import pytest
-from cluster_bugs import BUGS, planted
-from cluster_hunts import HUNTS, hunt_of
-from cluster_story import run_story
+
+from tests.simulation import cluster_bugs_across_jobs, cluster_bugs_clocks  # noqa: F401 - they register their bugs
+from tests.simulation.cluster_bug_searches import SEARCHES, search_plan
+from tests.simulation.cluster_bugs import BUGS, planted
+from tests.simulation.cluster_scenario import run_scenario
 
 pytestmark = pytest.mark.simulation
 
@@ -52,7 +52,7 @@ KNOWN_SEEDS = {
     "who_comes_back_late_is_not_heard": 1,
 }
 """A seed that shows the bug, for those that show soon, so that the test is short. Others are
-tried when it does not: any change of the program makes other stories of the seeds."""
+tried when it does not: any change of the program makes other scenarios of the seeds."""
 SEEDS = 40
 """Within so many seeds each bug is found."""
 
@@ -61,7 +61,7 @@ def found(name, seeds):
     """Return the first seed under which the verifiers tell a planted bug."""
     with planted(name) as bug:
         for seed in seeds:
-            _story, violations = run_story(hunt_of(seed, name))
+            _story, violations = run_scenario(search_plan(seed, name))
             if bug.kinds & {violation.kind for violation in violations}:
                 return seed
     return None
@@ -84,13 +84,13 @@ def test_a_bug_that_shows_late_can_be_planted(name):
 
 @pytest.mark.parametrize("seed", range(4))
 def test_without_a_bug_nothing_is_found(seed):
-    _story, violations = run_story(hunt_of(seed))
+    _story, violations = run_scenario(search_plan(seed))
     assert violations == []
 
 
-@pytest.mark.parametrize("name", sorted(HUNTS))
+@pytest.mark.parametrize("name", sorted(SEARCHES))
 def test_without_its_bug_a_hunt_of_its_own_finds_nothing(name):
-    _story, violations = run_story(hunt_of(0, name))
+    _story, violations = run_scenario(search_plan(0, name))
     assert violations == []
 
 

@@ -4,13 +4,13 @@ import asyncio
 import random
 
 import pytest
-from cluster_loop import simulate
-from cluster_matrix import most_at_once
-from cluster_telling import seconds
-from cluster_workload import People
-from cluster_world import Habits, World
 
 from croncord.domain.model import JobSpec
+from tests.simulation.cluster_descriptions import seconds
+from tests.simulation.cluster_loop import simulate
+from tests.simulation.cluster_matrix import most_at_once
+from tests.simulation.cluster_workload import SimulatedUsers
+from tests.simulation.cluster_world import Habits, World
 
 pytestmark = pytest.mark.simulation
 
@@ -25,7 +25,7 @@ def every_second(script_seconds, disturb=None, **habits):
         await world.begin()
         await asyncio.sleep(10)
         spec = JobSpec(name="a", script=f"play {script_seconds} 0 0", schedule=("* * * * * *",))
-        await People(world, random.Random(1)).create(spec, "a")
+        await SimulatedUsers(world, random.Random(1)).create(spec, "a")
         await asyncio.sleep(10.3)
         if disturb is not None:
             await disturb(world)

@@ -5,8 +5,9 @@ import sys
 from pathlib import Path
 
 import pytest
-from cluster_hunts import hunt_of
-from cluster_story import check, plan_of, run_story
+
+from tests.simulation.cluster_bug_searches import search_plan
+from tests.simulation.cluster_scenario import check, plan_of, run_scenario
 
 pytestmark = pytest.mark.simulation
 
@@ -43,8 +44,8 @@ def test_every_tick_is_accounted_for_under_fresh_seeds(capsys):
 
 def test_the_same_seed_is_the_same_story():
     def told(seed):
-        story, _ = run_story(hunt_of(seed))
-        return story.world.account.state.digest(), story.faults.log, story.world.witnesses
+        scenario, _ = run_scenario(search_plan(seed))
+        return scenario.world.account.state.digest(), scenario.faults.log, scenario.world.witnesses
 
     assert told(1) == told(1)
 

@@ -4,13 +4,13 @@ from itertools import product
 from pathlib import Path
 
 import pytest
-from cluster_bugs import planted
-from cluster_jobs import OVERLAPS
-from cluster_loop import simulate
-from cluster_stage import Stage
-from datadriven import Command, play, read
 
 from croncord.scheduler import placement
+from tests.simulation.cluster_bugs import planted
+from tests.simulation.cluster_jobs import OVERLAPS
+from tests.simulation.cluster_loop import simulate
+from tests.simulation.cluster_transcript_runner import TranscriptRunner
+from tests.support.datadriven import Command, play, read
 
 DATA = Path(__file__).parent / "data"
 TRANSCRIPTS = sorted(DATA.glob("what_happens_*.txt"))
@@ -18,9 +18,9 @@ TRANSCRIPTS = sorted(DATA.glob("what_happens_*.txt"))
 
 def check(path, *, seed=1, rewrite=False):
     async def played() -> None:
-        stage = Stage(seed)
-        await play(path, stage.handle, rewrite=rewrite)
-        stage.world.is_over = True
+        harness = TranscriptRunner(seed)
+        await play(path, harness.handle, rewrite=rewrite)
+        harness.world.is_over = True
 
     simulate(played())
 

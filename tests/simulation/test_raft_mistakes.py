@@ -3,15 +3,15 @@
 import random
 
 import pytest
-from raft_disk import SimDisk
-from raft_mistakes import MISTAKES, GrownWorld, run
-from raft_stage import elect, without, world_of
-from raft_world import CALM, SimNode, Violation, World
 
 from croncord.raft.engine import Engine
 from croncord.raft.engine.membership import voter
 from croncord.raft.engine.pysyncobj_base import Halted
 from croncord.state.cluster.roster import Roster
+from tests.simulation.raft_disk import SimDisk
+from tests.simulation.raft_mistakes import MISTAKES, GrownWorld, run
+from tests.simulation.raft_steps import elect, without, world_of
+from tests.simulation.raft_world import CALM, SimNode, Violation, World
 
 
 @pytest.mark.parametrize("entries", [0, 40], ids=["shorter log", "longer log"])

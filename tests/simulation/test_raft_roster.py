@@ -1,11 +1,11 @@
 """The agreed state says who is in, and the voters and the connections follow it."""
 
 import pytest
-from raft_stage import elect, world_of
 
 from croncord.raft.engine import Engine
 from croncord.raft.engine.pysyncobj_base import LEADER
 from croncord.state.cluster.roster import Roster
+from tests.simulation.raft_steps import elect, world_of
 
 
 def tell(world, names, removed=()):

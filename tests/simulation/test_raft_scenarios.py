@@ -7,7 +7,15 @@ one rule taken out that prevents it (pysyncobj's own rule put back), where it mu
 import pickle
 
 import pytest
-from raft_ablations import (
+
+from croncord.errors import StoreError
+from croncord.raft.engine import Engine
+from croncord.raft.engine.bootstrap import Bootstrap
+from croncord.raft.engine.membership import Roles
+from croncord.raft.engine.pysyncobj_base import CANDIDATE, LEADER, Halted, PySyncObjBase
+from croncord.raft.entrylog import plain
+from croncord.state.requests import AppliedRequests
+from tests.simulation.raft_ablations import (
     A_NEWER_VERSION,
     AppliesAsPysyncobj,
     CommitsUnvouched,
@@ -20,17 +28,18 @@ from raft_ablations import (
     everybody,
     success_moves_back,
 )
-from raft_disk import SimDisk
-from raft_stage import answer, elect, inject, isolate, settle, with_an_old_disk, without, world_of
-from raft_world import Violation
-
-from croncord.errors import StoreError
-from croncord.raft.engine import Engine
-from croncord.raft.engine.bootstrap import Bootstrap
-from croncord.raft.engine.membership import Roles
-from croncord.raft.engine.pysyncobj_base import CANDIDATE, LEADER, Halted, PySyncObjBase
-from croncord.raft.entrylog import plain
-from croncord.state.requests import AppliedRequests
+from tests.simulation.raft_disk import SimDisk
+from tests.simulation.raft_steps import (
+    answer,
+    elect,
+    inject,
+    isolate,
+    settle,
+    with_an_old_disk,
+    without,
+    world_of,
+)
+from tests.simulation.raft_world import Violation
 
 # -- s1 ----------------------------------------------------------------------------------------
 

@@ -5,10 +5,10 @@ import sys
 from pathlib import Path
 
 import pytest
-from raft_world import ALL_FAULTS, CALM, Violation, run
 
 from croncord.raft.engine import Engine
 from croncord.raft.engine.pysyncobj_base import Halted
+from tests.simulation.raft_world import ALL_FAULTS, CALM, Violation, run
 
 FAULTS = [
     CALM,

@@ -3,11 +3,11 @@
 import math
 
 import pytest
-from raft_stage import elect, settle, world_of
 
 from croncord.raft.engine import Engine
 from croncord.raft.engine.leader_election import RETRY
 from croncord.raft.engine.pysyncobj_base import CANDIDATE, FOLLOWER, LEADER
+from tests.simulation.raft_steps import elect, settle, world_of
 
 PATIENCE_FLUSHES, PATIENCE_SECONDS = 12, 15
 

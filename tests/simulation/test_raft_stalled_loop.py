@@ -1,10 +1,10 @@
 """A leader whose event loop stalls transfers leadership, and leadership does not flap."""
 
 import pytest
-from raft_stage import elect, isolate, settle, world_of
 
 from croncord.raft.engine import Engine
 from croncord.raft.engine.stalls import CALM_SECONDS, LEADERLESS_TIMEOUTS, STALL_TIMEOUTS
+from tests.simulation.raft_steps import elect, isolate, settle, world_of
 
 STEP_SECONDS = 0.05
 

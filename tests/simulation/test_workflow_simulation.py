@@ -6,8 +6,9 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
-import workflow_bugs as bugs
-from workflow_scenario import describe, run_seed
+
+from tests.simulation import workflow_bugs as bugs
+from tests.simulation.workflow_scenario import describe, run_seed
 
 pytestmark = pytest.mark.simulation
 
@@ -108,7 +109,7 @@ def test_the_checkers_do_not_import_the_product():
     for name in own:
         for node in ast.walk(ast.parse(Path(__file__).with_name(f"{name}.py").read_text())):
             if isinstance(node, ast.ImportFrom):
-                imported.add(node.module.partition(".")[0])
+                imported.add(node.module.removeprefix("tests.simulation.").partition(".")[0])
             elif isinstance(node, ast.Import):
                 imported.update(alias.name.partition(".")[0] for alias in node.names)
     assert imported - own <= sys.stdlib_module_names

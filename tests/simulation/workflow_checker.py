@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import groupby
 
-from workflow_history import (
+from tests.simulation.workflow_history import (
     DEFAULT_VALUE,
     Execution,
     History,
@@ -18,7 +18,7 @@ from workflow_history import (
     RunRecord,
     Status,
 )
-from workflow_steps import RequiredSteps, has_received, on_target, upstream_jobs
+from tests.simulation.workflow_steps import RequiredSteps, has_received, on_target, upstream_jobs
 
 OVERTAKEN_MAX = 2
 """The number of later scheduled times that may take a lock before a job that waits for it."""

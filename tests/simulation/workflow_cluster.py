@@ -5,15 +5,14 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-from cluster_telling import seconds
-from cluster_world import SimulatedNode, World
-from workflow_history import Notification
-
 from croncord.errors import OutcomeUnknown
 from croncord.features.notifications.channels.webhook import Receipt
 from croncord.features.notifications.notifier import Notifier
 from croncord.node.vault import SecretVault
 from croncord.service import Services
+from tests.simulation.cluster_descriptions import seconds
+from tests.simulation.cluster_world import SimulatedNode, World
+from tests.simulation.workflow_history import Notification
 
 CALL_SECONDS = 15.0
 

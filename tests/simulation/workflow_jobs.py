@@ -4,7 +4,7 @@ import random
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from workflow_history import ANY_NODE, DEFAULT_VALUE, PARAMETER, JobDefinition
+from tests.simulation.workflow_history import ANY_NODE, DEFAULT_VALUE, PARAMETER, JobDefinition
 
 DAY_SECONDS = 86400
 PERIOD_SECONDS = 20

@@ -1,7 +1,7 @@
 """Runs random workflows on a simulated cluster with faults, and checks the history.
 
-python tests/simulation/workflow_scenario.py 7          one seed
-python tests/simulation/workflow_scenario.py 0 200      200 seeds, starting at 0
+python -m tests.simulation.workflow_scenario 7          one seed
+python -m tests.simulation.workflow_scenario 0 200      200 seeds, starting at 0
 """
 
 # ruff: noqa: T201 - a command-line tool
@@ -14,19 +14,18 @@ import sys
 from collections import Counter
 from collections.abc import Callable
 
-from cluster_faults import Faults
-from cluster_loop import simulate
-from cluster_machine import Witness
-from cluster_telling import EPOCH
-from cluster_world import Habits
-from workflow_checker import Report, check
-from workflow_cluster import ServiceWorld
-from workflow_history import PARAMETER, Execution, History
-from workflow_jobs import PERIOD_SECONDS, random_jobs
-from workflow_workload import Users, parse_time
-
 from croncord.domain.feature_level import LEVEL
 from croncord.scheduler.planner_input import PlannerTimeouts
+from tests.simulation.cluster_descriptions import EPOCH
+from tests.simulation.cluster_faults import Faults
+from tests.simulation.cluster_loop import simulate
+from tests.simulation.cluster_machine import Witness
+from tests.simulation.cluster_world import Habits
+from tests.simulation.workflow_checker import Report, check
+from tests.simulation.workflow_cluster import ServiceWorld
+from tests.simulation.workflow_history import PARAMETER, Execution, History
+from tests.simulation.workflow_jobs import PERIOD_SECONDS, random_jobs
+from tests.simulation.workflow_workload import Users, parse_time
 
 ACTIVE_SECONDS = 60.0
 """How long users send requests and faults happen."""
@@ -50,7 +49,7 @@ def run_seed(seed: int) -> Report:
 def describe(seed: int, report: Report, scenario: str = "workflow") -> str:
     """Return the first violations of a seed, and the command that reproduces them."""
     lines = [f"{kind}: {text}" for kind, text in report.violations[:5]]
-    return "\n  ".join([f"python tests/simulation/{scenario}_scenario.py {seed}", *lines])
+    return "\n  ".join([f"python -m tests.simulation.{scenario}_scenario {seed}", *lines])
 
 
 async def _simulate(seed: int) -> tuple[History, int]:

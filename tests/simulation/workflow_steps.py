@@ -7,7 +7,7 @@ process received the output of the upstream process that it had to follow.
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 
-from workflow_history import ANY_NODE, Execution, JobDefinition
+from tests.simulation.workflow_history import ANY_NODE, Execution, JobDefinition
 
 Result = Callable[[Execution], str | None]
 """Returns `success` or `failure`, or None if the process obliges no downstream step to run."""

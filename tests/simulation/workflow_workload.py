@@ -7,11 +7,6 @@ from datetime import datetime
 from itertools import count
 from typing import Any
 
-from cluster_telling import EPOCH, seconds
-from workflow_cluster import ServiceWorld
-from workflow_history import PARAMETER, History, Pause, Request, RunRecord, Status
-from workflow_jobs import DAY_SECONDS, api_fields
-
 from croncord.errors import Conflict, Invalid, NoLeader, NotFound, NotReady, OutcomeUnknown
 from croncord.features.backfills.service import BackfillService
 from croncord.features.notifications.operations import ChannelDefinition
@@ -25,6 +20,10 @@ from croncord.service.auth.users import NODES_TOKEN
 from croncord.service.runs.views import with_outcome
 from croncord.service.state_client import ReadNote, read_note
 from croncord.text.timestamps import iso_utc
+from tests.simulation.cluster_descriptions import EPOCH, seconds
+from tests.simulation.workflow_cluster import ServiceWorld
+from tests.simulation.workflow_history import PARAMETER, History, Pause, Request, RunRecord, Status
+from tests.simulation.workflow_jobs import DAY_SECONDS, api_fields
 
 USER = Caller(f"token:{NODES_TOKEN}", "admin", "127.0.0.1")
 ACTIONS = {

@@ -1,6 +1,6 @@
 """A calm day of a simulated cluster: does anything grow that should not?
 
-    python tests/soak/calm_day.py [--hours 24] [--jobs 20]
+    python -m tests.soak.calm_day [--hours 24] [--jobs 20]
 
 Three simulated nodes run the real planner, dispatcher, agent, reporter and state with jobs that are due
 every one to twenty minutes. Once an hour all objects are counted that a node's parts can reach: what
@@ -19,17 +19,13 @@ import statistics
 import sys
 import time
 import types
-from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "simulation"))
-
-from cluster_loop import simulate
-from cluster_world import SimulatedNode, World
 
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import JobSpec
 from croncord.state.jobs import PutJob
 from croncord.state.requests import AppliedRequests
+from tests.simulation.cluster_loop import simulate
+from tests.simulation.cluster_world import SimulatedNode, World
 
 PERIODS_MINUTES = (1, 2, 5, 10, 20)
 

@@ -1,6 +1,6 @@
 """Real nodes under real faults: is every tick accounted for?
 
-    python tests/soak/ledger_soak.py --minutes 30
+    python -m tests.soak.ledger_soak --minutes 30
 
 Three `croncord serve` processes on loopback run 200 jobs on one-second to one-minute schedules
 while this program kills them with SIGKILL, stops them with SIGSTOP for longer than every timeout,
@@ -21,12 +21,9 @@ import tempfile
 import time
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent))
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "support"))
-
-from fleet import Fleet, FleetNode
-from soak_jobs import HORIZON_SECONDS, soak_jobs
-from soak_verdict import judge, read_witness
+from tests.soak.soak_jobs import HORIZON_SECONDS, soak_jobs
+from tests.soak.soak_verdict import judge, read_witness
+from tests.support.nodes.fleet import Fleet, FleetNode
 
 RECOVERY_SECONDS = 10.0
 CALM_SECONDS = (8.0, 20.0)

@@ -1,6 +1,6 @@
 """Ten minutes of fuzzed bytes on the Raft port: nothing changes, nothing crashes, memory is flat.
 
-    python tests/soak/raft_fuzz.py --minutes 10
+    python -m tests.soak.raft_fuzz --minutes 10
 
 Three node processes on loopback agree on commands at a low rate, while strangers connect to all of
 them and send random bytes, announce huge frames, stop halfway, drip, and repeat real greetings
@@ -30,12 +30,9 @@ from pathlib import Path
 
 import psutil
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "unit" / "raft"))
-
-from raft_group import agree, group
-
 from croncord.raft.wire import messages
 from croncord.raft.wire.handshake import PROOF_BYTES, Handshake
+from tests.unit.raft.raft_group import agree, group
 
 SECRET = b"a shared secret"
 JOBS = 50
@@ -43,7 +40,7 @@ REPORT_SECONDS = 60
 GROWTH_ALLOWED = 1.1
 
 
-class Stranger:
+class Outsider:
     """One attacker; what it does is drawn from its own generator."""
 
     def __init__(self, seed: int, ports: list[int]) -> None:
@@ -188,13 +185,13 @@ class Memory:
         return any(self.last[name] > GROWTH_ALLOWED * self.first[name] for name in self.first)
 
 
-async def run(minutes: float, strangers: int, seed: int, directory: Path) -> int:
+async def run(minutes: float, outsiders: int, seed: int, directory: Path) -> int:
     """Run the fuzzing; returns the exit status."""
     async with group(directory) as nodes:
         answers = [await node.ask("barrier", 30) for node in nodes.values()]
         begin = {answer["term"] for answer in answers}
         ports = [int(a.rsplit(":", 1)[1]) for a in next(iter(nodes.values()))._members.values()]
-        attackers = [Stranger(seed + number, ports) for number in range(strangers)]
+        attackers = [Outsider(seed + number, ports) for number in range(outsiders)]
         threads = [threading.Thread(target=attacker.run) for attacker in attackers]
         for thread in threads:
             thread.start()
@@ -247,7 +244,7 @@ def main() -> int:
     options = parser.parse_args()
     print(f"seed {options.seed}")
     with tempfile.TemporaryDirectory(prefix="croncord-raft-fuzz-") as directory:
-        return asyncio.run(run(options.minutes, options.strangers, options.seed, Path(directory)))
+        return asyncio.run(run(options.minutes, options.outsiders, options.seed, Path(directory)))
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 """A large state: what snapshot, restart, joining and transfer cost, and whether heartbeats go on.
 
-    python tests/soak/raft_large_state.py --jobs 100000
+    python -m tests.soak.raft_large_state --jobs 100000
 
 Three node processes on loopback hold many jobs while commands go on at a steady rate. For each
 phase this prints how long it took and the longest silence of the leader as the other nodes'
@@ -21,9 +21,7 @@ from collections.abc import Awaitable
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "unit" / "raft"))
-
-from raft_group import Member, free_port, group
+from tests.unit.raft.raft_group import Member, free_port, group
 
 PER_SECOND = 50
 

@@ -1,6 +1,6 @@
 """An hour of steady commands on two busy cores: does anybody call an election for nothing?
 
-    python tests/soak/raft_soak.py --minutes 60
+    python -m tests.soak.raft_soak --minutes 60
 
 Three node processes on loopback (journal synced, connections sealed) agree on commands proposed on
 all of them at a steady rate, while burners keep every core busy. Nothing is killed, so the first
@@ -22,9 +22,7 @@ from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "unit" / "raft"))
-
-from raft_group import agree, group
+from tests.unit.raft.raft_group import agree, group
 
 SAMPLE_SECONDS = 0.5
 REPORT_SECONDS = 60

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from pathlib import Path
 
-from soak_jobs import SoakJob
+from tests.soak.soak_jobs import SoakJob
 
 RAN = frozenset({"succeeded", "failed", "timed_out"})
 NOT_RAN = frozenset({"skipped", "missed"})

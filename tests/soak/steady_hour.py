@@ -1,6 +1,6 @@
 """An hour of real nodes that only do their work: does anything grow that should not?
 
-    python tests/soak/steady_hour.py [--minutes 60] [--per-second 2]
+    python -m tests.soak.steady_hour [--minutes 60] [--per-second 2]
 
 Three `croncord serve` processes on loopback run short jobs that print a little, of which the last
 hundred runs are kept, while pages and API are asked a few times a second through each node. Once a
@@ -21,9 +21,7 @@ import time
 from pathlib import Path
 from typing import NamedTuple
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "support"))
-
-from fleet import Fleet, FleetNode
+from tests.support.nodes.fleet import Fleet, FleetNode
 
 KEPT_RUNS = 100
 PATHS = ("/", "/jobs", "/runs", "/api/v1/jobs", "/api/v1/runs", "/api/v1/cluster", "/metrics")

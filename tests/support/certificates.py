@@ -13,7 +13,7 @@ from croncord.tls.node_certificate import NodeTls
 
 NOW = datetime.now(UTC)
 AUTHORITY = new_authority(NOW)
-STRANGER = new_authority(NOW)
+OUTSIDER = new_authority(NOW)
 
 
 def plain_authority() -> Authority:

@@ -2,9 +2,10 @@
 
 import re
 import textwrap
-from pathlib import Path
 
-DOCS = Path(__file__).parents[2] / "docs"
+from tests import ROOT
+
+DOCS = ROOT / "docs"
 
 
 def blocks(page, heading):

@@ -9,10 +9,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-ROOT = Path(__file__).parents[2]
+from tests import ROOT
+
 DATA = ROOT / "tests" / "data" / "releases"
 LIST = DATA / "releases.toml"
-_UNDER_OLD_NAMES = Path(__file__).with_name("under_old_names.py")
+_RUN_WITH_RELEASE = Path(__file__).with_name("run_with_release.py")
 _UNPACKED = Path(sys.prefix) / "releases"
 
 
@@ -52,7 +53,7 @@ class Release:
 
     def run_python(self, script: Path, *words: object) -> subprocess.CompletedProcess[bytes]:
         """Run a script of today's tests with this release, and wait for it."""
-        command = [sys.executable, *map(str, (_UNDER_OLD_NAMES, script, *words))]
+        command = [sys.executable, *map(str, (_RUN_WITH_RELEASE, script, *words))]
         return subprocess.run(
             command, cwd=self.source, env=self.environment(), capture_output=True, check=False
         )

@@ -4,7 +4,7 @@ import shlex
 from datetime import datetime, timedelta
 from pathlib import Path
 
-from fleet import Fleet, FleetNode, wait_for
+from tests.support.nodes.fleet import Fleet, FleetNode, wait_for
 
 
 class Gate:

@@ -3,46 +3,46 @@ import threading
 
 import pytest
 from aiohttp import web
-from page_visitor import visiting
-from sample_services import ADMIN_TOKEN, Office, fast_directory
-from waiting import HANG_SECONDS
-from web_clients import door_to
 
 from croncord.__main__ import main
 from croncord.features.web import ENDPOINTS
 from croncord.web.app import create_app
+from tests.support.backend.services import ADMIN_TOKEN, Backend, fast_directory
+from tests.support.waiting import HANG_SECONDS
+from tests.support.web.api_client import api_client
+from tests.support.web.page_client import open_pages
 
 
 @pytest.fixture
-async def office():
+async def backend():
     with fast_directory() as path:
-        office = await Office.open(path)
-        yield office
-        await office.close()
+        backend = await Backend.open(path)
+        yield backend
+        await backend.close()
 
 
 @pytest.fixture
-async def door(office):
-    async with door_to(office) as door:
-        yield door
+async def api(backend):
+    async with api_client(backend) as api:
+        yield api
 
 
 @pytest.fixture
-async def visitor(office):
-    async with visiting(office) as visitor:
-        yield visitor
+async def page_client(backend):
+    async with open_pages(backend) as page_client:
+        yield page_client
 
 
-class Backstage:
+class ThreadedNode:
     """A real node's API in a thread of its own, and ways to move its runs on."""
 
     def __init__(self, path):
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever)
         self._thread.start()
-        self.office = self.do(Office.open(path))
+        self.backend = self.do(Backend.open(path))
         self.port = 0
-        self.open_doors()
+        self.start_server()
 
     def do(self, coroutine):
         return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result(HANG_SECONDS)
@@ -51,24 +51,24 @@ class Backstage:
         """Let something happen beside the command that runs now."""
         return asyncio.run_coroutine_threadsafe(coroutine, self._loop)
 
-    def open_doors(self):
-        self.do(self.open_doors_here())
+    def start_server(self):
+        self.do(self.start_server_async())
 
-    async def open_doors_here(self):
-        # A test that shuts the door must not wait for those who read output.
+    async def start_server_async(self):
+        # A test that stops the server must not wait for clients that follow logs.
         self._runner = web.AppRunner(
-            create_app(self.office.services, ENDPOINTS), shutdown_timeout=0.1
+            create_app(self.backend.services, ENDPOINTS), shutdown_timeout=0.1
         )
         await self._runner.setup()
         await web.TCPSite(self._runner, "127.0.0.1", self.port).start()
         self.port = self._runner.addresses[0][1]
 
-    async def shut_doors_here(self):
+    async def stop_server_async(self):
         await self._runner.cleanup()
 
     def close(self):
-        self.do(self.shut_doors_here())
-        self.do(self.office.close())
+        self.do(self.stop_server_async())
+        self.do(self.backend.close())
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()
         self._loop.close()
@@ -79,7 +79,7 @@ class Backstage:
 
     @property
     def state(self):
-        return self.office.replica.state
+        return self.backend.replica.state
 
     def job(self, name):
         return self.state.job_named(name).spec
@@ -88,7 +88,7 @@ class Backstage:
 @pytest.fixture
 def node(tmp_path, monkeypatch):
     """A node that the command line finds, with its admin token, without being told."""
-    node = Backstage(tmp_path / "node")
+    node = ThreadedNode(tmp_path / "node")
     data_dir = tmp_path / "data"
     data_dir.mkdir()
     (data_dir / "admin.token").write_text(ADMIN_TOKEN + "\n")

@@ -6,12 +6,12 @@ import sys
 from pathlib import Path
 
 import pytest
-from command_lines import commands_in, is_refused
 
 from croncord import __version__
 from croncord.__main__ import NOUNS, main
 from croncord.cli import parser
 from croncord.cli.main import noun_parser
+from tests.support.command_lines import commands_in, is_refused
 
 CREATE = ["job", "create", "a", "--script", "-"]
 

@@ -38,6 +38,6 @@ def test_commands_and_options_are_completed(complete, line, word):
 
 
 def test_job_names_are_completed_with_quoting(complete, node):
-    node.do(node.office.job("DB $HOME"))
+    node.do(node.backend.job("DB $HOME"))
     assert complete("run logs D") == r"DB\ \$HOME"
     assert complete("--token wrong run logs D") == ""

@@ -1,10 +1,10 @@
 import pytest
-from certificates import AUTHORITY, STRANGER
 from yarl import URL
 
 from croncord.client.connection import find_connection
 from croncord.errors import ConfigError
 from croncord.net.addresses import address_towards
+from tests.support.certificates import AUTHORITY, OUTSIDER
 
 
 @pytest.fixture
@@ -114,11 +114,11 @@ def test_a_node_on_this_machine_that_speaks_https_is_found_and_trusted(environme
 def test_an_authority_that_is_given_is_trusted_alone(environment, tmp_path):
     (tmp_path / "croncord/ca.pem").write_bytes(AUTHORITY.pem)
     given = tmp_path / "other.pem"
-    given.write_bytes(STRANGER.pem)
+    given.write_bytes(OUTSIDER.pem)
     url = "https://10.0.0.1:8470"
     by_option = find_connection(url, "t", environment, str(given))
     by_variable = find_connection(url, "t", environment | {"CRONCORD_CA_FILE": str(given)})
-    assert authorities(by_option) == authorities(by_variable) == {name_of(STRANGER)}
+    assert authorities(by_option) == authorities(by_variable) == {name_of(OUTSIDER)}
 
 
 @pytest.mark.parametrize(("content", "word"), [(None, "cannot read"), ("x", "no certificate")])

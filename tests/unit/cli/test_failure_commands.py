@@ -5,12 +5,12 @@ import pytest
 
 @pytest.fixture
 def group(croncord, node):
-    office = node.office
+    backend = node.backend
     for name in ("crm", "mail"):
-        node.do(office.job(name, tags=[name]))
-        run = node.do(office.run(name))
-        node.do(office.launch(run.id))
-        node.do(office.finish(run.id, "failed", excerpt="no route to db"))
+        node.do(backend.job(name, tags=[name]))
+        run = node.do(backend.run(name))
+        node.do(backend.launch(run.id))
+        node.do(backend.finish(run.id, "failed", excerpt="no route to db"))
     (found,) = json.loads(croncord("failure", "list", "--json")[1])
     return found["id"]
 

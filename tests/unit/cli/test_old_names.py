@@ -5,11 +5,11 @@ import json
 import re
 
 import pytest
-from left_files import leave
 
 from croncord.__main__ import NOUNS, main
 from croncord.cli.main import noun_parser
 from croncord.protocol.ports import LogKey
+from tests.support.backend.artifacts import leave
 
 RENAMED = [
     ("address create", "webhook create", "deploy ci --report --json"),
@@ -45,11 +45,13 @@ def test_an_old_name_has_the_same_handler_options_and_help(old, new, arguments, 
 
 def test_the_old_run_commands_print_the_same(croncord, node):
     async def play():
-        office = node.office
-        await office.job("backup")
-        run = (await office.run()).id
-        await office.launch(run)
-        await office.finish(run, files=await leave(office.logs, LogKey(run, 1), {"a.csv": b"a\n"}))
+        backend = node.backend
+        await backend.job("backup")
+        run = (await backend.run()).id
+        await backend.launch(run)
+        await backend.finish(
+            run, files=await leave(backend.logs, LogKey(run, 1), {"a.csv": b"a\n"})
+        )
         return run
 
     run = node.do(play())
@@ -60,14 +62,14 @@ def test_the_old_run_commands_print_the_same(croncord, node):
 
 
 def test_run_refuse_rejects_a_run(croncord, node):
-    node.do(node.office.job("load", approver="operator"))
-    run = node.do(node.office.run("load")).id
+    node.do(node.backend.job("load", approver="operator"))
+    run = node.do(node.backend.run("load")).id
     assert croncord("run", "refuse", run) == (0, f"Run {run} of load was rejected.\n", "")
     assert not node.state.open_runs
 
 
 def test_address_manages_the_same_webhooks(croncord, node):
-    node.do(node.office.job("deploy"))
+    node.do(node.backend.job("deploy"))
     assert croncord("address", "create", "deploy", "ci")[0] == 0
     listed = croncord("address", "list", "deploy", "--json")
     assert listed == croncord("webhook", "list", "deploy", "--json")

@@ -9,8 +9,8 @@ from croncord.web.api import endpoint
 
 @pytest.fixture(autouse=True)
 def _jobs(node):
-    node.do(node.office.job("both", tags=["billing", "prod"], locks=["db"]))
-    node.do(node.office.job("prod", tags=["prod"], paused=True))
+    node.do(node.backend.job("both", tags=["billing", "prod"], locks=["db"]))
+    node.do(node.backend.job("prod", tags=["prod"], paused=True))
 
 
 def names(result, field="name"):
@@ -24,7 +24,7 @@ def test_tags_narrow_and_states_add_up(croncord, node):
     assert names(croncord(*listing, "--tag", "billing", "--tag", "prod")) == {"both"}
     assert names(croncord(*listing, "--state", "paused", "--state", "waiting")) == {"both", "prod"}
     for state in ("failed", "succeeded"):
-        node.do(node.office.ran("both", state=state))
+        node.do(node.backend.ran("both", state=state))
     runs = croncord("run", "list", "--json", "--state", "failed", "--state", "killed")
     assert names(runs, "state") == {"failed"}
 

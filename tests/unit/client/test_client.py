@@ -8,9 +8,6 @@ from unittest import mock
 
 import pytest
 from aiohttp import web
-from certificates import AUTHORITY, STRANGER, node_tls, plain_authority
-from peer_server import free_port
-from waiting import HANG_SECONDS, eventually
 from yarl import URL
 
 from croncord import errors
@@ -22,6 +19,9 @@ from croncord.client.wire import target
 from croncord.operations import Input, Operation
 from croncord.operations.jobs import LIST_JOBS, PUT_JOB, RUN_JOB, JobsQuery, JobStart, JobUpdate
 from croncord.web.listen import listen
+from tests.support.backend.peer_server import free_port
+from tests.support.certificates import AUTHORITY, OUTSIDER, node_tls, plain_authority
+from tests.support.waiting import HANG_SECONDS, eventually
 
 
 class FakeNode:
@@ -346,7 +346,7 @@ async def test_an_authority_that_the_nodes_take_will_do(https, tmp_path):
         assert await ask(url, connection.tls) == OK[1]
 
 
-@pytest.mark.parametrize("tls", [None, trusting(STRANGER)])
+@pytest.mark.parametrize("tls", [None, trusting(OUTSIDER)])
 async def test_a_certificate_of_an_unknown_authority_says_how_to_give_it(https, tls):
     with pytest.raises(
         errors.Unreachable, match="not signed by a trusted certificate authority"

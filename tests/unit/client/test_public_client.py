@@ -9,13 +9,13 @@ import traceback
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from waiting import HANG_SECONDS
 
 from croncord import errors
 from croncord.client import AsyncClient, Client
 from croncord.operations import Input
 from croncord.operations.jobs import GET_JOB, JobQuery
 from croncord.operations.runs import STREAM_EVENTS
+from tests.support.waiting import HANG_SECONDS
 
 PYTHON = (sys.executable, "-W", "error", "-c")
 

@@ -3,9 +3,9 @@
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from manual_clock import ManualClock
 
 from croncord.clock.cluster import UNCONFIRMED_STEP_SECONDS, ClockReading, ClusterClock
+from tests.support.manual_clock import ManualClock
 
 NOON = datetime(2026, 11, 24, 12, tzinfo=UTC)
 DAY, HOUR, SECOND = timedelta(days=1), timedelta(hours=1), timedelta(seconds=1)

@@ -5,7 +5,6 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 from cryptography import x509
-from manual_clock import ManualClock
 
 from croncord.config.loading import load_settings
 from croncord.config.settings import Settings
@@ -15,6 +14,7 @@ from croncord.daemon.renewal import Renewal, load_tls
 from croncord.errors import ConfigError
 from croncord.node.vault import SecretVault
 from croncord.tls.authority import hosts_of, new_authority
+from tests.support.manual_clock import ManualClock
 
 NOW = datetime.now(UTC)  # OpenSSL checks the certificates against the real time
 OLD, NEW = b"the old cluster secret", b"the new cluster secret"

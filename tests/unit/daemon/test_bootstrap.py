@@ -3,9 +3,6 @@ import socket
 import stat
 
 import pytest
-from manual_clock import ManualClock
-from peer_server import free_port
-from solo_replica import SoloReplica
 
 from croncord.clock import SystemClock
 from croncord.config.settings import Settings
@@ -22,6 +19,9 @@ from croncord.domain.model import Job, JobSpec, Target
 from croncord.errors import ConfigError
 from croncord.state.auth.tokens import RevokeToken
 from croncord.state.cluster.feature_level import RaiseLevel
+from tests.support.backend.peer_server import free_port
+from tests.support.backend.solo_replica import SoloReplica
+from tests.support.manual_clock import ManualClock
 
 
 def introduction(tmp_path, replica, boot="", **changes):

@@ -6,10 +6,6 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 from aiohttp import web
-from certificates import AUTHORITY
-from peer_server import SECRET, PeerServer
-from sample_services import ADMIN, CLUSTER_SECRET, Office, fast_directory
-from web_clients import door_to
 
 from croncord.clock import SystemClock
 from croncord.config.loading import load_settings
@@ -25,39 +21,43 @@ from croncord.operations.join_tokens import JoinTokenCreation, NewJoinToken
 from croncord.protocol.join import JoinRequest
 from croncord.protocol.peer_status import PeerStatus
 from croncord.web.peer_routes import BODY_BYTES_MAX, PATH, join_route
+from tests.support.backend.peer_server import SECRET, PeerServer
+from tests.support.backend.services import ADMIN, CLUSTER_SECRET, Backend, fast_directory
+from tests.support.certificates import AUTHORITY
+from tests.support.web.api_client import api_client
 
 HERE = {"http": "10.0.0.9:8470", "raft": "10.0.0.9:8471"}
 
 
 @pytest.fixture
-async def office():
+async def backend():
     with fast_directory() as path:
-        office = await Office.open(path)
-        yield office
-        await office.close()
+        backend = await Backend.open(path)
+        yield backend
+        await backend.close()
 
 
 @pytest.fixture
-async def door(office):
-    async with door_to(office, peer_routes=[join_route()]) as door:
-        yield door
+async def api(backend):
+    async with api_client(backend, peer_routes=[join_route()]) as api:
+        yield api
 
 
-async def token(office, **fields):
-    made = await office.services.join_tokens.create(
+async def token(backend, **fields):
+    made = await backend.services.join_tokens.create(
         ADMIN, JoinTokenCreation(body=read_fields(NewJoinToken, fields))
     )
     return made.token
 
 
-def settings(tmp_path, door=None, **fields):
-    joins = (str(door.client.make_url("/")).rstrip("/"),) if door else ()
+def settings(tmp_path, api=None, **fields):
+    joins = (str(api.client.make_url("/")).rstrip("/"),) if api else ()
     return Settings(**{"name": "n9", "data_dir": tmp_path, "join": joins, **HERE, **fields})
 
 
-async def place_of(tmp_path, door=None, **fields):
+async def place_of(tmp_path, api=None, **fields):
     return await resolve_membership(
-        settings(tmp_path, door, **fields), DataDir(tmp_path), SystemClock()
+        settings(tmp_path, api, **fields), DataDir(tmp_path), SystemClock()
     )
 
 
@@ -113,13 +113,13 @@ async def test_a_fixed_group_starts_as_it_is_told(tmp_path):
 
 
 async def test_a_machine_with_a_token_is_let_in_and_knows_it_after_a_restart(
-    tmp_path, office, door
+    tmp_path, backend, api
 ):
-    text = await token(office, role="observer")
-    place = await place_of(tmp_path, door, join_token=text)
+    text = await token(backend, role="observer")
+    place = await place_of(tmp_path, api, join_token=text)
     assert (place.secret, place.role, place.was_let_in) == (CLUSTER_SECRET, "observer", True)
     assert set(place.members) == {"n1", "n2"}
-    assert office.replica.state.nodes["n9"].joining
+    assert backend.replica.state.nodes["n9"].joining
     assert DataDir(tmp_path).secret() == CLUSTER_SECRET
     (tmp_path / "raft" / "journal").mkdir(parents=True)
     assert await place_of(tmp_path, join=("http://127.0.0.1:1",)) == place
@@ -127,29 +127,29 @@ async def test_a_machine_with_a_token_is_let_in_and_knows_it_after_a_restart(
 
 
 async def test_a_machine_whose_journal_was_moved_away_asks_again_with_its_secret(
-    tmp_path, office, door
+    tmp_path, backend, api
 ):
-    await place_of(tmp_path, door, join_token=await token(office))
-    office.replica.state.nodes.pop("n9")
-    place = await place_of(tmp_path, door)
-    assert office.replica.state.nodes["n9"].joining
+    await place_of(tmp_path, api, join_token=await token(backend))
+    backend.replica.state.nodes.pop("n9")
+    place = await place_of(tmp_path, api)
+    assert backend.replica.state.nodes["n9"].joining
     assert place.secret == CLUSTER_SECRET
 
 
-async def test_a_machine_with_the_secret_file_needs_no_token(tmp_path, office, door):
+async def test_a_machine_with_the_secret_file_needs_no_token(tmp_path, backend, api):
     secret = tmp_path / "secret"
     secret.write_bytes(CLUSTER_SECRET)
     secret.chmod(0o600)
-    place = await place_of(tmp_path, door, secret_file=secret)
+    place = await place_of(tmp_path, api, secret_file=secret)
     assert place.secret == CLUSTER_SECRET
-    assert "n9" in office.replica.state.nodes
+    assert "n9" in backend.replica.state.nodes
     assert not (tmp_path / "cluster.secret").exists()
 
 
-async def test_the_token_may_stand_in_a_file(tmp_path, office, door):
+async def test_the_token_may_stand_in_a_file(tmp_path, backend, api):
     file = tmp_path / "token"
-    file.write_text(await token(office) + "\n")
-    assert (await place_of(tmp_path, door, join_token_file=file)).was_let_in
+    file.write_text(await token(backend) + "\n")
+    assert (await place_of(tmp_path, api, join_token_file=file)).was_let_in
     with pytest.raises(ConfigError, match="join_token_file"):
         settings(tmp_path, join_token_file=tmp_path / "none").read_join_token()
 
@@ -166,24 +166,24 @@ async def test_the_token_may_stand_in_a_file(tmp_path, office, door):
         ({"expires_seconds": 1}, {}, "expired on"),
     ],
 )
-async def test_who_cannot_be_let_in_is_told_why(tmp_path, office, door, fields, told, words):
-    text = await token(office, **fields)
-    tokens = office.replica.state.join_tokens
+async def test_who_cannot_be_let_in_is_told_why(tmp_path, backend, api, fields, told, words):
+    text = await token(backend, **fields)
+    tokens = backend.replica.state.join_tokens
     if fields:
         for key, made in tokens.items():
             tokens[key] = msgspec.structs.replace(made, expires_at=made.created_at)
     if told.get("raft") == "that of n2":
-        told = {"raft": office.replica.state.nodes["n2"].raft}
+        told = {"raft": backend.replica.state.nodes["n2"].raft}
     joins = {"join_token": text, **told}
-    wanted = settings(tmp_path, door, **joins)
+    wanted = settings(tmp_path, api, **joins)
     with pytest.raises(ConfigError, match=words):
         await resolve_membership(wanted, DataDir(tmp_path), Hasty())
     assert not (tmp_path / "cluster.json").exists()
 
 
-async def test_the_settings_that_an_invitation_tells_are_those_of_a_package(office, tmp_path):
-    office.authority = AUTHORITY.pem.decode()
-    made = await office.services.join_tokens.create(ADMIN, JoinTokenCreation())
+async def test_the_settings_that_an_invitation_tells_are_those_of_a_package(backend, tmp_path):
+    backend.authority = AUTHORITY.pem.decode()
+    made = await backend.services.join_tokens.create(ADMIN, JoinTokenCreation())
     (tmp_path / "croncord.toml").write_text(made.settings)
     told = load_settings({"data_dir": str(tmp_path), **HERE}, {}, tmp_path / "croncord.toml")
     assert told.join == ("http://n1.example:8470", "http://n2.example:8470")
@@ -193,21 +193,21 @@ async def test_the_settings_that_an_invitation_tells_are_those_of_a_package(offi
 
 
 async def test_a_machine_is_told_the_authority_of_a_cluster_that_requires_tls(
-    tmp_path, office, door
+    tmp_path, backend, api
 ):
-    office.authority = AUTHORITY.pem.decode()
+    backend.authority = AUTHORITY.pem.decode()
     certified = {"tls_cert": tmp_path / "cert.pem", "tls_key": tmp_path / "key.pem"}
-    await place_of(tmp_path, door, join_token=await token(office), **certified)
+    await place_of(tmp_path, api, join_token=await token(backend), **certified)
     assert DataDir(tmp_path).authority_file.read_bytes() == AUTHORITY.pem
 
 
-async def test_a_machine_without_a_certificate_is_told_how_to_get_one(tmp_path, office, door):
-    office.authority = AUTHORITY.pem.decode()
-    made = await office.services.join_tokens.create(ADMIN, JoinTokenCreation())
+async def test_a_machine_without_a_certificate_is_told_how_to_get_one(tmp_path, backend, api):
+    backend.authority = AUTHORITY.pem.decode()
+    made = await backend.services.join_tokens.create(ADMIN, JoinTokenCreation())
     assert made.command.endswith("--tls-cert cert.pem --tls-key key.pem")
     with pytest.raises(ConfigError, match=r"requires TLS.*init-tls --name n9"):
-        await place_of(tmp_path, door, join_token=made.token)
-    assert "n9" not in office.replica.state.nodes
+        await place_of(tmp_path, api, join_token=made.token)
+    assert "n9" not in backend.replica.state.nodes
 
 
 class Hasty(SystemClock):
@@ -224,9 +224,9 @@ class Hasty(SystemClock):
 
 
 async def test_a_name_in_use_is_asked_for_again_for_a_while_and_then_refused(
-    tmp_path, office, door
+    tmp_path, backend, api
 ):
-    wanted = settings(tmp_path, door, name="n2", join_token=await token(office))
+    wanted = settings(tmp_path, api, name="n2", join_token=await token(backend))
     clock = Hasty()
     with pytest.raises(StartBlocked, match="'n2' is already in the cluster and is running"):
         await resolve_membership(wanted, DataDir(tmp_path), clock)
@@ -234,22 +234,22 @@ async def test_a_name_in_use_is_asked_for_again_for_a_while_and_then_refused(
 
 
 async def test_a_machine_waits_for_a_cluster_that_does_not_answer_and_tries_all_it_knows(
-    tmp_path, office, door
+    tmp_path, backend, api
 ):
-    url = str(door.client.make_url("/")).rstrip("/")
+    url = str(api.client.make_url("/")).rstrip("/")
     request = JoinRequest(name="n9", http="http://10.0.0.9:8470", raft="10.0.0.9:8471", level=LEVEL)
     joiner = Joiner(
         ("http://127.0.0.1:1", url),
         request,
         clock=Hasty(),
-        token=await token(office),
+        token=await token(backend),
         secret=b"",
     )
     assert (await joiner.run()).cluster_id == "c1"
 
 
-async def test_an_old_clock_is_told_to_who_joins_by_the_secret(office, door):
-    url = str(door.client.make_url("/")).rstrip("/")
+async def test_an_old_clock_is_told_to_who_joins_by_the_secret(backend, api):
+    url = str(api.client.make_url("/")).rstrip("/")
     request = JoinRequest(name="n9", http="http://10.0.0.9:8470", raft="10.0.0.9:8471")
 
     class Slow(Hasty):
@@ -261,21 +261,21 @@ async def test_an_old_clock_is_told_to_who_joins_by_the_secret(office, door):
         await joiner.run()
 
 
-async def test_an_unknown_token_is_not_worth_a_restart(tmp_path, office, door):
-    wanted = settings(tmp_path, door, join_token=await token(office))
-    office.replica.state.join_tokens.clear()
+async def test_an_unknown_token_is_not_worth_a_restart(tmp_path, backend, api):
+    wanted = settings(tmp_path, api, join_token=await token(backend))
+    backend.replica.state.join_tokens.clear()
     with pytest.raises(ConfigError, match="unknown join token") as raised:
         await resolve_membership(wanted, DataDir(tmp_path), SystemClock())
     assert not isinstance(raised.value, StartBlocked)
 
 
-async def test_rubbish_and_floods_at_the_door_of_joining_change_nothing(office, door):
-    digest = office.replica.state.digest()
-    status, _ = await door.problem("POST", PATH, role=None, data=b"\xc1 rubbish")
+async def test_rubbish_and_floods_at_the_door_of_joining_change_nothing(backend, api):
+    digest = backend.replica.state.digest()
+    status, _ = await api.problem("POST", PATH, role=None, data=b"\xc1 rubbish")
     assert status == 400
-    status, _ = await door.problem("POST", PATH, role=None, data=bytes(BODY_BYTES_MAX + 1))
+    status, _ = await api.problem("POST", PATH, role=None, data=bytes(BODY_BYTES_MAX + 1))
     assert status == 413
-    assert office.replica.state.digest() == digest
+    assert backend.replica.state.digest() == digest
 
 
 async def test_a_removed_disk_is_refused_before_anything_else(tmp_path):
@@ -286,19 +286,19 @@ async def test_a_removed_disk_is_refused_before_anything_else(tmp_path):
 
 
 async def test_a_worker_with_a_token_is_told_that_its_secret_file_is_in_the_way(
-    office, door, tmp_path
+    backend, api, tmp_path
 ):
-    await office.services.node_trust.require_keys(
+    await backend.services.node_trust.require_keys(
         ADMIN, NodeKeyPolicyChange(body=NodeKeyPolicy(required=True))
     )
     (secret_file := tmp_path / "secret").write_bytes(CLUSTER_SECRET)
     secret_file.chmod(0o600)
-    given = {"role": "worker", "join_token": await token(office, role="worker")}
-    with_file = settings(tmp_path, door, secret_file=secret_file, **given)
+    given = {"role": "worker", "join_token": await token(backend, role="worker")}
+    with_file = settings(tmp_path, api, secret_file=secret_file, **given)
     with pytest.raises(ConfigError, match="only with a join token") as refusal:
         await join(with_file, DataDir(tmp_path), SystemClock())
     assert "without --secret-file" in refusal.value.hint
-    answer = await join(settings(tmp_path, door, **given), DataDir(tmp_path), SystemClock())
+    answer = await join(settings(tmp_path, api, **given), DataDir(tmp_path), SystemClock())
     assert answer.worker_key is not None
 
 

@@ -6,7 +6,8 @@ import subprocess
 import sys
 
 import pytest
-from waiting import HANG_SECONDS
+
+from tests.support.waiting import HANG_SECONDS
 
 PROGRAM = """
 import sys

@@ -4,13 +4,13 @@ import logging
 from datetime import timedelta
 
 import pytest
-from certificates import AUTHORITY, NOW, STRANGER, node_tls, write_files
-from manual_clock import ManualClock
 
 from croncord.config.settings import Settings
 from croncord.daemon.renewal import Renewal
 from croncord.daemon.renewal import node_tls as certificate_of
 from croncord.errors import ConfigError
+from tests.support.certificates import AUTHORITY, NOW, OUTSIDER, node_tls, write_files
+from tests.support.manual_clock import ManualClock
 
 
 @pytest.fixture
@@ -57,8 +57,8 @@ def test_a_renewed_certificate_and_authority_are_taken_and_left_for_the_command_
     renewal.track_certificate(tls)
     assert (tmp_path / "ca.pem").read_bytes() == AUTHORITY.pem
     end = tls.expires_at
-    files = write_files(tmp_path / "tls", authority=STRANGER, days=300)
-    both = AUTHORITY.pem + STRANGER.pem
+    files = write_files(tmp_path / "tls", authority=OUTSIDER, days=300)
+    both = AUTHORITY.pem + OUTSIDER.pem
     files.ca.write_bytes(both)
     renewal.renew()
     assert tls.expires_at > end

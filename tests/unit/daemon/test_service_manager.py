@@ -6,9 +6,9 @@ import socket
 import uuid
 
 import pytest
-from notify_socket import NotifySocket
 
 from croncord.daemon.sd_notify import ServiceManager
+from tests.support.servers.notify_socket import NotifySocket
 
 
 @pytest.fixture(params=["path", "abstract"])

@@ -1,12 +1,12 @@
 """What would be lost with a node's stores."""
 
 import pytest
-from builders import Cluster
 
 from croncord.daemon.sole_copies import SoleCopyCheck
 from croncord.domain.runs.record import LogInfo
 from croncord.errors import Conflict, Unreachable
 from croncord.protocol.ports import LogKey, LogStatus
+from tests.support.builders import Cluster
 
 DAYS = {"20261123": (5, 1), "20261124": (7, 2)}
 

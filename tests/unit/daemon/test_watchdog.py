@@ -4,11 +4,11 @@ import asyncio
 from datetime import UTC, datetime
 
 import pytest
-from manual_clock import ManualClock
-from notify_socket import NotifySocket
 
 from croncord.daemon.sd_notify import ServiceManager
 from croncord.daemon.watchdog import Watchdog
+from tests.support.manual_clock import ManualClock
+from tests.support.servers.notify_socket import NotifySocket
 
 
 class Life:

@@ -7,9 +7,8 @@ import asyncio
 import sys
 from pathlib import Path
 
-from log_material import NOMINAL, a_key, endless
-
 from croncord.logs.log_store import LogStore
+from tests.support.log_samples import NOMINAL, a_key, endless
 
 
 async def main():

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from waiting import eventually
+from tests.support.waiting import eventually
 
 
 async def written_or_refused(local):

@@ -3,10 +3,10 @@
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from manual_clock import ManualClock
 
 from croncord.clock.cluster import UNCONFIRMED_STEP_SECONDS, ClusterClock
 from croncord.logs.age_clock import AgeClock
+from tests.support.manual_clock import ManualClock
 
 NOON = datetime(2026, 11, 24, 12, tzinfo=UTC)
 DAY = 86400

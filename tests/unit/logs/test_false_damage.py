@@ -7,7 +7,6 @@ import threading
 from pathlib import Path
 
 import pytest
-from log_material import a_key, end, numbered, store_at, text, write
 
 from croncord.errors import StoreError
 from croncord.logs import check
@@ -16,6 +15,7 @@ from croncord.logs.output.blocks import DamagedFileError
 from croncord.logs.output.days import BLOCKS, Days
 from croncord.logs.output.keys import day_of, pack
 from croncord.logs.scrub import Scrub
+from tests.support.log_samples import a_key, end, numbered, store_at, text, write
 
 KEY = a_key()
 DAY = day_of(pack(KEY))

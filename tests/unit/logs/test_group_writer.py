@@ -3,10 +3,10 @@
 import asyncio
 
 import pytest
-from waiting import HANG_SECONDS, eventually
 
 from croncord.errors import StoreError
 from croncord.logs.group_commit import GroupWriter
+from tests.support.waiting import HANG_SECONDS, eventually
 
 
 class Notebook:

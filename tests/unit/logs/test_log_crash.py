@@ -1,32 +1,30 @@
 """kill -9 at any moment, and a disk that takes no more: what is kept, and that it is sound."""
 
-import os
 import random
 import resource
 import signal
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
-from log_material import NOMINAL, a_key, end, endless_start, framed, out, store_at
-from refusing_disk import written_or_refused
 
 from croncord.errors import StoreError
 from croncord.logs.log_store import LogStore
 from croncord.logs.output.local import LocalLogs
 from croncord.logs.output.reading import local_frames
 from croncord.protocol.log_frames import GAP, decode_frames, gap_bytes
+from tests import ROOT
+from tests.support.log_samples import NOMINAL, a_key, end, endless_start, framed, out, store_at
+from tests.unit.logs.refusing_disk import written_or_refused
 
 KEY = a_key()
-WRITER = Path(__file__).with_name("killed_writer.py")
+WRITER = "tests.unit.logs.killed_writer"
 
 
 def lives(path, chance):
     """Run the writer, kill it at some moment, return what it said was durable."""
-    environment = os.environ | {"PYTHONPATH": str(WRITER.parents[2] / "support")}
     with subprocess.Popen(
-        [sys.executable, WRITER, path], stdout=subprocess.PIPE, text=True, env=environment
+        [sys.executable, "-m", WRITER, path], stdout=subprocess.PIPE, text=True, cwd=ROOT
     ) as writer:
         lines = [writer.stdout.readline() for _ in range(chance.randrange(2, 60))]
         writer.send_signal(signal.SIGKILL)

@@ -3,7 +3,6 @@
 import random
 
 import pytest
-from log_material import NOMINAL, a_key, end, numbered, out, store_at, text, write
 
 from croncord.errors import StoreError
 from croncord.logs.file_integrity import is_damaged, is_short
@@ -12,6 +11,7 @@ from croncord.logs.output.keys import day_of, pack, pack_row, unpack_row
 from croncord.logs.scrub import Scrub
 from croncord.logs.store import Store
 from croncord.protocol.log_frames import decode_frames
+from tests.support.log_samples import NOMINAL, a_key, end, numbered, out, store_at, text, write
 
 KEY = a_key()
 DAY = day_of(pack(KEY))

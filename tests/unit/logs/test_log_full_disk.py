@@ -6,13 +6,13 @@ import subprocess
 import sys
 
 import pytest
-from log_material import NOMINAL, a_key, end, framed, out, store_at, write
-from refusing_disk import written_or_refused
 
 from croncord.logs.log_store import LogStore
 from croncord.logs.output.keys import day_of, pack
 from croncord.logs.output.local import LocalLogs
 from croncord.protocol.log_frames import decode_frames, gap_bytes
+from tests.support.log_samples import NOMINAL, a_key, end, framed, out, store_at, write
+from tests.unit.logs.refusing_disk import written_or_refused
 
 KEY, OLD = a_key(), a_key("old")
 

@@ -5,15 +5,15 @@ import shutil
 from datetime import timedelta
 
 import pytest
-from log_material import NOMINAL, a_key, end, numbered, store_at, write
-from manual_clock import ManualClock
-from waiting import eventually
 
 from croncord.logs.health import LogHealth
 from croncord.logs.output.keys import day_of, pack
 from croncord.logs.replication.gaps import Gap
 from croncord.logs.scrub import Scrub
 from croncord.protocol.ports import Absence
+from tests.support.log_samples import NOMINAL, a_key, end, numbered, store_at, write
+from tests.support.manual_clock import ManualClock
+from tests.support.waiting import eventually
 
 KEY = a_key()
 

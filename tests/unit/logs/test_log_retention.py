@@ -5,10 +5,6 @@ from datetime import UTC, datetime, timedelta
 
 import msgspec
 import pytest
-from left_files import leave
-from log_material import end, numbered, store_at, text, write
-from manual_clock import ManualClock
-from waiting import eventually
 
 from croncord.domain import model
 from croncord.domain.runs.lifecycle import RunState, Trigger
@@ -20,6 +16,10 @@ from croncord.logs.history.run_sync import RunHistorySync
 from croncord.logs.output.disk_budget import Budget
 from croncord.logs.retention import Retention
 from croncord.protocol.ports import LogKey, RunFilter
+from tests.support.backend.artifacts import leave
+from tests.support.log_samples import end, numbered, store_at, text, write
+from tests.support.manual_clock import ManualClock
+from tests.support.waiting import eventually
 
 NOW = datetime(2026, 5, 20, 15, tzinfo=UTC)
 

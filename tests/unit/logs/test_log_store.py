@@ -6,7 +6,16 @@ import hashlib
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from log_material import (
+
+from croncord.errors import Conflict, Invalid, NotFound, StoreError
+from croncord.logs.log_store import LogStore
+from croncord.logs.output import live_logs
+from croncord.logs.output.blocks import BLOCK_BYTES
+from croncord.logs.output.disk import Disk
+from croncord.logs.output.keys import day_of, pack
+from croncord.logs.store import Store
+from croncord.protocol.log_frames import decode_frames
+from tests.support.log_samples import (
     NOMINAL,
     a_key,
     end,
@@ -19,15 +28,6 @@ from log_material import (
     text,
     write,
 )
-
-from croncord.errors import Conflict, Invalid, NotFound, StoreError
-from croncord.logs.log_store import LogStore
-from croncord.logs.output import live_logs
-from croncord.logs.output.blocks import BLOCK_BYTES
-from croncord.logs.output.disk import Disk
-from croncord.logs.output.keys import day_of, pack
-from croncord.logs.store import Store
-from croncord.protocol.log_frames import decode_frames
 
 KEY = a_key()
 

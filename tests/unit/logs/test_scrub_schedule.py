@@ -3,12 +3,12 @@
 from collections import Counter
 
 import pytest
-from log_material import end, numbered, store_at, write
-from test_log_retention import row
 
 from croncord.logs import scrub
 from croncord.logs.scrub import SHARES, Scrub
 from croncord.protocol.ports import LogKey
+from tests.support.log_samples import end, numbered, store_at, write
+from tests.unit.logs.test_log_retention import row
 
 DAYS = 30
 

@@ -12,8 +12,6 @@ from functools import partial
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
-from certificates import STRANGER, expired, plain_authority, write_files
-from notice_servers import http_sink
 
 from croncord.client.connection import find_connection
 from croncord.client.http import Transport
@@ -23,6 +21,8 @@ from croncord.features.notifications.channels.webhook import DeliveryError
 from croncord.net.http_client import CallError, call, read_body, tls_context
 from croncord.operations import Input, Operation
 from croncord.tls.trust import with_common_rules
+from tests.support.certificates import OUTSIDER, expired, plain_authority, write_files
+from tests.support.servers.notification_sinks import http_sink
 
 MIB = 2**20
 
@@ -57,7 +57,7 @@ def test_verification_rules_do_not_depend_on_the_python_version():
     ("options", "cause"),
     [
         ({"at": expired(), "days": 30}, "not valid: certificate has expired$"),
-        ({"trusted": STRANGER.pem}, r"not trusted \(unable to get local issuer .* add its CA"),
+        ({"trusted": OUTSIDER.pem}, r"not trusted \(unable to get local issuer .* add its CA"),
     ],
 )
 async def test_certificate_errors_show_their_cause(tmp_path, monkeypatch, options, cause):
@@ -82,11 +82,11 @@ async def test_a_ca_is_trusted_as_soon_as_its_file_contains_it(tmp_path, monkeyp
     async with https_server(files) as url:
         with pytest.raises(CallError, match=r"bundle\.pem, which cannot be read"):
             await get(url)
-        bundle.write_bytes(STRANGER.pem)
+        bundle.write_bytes(OUTSIDER.pem)
         os.utime(bundle, (1, 1))
         with pytest.raises(CallError, match="not trusted"):
             await get(url)
-        bundle.write_bytes(STRANGER.pem + files.ca.read_bytes())
+        bundle.write_bytes(OUTSIDER.pem + files.ca.read_bytes())
         assert (await get(url))[0] == 404
 
 

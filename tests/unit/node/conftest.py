@@ -12,12 +12,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
-from manual_clock import ManualClock
 from msgspec import structs
-from scripted_runner import Play, ScriptedMachine, ScriptedRunner
-from solo_replica import SoloReplica
-from volatile_journal import VolatileJournal
-from waiting import HANG_SECONDS, eventually, wait_until
 
 from croncord.clock import SystemClock
 from croncord.domain.model import JobSpec
@@ -38,6 +33,11 @@ from croncord.state.runs.kills import ReportKill, RequestKill
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.runs.results import ConcludeRuns, Conclusion, FinishRuns
 from croncord.state.runs.scheduling import Assignment, AssignRuns
+from tests.support.backend.scripted_runner import Play, ScriptedMachine, ScriptedRunner
+from tests.support.backend.solo_replica import SoloReplica
+from tests.support.backend.volatile_journal import VolatileJournal
+from tests.support.manual_clock import ManualClock
+from tests.support.waiting import HANG_SECONDS, eventually, wait_until
 
 NAMES = {1: "stdout", 2: "stderr", 3: "system"}
 

@@ -2,9 +2,8 @@
 
 import os
 
-from waiting import eventually
-
 from croncord.node.shim import kill
+from tests.support.waiting import eventually
 
 
 def test_other_users_are_hidden_here():

@@ -12,8 +12,6 @@ import textwrap
 from pathlib import Path
 
 import pytest
-import waiting
-from waiting import eventually
 
 import croncord
 from croncord.node.process import launch_spec
@@ -21,11 +19,13 @@ from croncord.node.process.job_home import JobHome
 from croncord.node.shim import kill, rundir
 from croncord.protocol.log_frames import END, HEADER_BYTES
 from croncord.protocol.ports import LogKey
+from tests import ROOT
+from tests.support.waiting import eventually
 
 DAEMON = """
     import asyncio, sys
-    sys.path[:0] = sys.argv[2].split(":")
-    from conftest import Bench
+    sys.path.append(sys.argv[2])
+    from tests.unit.node.conftest import Bench
     from pathlib import Path
     from croncord.protocol.ports import LogKey
 
@@ -47,9 +47,8 @@ def daemon_killed_with(bench):
 
     def start(*scripts: str, program: Path | None = None) -> list[LogKey]:
         source = textwrap.dedent(DAEMON).replace("{bench.PREFIX}", prefix(bench))
-        here = f"{Path(__file__).parent}:{Path(waiting.__file__).parent}"
         daemon = subprocess.Popen(
-            [sys.executable, "-c", source, str(bench.runs.parent), here, *scripts],
+            [sys.executable, "-c", source, str(bench.runs.parent), str(ROOT), *scripts],
             stdout=subprocess.PIPE,
             cwd=program,  # modules that lie there are found first
         )

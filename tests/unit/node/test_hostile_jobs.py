@@ -6,10 +6,12 @@ import signal
 from pathlib import Path
 
 import pytest
-from hostile_jobs import HOSTILE, IS_ROOT, Hostile
-from waiting import eventually
 
-DOCUMENT = Path(__file__).parents[3] / "docs" / "hostile-jobs.md"
+from tests import ROOT
+from tests.support.waiting import eventually
+from tests.unit.node.hostile_jobs import HOSTILE, IS_ROOT, Hostile
+
+DOCUMENT = ROOT / "docs" / "hostile-jobs.md"
 NEIGHBOUR = "echo up; while [ ! -e '{flag}' ]; do sleep 0.02; done; echo done; exit 7"
 
 

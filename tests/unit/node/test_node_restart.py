@@ -6,13 +6,12 @@ import subprocess
 import sys
 import textwrap
 from datetime import UTC, datetime
-from pathlib import Path
 
 import pytest
-import waiting
 
 from croncord.domain.runs.record import run_id
 from croncord.node.shim.kill import find_processes, marks_of, send
+from tests import ROOT
 
 NODE = """
     import asyncio, json, sys
@@ -28,8 +27,8 @@ NODE = """
     from croncord.state.runs.scheduling import AssignRuns
     from croncord.state.jobs import PutJob
     from croncord.state.runs.manual import TriggerRun
-    from solo_replica import SoloReplica
-    from waiting import HANG_SECONDS, eventually
+    from tests.support.backend.solo_replica import SoloReplica
+    from tests.support.waiting import HANG_SECONDS, eventually
 
     SCRIPT = '''
     seq -f "$CRONCORD_RUN_ID line %g" 15
@@ -90,7 +89,7 @@ def node(tmp_path):
         return subprocess.Popen(
             [sys.executable, "-W", "error", "-c", textwrap.dedent(NODE), *arguments],
             stdout=subprocess.PIPE,
-            cwd=Path(waiting.__file__).parent,  # so that the node can import it
+            cwd=ROOT,
         )
 
     yield start, run_ids

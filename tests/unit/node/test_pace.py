@@ -6,10 +6,10 @@ from collections import Counter
 from unittest import mock
 
 import pytest
-from waiting import HANG_SECONDS
 
 from croncord.node import pace
 from croncord.node.pace import FifoThrottle
+from tests.support.waiting import HANG_SECONDS
 
 
 async def test_few_go_on_in_a_round_of_the_loop_and_in_their_order():

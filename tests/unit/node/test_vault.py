@@ -1,7 +1,6 @@
 """Secrets as they are agreed on: unreadable without the cluster secret."""
 
 import pytest
-from builders import NOON
 
 from croncord.domain.auth.credentials import Secret
 from croncord.domain.model import JobSpec
@@ -9,6 +8,7 @@ from croncord.errors import NotFound, StoreError
 from croncord.node.agent.inputs import job_secrets
 from croncord.node.vault import SecretVault
 from croncord.state.state import ClusterState
+from tests.support.builders import NOON
 
 VALUE = "geheim é \udcff\n"
 VAULT = SecretVault(b"one cluster secret")

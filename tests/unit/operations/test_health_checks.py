@@ -1,9 +1,9 @@
-"""The judgement that every door shows: what a careful colleague would say of the same facts."""
+"""The health checks that the API, the CLI and the web UI show."""
 
 import pytest
-from cluster_status import health_from
 
 from croncord.domain.health import HealthCheck
+from tests.support.state.cluster_status import health_from
 
 NODE = {
     "state": "up",

@@ -1,7 +1,8 @@
 import pytest
-from replica_group import Group, in_engine
-from waiting import eventually
-from wire_ends import SECRET, End
+
+from tests.support.raft_endpoints import SECRET, End
+from tests.support.waiting import eventually
+from tests.unit.raft.replica_group import Group, in_engine
 
 
 @pytest.fixture

@@ -7,9 +7,10 @@ import json
 import signal
 import socket
 import sys
-from pathlib import Path
 
-MEMBER = Path(__file__).with_name("raft_member.py")
+from tests import ROOT
+
+MEMBER = ("-m", "tests.unit.raft.raft_member")
 
 
 def free_port():
@@ -42,12 +43,13 @@ class Member:
             self.process = await asyncio.create_subprocess_exec(
                 *self.under,
                 sys.executable,
-                str(MEMBER),
+                *MEMBER,
                 self.name,
                 str(self._directory / self.name),
                 "a shared secret",
                 json.dumps(self._members),
                 *extra,
+                cwd=ROOT,
                 stdin=asyncio.subprocess.PIPE,
                 stdout=asyncio.subprocess.PIPE,
                 stderr=log,

@@ -9,14 +9,13 @@ import time
 from collections import Counter
 from pathlib import Path
 
-from raft_commands import put
-from raft_death import die_at
-
 from croncord.errors import CronCordError
 from croncord.raft.engine.append import Append
 from croncord.raft.engine.durable import Durable
 from croncord.raft.journal import LmdbJournal
 from croncord.raft.replica import RaftReplica
+from tests.unit.raft.raft_commands import put
+from tests.unit.raft.raft_crashes import die_at
 
 
 class Pauses:

@@ -2,11 +2,10 @@
 
 import asyncio
 
-from fleet import free_ports
-from waiting import HANG_SECONDS, eventually
-
 from croncord.raft.engine_settings import EngineSettings
 from croncord.raft.replica import RaftReplica
+from tests.support.nodes.fleet import free_ports
+from tests.support.waiting import HANG_SECONDS, eventually
 
 SECRET = b"a shared secret"
 QUICK = EngineSettings(

@@ -5,16 +5,16 @@ import shutil
 import msgspec
 import pytest
 from pysyncobj.node import Node
-from raft_commands import put
-from replica_group import Group
-from waiting import HANG_SECONDS, eventually
-from wire_ends import READ, turn_until
 
 from croncord.errors import DuplicateMember
 from croncord.raft.journal import LmdbJournal
 from croncord.raft.wire import duplicates, messages, transport
 from croncord.raft.wire.duplicates import SIGNS_OF_LIFE, DuplicateGuard, Process
 from croncord.raft.wire.handshake import Handshake, Hello
+from tests.support.raft_endpoints import READ, turn_until
+from tests.support.waiting import HANG_SECONDS, eventually
+from tests.unit.raft.raft_commands import put
+from tests.unit.raft.replica_group import Group
 
 TURNS = 100_000
 

@@ -1,10 +1,10 @@
 """The Raft handshake between nodes that have the same secret and different cluster IDs."""
 
 import pytest
-from wire_ends import End, turn_until
 
 from croncord.domain.feature_level import LEVEL
 from croncord.raft.journal import LmdbJournal
+from tests.support.raft_endpoints import End, turn_until
 
 
 @pytest.fixture

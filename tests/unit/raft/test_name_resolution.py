@@ -5,10 +5,10 @@ import socket
 import threading
 
 import pytest
-from waiting import wait_until
-from wire_ends import End, turn_until
 
 from croncord.raft.wire.resolve import Resolver
+from tests.support.raft_endpoints import End, turn_until
+from tests.support.waiting import wait_until
 
 LIVE, DEAD = "127.0.0.1", "127.0.0.2"
 

@@ -10,8 +10,9 @@ import shutil
 import time
 
 import pytest
-from raft_death import PHASES
-from raft_group import agree, group
+
+from tests.unit.raft.raft_crashes import PHASES
+from tests.unit.raft.raft_group import agree, group
 
 POINTS = int(os.environ.get("CRONCORD_CRASH_POINTS", "24"))
 pytestmark = [pytest.mark.slow, pytest.mark.cluster]

@@ -5,13 +5,14 @@ import json
 import signal
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
-from fleet import free_ports
-from waiting import HANG_SECONDS, wait_until
 
-MEMBER = Path(__file__).with_name("raft_member.py")
+from tests import ROOT
+from tests.support.nodes.fleet import free_ports
+from tests.support.waiting import HANG_SECONDS, wait_until
+
+MEMBER = ("-m", "tests.unit.raft.raft_member")
 pytestmark = pytest.mark.cluster
 
 
@@ -22,7 +23,7 @@ class Member:
         self.name = name
         self._command = [
             sys.executable,
-            str(MEMBER),
+            *MEMBER,
             name,
             str(directory / name),
             "a shared secret",
@@ -36,6 +37,7 @@ class Member:
         with self._log.open("ab") as log:
             self.process = subprocess.Popen(
                 self._command,
+                cwd=ROOT,
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=log,

@@ -10,14 +10,21 @@ import time
 from unittest import mock
 
 import pytest
-from raft_commands import put
-from replica_group import QUICK, SECRET, STEADY, Group, in_engine, set_election_timeouts
-from solo_replica import SoloReplica
-from waiting import HANG_SECONDS, eventually
 
 from croncord.errors import ConfigError, NoLeader, NotReady, OutcomeUnknown, StoreError
 from croncord.raft.membership import stand_alone, voters_of
 from croncord.raft.replica import RaftReplica
+from tests.support.backend.solo_replica import SoloReplica
+from tests.support.waiting import HANG_SECONDS, eventually
+from tests.unit.raft.raft_commands import put
+from tests.unit.raft.replica_group import (
+    QUICK,
+    SECRET,
+    STEADY,
+    Group,
+    in_engine,
+    set_election_timeouts,
+)
 
 
 async def test_any_node_takes_a_command_and_reads_its_own_write(group):

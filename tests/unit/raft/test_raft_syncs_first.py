@@ -4,8 +4,9 @@ import re
 from collections import defaultdict
 
 import pytest
-from prerequisites import needs
-from raft_group import group
+
+from tests.support.prerequisites import needs
+from tests.unit.raft.raft_group import group
 
 pytestmark = [
     pytest.mark.slow,

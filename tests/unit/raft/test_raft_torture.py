@@ -11,8 +11,9 @@ import sys
 import time
 
 import pytest
-from raft_group import agree, group
-from waiting import eventually
+
+from tests.support.waiting import eventually
+from tests.unit.raft.raft_group import agree, group
 
 pytestmark = [pytest.mark.slow, pytest.mark.cluster]
 ROUNDS = int(os.environ.get("CRONCORD_TORTURE_ROUNDS", "60"))

@@ -8,8 +8,6 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from pysyncobj.node import Node
-from waiting import wait_until
-from wire_ends import GARBAGE, READ, SECRET, dial, is_closed, turn_until
 
 from croncord.errors import ConfigError
 from croncord.raft.wire import messages
@@ -17,6 +15,8 @@ from croncord.raft.wire import transport as transport_module
 from croncord.raft.wire.handshake import Cipher, Handshake, HandshakeError
 from croncord.raft.wire.resolve import Resolver, is_loopback, split_address
 from croncord.raft.wire.transport import HANDSHAKES_MAX
+from tests.support.raft_endpoints import GARBAGE, READ, SECRET, dial, is_closed, turn_until
+from tests.support.waiting import wait_until
 
 
 def pair(ends, secrets=(SECRET, SECRET)):
@@ -143,11 +143,11 @@ def test_a_removed_node_is_disconnected(ends):
 def test_garbage_ends_the_connection_and_nothing_else(ends, garbage):
     ada, bob = pair(ends)
     assert turn_until(lambda: ada.connected and bob.connected, ada, bob)
-    stranger = dial(ada)
-    stranger.sendall(garbage)
+    outsider = dial(ada)
+    outsider.sendall(garbage)
     assert turn_until(lambda: not ada.transport._handshaking, ada, bob, turns=300)
-    assert is_closed(stranger)
-    stranger.close()
+    assert is_closed(outsider)
+    outsider.close()
     assert ada.connected == {"bob"}
     assert not ada.received
 
@@ -157,7 +157,7 @@ def test_a_flood_of_silent_strangers_is_bounded_and_ends(ends, monkeypatch):
     assert turn_until(lambda: ada.connected and bob.connected, ada, bob)
     now = time.monotonic()
     monkeypatch.setattr(transport_module.time, "monotonic", lambda: now)
-    strangers = [dial(ada) for _ in range(HANDSHAKES_MAX + 20)]
+    outsiders = [dial(ada) for _ in range(HANDSHAKES_MAX + 20)]
     for _ in range(200):
         ada.turn()
     silent = set(ada.transport._handshaking)
@@ -165,8 +165,8 @@ def test_a_flood_of_silent_strangers_is_bounded_and_ends(ends, monkeypatch):
     monkeypatch.setattr(transport_module.time, "monotonic", lambda: now + 10)
     ada.transport.on_tick()
     assert not silent & ada.transport._handshaking
-    for stranger in strangers:
-        stranger.close()
+    for outsider in outsiders:
+        outsider.close()
 
 
 def shake(client_secret=SECRET, server_secret=SECRET):

@@ -7,12 +7,12 @@ import ssl
 import time
 
 import pytest
-from certificates import AUTHORITY, NOW, STRANGER, node_tls, write_files
 from pysyncobj.node import Node
-from wire_ends import GARBAGE, READ, dial, is_closed, turn_until
 
 from croncord.raft.wire import transport as transport_module
 from croncord.raft.wire.transport import HANDSHAKES_MAX
+from tests.support.certificates import AUTHORITY, NOW, OUTSIDER, node_tls, write_files
+from tests.support.raft_endpoints import GARBAGE, READ, dial, is_closed, turn_until
 
 
 @pytest.fixture
@@ -79,14 +79,14 @@ def test_messages_that_come_in_small_pieces_are_read(certified, monkeypatch):
 @pytest.mark.parametrize(
     ("trusted", "words"),
     [
-        (STRANGER.pem, "its certificate is not signed by this cluster's CA"),
+        (OUTSIDER.pem, "its certificate is not signed by this cluster's CA"),
         # The stranger would take ada in, and is refused all the same.
-        (STRANGER.pem + AUTHORITY.pem, "it rejected this node's certificate"),
+        (OUTSIDER.pem + AUTHORITY.pem, "it rejected this node's certificate"),
     ],
 )
 def test_a_node_of_another_authority_never_gets_in(certified, caplog, trusted, words):
     caplog.set_level(logging.INFO)
-    ada, bob = certified("ada"), certified("bob", authority=STRANGER, trusted=trusted)
+    ada, bob = certified("ada"), certified("bob", authority=OUTSIDER, trusted=trusted)
     introduce(ada, bob)
     assert not turn_until(lambda: ada.connected or bob.connected, ada, bob, turns=400)
     assert words in caplog.text
@@ -151,12 +151,12 @@ def test_garbage_ends_the_connection_and_nothing_else(certified, garbage):
     ada, bob = certified("ada"), certified("bob")
     introduce(ada, bob)
     assert turn_until(lambda: connected(ada, bob), ada, bob)
-    stranger = dial(ada)
-    stranger.sendall(garbage)
-    stranger.shutdown(socket.SHUT_WR)  # some begin like a record whose rest never comes
+    outsider = dial(ada)
+    outsider.sendall(garbage)
+    outsider.shutdown(socket.SHUT_WR)  # some begin like a record whose rest never comes
     assert turn_until(lambda: not ada.transport._handshaking, ada, bob, turns=300)
-    assert is_closed(stranger)
-    stranger.close()
+    assert is_closed(outsider)
+    outsider.close()
     assert ada.connected == {"bob"}
 
 
@@ -166,24 +166,24 @@ def test_a_stranger_with_tls_and_no_certificate_is_refused(certified, tmp_path):
     context.check_hostname = False
     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
     tls = context.wrap_bio(incoming, outgoing)
-    stranger = dial(ada)
-    stranger.setblocking(False)
+    outsider = dial(ada)
+    outsider.setblocking(False)
 
     def goes_on():
         with pytest.raises(ssl.SSLWantReadError):
             tls.do_handshake()
-        stranger.sendall(outgoing.read())
+        outsider.sendall(outgoing.read())
         turn_until(lambda: False, ada, turns=20)
-        incoming.write(stranger.recv(65536))
+        incoming.write(outsider.recv(65536))
 
     goes_on()
     tls.do_handshake()
-    stranger.sendall(outgoing.read())
+    outsider.sendall(outgoing.read())
     assert turn_until(lambda: not ada.transport._handshaking, ada, turns=300)
-    incoming.write(stranger.recv(65536))
+    incoming.write(outsider.recv(65536))
     with pytest.raises(ssl.SSLError, match="CERTIFICATE_REQUIRED"):
         tls.read()
-    stranger.close()
+    outsider.close()
 
 
 @pytest.mark.parametrize("required", [True, False])
@@ -193,9 +193,9 @@ def test_a_flood_of_silent_strangers_is_bounded_ends_and_keeps_nobody_busy(
     ada = certified("ada", required=required)
     now = time.monotonic()
     monkeypatch.setattr(transport_module.time, "monotonic", lambda: now)
-    strangers = [dial(ada) for _ in range(HANDSHAKES_MAX + 20)]
-    for stranger in strangers[: HANDSHAKES_MAX // 2]:
-        stranger.sendall(b"\x16\x03\x01\x02\x00\x01")
+    outsiders = [dial(ada) for _ in range(HANDSHAKES_MAX + 20)]
+    for outsider in outsiders[: HANDSHAKES_MAX // 2]:
+        outsider.sendall(b"\x16\x03\x01\x02\x00\x01")
     turn_until(lambda: False, ada, turns=200)
     silent = set(ada.transport._handshaking)
     assert len(silent) == HANDSHAKES_MAX
@@ -206,8 +206,8 @@ def test_a_flood_of_silent_strangers_is_bounded_ends_and_keeps_nobody_busy(
     monkeypatch.setattr(transport_module.time, "monotonic", lambda: now + 10)
     ada.transport.on_tick()
     assert not silent & ada.transport._handshaking
-    for stranger in strangers:
-        stranger.close()
+    for outsider in outsiders:
+        outsider.close()
 
 
 def test_a_cluster_moves_to_tls_one_node_at_a_time(ends, certified):

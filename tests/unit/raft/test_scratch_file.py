@@ -6,12 +6,12 @@ import random
 from pathlib import Path
 
 import pytest
-from builders import Cluster
 
 from croncord.raft import scratch_file
 from croncord.raft.scratch_file import FREE_BYTES_MIN, ScratchFile, Slot
 from croncord.state.image import decode_image, encode_image
 from croncord.state.snapshot import copy_state
+from tests.support.builders import Cluster
 
 
 @pytest.fixture(autouse=True)

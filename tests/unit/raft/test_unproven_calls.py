@@ -3,10 +3,10 @@
 import logging
 
 import pytest
-from certificates import STRANGER, node_tls
-from wire_ends import dial, turn_until
 
 from croncord.raft.wire.unproven import UnprovenCalls
+from tests.support.certificates import OUTSIDER, node_tls
+from tests.support.raft_endpoints import dial, turn_until
 
 
 @pytest.fixture
@@ -37,7 +37,7 @@ def test_only_a_lasting_and_current_series_is_reported(calls, now, expected):
 @pytest.mark.usefixtures("at_once")
 @pytest.mark.parametrize("lost", ["secret", "CA", "TLS settings"])
 def test_a_node_with_new_credentials_reports_its_former_cluster(ends, tmp_path, caplog, lost):
-    own_tls = node_tls(tmp_path / "a", "ada", authority=STRANGER, trusted=STRANGER.pem)
+    own_tls = node_tls(tmp_path / "a", "ada", authority=OUTSIDER, trusted=OUTSIDER.pem)
     wiped = ends("ada", b"a new secret", tls=own_tls if lost == "CA" else None)
     member = ends("bob", tls=None if lost == "secret" else node_tls(tmp_path / "b", "bob"))
     member.knows(wiped)

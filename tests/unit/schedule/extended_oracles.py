@@ -13,7 +13,6 @@ from unittest.mock import patch
 
 import numpy as np
 from dateutil import rrule
-from prerequisites import require
 
 from croncord.schedule import (
     POLICIES,
@@ -25,6 +24,7 @@ from croncord.schedule import (
     zone_info,
 )
 from croncord.schedule.explain import explain
+from tests.support.prerequisites import require
 
 SAME, DIFFERENT = "same times", "different"
 NAMES = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"]

@@ -4,17 +4,17 @@ from bisect import bisect_right
 from datetime import timedelta
 
 import pytest
-from cron_oracles import (
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from croncord.schedule import POLICIES, compile_schedule
+from tests.unit.schedule.cron_oracles import (
     CHANGES,
     changes_and_expressions,
     minutes_around,
     policy_minutes,
     vixie_minutes,
 )
-from hypothesis import given, settings
-from hypothesis import strategies as st
-
-from croncord.schedule import POLICIES, compile_schedule
 
 MINUTE_BY_MINUTE = settings(max_examples=200)
 

@@ -2,8 +2,9 @@
 
 from random import Random
 
-import extended_oracles as oracles
 import pytest
+
+from tests.unit.schedule import extended_oracles as oracles
 
 
 @pytest.mark.parametrize(

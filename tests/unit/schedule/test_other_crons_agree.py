@@ -9,13 +9,13 @@ import re
 from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 
-from cron_oracles import columns, expressions
 from croniter import CroniterBadDateError, croniter
 from cronsim import CronSim, CronSimError
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from croncord.schedule import compile_schedule, next_times, normalise
+from tests.unit.schedule.cron_oracles import columns, expressions
 
 AFTER = st.integers(631152000, 2840140800).map(lambda s: datetime.fromtimestamp(s, UTC))
 

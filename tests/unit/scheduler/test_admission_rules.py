@@ -3,7 +3,6 @@
 import itertools
 
 import pytest
-from builders import NOON, Cluster, node, vitals
 from msgspec.structs import replace
 
 from croncord.domain.model import Limits, Target
@@ -13,6 +12,7 @@ from croncord.scheduler.admission import RULES, Admission, Blocked, Conditions, 
 from croncord.scheduler.placement import Placed, Placer
 from croncord.state.cluster.nodes import DrainNode, PutNode
 from croncord.state.cluster.settings import SetLabelLimits
+from tests.support.builders import NOON, Cluster, node, vitals
 
 CPU_LIMIT = Limits(cpu_percent=50)
 

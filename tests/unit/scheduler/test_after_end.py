@@ -4,8 +4,6 @@ import random
 from datetime import timedelta
 
 import pytest
-from alert_cluster import AlertCluster
-from builders import NOON, at
 
 from croncord.domain.calendars import read_calendar
 from croncord.domain.jobs.after_end import is_from_schedule
@@ -19,6 +17,8 @@ from croncord.state.runs.claims import Claim
 from croncord.state.runs.kills import RequestKill
 from croncord.state.runs.reconnecting import ReconnectRuns
 from croncord.state.runs.results import ConcludeRuns, Conclusion
+from tests.support.builders import NOON, at
+from tests.support.state.alert_cluster import AlertCluster
 
 
 class Chain(AlertCluster):

@@ -3,7 +3,6 @@
 from datetime import timedelta
 
 import pytest
-from builders import NOON, Cluster, at, node
 
 from croncord.domain.model import Dependency, Misfire, Target
 from croncord.domain.runs.lifecycle import RunState, Trigger
@@ -12,6 +11,7 @@ from croncord.state.cluster.nodes import PutNode
 from croncord.state.cluster.settings import PauseCluster
 from croncord.state.jobs import PauseJob
 from croncord.state.runs.backfills import Backfill, CancelBackfill
+from tests.support.builders import NOON, Cluster, at, node
 
 TICKS = tuple(NOON - timedelta(minutes=minutes) for minutes in (5, 4, 3, 2, 1))
 

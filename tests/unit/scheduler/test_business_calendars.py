@@ -5,7 +5,6 @@ from datetime import UTC, date, datetime, time, timedelta
 from zoneinfo import ZoneInfo
 
 import pytest
-from builders import Cluster
 from msgspec.structs import replace
 
 from croncord.domain.calendar_model import CalendarSpec
@@ -15,6 +14,7 @@ from croncord.domain.model import BusinessDays, Misfire
 from croncord.features.calendars.moves import CalendarChange
 from croncord.state.calendars import PutCalendar
 from croncord.state.snapshot import decode_state, encode_state
+from tests.support.builders import Cluster
 
 HOLIDAYS = BusinessDays(calendars=("holidays",))
 

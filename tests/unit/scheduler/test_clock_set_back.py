@@ -1,7 +1,6 @@
 """Next ticks after the clock was ahead, decided something, and was set back."""
 
 import pytest
-from builders import NOON, Cluster, at
 from msgspec import structs
 
 from croncord.domain.jobs.timetable import Timetable
@@ -11,6 +10,7 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import run_id
 from croncord.state.jobs import PutJob
 from croncord.state.notifications.channels import PutChannel, SetNotifySettings
+from tests.support.builders import NOON, Cluster, at
 
 DAYS = 2 * 86400
 

@@ -2,7 +2,6 @@
 
 import msgspec
 import pytest
-from builders import Cluster, at
 
 from croncord.domain.model import Retries, Target
 from croncord.domain.runs.lifecycle import RunState
@@ -11,6 +10,7 @@ from croncord.scheduler.deferral import DEFERRED_MAX
 from croncord.scheduler.planner import early_claims
 from croncord.state.runs.results import FinishRuns, RunResult
 from croncord.state.snapshot import decode_state, encode_state
+from tests.support.builders import Cluster, at
 
 EVERY_SECOND = "* * * * * *"
 

@@ -4,10 +4,6 @@ import asyncio
 
 import msgspec
 import pytest
-from builders import NOON, node, vitals
-from manual_clock import ManualClock
-from solo_replica import SoloReplica
-from waiting import HANG_SECONDS, eventually
 
 from croncord.clock import SystemClock
 from croncord.clock.cluster import ClusterClock
@@ -19,6 +15,10 @@ from croncord.state.jobs import PutJob
 from croncord.state.runs.claims import ClaimRuns
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.runs.scheduling import AssignRuns
+from tests.support.backend.solo_replica import SoloReplica
+from tests.support.builders import NOON, node, vitals
+from tests.support.manual_clock import ManualClock
+from tests.support.waiting import HANG_SECONDS, eventually
 
 
 async def test_a_dispatcher_that_is_stopped_at_the_moment_of_news_stops():

@@ -3,7 +3,6 @@
 from datetime import timedelta
 
 import pytest
-from builders import NOON, Cluster, at, node
 
 from croncord.domain.model import Dependency, Target
 from croncord.domain.runs.lifecycle import RunState
@@ -13,6 +12,7 @@ from croncord.state.cluster import nodes
 from croncord.state.cluster.nodes import DrainNode, PutNode, RemoveNode
 from croncord.state.failing_jobs import failure_of
 from croncord.state.snapshot import encode_state
+from tests.support.builders import NOON, Cluster, at, node
 
 POOL = Target(every_node=True, labels={"pool": "a"})
 TIMEOUT = 300

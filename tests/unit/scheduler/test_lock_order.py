@@ -3,13 +3,13 @@
 from datetime import timedelta
 
 import pytest
-from builders import Cluster, at
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from croncord.domain.jobs.locks import has_room, parse_lock
 from croncord.domain.model import Target
 from croncord.state.runs.scheduling import Assignment, AssignRuns
+from tests.support.builders import Cluster, at
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,6 @@
 """A node without a capability that a job requires gets none of its runs."""
 
 import pytest
-from builders import Cluster, at, node, secret
 
 from croncord.domain.model import (
     Container,
@@ -19,6 +18,7 @@ from croncord.state.cluster.nodes import PutNode
 from croncord.state.runs.backfills import Backfill
 from croncord.state.runs.trials import TryJob
 from croncord.state.secrets import PutSecret
+from tests.support.builders import Cluster, at, node, secret
 
 ALL = ("containers", "vault", "secret-command:pass")
 IMAGE = Container(image="busybox")

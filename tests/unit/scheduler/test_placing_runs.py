@@ -4,13 +4,13 @@ from collections import Counter
 from datetime import timedelta
 
 import pytest
-from builders import NOON, Cluster, at, node
 
 from croncord.domain.model import Limits, Misfire, Target
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.state.cluster.nodes import PutNode, RemoveNode
 from croncord.state.cluster.settings import SetLabelLimits
 from croncord.state.jobs import PauseJob
+from tests.support.builders import NOON, Cluster, at, node
 
 
 def one_by_one(cluster, job, runs):

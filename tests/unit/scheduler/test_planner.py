@@ -1,13 +1,13 @@
 from datetime import timedelta
 
 import pytest
-from builders import NOON, Cluster, at, node
 
 from croncord.domain.model import JobSpec, Misfire, Parameter, Retries, Target
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.state.cluster.nodes import DrainNode, PutNode, RemoveNode
 from croncord.state.cluster.settings import PauseCluster
 from croncord.state.jobs import PauseJob, PutJob
+from tests.support.builders import NOON, Cluster, at, node
 
 
 def test_a_tick_is_decided_before_its_instant_and_only_once():

@@ -4,7 +4,6 @@ import sys
 from datetime import timedelta
 
 import pytest
-from builders import NOON, Cluster, at, node
 
 from croncord.domain.model import Retries, Target
 from croncord.domain.runs.lifecycle import RunState
@@ -12,6 +11,7 @@ from croncord.state.apply import apply
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.cluster.settings import SetLabelLimits
 from croncord.state.runs.backfills import Backfill
+from tests.support.builders import NOON, Cluster, at, node
 
 SHORT, LONG = 20, 300
 BUSY = Target(labels={"pool": "busy"})

@@ -4,7 +4,6 @@ import random
 from datetime import timedelta
 
 import pytest
-from builders import NOON, Cluster, node, secret
 
 from croncord.domain.calendar_model import CalendarSpec, Period
 from croncord.domain.model import Container, Dependency, Limits, Misfire, Retries, Target
@@ -25,6 +24,7 @@ from croncord.state.runs.backfills import Backfill
 from croncord.state.runs.kills import RequestKill
 from croncord.state.secrets import PutSecret
 from croncord.state.snapshot import decode_state, encode_state
+from tests.support.builders import NOON, Cluster, node, secret
 
 NODES = ("n1", "n2", "n3", "n4")
 JOBS = "abcdef"

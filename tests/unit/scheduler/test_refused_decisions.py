@@ -5,10 +5,6 @@ from contextlib import asynccontextmanager
 from datetime import timedelta
 
 import pytest
-from builders import NOON, node
-from manual_clock import ManualClock
-from solo_replica import SoloReplica
-from waiting import eventually
 
 from croncord.clock.cluster import ClusterClock
 from croncord.domain.model import JobSpec, Parameter
@@ -22,6 +18,10 @@ from croncord.state.cluster.nodes import PutNode
 from croncord.state.jobs import PutJob
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.runs.scheduling import AssignRuns
+from tests.support.backend.solo_replica import SoloReplica
+from tests.support.builders import NOON, node
+from tests.support.manual_clock import ManualClock
+from tests.support.waiting import eventually
 
 HOURLY = "0 * * * *"
 NEEDS_LEVEL_2 = {"parameters": (Parameter(name="MODE", by_schedule={HOURLY: "full"}),)}

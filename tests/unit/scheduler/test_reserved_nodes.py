@@ -2,7 +2,6 @@
 
 import msgspec
 import pytest
-from builders import Cluster, at, node
 
 from croncord.domain.model import Dependency, Misfire, Retries, Target
 from croncord.domain.runs.lifecycle import RunState
@@ -14,6 +13,7 @@ from croncord.state.runs.backfills import Backfill
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.runs.scheduling import Assignment, AssignRuns
 from croncord.state.runs.trials import TryJob
+from tests.support.builders import Cluster, at, node
 
 EVERY_NODE = Target(every_node=True)
 

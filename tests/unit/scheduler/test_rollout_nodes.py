@@ -1,7 +1,6 @@
 """Rollouts of every-node jobs while nodes and the job change."""
 
 import pytest
-from builders import Cluster, at
 
 from croncord.domain.model import Dependency, ForEach, Rollout, Target
 from croncord.domain.runs.lifecycle import RunState
@@ -9,6 +8,7 @@ from croncord.state.cluster.nodes import DrainNode, RemoveNode
 from croncord.state.groups.group import GROUPS
 from croncord.state.jobs import DeleteJob
 from croncord.state.runs.endings import CASCADE_MAX
+from tests.support.builders import Cluster, at
 
 
 def rolling(**settings):

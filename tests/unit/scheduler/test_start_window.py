@@ -4,10 +4,10 @@ from datetime import timedelta
 
 import msgspec
 import pytest
-from builders import Cluster, at
 
 from croncord.domain.model import Misfire, Target
 from croncord.domain.runs import start_window
+from tests.support.builders import Cluster, at
 
 
 @pytest.mark.parametrize(

@@ -1,11 +1,11 @@
 """Runs go to the nodes that can run them as their user."""
 
 import pytest
-from builders import Cluster, at, node
 
 from croncord.domain.model import Misfire, Target
 from croncord.protocol.unix_users import UnixUsers
 from croncord.state.cluster.nodes import PutNode
+from tests.support.builders import Cluster, at, node
 
 
 @pytest.fixture

@@ -5,8 +5,6 @@ import json
 from urllib.parse import quote_plus
 
 import pytest
-from git_source import GitSource
-from sample_services import ADMIN
 
 from croncord.domain.fields import write_fields
 from croncord.domain.jobs.validation import read_job
@@ -17,6 +15,8 @@ from croncord.service import concurrency_limit
 from croncord.service.large_inputs import ParserLimit, parse_limited, require_fits
 from croncord.service.plans import comparison
 from croncord.text.json_data import try_decoding
+from tests.support.backend.git_source import GitSource
+from tests.support.backend.services import ADMIN
 
 KILLED = b"""
 import os
@@ -43,27 +43,27 @@ async def test_largest_plan_of_complete_definitions_fits():
     await require_fits(try_decoding, json.dumps([job] * JOBS_MAX).encode(), "the plan")
 
 
-async def test_source_is_behind_while_its_commit_waits_for_the_slot(office, monkeypatch):
-    source = await GitSource(office).create()
+async def test_source_is_behind_while_its_commit_waits_for_the_slot(backend, monkeypatch):
+    source = await GitSource(backend).create()
     await source.poll()
     source.push(load="")
     monkeypatch.setattr(concurrency_limit, "WAIT_SECONDS", 0)
-    async with office.services.large_inputs.hold("another user"):
+    async with backend.services.large_inputs.hold("another user"):
         with pytest.raises(NotReady):
             await asyncio.create_task(source.poll())
     assert (await source.show()).state == "behind"
     assert (await source.poll()).state == "synced"
 
 
-async def test_plan_stops_after_too_many_errors(office, monkeypatch):
+async def test_plan_stops_after_too_many_errors(backend, monkeypatch):
     monkeypatch.setattr(comparison, "_ERRORS_MAX", 10)
     with pytest.raises(TooLarge, match="more than 10 errors"):
-        await office.services.plans.prepare(ADMIN, DesiredJobs(jobs=({},) * 11))
+        await backend.services.plans.prepare(ADMIN, DesiredJobs(jobs=({},) * 11))
 
 
 @pytest.mark.parametrize("field", ["save", "delete", "unchanged"])
-async def test_lists_of_a_check_are_limited(door, field):
-    answer = await door.ask("POST", "/api/v1/jobs:check", json={field: [""] * 100_001})
+async def test_lists_of_a_check_are_limited(api, field):
+    answer = await api.ask("POST", "/api/v1/jobs:check", json={field: [""] * 100_001})
     assert answer.status == 413
 
 

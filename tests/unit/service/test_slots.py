@@ -3,11 +3,11 @@
 import asyncio
 
 import pytest
-from waiting import eventually
 
 from croncord.errors import NotReady
 from croncord.service import concurrency_limit
 from croncord.service.concurrency_limit import Slots
+from tests.support.waiting import eventually
 
 
 class Requests:

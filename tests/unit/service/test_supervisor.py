@@ -6,11 +6,11 @@ from datetime import UTC, datetime
 from itertools import pairwise
 
 import pytest
-from manual_clock import ManualClock
 
 from croncord.daemon.background import BackgroundTasks
 from croncord.metrics import exposition
 from croncord.service.supervisor import RECOVERY_SECONDS, Supervisor, report_failure
+from tests.support.manual_clock import ManualClock
 
 
 @pytest.fixture

@@ -2,7 +2,6 @@
 
 import msgspec
 import pytest
-from builders import NOON, Cluster, at
 
 from croncord.domain.auth.credentials import Account, Grant, Link, Secret, Token, User
 from croncord.domain.calendar_model import CalendarSpec
@@ -29,6 +28,7 @@ from croncord.state.runs.results import FinishRuns, RunResult
 from croncord.state.runs.scheduling import DecideTicks
 from croncord.state.saved_views import DeleteView, PutView
 from croncord.state.secrets import DeleteSecret, PutSecret, Reseal, Resealed
+from tests.support.builders import NOON, Cluster, at
 
 SECRET = "s3cr3t-value"
 

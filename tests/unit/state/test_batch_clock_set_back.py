@@ -3,12 +3,12 @@
 from datetime import timedelta
 
 import pytest
-from alert_cluster import AlertCluster
-from builders import at
 
 from croncord.domain.model import ForEach, Rollout, WaitCondition
 from croncord.state.cluster.clock import has_future_timers
 from croncord.state.waiting.progress import with_wait_ended
+from tests.support.builders import at
+from tests.support.state.alert_cluster import AlertCluster
 
 YEAR = timedelta(days=365)
 

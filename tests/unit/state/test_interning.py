@@ -1,11 +1,10 @@
 """Equal parts of many definitions take room once."""
 
-from builders import Cluster
-
 from croncord.domain.model import JobSpec, Limits, Retries
 from croncord.state.commands import decode_command, encode_command
 from croncord.state.jobs import PutJob
 from croncord.state.snapshot import decode_state, encode_state
+from tests.support.builders import Cluster
 
 
 def put(cluster, number, **fields):

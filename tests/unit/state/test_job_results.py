@@ -5,7 +5,6 @@ from types import SimpleNamespace
 
 import msgspec
 import pytest
-from builders import NOON, Cluster, at, node
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -19,6 +18,7 @@ from croncord.state.cluster.nodes import PutNode
 from croncord.state.failing_jobs import failure_of
 from croncord.state.runs.kills import RequestKill
 from croncord.state.snapshot import decode_state, encode_state
+from tests.support.builders import NOON, Cluster, at, node
 
 EVERY_NODE = Target(every_node=True)
 FAILED, SUCCEEDED = RunState.FAILED, RunState.SUCCEEDED

@@ -5,11 +5,11 @@ from contextlib import asynccontextmanager
 from types import SimpleNamespace
 
 import pytest
-from builders import NOON
-from manual_clock import ManualClock
 
 from croncord.errors import NoLeader
 from croncord.state.leader_task import LeaderTask
+from tests.support.builders import NOON
+from tests.support.manual_clock import ManualClock
 
 
 class Recorder(LeaderTask):

@@ -1,21 +1,20 @@
 """Stored outcomes, which are decoded with the result type that their command declares."""
 
-from journals_of_release import scenes
 from msgspec.msgpack import decode
-from releases import ROOT, releases
-from replay import read_journals, replayed
 
 from croncord.domain.feature_level import LEVEL
 from croncord.state.commands import COMMAND_TYPES
 from croncord.state.outcomes import decode_outcome, encode_outcome
 from croncord.state.state import Outcome
+from tests.recording.journals_of_release import scenes
+from tests.recording.replay import read_journals, replayed
+from tests.support.releases import releases
 
 PRINT_OUTCOMES = """
 import pathlib, sys
-sys.path.append(sys.argv[1])
-from replay import read_journals, replayed
+from tests.recording.replay import read_journals, replayed
 from croncord.state.outcomes import encode_outcome
-for steps in read_journals(pathlib.Path(sys.argv[2])).values():
+for steps in read_journals(pathlib.Path(sys.argv[1])).values():
     for *_, outcome, _ in replayed(steps):
         print(encode_outcome(outcome).hex())
 """
@@ -43,6 +42,6 @@ def test_outcomes_are_stored_as_in_the_latest_release(tmp_path):
     path = release.data / "scenes.xz"
     script = tmp_path / "print_outcomes.py"
     script.write_text(PRINT_OUTCOMES)
-    printed = release.python(script, ROOT / "tests" / "recording", path)
+    printed = release.python(script, path)
     encoded = [decode(encode_outcome(it)) for _, it in outcomes(read_journals(path).items())]
     assert encoded == [decode(bytes.fromhex(it)) for it in printed.decode().split()]

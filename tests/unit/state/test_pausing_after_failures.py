@@ -1,10 +1,10 @@
 import pytest
-from builders import Cluster, at
 
 from croncord.domain.model import Misfire, Retries
 from croncord.domain.runs.lifecycle import RunState
 from croncord.state.cluster.settings import PauseCluster
 from croncord.state.jobs import DeleteJob, PauseJob
+from tests.support.builders import Cluster, at
 
 FAILED, GOOD, LOST, KILLED = (
     RunState.FAILED,

@@ -7,11 +7,11 @@ from collections import Counter
 from collections.abc import Iterator
 
 import pytest
-from formats_of_release import NO_DEFAULT, Format, formats
-from releases import Release, releases
 
 from croncord.domain.feature_level import LEVEL, Rule
 from croncord.domain.jobs.result import RunEntry
+from tests.recording.formats_of_release import NO_DEFAULT, Format, formats
+from tests.support.releases import Release, releases
 
 ADVICE = """
 Nodes of {release} share a journal with this release while a cluster is upgraded, and their data are opened

@@ -4,11 +4,12 @@ import json
 from functools import cache
 
 import pytest
-from journals_of_release import scenes
-from releases import ROOT, releases
-from replay import first_difference, read_journals, write_journals
-from state_digests import state_digests
-from stored_text import stored_text
+
+from tests.recording.journals_of_release import scenes
+from tests.recording.replay import first_difference, read_journals, write_journals
+from tests.recording.state_digests import state_digests
+from tests.recording.stored_text import stored_text
+from tests.support.releases import ROOT, releases
 
 RELEASES = {release.name: release for release in releases()}
 SCRIPTS = ROOT / "tests" / "recording"

@@ -4,13 +4,13 @@ from datetime import timedelta
 
 import msgspec
 import pytest
-from builders import NOON, Cluster, at, node
 
 from croncord.domain.model import Dependency, ForEach, Misfire, Retention, Retries, Rollout, Target
 from croncord.domain.runs.lifecycle import RunState
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.restoring import FENCE_STEP, RestoreParameters, Restoring
 from croncord.state.snapshot import decode_state, encode_state
+from tests.support.builders import NOON, Cluster, at, node
 
 
 class Disk:

@@ -1,6 +1,5 @@
 import msgspec
 import pytest
-from builders import NOON, Cluster, at, node
 
 from croncord.domain.auth.credentials import Account, Link, Token, User
 from croncord.domain.model import JobSpec
@@ -18,6 +17,7 @@ from croncord.state.runs.claims import Claim, ClaimRuns
 from croncord.state.runs.kills import RequestKill
 from croncord.state.runs.scheduling import DecideTicks, Decision, JobDecisions
 from croncord.state.state import ClusterState
+from tests.support.builders import NOON, Cluster, at, node
 
 
 def put(cluster, job, **changes):

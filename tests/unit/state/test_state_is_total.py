@@ -7,7 +7,6 @@ from datetime import UTC, date, datetime
 
 import msgspec
 import pytest
-from builders import NOON, Cluster, at, node
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -32,6 +31,7 @@ from croncord.state.command import Command, LeaderCommand
 from croncord.state.commands import COMMAND_TYPES, decode_command, encode_command
 from croncord.state.runs.backfills import Backfill
 from croncord.state.snapshot import decode_state, encode_state
+from tests.support.builders import NOON, Cluster, at, node
 
 FIRST, LAST = datetime(1, 1, 2, tzinfo=UTC), datetime(9999, 12, 30, tzinfo=UTC)
 INSTANTS = [NOON, at(-60), at(0.001), at(59), at(60), at(61), at(120), at(1e6), FIRST, LAST]

@@ -3,7 +3,6 @@
 from datetime import timedelta
 from itertools import product
 
-from builders import NOON, Cluster
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
@@ -22,6 +21,7 @@ from croncord.state.runs.backfills import Backfill, CancelBackfill
 from croncord.state.runs.kills import RequestKill
 from croncord.state.snapshot import decode_state, encode_state
 from croncord.state.state import ClusterState
+from tests.support.builders import NOON, Cluster
 
 NAMES = st.sampled_from(["a", "b", "c"])
 NODES = ["n1", "n2", "n3"]

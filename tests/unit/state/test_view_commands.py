@@ -1,12 +1,11 @@
 """Saved views in the agreed state: per person, bounded, in snapshots, gone with the person."""
 
-from builders import NOON, Cluster
-
 from croncord.domain.auth.credentials import User
 from croncord.domain.model import SavedView
 from croncord.state.auth.users import PutUser, RemoveUser
 from croncord.state.saved_views import VIEWS_OF_ONE_MAX, DeleteView, PutView
 from croncord.state.snapshot import decode_state, encode_state
+from tests.support.builders import NOON, Cluster
 
 ADA, BOB = "user:ada", "user:bob"
 

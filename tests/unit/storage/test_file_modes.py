@@ -4,13 +4,13 @@ import os
 from datetime import UTC, datetime
 
 import pytest
-from certificates import write_files
 
 from croncord.config.settings import read_secret
 from croncord.daemon.bootstrap import prepare_data_dir
 from croncord.errors import ConfigError
 from croncord.tls.certificate import Identity
 from croncord.tls.node_certificate import NodeTls
+from tests.support.certificates import write_files
 
 
 @pytest.fixture

@@ -10,13 +10,13 @@ from pathlib import Path
 
 import psutil
 import pytest
-from waiting import eventually
 
 from croncord.errors import StoreError
 from croncord.logs import scrub
 from croncord.logs.file_integrity import is_damaged
 from croncord.logs.store import Store
 from croncord.raft.journal import LmdbJournal
+from tests.support.waiting import eventually
 
 DAY = "blocks-20261218"
 PAUSING_CHECK = """

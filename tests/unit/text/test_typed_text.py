@@ -5,7 +5,6 @@ import contextlib
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from linear_cost import assert_linear
 
 from croncord.text.parsing import (
     normalize_duration,
@@ -15,6 +14,7 @@ from croncord.text.parsing import (
     parse_pairs,
     parse_seconds,
 )
+from tests.support.linear_cost import assert_linear
 
 ANY_TEXT = st.text(max_size=60) | st.text("0123456789 =,\"'\n\\abhdms", max_size=60)
 

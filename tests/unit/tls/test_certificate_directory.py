@@ -6,9 +6,9 @@ import stat
 import subprocess
 
 import pytest
-from prerequisites import needs
 
 from croncord.__main__ import main
+from tests.support.prerequisites import needs
 
 
 @pytest.fixture

@@ -3,12 +3,12 @@
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from certificates import AUTHORITY, NOW, STRANGER, expired, node_tls, write_files
 
 from croncord.errors import ConfigError
 from croncord.tls.authority import issue
 from croncord.tls.certificate import Identity
 from croncord.tls.node_certificate import NodeTls, names_in
+from tests.support.certificates import AUTHORITY, NOW, OUTSIDER, expired, node_tls, write_files
 
 
 def use(files, name="n1", host="127.0.0.1"):
@@ -36,7 +36,7 @@ def test_a_good_certificate_is_used_and_its_end_is_known(tmp_path):
         ("ca", b"hello", ["tls_ca", "does not contain a certificate"]),
         ("key", b"hello", ["tls_key", "does not contain a private key"]),
         ("key", issue(AUTHORITY, "n1", (), NOW, days=9)[1], ["tls_key", "does not match"]),
-        ("ca", STRANGER.pem, ["tls_ca", "not signed by any CA"]),
+        ("ca", OUTSIDER.pem, ["tls_ca", "not signed by any CA"]),
     ],
 )
 def test_a_file_that_does_not_fit_is_named(tmp_path, file, content, words):
@@ -123,6 +123,6 @@ def test_reading_again_takes_the_new_files_or_keeps_the_old(tmp_path):
 
 
 def test_an_old_and_a_new_authority_are_trusted_together(tmp_path):
-    files = write_files(tmp_path, authority=STRANGER)
-    files.ca.write_bytes(AUTHORITY.pem + STRANGER.pem)
+    files = write_files(tmp_path, authority=OUTSIDER)
+    files.ca.write_bytes(AUTHORITY.pem + OUTSIDER.pem)
     use(files)

@@ -8,10 +8,6 @@ from urllib.parse import urlsplit
 import msgspec
 import pytest
 from aiohttp import FormData
-from builders import NOON
-from manual_clock import ManualClock
-from page_visitor import visiting
-from sample_services import ADMIN, ADMIN_TOKEN, OPERATOR, VIEWER, Office, fast_directory
 
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.notifications.text import headline
@@ -21,6 +17,17 @@ from croncord.features.webhooks.operations import JobWebhooks
 from croncord.operations.runs import RunRef
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries
 from croncord.state.runs import starting
+from tests.support.backend.services import (
+    ADMIN,
+    ADMIN_TOKEN,
+    OPERATOR,
+    VIEWER,
+    Backend,
+    fast_directory,
+)
+from tests.support.builders import NOON
+from tests.support.manual_clock import ManualClock
+from tests.support.web.page_client import open_pages
 
 MIB = 2**20
 MULTIPART = "multipart/form-data; boundary=x"
@@ -30,26 +37,26 @@ CHAT = {"kind": "webhook", "url": "https://chat.example.com/hook", "make_default
 
 
 @pytest.fixture
-async def office(request):
+async def backend(request):
     policy = getattr(request, "param", None) or SecurityPolicy(
         webhook_rate_limit=3, ping_rate_limit=6, notify_allowed_hosts=("*.example.com",)
     )
     with fast_directory() as path:
-        office = await Office.open(path, clock=ManualClock(NOON), policy=policy)
-        await office.add_user("ada", "admin")
-        await office.job("deploy")
-        yield office
-        await office.close()
+        backend = await Backend.open(path, clock=ManualClock(NOON), policy=policy)
+        await backend.add_user("ada", "admin")
+        await backend.job("deploy")
+        yield backend
+        await backend.close()
 
 
 @pytest.fixture
-async def client(office):
-    async with visiting(office) as visitor:
-        yield visitor.client
+async def client(backend):
+    async with open_pages(backend) as page_client:
+        yield page_client.client
 
 
-async def create_url(office, name="ci", job="deploy", **fields):
-    made = await office.webhooks.create(ADMIN, job, {"name": name, **fields}, "")
+async def create_url(backend, name="ci", job="deploy", **fields):
+    made = await backend.webhooks.create(ADMIN, job, {"name": name, **fields}, "")
     return urlsplit(made.url).path, made.secret
 
 
@@ -71,55 +78,55 @@ async def status_without_body(client, path, size, content_type=MULTIPART, header
 
 
 @pytest.mark.parametrize(("purpose", "limit", "accepted"), [("start", 3, 202), ("report", 6, 204)])
-async def test_each_url_has_its_own_rate_limit(office, client, purpose, limit, accepted):
-    path, _ = await create_url(office, purpose=purpose)
-    other, _ = await create_url(office, "other", purpose=purpose)
+async def test_each_url_has_its_own_rate_limit(backend, client, purpose, limit, accepted):
+    path, _ = await create_url(backend, purpose=purpose)
+    other, _ = await create_url(backend, "other", purpose=purpose)
     assert await statuses(client, path, limit + 1) == [*[accepted] * limit, 429]
     response = await client.post(path)
     assert f"{limit} requests per minute" in (await response.json())["detail"]
     assert await statuses(client, other, 1) == [accepted]
-    await office.clock.advance(int(response.headers["Retry-After"]))
+    await backend.clock.advance(int(response.headers["Retry-After"]))
     assert await statuses(client, path, 2) == [accepted, 429]
 
 
 @pytest.mark.parametrize(
-    "office", [SecurityPolicy(), SecurityPolicy(ping_rate_limit=0)], indirect=True
+    "backend", [SecurityPolicy(), SecurityPolicy(ping_rate_limit=0)], indirect=True
 )
-async def test_parallel_pings_from_one_address_are_all_accepted(office, client):
-    path, _ = await create_url(office, purpose="report")
+async def test_parallel_pings_from_one_address_are_all_accepted(backend, client):
+    path, _ = await create_url(backend, purpose="report")
     responses = await asyncio.gather(*(client.post(path) for _ in range(80)))
     assert {response.status for response in responses} == {204}
 
 
-async def test_rejected_requests_are_reported_once_an_hour(office, client):
-    await office.notification_service.put_channel(
+async def test_rejected_requests_are_reported_once_an_hour(backend, client):
+    await backend.notification_service.put_channel(
         ADMIN, ChannelDefinition(channel="chat", body=CHAT)
     )
-    path, _ = await create_url(office)
+    path, _ = await create_url(backend)
     await statuses(client, path, 6)
-    await office.clock.advance(120)
+    await backend.clock.advance(120)
     assert (await statuses(client, path, 4))[-1] == 429
-    (delivery,) = office.replica.state.deliveries.values()
+    (delivery,) = backend.replica.state.deliveries.values()
     assert headline(delivery.notice) == "deploy missed a webhook run (rate limit)"
     assert '"ci" exceeded 3 requests per minute' in delivery.notice.detail
     page = await client.get("/jobs/deploy/addresses", headers=BEARER)
     assert "Rate limit exceeded" in await page.text()
-    await office.clock.advance(3600)
+    await backend.clock.advance(3600)
     await statuses(client, path, 4)
-    assert len(office.replica.state.deliveries) == 2
+    assert len(backend.replica.state.deliveries) == 2
 
 
-async def test_nothing_is_replicated_about_rejections_below_level_4(office, client, caplog):
-    path, _ = await create_url(office)
-    office.replica.state.level = 3
+async def test_nothing_is_replicated_about_rejections_below_level_4(backend, client, caplog):
+    path, _ = await create_url(backend)
+    backend.replica.state.level = 3
     assert (await statuses(client, path, 4))[-1] == 429
-    (listed,) = (await office.webhooks.list_all(ADMIN, JobWebhooks(job="deploy"))).items
+    (listed,) = (await backend.webhooks.list_all(ADMIN, JobWebhooks(job="deploy"))).items
     assert listed.throttled_at is None
     assert "rejecting requests to the webhook or ping URL 'ci'" in caplog.text
 
 
-async def test_ignored_and_unauthenticated_deliveries_do_not_count(office, client):
-    path, secret = await create_url(office, sender="gitlab")
+async def test_ignored_and_unauthenticated_deliveries_do_not_count(backend, client):
+    path, secret = await create_url(backend, sender="gitlab")
     push = {"object_kind": "push", "ref": "refs/heads/main", "after": "5e" * 20}
     signed = {"X-Gitlab-Token": secret}
     assert await statuses(client, path, 4, json=push) == [403] * 4
@@ -129,38 +136,38 @@ async def test_ignored_and_unauthenticated_deliveries_do_not_count(office, clien
     assert await statuses(client, path, 4, json=push, headers=signed) == [202, 202, 202, 429]
 
 
-async def test_pending_approvals_are_limited_for_each_requester(office, monkeypatch):
+async def test_pending_approvals_are_limited_for_each_requester(backend, monkeypatch):
     monkeypatch.setattr(starting, "APPROVALS_MAX", 2)
-    await office.job("guarded", approver="admin", target={"every_node": True})
-    jobs = office.services.jobs
+    await backend.job("guarded", approver="admin", target={"every_node": True})
+    jobs = backend.services.jobs
     first = await jobs.run(OPERATOR, "guarded")
     await jobs.run(OPERATOR, "guarded")
     with pytest.raises(Conflict, match=r"user:bob already has .* waiting for approval"):
         await jobs.run(OPERATOR, "guarded")
     await jobs.run(ADMIN, "guarded")
-    await office.services.approvals.approve(ADMIN, RunRef(run=first.id))
+    await backend.services.approvals.approve(ADMIN, RunRef(run=first.id))
     await jobs.run(OPERATOR, "guarded")
-    office.replica.state.level = 3
+    backend.replica.state.level = 3
     await jobs.run(OPERATOR, "guarded")
 
 
-async def test_pending_approvals_are_also_limited_for_downstream_steps(office, monkeypatch):
+async def test_pending_approvals_are_also_limited_for_downstream_steps(backend, monkeypatch):
     monkeypatch.setattr(starting, "APPROVALS_MAX", 2)
-    job = await office.job("guarded", approver="admin", after=[{"job": "deploy"}])
+    job = await backend.job("guarded", approver="admin", after=[{"job": "deploy"}])
     for _ in range(3):
-        await office.ran("deploy")
-    state = office.replica.state
+        await backend.ran("deploy")
+    state = backend.replica.state
     assert len(state.runs_of_job(job.id)) == 2
     assert [str(run.reason) for run in state.recent[job.id]] == ["queue_full"]
 
 
-async def test_oversized_bodies_are_refused_before_they_are_read(office, client):
-    await office.job("load", parameters=FILE)
-    load, _ = await create_url(office, job="load")
-    deploy, _ = await create_url(office)
-    gitlab, _ = await create_url(office, "gitlab", sender="gitlab")
-    viewer = {"Authorization": f"Bearer {await office.add_token('viewer')}"}
-    run = await office.ran("deploy")
+async def test_oversized_bodies_are_refused_before_they_are_read(backend, client):
+    await backend.job("load", parameters=FILE)
+    load, _ = await create_url(backend, job="load")
+    deploy, _ = await create_url(backend)
+    gitlab, _ = await create_url(backend, "gitlab", sender="gitlab")
+    viewer = {"Authorization": f"Bearer {await backend.add_token('viewer')}"}
+    run = await backend.ran("deploy")
     for path, mebibytes, content_type, headers, expected in (
         ("/api/v1/jobs/load/run", 300, MULTIPART, BEARER, 413),
         ("/jobs/load/run", 300, MULTIPART, BEARER, 413),
@@ -187,9 +194,9 @@ async def test_oversized_bodies_are_refused_before_they_are_read(office, client)
 @pytest.mark.parametrize(("job", "expected"), [("load", 202), ("deploy", 413)])
 @pytest.mark.parametrize("chunked", [None, True])
 async def test_only_a_job_with_a_file_parameter_takes_a_large_file(
-    office, client, job, expected, chunked
+    backend, client, job, expected, chunked
 ):
-    await office.job("load", parameters=FILE)
+    await backend.job("load", parameters=FILE)
     form = FormData()
     form.add_field("REPORT", io.BytesIO(bytes(5 * MIB)), filename="report.bin")
     path = f"/api/v1/jobs/{job}/run"
@@ -212,8 +219,8 @@ async def test_error_responses_are_bounded(client, body):
     assert len(await response.read()) < 20_000
 
 
-async def test_daemon_log_has_no_key_of_a_mistyped_url(office, client, caplog):
-    path, _ = await create_url(office)
+async def test_daemon_log_has_no_key_of_a_mistyped_url(backend, client, caplog):
+    path, _ = await create_url(backend)
     job_id, key = path.split("/")[-2:]
     with caplog.at_level(logging.DEBUG, logger="croncord"):
         for mistyped in (
@@ -228,15 +235,15 @@ async def test_daemon_log_has_no_key_of_a_mistyped_url(office, client, caplog):
     assert f"/api/v1/strat/{job_id}/…" in caplog.text
 
 
-async def test_only_admins_see_what_a_channel_responded(office):
-    notifications = office.notification_service
+async def test_only_admins_see_what_a_channel_responded(backend):
+    notifications = backend.notification_service
     await notifications.put_channel(ADMIN, ChannelDefinition(channel="chat", body=CHAT))
-    await office.ran("deploy", state="failed")
-    (delivery,) = office.replica.state.deliveries
+    await backend.ran("deploy", state="failed")
+    (delivery,) = backend.replica.state.deliveries
     for fields in ({"error": "500 internal-1"}, {"answer": "internal-2", "refused": "internal-3"}):
         result = DeliveryResult(delivery_id=delivery, at=NOON, reached=True, **fields)
-        term = office.replica.state.term
-        await office.do(RecordDeliveries(at=NOON, term=term, results=(result,)))
+        term = backend.replica.state.term
+        await backend.do(RecordDeliveries(at=NOON, term=term, results=(result,)))
     assert (
         msgspec.json.encode(await notifications.list_deliveries(ADMIN, NotificationQuery())).count(
             b"internal-"
@@ -258,18 +265,18 @@ async def test_only_admins_see_what_a_channel_responded(office):
         {"kind": "pagerduty", "key": "routing-key"},
     ],
 )
-async def test_channel_with_a_host_that_is_not_allowed_cannot_be_saved(office, fields):
+async def test_channel_with_a_host_that_is_not_allowed_cannot_be_saved(backend, fields):
     with pytest.raises(Invalid, match=r"url: the host .* is not allowed"):
-        await office.notification_service.put_channel(
+        await backend.notification_service.put_channel(
             ADMIN, ChannelDefinition(channel="chat", body=fields)
         )
 
 
-async def test_smtp_server_and_heartbeat_need_an_allowed_host(office):
+async def test_smtp_server_and_heartbeat_need_an_allowed_host(backend):
     fields = {
         "smtp": {"host": "mail.other.test", "sender": "cron@example.com"},
         "heartbeat": {"url": "https://other.test/ping"},
     }
     with pytest.raises(Invalid) as refusal:
-        await office.notification_service.put_settings(ADMIN, fields)
+        await backend.notification_service.put_settings(ADMIN, fields)
     assert [it.field for it in refusal.value.errors] == ["smtp.host", "heartbeat.url"]

@@ -4,11 +4,6 @@ import asyncio
 from datetime import timedelta
 
 import pytest
-from builders import NOON
-from manual_clock import ManualClock
-from page_visitor import check_html, visiting
-from sample_services import ADMIN, ADMIN_TOKEN, OPERATOR, PASSWORD, Office, fast_directory
-from waiting import eventually
 
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.auth.credentials import Account
@@ -26,82 +21,94 @@ from croncord.service.auth.password_attempts import (
 )
 from croncord.service.auth.throttle import Throttled
 from croncord.state.auth.tokens import RecordTokenUse
+from tests.support.backend.services import (
+    ADMIN,
+    ADMIN_TOKEN,
+    OPERATOR,
+    PASSWORD,
+    Backend,
+    fast_directory,
+)
+from tests.support.builders import NOON
+from tests.support.manual_clock import ManualClock
+from tests.support.waiting import eventually
+from tests.support.web.page_client import check_html, open_pages
 
 DAY = 86400
 SHARED, OTHER = "192.0.2.1", "192.0.2.2"
 
 
 @pytest.fixture
-async def office():
+async def backend():
     with fast_directory() as path:
-        office = await Office.open(path, clock=ManualClock(NOON))
-        await office.add_user("ada", "admin")
-        yield office
-        await office.close()
+        backend = await Backend.open(path, clock=ManualClock(NOON))
+        await backend.add_user("ada", "admin")
+        yield backend
+        await backend.close()
 
 
-def restarted(office, **policy):
+def restarted(backend, **policy):
     """Return a node with the same data and another policy."""
-    stores = office.replica, office.ledger, office.logs, office.clock, None, office.audit
-    return Office(*stores, policy=SecurityPolicy(**policy))
+    stores = backend.replica, backend.ledger, backend.logs, backend.clock, None, backend.audit
+    return Backend(*stores, policy=SecurityPolicy(**policy))
 
 
-async def create_token(office, name="ci", caller=ADMIN, **fields):
-    return await office.services.users.create_token(
+async def create_token(backend, name="ci", caller=ADMIN, **fields):
+    return await backend.services.users.create_token(
         caller, {"name": name, "role": "admin", **fields}
     )
 
 
-async def listed_token(office):
-    (token,) = (await office.services.users.list_tokens(ADMIN, PageQuery())).items
+async def listed_token(backend):
+    (token,) = (await backend.services.users.list_tokens(ADMIN, PageQuery())).items
     return token
 
 
 @pytest.fixture
-async def sprayed(office, monkeypatch):
+async def sprayed(backend, monkeypatch):
     """Use up the free failures of an address, each with another user name."""
     monkeypatch.setattr(access_module, "waste_time", lambda: asyncio.sleep(0))
-    access = office.services.access
+    access = backend.services.access
     for number in range(FREE_FAILURES_PER_ADDRESS):
         with pytest.raises(Unauthenticated):
             await access.sign_in(f"user-{number}", "guess", SHARED)
     return access
 
 
-async def test_password_spraying_is_slowed_down_and_the_right_password_works(office, sprayed):
+async def test_password_spraying_is_slowed_down_and_the_right_password_works(backend, sprayed):
     wrong = asyncio.create_task(sprayed.sign_in("another", "guess", SHARED))
     right = asyncio.create_task(sprayed.sign_in("ada", PASSWORD, SHARED))
     await sprayed.sign_in("ada", PASSWORD, OTHER)
     assert not wrong.done()
-    await office.clock.advance(INTERVAL_SECONDS)
+    await backend.clock.advance(INTERVAL_SECONDS)
     with pytest.raises(Throttled, match="incorrect username or password"):
         await wrong
     assert not right.done()
-    await office.clock.advance(INTERVAL_SECONDS)
+    await backend.clock.advance(INTERVAL_SECONDS)
     assert (await right)[0].name == "user:ada"
 
 
-async def test_known_browser_signs_in_while_parallel_guesses_fill_the_queue(office, sprayed):
+async def test_known_browser_signs_in_while_parallel_guesses_fill_the_queue(backend, sprayed):
     guesses = [
         asyncio.create_task(sprayed.sign_in(f"more-{number}", "guess", SHARED))
         for number in range(20)
     ]
     await sprayed.sign_in("ada", PASSWORD, SHARED, sprayed.known_browser_cookie("ada"))
     assert sum(not it.done() for it in guesses) == QUEUE_SECONDS_MAX // INTERVAL_SECONDS
-    await office.clock.advance(QUEUE_SECONDS_MAX)
+    await backend.clock.advance(QUEUE_SECONDS_MAX)
     results = await asyncio.gather(*guesses, return_exceptions=True)
     assert {type(it) for it in results} == {Throttled}
 
 
-async def test_successful_sign_ins_do_not_count_against_an_address(office):
+async def test_successful_sign_ins_do_not_count_against_an_address(backend):
     for _ in range(FREE_FAILURES_PER_ADDRESS + 1):
-        await office.services.access.sign_in("ada", PASSWORD, SHARED)
+        await backend.services.access.sign_in("ada", PASSWORD, SHARED)
 
 
-async def test_turning_passwords_off_ends_their_sessions_and_setup_links(office):
-    _, cookie = await office.services.access.sign_in("ada", PASSWORD, SHARED)
-    link = await office.services.access.make_link(None, "setup")
-    services = restarted(office, password_sign_in=False).services
+async def test_turning_passwords_off_ends_their_sessions_and_setup_links(backend):
+    _, cookie = await backend.services.access.sign_in("ada", PASSWORD, SHARED)
+    link = await backend.services.access.make_link(None, "setup")
+    services = restarted(backend, password_sign_in=False).services
     access = services.access
     assert access.session(cookie, SHARED) is None
     change = {"current_password": PASSWORD, "password": PASSWORD}
@@ -116,35 +123,35 @@ async def test_turning_passwords_off_ends_their_sessions_and_setup_links(office)
             await refused
 
 
-async def test_sso_tokens_and_webhooks_work_without_passwords(office):
-    await office.job("deploy")
-    webhook = await office.webhooks.create(ADMIN, "deploy", {"name": "ci"}, "")
-    node = restarted(office, password_sign_in=False)
+async def test_sso_tokens_and_webhooks_work_without_passwords(backend):
+    await backend.job("deploy")
+    webhook = await backend.webhooks.create(ADMIN, "deploy", {"name": "ci"}, "")
+    node = restarted(backend, password_sign_in=False)
     account = Account(issuer="https://sso.example.com", subject="7")
     person = ProviderUser(name="sam", account=account, role="admin", grants=())
     _, cookie = await node.services.access.admit(person, SHARED)
     assert node.services.access.session(cookie, SHARED).name == "user:sam"
-    async with visiting(node) as visitor:
-        assert (await visitor.client.post(webhook.url)).status == 202
-        page = await visitor.text("/login")
+    async with open_pages(node) as page_client:
+        assert (await page_client.client.post(webhook.url)).status == 202
+        page = await page_client.text("/login")
         check_html(page)
         assert 'name="password"' not in page
         assert "Password sign-in is turned off." in page
-        assert (await visitor.post("/login", token=ADMIN_TOKEN)).status == 303
-        assert "API tokens" in await visitor.text("/settings/tokens")
+        assert (await page_client.post("/login", token=ADMIN_TOKEN)).status == 303
+        assert "API tokens" in await page_client.text("/settings/tokens")
 
 
-async def test_maximum_age_applies_to_existing_tokens_until_they_are_rotated(office):
-    token = await create_token(office)
-    await office.job("deploy")
-    creator = await office.services.access.authenticate_token(token.token, SHARED)
-    await office.webhooks.create(creator, "deploy", {"name": "hook"}, "")
-    await office.clock.advance(30 * DAY - 1)
-    node = restarted(office, token_max_age_days=30)
+async def test_maximum_age_applies_to_existing_tokens_until_they_are_rotated(backend):
+    token = await create_token(backend)
+    await backend.job("deploy")
+    creator = await backend.services.access.authenticate_token(token.token, SHARED)
+    await backend.webhooks.create(creator, "deploy", {"name": "hook"}, "")
+    await backend.clock.advance(30 * DAY - 1)
+    node = restarted(backend, token_max_age_days=30)
     access = node.services.access
     _, cookie = await access.sign_in_token(token.token, SHARED)
     assert (await listed_token(node)).expires_at.startswith(str((NOON + timedelta(30)).date()))
-    await office.clock.advance(1)
+    await backend.clock.advance(1)
     with pytest.raises(Unauthenticated, match="expired") as refusal:
         await access.authenticate_token(token.token, SHARED)
     assert "rotate" in refusal.value.hint
@@ -160,22 +167,22 @@ async def test_maximum_age_applies_to_existing_tokens_until_they_are_rotated(off
     )[0].problem
 
 
-async def test_new_token_cannot_outlast_the_maximum_age(office):
-    node = restarted(office, token_max_age_days=30)
+async def test_new_token_cannot_outlast_the_maximum_age(backend):
+    node = restarted(backend, token_max_age_days=30)
     with pytest.raises(Invalid, match="expires_at: must be within 30 days"):
         await create_token(node, expires_at=(NOON + timedelta(31)).isoformat())
     await create_token(node, expires_at=(NOON + timedelta(30, minutes=1)).isoformat())
-    async with visiting(node) as visitor:
-        await visitor.sign_in()
-        page = await visitor.text("/settings/tokens")
+    async with open_pages(node) as page_client:
+        await page_client.sign_in()
+        page = await page_client.text("/settings/tokens")
     assert "30 days after creation or rotation" in page
     assert "Never expires" not in page
 
 
-async def test_token_cannot_schedule_a_run_beyond_its_maximum_age(office):
-    token = await create_token(office)
-    await office.job("deploy")
-    services = restarted(office, token_max_age_days=30).services
+async def test_token_cannot_schedule_a_run_beyond_its_maximum_age(backend):
+    token = await create_token(backend)
+    await backend.job("deploy")
+    services = restarted(backend, token_max_age_days=30).services
     caller = await services.access.authenticate_token(token.token, SHARED)
     limit = NOON + timedelta(30)
     await services.jobs.run(caller, "deploy", at=(limit - timedelta(seconds=1)).isoformat())
@@ -183,33 +190,33 @@ async def test_token_cannot_schedule_a_run_beyond_its_maximum_age(office):
         await services.jobs.run(caller, "deploy", at=limit.isoformat())
     for exempt in (ADMIN, await services.access.authenticate_token(ADMIN_TOKEN, SHARED)):
         await services.jobs.run(exempt, "deploy", at=limit.isoformat())
-    await office.clock.advance(DAY)
+    await backend.clock.advance(DAY)
     rotated = await services.users.rotate_token(ADMIN, TokenRef(id=token.id))
     caller = await services.access.authenticate_token(rotated.token, SHARED)
     await services.jobs.run(caller, "deploy", at=limit.isoformat())
 
 
-async def test_token_use_is_replicated_once_a_day_without_an_audit_entry(office):
-    secret = (await create_token(office)).token
-    assert (await listed_token(office)).last_used_on is None
+async def test_token_use_is_replicated_once_a_day_without_an_audit_entry(backend):
+    secret = (await create_token(backend)).token
+    assert (await listed_token(backend)).last_used_on is None
     commands = []
-    office.replica.subscribe(lambda _index, command, _outcome: commands.append(command))
-    entries = await office.audit_service.page(ADMIN, AuditFilter())
-    nodes = [office.services.access, restarted(office).services.access]
+    backend.replica.subscribe(lambda _index, command, _outcome: commands.append(command))
+    entries = await backend.audit_service.page(ADMIN, AuditFilter())
+    nodes = [backend.services.access, restarted(backend).services.access]
     for day in (NOON, NOON + timedelta(1)):
         for access in nodes * 3:
             await access.authenticate_token(secret, SHARED)
         for access in nodes:
             await access.token_usage.flush()
-        assert (await listed_token(office)).last_used_on == str(day.date())
-        await office.clock.advance(DAY)
+        assert (await listed_token(backend)).last_used_on == str(day.date())
+        await backend.clock.advance(DAY)
     assert [type(it) for it in commands] == [RecordTokenUse] * 2
-    assert await office.audit_service.page(ADMIN, AuditFilter()) == entries
+    assert await backend.audit_service.page(ADMIN, AuditFilter()) == entries
 
 
-async def test_token_use_is_recorded_in_the_background_from_level_4(office):
-    token = await create_token(office)
-    access, state = office.services.access, office.replica.state
+async def test_token_use_is_recorded_in_the_background_from_level_4(backend):
+    token = await create_token(backend)
+    access, state = backend.services.access, backend.replica.state
     state.level = 3
     await access.authenticate_token(token.token, SHARED)
     await access.token_usage.flush()
@@ -219,32 +226,32 @@ async def test_token_use_is_recorded_in_the_background_from_level_4(office):
     await access.authenticate_token(token.token, SHARED)
     await eventually(lambda: state.tokens[token.id].last_used_on)
     recorder.cancel()
-    async with visiting(office) as visitor:
-        await visitor.sign_in()
-        assert f'"last used">{NOON.date()}</td>' in await visitor.text("/settings/tokens")
+    async with open_pages(backend) as page_client:
+        await page_client.sign_in()
+        assert f'"last used">{NOON.date()}</td>' in await page_client.text("/settings/tokens")
 
 
-async def test_removing_a_user_lists_the_credentials_that_still_work(office):
-    services = office.services
-    await office.job("deploy")
-    parent = await create_token(office, "parent")
+async def test_removing_a_user_lists_the_credentials_that_still_work(backend):
+    services = backend.services
+    await backend.job("deploy")
+    parent = await create_token(backend, "parent")
     as_parent = await services.access.authenticate_token(parent.token, SHARED)
-    await create_token(office, "child", as_parent)
-    await create_token(office, "expired", expires_at=(NOON + timedelta(seconds=1)).isoformat())
+    await create_token(backend, "child", as_parent)
+    await create_token(backend, "expired", expires_at=(NOON + timedelta(seconds=1)).isoformat())
     await services.get(WebhookService).create(ADMIN, "deploy", {"name": "own"}, "")
     await services.get(WebhookService).create(as_parent, "deploy", {"name": "indirect"}, "")
-    await office.clock.advance(1)
-    async with visiting(office) as visitor:
-        await visitor.sign_in()
-        await visitor.post("/settings/users/ada/remove")
-        page = await visitor.text("/settings/tokens")
+    await backend.clock.advance(1)
+    async with open_pages(backend) as page_client:
+        await page_client.sign_in()
+        await page_client.post("/settings/users/ada/remove")
+        page = await page_client.text("/settings/tokens")
         assert "remain valid: child, parent." in page
         assert "still work: indirect (job deploy)." in page
         assert "have stopped working: own (job deploy)." in page
-        listed = await (await visitor.get("/api/v1/credentials?created_by=user:ada")).json()
+        listed = await (await page_client.get("/api/v1/credentials?created_by=user:ada")).json()
         assert [it["name"] for it in listed["webhooks"]] == ["indirect"]
-        await visitor.post(f"/settings/tokens/{parent.id}/revoke")
-        page = await visitor.text("/settings/tokens")
+        await page_client.post(f"/settings/tokens/{parent.id}/revoke")
+        page = await page_client.text("/settings/tokens")
         assert "remain valid: child." in page
         assert "have stopped working: indirect (job deploy)." in page
     with pytest.raises(Forbidden):

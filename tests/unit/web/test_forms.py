@@ -3,11 +3,11 @@
 import pytest
 from aiohttp import FormData, web
 from aiohttp.test_utils import TestClient
-from web_clients import NodeServer
 
 from croncord.errors import CronCordError, Malformed, TooLarge
 from croncord.web import forms
 from croncord.web.forms import Upload, form_of
+from tests.support.web.api_client import NodeServer
 
 MULTIPART = {"Content-Type": "multipart/form-data; boundary=x"}
 
@@ -90,8 +90,8 @@ async def test_what_is_no_form_or_too_large_is_refused(read, monkeypatch, data, 
 
 
 @pytest.mark.parametrize("name", [b"a\x7f", b"a" * 10_000], ids=["control-character", "too-long"])
-async def test_a_part_with_an_invalid_header_gets_400(door, name):
-    await door.office.job()
+async def test_a_part_with_an_invalid_header_gets_400(api, name):
+    await api.backend.job()
     body = b'--x\r\nContent-Disposition: form-data; name="%s"\r\n\r\n1\r\n--x--\r\n' % name
-    answer = await door.ask("POST", "/api/v1/jobs/backup/run", data=body, headers=MULTIPART)
+    answer = await api.ask("POST", "/api/v1/jobs/backup/run", data=body, headers=MULTIPART)
     assert answer.status == 400

@@ -4,7 +4,8 @@ import asyncio
 import socket
 
 import pytest
-from web_clients import door_to
+
+from tests.support.web.api_client import api_client
 
 JOBS = "/api/v1/jobs"
 
@@ -26,9 +27,9 @@ JOBS = "/api/v1/jobs"
         "cron.example",
     ],
 )
-async def test_names_of_ours_are_answered(office, host):
-    async with door_to(office, allowed_hosts=["Cron.Example"]) as door:
-        answer = await door.ask("GET", JOBS, headers={"Host": host})
+async def test_names_of_ours_are_answered(backend, host):
+    async with api_client(backend, allowed_hosts=["Cron.Example"]) as api:
+        answer = await api.ask("GET", JOBS, headers={"Host": host})
         assert answer.status == 200, host
 
 
@@ -49,15 +50,15 @@ async def test_names_of_ours_are_answered(office, host):
         ("localhost:99999", 400),
     ],
 )
-async def test_names_that_are_not_ours_are_refused(door, host, status):
-    got, body = await door.problem("GET", JOBS, headers={"Host": host})
+async def test_names_that_are_not_ours_are_refused(api, host, status):
+    got, body = await api.problem("GET", JOBS, headers={"Host": host})
     assert got == status
     if status == 421:
         assert "--public-url" in body["hint"]
 
 
-async def test_health_is_told_under_any_name(door):
-    answer = await door.ask("GET", "/healthz", role=None, headers={"Host": "probe.example"})
+async def test_health_is_told_under_any_name(api):
+    answer = await api.ask("GET", "/healthz", role=None, headers={"Host": "probe.example"})
     assert answer.status == 200
 
 
@@ -76,9 +77,9 @@ async def test_health_is_told_under_any_name(door):
     ],
 )
 @pytest.mark.parametrize("method", ["GET", "POST"])
-async def test_pages_of_others_reach_nothing(door, origin, method):
+async def test_pages_of_others_reach_nothing(api, origin, method):
     headers = {"Host": "localhost:8471", "Origin": origin}
-    status, body = await door.problem(method, JOBS, headers=headers)
+    status, body = await api.problem(method, JOBS, headers=headers)
     assert (status, "are not allowed" in body["detail"]) == (403, True)
 
 
@@ -93,8 +94,8 @@ async def test_pages_of_others_reach_nothing(door, origin, method):
         ("N1.example:8470", "http://n1.example:8470"),
     ],
 )
-async def test_our_own_pages_reach_everything(door, host, origin):
-    answer = await door.ask("GET", JOBS, headers={"Host": host, "Origin": origin})
+async def test_our_own_pages_reach_everything(api, host, origin):
+    answer = await api.ask("GET", JOBS, headers={"Host": host, "Origin": origin})
     assert answer.status == 200
 
 
@@ -109,14 +110,14 @@ async def test_our_own_pages_reach_everything(door, host, origin):
     ],
 )
 async def test_a_change_that_the_browser_says_comes_from_elsewhere_is_refused(
-    door, method, site, status
+    api, method, site, status
 ):
-    answer = await door.ask(method, JOBS, headers={"Sec-Fetch-Site": site})
+    answer = await api.ask(method, JOBS, headers={"Sec-Fetch-Site": site})
     assert answer.status == status
 
 
-async def test_two_hosts_are_one_too_many(door):
-    reader, writer = await asyncio.open_connection("127.0.0.1", door.client.server.port)
+async def test_two_hosts_are_one_too_many(api):
+    reader, writer = await asyncio.open_connection("127.0.0.1", api.client.server.port)
     writer.write(b"GET /api/v1/jobs HTTP/1.1\r\nHost: localhost\r\nHost: evil\r\n\r\n")
     assert b" 400 " in await reader.readline()
     writer.close()

@@ -38,12 +38,12 @@ BODIES = [
 
 
 @pytest.mark.parametrize(("body", "statuses"), BODIES, ids=lambda v: str(v)[:40])
-async def test_hostile_bodies(door, body, statuses):
-    before = door.office.replica.state.digest()
-    status, problem = await door.problem("POST", JOBS, data=body, headers=JSON)
+async def test_hostile_bodies(api, body, statuses):
+    before = api.backend.replica.state.digest()
+    status, problem = await api.problem("POST", JOBS, data=body, headers=JSON)
     assert status in statuses
     assert len(str(problem)) < 20_000
-    assert door.office.replica.state.digest() == before
+    assert api.backend.replica.state.digest() == before
 
 
 @pytest.mark.parametrize(
@@ -63,8 +63,8 @@ async def test_hostile_bodies(door, body, statuses):
         "/internal/v1/nothing",
     ],
 )
-async def test_hostile_paths(door, path):
-    answer = await door.ask("GET", path, allow_redirects=False)
+async def test_hostile_paths(api, path):
+    answer = await api.ask("GET", path, allow_redirects=False)
     assert answer.status in {404, 400}
     assert answer.content_type == "application/problem+json"
     assert "Set-Cookie" not in answer.headers
@@ -86,9 +86,9 @@ async def test_hostile_paths(door, path):
         "q=a&q=b&limit=x",
     ],
 )
-async def test_hostile_queries(door, query):
-    await door.office.job()
-    status, _ = await door.problem("GET", f"{JOBS}?{query}")
+async def test_hostile_queries(api, query):
+    await api.backend.job()
+    status, _ = await api.problem("GET", f"{JOBS}?{query}")
     assert status == 422
 
 
@@ -107,34 +107,34 @@ async def test_hostile_queries(door, query):
     ],
     ids=lambda raw: str(raw[:40]),
 )
-async def test_hostile_bytes_get_an_error_and_nothing_else_suffers(door, raw):
-    reader, writer = await asyncio.open_connection("127.0.0.1", door.client.server.port)
+async def test_hostile_bytes_get_an_error_and_nothing_else_suffers(api, raw):
+    reader, writer = await asyncio.open_connection("127.0.0.1", api.client.server.port)
     writer.write(raw)
     writer.write_eof()
     answer = await reader.read(4096)
     assert answer == b"" or answer.split(b" ", 2)[1] in {b"400", b"401"}
     writer.close()
     await writer.wait_closed()
-    assert (await door.ask("GET", "/healthz", role=None)).status == 200
+    assert (await api.ask("GET", "/healthz", role=None)).status == 200
 
 
-async def test_a_small_body_that_unpacks_to_a_large_one_is_refused(door):
+async def test_a_small_body_that_unpacks_to_a_large_one_is_refused(api):
     bomb = gzip.compress(b" " * 50_000_000)
     headers = {**JSON, "Content-Encoding": "gzip"}
-    status, _ = await door.problem("POST", JOBS, data=bomb, headers=headers)
+    status, _ = await api.problem("POST", JOBS, data=bomb, headers=headers)
     assert status in {400, 413}
 
 
 @pytest.mark.parametrize("coding", ["gzip", "deflate"])
-async def test_a_body_that_only_claims_to_be_packed_is_refused(door, coding):
+async def test_a_body_that_only_claims_to_be_packed_is_refused(api, coding):
     headers = {**JSON, "Content-Encoding": coding}
-    status, _ = await door.problem("POST", JOBS, data=b"{}nothing packed", headers=headers)
+    status, _ = await api.problem("POST", JOBS, data=b"{}nothing packed", headers=headers)
     assert status == 400
 
 
-async def test_a_body_that_never_comes_whole_changes_nothing(door, caplog):
-    _, writer = await asyncio.open_connection("127.0.0.1", door.client.server.port)
-    token = door.tokens["admin"]
+async def test_a_body_that_never_comes_whole_changes_nothing(api, caplog):
+    _, writer = await asyncio.open_connection("127.0.0.1", api.client.server.port)
+    token = api.tokens["admin"]
     writer.write(
         f"POST {JOBS} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {token}\r\n"
         'Content-Type: application/json\r\nContent-Length: 999\r\n\r\n{"name": "a"'.encode()
@@ -142,25 +142,25 @@ async def test_a_body_that_never_comes_whole_changes_nothing(door, caplog):
     await writer.drain()
     writer.close()
     await writer.wait_closed()
-    assert (await door.get(JOBS))["total"] == 0
+    assert (await api.get(JOBS))["total"] == 0
     assert not [r for r in caplog.records if r.exc_info]
 
 
-async def test_a_form_is_no_api_call(door):
+async def test_a_form_is_no_api_call(api):
     """A foreign form could send this without the browser asking anybody."""
-    status, _ = await door.problem("POST", JOBS, data={"name": "a", "script": "x"})
+    status, _ = await api.problem("POST", JOBS, data={"name": "a", "script": "x"})
     assert status == 415
-    await door.office.job()
-    answer = await door.ask(
+    await api.backend.job()
+    answer = await api.ask(
         "POST", f"{JOBS}/backup/run", data=b"{}", headers={"Content-Type": "text/plain"}
     )
     assert answer.status == 415
 
 
-async def test_names_with_markup_come_back_as_data(door):
+async def test_names_with_markup_come_back_as_data(api):
     name = "<script>alert('é')</script>".replace("/", "∕")
-    made = await door.ask("POST", JOBS, json={"name": name, "script": "x"})
+    made = await api.ask("POST", JOBS, json={"name": name, "script": "x"})
     assert made.status == 201
     assert made.headers["Location"].isascii()
-    assert (await door.get(made.headers["Location"]))["name"] == name
+    assert (await api.get(made.headers["Location"]))["name"] == name
     assert made.content_type == "application/json"

@@ -11,8 +11,6 @@ from datetime import timedelta
 
 import msgspec
 import pytest
-from many_jobs import row
-from sample_services import ADMIN
 
 from croncord.domain.audit.entry import AuditEntry
 from croncord.domain.runs.lifecycle import RunState
@@ -21,6 +19,8 @@ from croncord.features.web import ENDPOINTS
 from croncord.protocol.ports import RunFilter
 from croncord.state.sources.managed_jobs import MANAGED_JOBS
 from croncord.state.sources.table import SOURCES
+from tests.support.backend.many_jobs import row
+from tests.support.backend.services import ADMIN
 
 pytestmark = pytest.mark.heavy
 
@@ -47,12 +47,12 @@ VALIDATIONS = {
 }
 
 
-async def fill(office) -> str:
+async def fill(backend) -> str:
     """Create jobs, silent finished runs, queued runs and audit entries; return a run with a log."""
-    await office.job("job-0", schedule="17 4 * * *", tags=["team"])
-    await office.put_calendar("never", {"kind": "allowed", "dates": ["2020-01-01"]})
-    with_log = await office.ran("job-0", b"hello\n")
-    state, now = office.replica.state, office.clock.now()
+    await backend.job("job-0", schedule="17 4 * * *", tags=["team"])
+    await backend.put_calendar("never", {"kind": "allowed", "dates": ["2020-01-01"]})
+    with_log = await backend.ran("job-0", b"hello\n")
+    state, now = backend.replica.state, backend.clock.now()
     first = state.job_named("job-0")
     jobs = [first]
     for n in range(1, JOBS):
@@ -68,13 +68,13 @@ async def fill(office) -> str:
         queued = row(jobs[n % 10], now - timedelta(seconds=n + 1), RunState.PENDING, None)
         state.put_run(msgspec.structs.replace(queued, node=None, claimed_at=None, finished_at=None))
     times = (now - timedelta(hours=1, seconds=n) for n in range(FINISHED))
-    office.ledger.put(
+    backend.ledger.put(
         [row(jobs[n % 2], at, RunState.SUCCEEDED, None) for n, at in enumerate(times)]
     )
     entry = {"at": now, "by": "user:ada", "address": "", "action": "job.edit", "subject": "job:a"}
-    office.audit.put([AuditEntry(index=1000 + n, **entry) for n in range(AUDITED)])
-    await office.ledger.flush()
-    await office.audit.flush()
+    backend.audit.put([AuditEntry(index=1000 + n, **entry) for n in range(AUDITED)])
+    await backend.ledger.flush()
+    await backend.audit.flush()
     return with_log
 
 
@@ -89,9 +89,9 @@ async def longest_stall(work):
     return task.result(), longest
 
 
-def control_seconds(office) -> float:
+def control_seconds(backend) -> float:
     began, before = time.thread_time(), ""
-    while rows := office.ledger.page(RunFilter(), limit=100, before=before):
+    while rows := backend.ledger.page(RunFilter(), limit=100, before=before):
         before = rows[-1].id
     return time.thread_time() - began
 
@@ -124,19 +124,19 @@ def requests(run_id):
 
 
 @pytest.mark.usefixtures("no_garbage_collection")
-async def test_no_request_stalls_the_loop_on_a_large_state(office, door):
-    run_id = await fill(office)
+async def test_no_request_stalls_the_loop_on_a_large_state(backend, api):
+    run_id = await fill(backend)
     team = {"name": "team", "grants": [{"role": "viewer", "tags": ["team"]}]}
-    door.tokens["team"] = (await office.services.users.create_token(ADMIN, team)).token
-    await door.get("/api/v1/openapi.json")  # built once per process
+    api.tokens["team"] = (await backend.services.users.create_token(ADMIN, team)).token
+    await api.get("/api/v1/openapi.json")  # built once per process
 
     async def status_of(method, path, role, data):
         headers = {"Content-Type": "application/json"}
-        answer = await door.ask(method, path, role=role, data=data, headers=headers)
+        answer = await api.ask(method, path, role=role, data=data, headers=headers)
         await answer.read()
         return answer.status
 
-    control = control_seconds(office)
+    control = control_seconds(backend)
     stalls = {}
     for name, method, path, role, body, expected in requests(run_id):
         data = body and msgspec.json.encode(body)

@@ -4,21 +4,21 @@ import html
 import re
 
 import pytest
-from page_visitor import check_html
-from sample_services import ADMIN
 
 from croncord.operations.jobs import JobsQuery
+from tests.support.backend.services import ADMIN
+from tests.support.web.page_client import check_html
 
 JOBS = {"both": ["billing", "prod"], "billing": ["billing"], "prod": ["prod"], "off": ["prod"]}
 
 
 @pytest.fixture(autouse=True)
-async def _jobs(office):
+async def _jobs(backend):
     for name, tags in JOBS.items():
-        await office.job(name, tags=tags, paused=name == "off")
-    await office.ran("billing", state="failed")
-    await office.ran("prod")
-    await office.run("both")
+        await backend.job(name, tags=tags, paused=name == "off")
+    await backend.ran("billing", state="failed")
+    await backend.ran("prod")
+    await backend.run("both")
 
 
 def listed(page):
@@ -40,8 +40,8 @@ def hidden_fields(page, prefix):
         ("limit=9&limit=9&tag=&tag=billing", {"both", "billing"}),
     ],
 )
-async def test_api_job_filters_combine(door, query, names):
-    assert {it["name"] for it in (await door.get(f"/api/v1/jobs?{query}"))["items"]} == names
+async def test_api_job_filters_combine(api, query, names):
+    assert {it["name"] for it in (await api.get(f"/api/v1/jobs?{query}"))["items"]} == names
 
 
 @pytest.mark.parametrize(
@@ -56,46 +56,48 @@ async def test_api_job_filters_combine(door, query, names):
         ("q=paused:yes+paused:no", set()),
     ],
 )
-async def test_page_job_filters_combine(visitor, query, names):
-    await visitor.sign_in()
-    page = await visitor.text(f"/jobs?{query}")
+async def test_page_job_filters_combine(page_client, query, names):
+    await page_client.sign_in()
+    page = await page_client.text(f"/jobs?{query}")
     check_html(page)
     assert listed(page) == names
 
 
-async def test_links_of_the_job_list_keep_all_filters(visitor):
-    await visitor.sign_in()
-    page = await visitor.text("/jobs?tag=billing&tag=prod&q=state:waiting")
+async def test_links_of_the_job_list_keep_all_filters(page_client):
+    await page_client.sign_in()
+    page = await page_client.text("/jobs?tag=billing&tag=prod&q=state:waiting")
     assert 'value="tag:billing tag:prod state:waiting"' in page
     assert 'href="/jobs?q=tag%3Abilling+tag%3Aprod"' in page  # the chip "All"
     assert "/jobs?tag=billing&amp;tag=prod&amp;q=state%3Awaiting&amp;sort=next_run" in page
-    saved = await visitor.post("/views", listing="jobs", name="mine", query="tag=billing&tag=prod")
+    saved = await page_client.post(
+        "/views", listing="jobs", name="mine", query="tag=billing&tag=prod"
+    )
     assert saved.headers["Location"] == "/jobs?tag=billing&tag=prod"
 
 
 @pytest.mark.parametrize("query", ["q=tag:billing+tag:prod", "tag=billing&tag=prod"])
-async def test_a_bulk_action_applies_to_the_listed_jobs_only(visitor, office, query):
-    await visitor.sign_in()
-    fields = hidden_fields(await visitor.text(f"/jobs?{query}"), "filter")
-    question = await (await visitor.post("/jobs/bulk/pause", fields, all="1")).text()
-    await visitor.post(
+async def test_a_bulk_action_applies_to_the_listed_jobs_only(page_client, backend, query):
+    await page_client.sign_in()
+    fields = hidden_fields(await page_client.text(f"/jobs?{query}"), "filter")
+    question = await (await page_client.post("/jobs/bulk/pause", fields, all="1")).text()
+    await page_client.post(
         "/jobs/bulk/pause", hidden_fields(question, "filter"), all="1", confirmed="yes"
     )
-    paused = await office.services.jobs.list(ADMIN, JobsQuery(paused=True))
+    paused = await backend.services.jobs.list(ADMIN, JobsQuery(paused=True))
     assert {it.name for it in paused.items} == {"both", "off"}
 
 
-async def test_run_states_add_up_across_pages(door):
+async def test_run_states_add_up_across_pages(api):
     path = "/api/v1/runs?state=failed&state=pending&trigger=manual&trigger=schedule&limit=1"
-    first = await door.get(path)
-    second = await door.get(f"{path}&cursor={first['next_cursor']}")
+    first = await api.get(path)
+    second = await api.get(f"{path}&cursor={first['next_cursor']}")
     assert {it["job"] for it in first["items"] + second["items"]} == {"billing", "both"}
     assert second["next_cursor"] is None
 
 
-async def test_the_run_list_shows_each_value_of_a_filter(visitor):
-    await visitor.sign_in()
-    page = await visitor.text("/runs?state=failed&state=pending")
+async def test_the_run_list_shows_each_value_of_a_filter(page_client):
+    await page_client.sign_in()
+    page = await page_client.text("/runs?state=failed&state=pending")
     check_html(page)
     assert re.findall(r'<option value="(\w+)" selected', page) == ["failed", "pending"]
     assert set(re.findall(r'href="/jobs/[^"]+"[^>]*>(both|billing|prod)<', page)) == {
@@ -104,22 +106,22 @@ async def test_the_run_list_shows_each_value_of_a_filter(visitor):
     }
 
 
-async def test_too_many_combinations_are_rejected(door):
+async def test_too_many_combinations_are_rejected(api):
     query = "&".join(f"node=n{number}" for number in range(65))
-    _, problem = await door.problem("GET", f"/api/v1/runs?{query}")
+    _, problem = await api.problem("GET", f"/api/v1/runs?{query}")
     assert "65 combinations" in problem["detail"]
 
 
-async def test_node_states_add_up(door, visitor):
-    assert len((await door.get("/api/v1/nodes?state=up&state=down"))["items"]) == 2
-    await visitor.sign_in()
-    page = await visitor.text("/nodes?state=up&state=down&role=leader&role=follower")
+async def test_node_states_add_up(api, page_client):
+    assert len((await api.get("/api/v1/nodes?state=up&state=down"))["items"]) == 2
+    await page_client.sign_in()
+    page = await page_client.text("/nodes?state=up&state=down&role=leader&role=follower")
     check_html(page)
     assert hidden_fields(page, "state")[:2] == [("state", "up"), ("state", "down")]
 
 
-async def test_other_parameters_take_one_value(door, visitor):
-    assert await door.wrong_fields("GET", "/api/v1/runs?job=prod&job=both") == ["job"]
-    await visitor.sign_in()
+async def test_other_parameters_take_one_value(api, page_client):
+    assert await api.wrong_fields("GET", "/api/v1/runs?job=prod&job=both") == ["job"]
+    await page_client.sign_in()
     for path in ("/runs?job=a&job=b", "/audit?by=a&by=b", "/jobs/prod/run?node=n1&node=n2"):
-        assert "is given more than once" in await visitor.text(path, 422)
+        assert "is given more than once" in await page_client.text(path, 422)

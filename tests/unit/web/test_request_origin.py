@@ -6,21 +6,21 @@ from datetime import UTC, datetime
 
 import pytest
 from aiohttp.test_utils import make_mocked_request
-from page_states import PAGES
-from page_visitor import visiting
-from sample_services import PASSWORD
-from web_clients import door_to
 
 from croncord.state.notifications.channels import SetPublicUrl
 from croncord.web.request_origin import forwarded_info
+from tests.support.backend.services import PASSWORD
+from tests.support.web.api_client import api_client
+from tests.support.web.page_client import open_pages
+from tests.support.web.page_states import PAGES
 
 PROXIES = [ipaddress.ip_network(text) for text in ("127.0.0.1", "10.0.0.0/8", "2001:db8::/32")]
 JOBS = "/api/v1/jobs"
 LINK = re.compile(r'\s(?:href|src|action|formaction|data-lines|data-log)="([^"]*)"')
 
 
-async def reached_at(office, url):
-    await office.replica.propose(SetPublicUrl(at=datetime.now(UTC), by="node:n1", url=url))
+async def reached_at(backend, url):
+    await backend.replica.propose(SetPublicUrl(at=datetime.now(UTC), by="node:n1", url=url))
 
 
 @pytest.mark.parametrize(
@@ -57,55 +57,57 @@ def test_what_proxies_say_of_a_request(headers, told):
     assert forwarded_info(request.clone(remote="192.0.2.77"), PROXIES) is None
 
 
-async def test_the_person_behind_a_proxy_is_in_the_audit_trail(office):
+async def test_the_person_behind_a_proxy_is_in_the_audit_trail(backend):
     headers = {"X-Forwarded-For": "192.0.2.1"}
     fields = {"name": "a", "script": "true", "schedule": "@manual"}
     for trusted, address in ((PROXIES, "192.0.2.1"), ((), "127.0.0.1")):
-        async with door_to(office, trusted_proxies=trusted) as door:
-            answer = await door.ask("POST", JOBS, json=fields | {"name": address}, headers=headers)
+        async with api_client(backend, trusted_proxies=trusted) as api:
+            answer = await api.ask("POST", JOBS, json=fields | {"name": address}, headers=headers)
             assert answer.status == 201
-            entry = (await door.get("/api/v1/audit"))["items"][0]
+            entry = (await api.get("/api/v1/audit"))["items"][0]
             assert (entry["subject"], entry["from"]) == (f"job:{address}", address)
 
 
-async def test_the_public_address_is_answered_by_every_node(office):
+async def test_the_public_address_is_answered_by_every_node(backend):
     host = {"Host": "cron.example"}
-    async with door_to(office) as door:
-        assert (await door.problem("GET", JOBS, headers=host))[0] == 421
-        await reached_at(office, "https://cron.example")
-        await door.get(JOBS, headers=host | {"Origin": "https://cron.example"})
-        assert (await door.problem("GET", JOBS, headers={"Host": "cron.example:8470"}))[0] == 421
+    async with api_client(backend) as api:
+        assert (await api.problem("GET", JOBS, headers=host))[0] == 421
+        await reached_at(backend, "https://cron.example")
+        await api.get(JOBS, headers=host | {"Origin": "https://cron.example"})
+        assert (await api.problem("GET", JOBS, headers={"Host": "cron.example:8470"}))[0] == 421
         evil = host | {"Origin": "https://evil.example"}
-        assert (await door.problem("GET", JOBS, headers=evil))[0] == 403
+        assert (await api.problem("GET", JOBS, headers=evil))[0] == 403
 
 
 @pytest.mark.parametrize(("link", "page"), [("setup-link", "setup"), ("signin-link", "login")])
-async def test_one_time_links_use_the_public_url(office, link, page):
-    async def start_of_link(door):
-        answer = await door.ask("POST", f"/api/v1/{link}")
+async def test_one_time_links_use_the_public_url(backend, link, page):
+    async def start_of_link(api):
+        answer = await api.ask("POST", f"/api/v1/{link}")
         return (await answer.json())["url"].partition("?token=")[0]
 
-    async with door_to(office, public_url="http://localhost:8470") as door:
-        assert await start_of_link(door) == f"http://localhost:8470/{page}"
-        await reached_at(office, "https://cron.example/cron")
-        assert await start_of_link(door) == f"https://cron.example/cron/{page}"
+    async with api_client(backend, public_url="http://localhost:8470") as api:
+        assert await start_of_link(api) == f"http://localhost:8470/{page}"
+        await reached_at(backend, "https://cron.example/cron")
+        assert await start_of_link(api) == f"https://cron.example/cron/{page}"
 
 
 @pytest.mark.parametrize("is_left_there", [True, False])
-async def test_every_address_on_a_page_stays_below_the_public_path(office, is_left_there):
+async def test_every_address_on_a_page_stays_below_the_public_path(backend, is_left_there):
     """Whether the proxy leaves the path there, or takes it off and is known by the name."""
-    await reached_at(office, "https://cron.example/tools/cron")
-    await office.job("nightly backup")
-    run = await office.ran("nightly backup", b' href="/as it was printed"')
-    async with visiting(office) as visitor:
-        await visitor.sign_in()
-        cookies = {cookie.key: cookie.value for cookie in visitor.client.session.cookie_jar}
+    await reached_at(backend, "https://cron.example/tools/cron")
+    await backend.job("nightly backup")
+    run = await backend.ran("nightly backup", b' href="/as it was printed"')
+    async with open_pages(backend) as page_client:
+        await page_client.sign_in()
+        cookies = {cookie.key: cookie.value for cookie in page_client.client.session.cookie_jar}
         options = {"headers": {"Host": "localhost"}}
         if not is_left_there:
             cookies = {f"__Secure-{name}": value for name, value in cookies.items()}
             options = {"headers": {"Host": "cron.example"}, "cookies": cookies}
         for path in (*PAGES, f"/runs/{run}", "/logs?q=printed"):
-            answer = await visitor.get(f"/tools/cron{path}" if is_left_there else path, **options)
+            answer = await page_client.get(
+                f"/tools/cron{path}" if is_left_there else path, **options
+            )
             page = await answer.text()
             assert answer.status == 200, path
             addresses = LINK.findall(page.replace(' href="/as it was printed"', ""))
@@ -114,15 +116,15 @@ async def test_every_address_on_a_page_stays_below_the_public_path(office, is_le
             assert wrong == [], path
 
 
-async def test_signing_in_by_the_public_address_leads_on_below_it(office):
-    await reached_at(office, "https://cron.example/cron")
-    await office.add_user("ada")
-    async with visiting(office) as visitor:
+async def test_signing_in_by_the_public_address_leads_on_below_it(backend):
+    await reached_at(backend, "https://cron.example/cron")
+    await backend.add_user("ada")
+    async with open_pages(backend) as page_client:
         headers = {"Host": "cron.example", "Origin": "https://cron.example"}
-        answer = await visitor.get("/cron/jobs?q=a", headers=headers)
+        answer = await page_client.get("/cron/jobs?q=a", headers=headers)
         assert answer.headers["Location"] == "/cron/login?next=/jobs%3Fq%3Da"
         fields = {"name": "ada", "password": PASSWORD, "next": "/jobs?q=a"}
-        answer = await visitor.client.post(
+        answer = await page_client.client.post(
             "/cron/login", data=fields, headers=headers, allow_redirects=False
         )
         assert answer.headers["Location"] == "/cron/jobs?q=a"

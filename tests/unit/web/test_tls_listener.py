@@ -11,17 +11,17 @@ import ssl
 import aiohttp
 import pytest
 from aiohttp import web
-from certificates import NOW, STRANGER, node_tls, write_files
 from hypothesis import given
 from hypothesis import strategies as st
-from peer_server import free_port
-from waiting import HANG_SECONDS
 
 from croncord.errors import ConfigError
 from croncord.tls.caller import NODE_PROTOCOL
 from croncord.web import tls_listener
 from croncord.web.listen import listen
 from croncord.web.tls_listener import HELLO_BYTES_MAX, sniff_protocol
+from tests.support.backend.peer_server import free_port
+from tests.support.certificates import NOW, OUTSIDER, node_tls, write_files
+from tests.support.waiting import HANG_SECONDS
 
 
 @functools.cache
@@ -72,11 +72,11 @@ async def show(request):
 
 
 @pytest.fixture
-async def door(tmp_path):
+async def api(tmp_path):
     """Serve a page over TLS; returns the port."""
     async with contextlib.AsyncExitStack() as stack:
 
-        async def open_door(**options):
+        async def open_api(**options):
             tls = node_tls(tmp_path / "n1", **options)
             app = web.Application()
             app.add_routes([web.get("/", show)])
@@ -84,7 +84,7 @@ async def door(tmp_path):
             stack.push_async_callback(await listen(app, "127.0.0.1", port, tls))
             return port, tls
 
-        yield open_door
+        yield open_api
 
 
 async def get(url, tls_context):
@@ -96,42 +96,42 @@ def trusting(files):
     return ssl.create_default_context(cafile=files.ca)
 
 
-async def test_people_are_served_without_being_asked_for_a_certificate(door):
-    port, tls = await door()
+async def test_people_are_served_without_being_asked_for_a_certificate(api):
+    port, tls = await api()
     url = f"https://localhost:{port}/"
     assert await get(url, trusting(tls.files)) == "https anonymous"
     with pytest.raises(aiohttp.ClientConnectorCertificateError):
         await get(url, None)
 
 
-async def test_a_program_that_has_a_certificate_anyway_is_not_asked_for_it(door):
-    port, tls = await door()
+async def test_a_program_that_has_a_certificate_anyway_is_not_asked_for_it(api):
+    port, tls = await api()
     context = trusting(tls.files)
     context.load_cert_chain(tls.files.cert, tls.files.key)
     assert await get(f"https://127.0.0.1:{port}/", context) == "https anonymous"
 
 
-async def test_nodes_show_each_other_their_certificates(door, tmp_path):
-    port, _ = await door()
+async def test_nodes_show_each_other_their_certificates(api, tmp_path):
+    port, _ = await api()
     url = f"https://127.0.0.1:{port}/"
     other = node_tls(tmp_path / "n2", "n2")
     assert await get(url, other.contexts.caller) == "https certified"
 
 
-async def test_a_node_without_a_certificate_of_this_authority_is_refused(door, tmp_path):
-    port, tls = await door()
+async def test_a_node_without_a_certificate_of_this_authority_is_refused(api, tmp_path):
+    port, tls = await api()
     context = trusting(tls.files)
     context.set_alpn_protocols([NODE_PROTOCOL])
     with pytest.raises(aiohttp.ClientError):
         await get(f"https://127.0.0.1:{port}/", context)
-    stranger = write_files(tmp_path / "x", authority=STRANGER)
-    context.load_cert_chain(stranger.cert, stranger.key)
+    outsider = write_files(tmp_path / "x", authority=OUTSIDER)
+    context.load_cert_chain(outsider.cert, outsider.key)
     with pytest.raises(aiohttp.ClientError):
         await get(f"https://127.0.0.1:{port}/", context)
 
 
-async def test_versions_before_1_2_are_refused(door):
-    port, tls = await door()
+async def test_versions_before_1_2_are_refused(api):
+    port, tls = await api()
     context = trusting(tls.files)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.maximum_version = ssl.TLSVersion.TLSv1_2
@@ -139,8 +139,8 @@ async def test_versions_before_1_2_are_refused(door):
     assert tls.contexts.web.minimum_version == ssl.TLSVersion.TLSv1_2
 
 
-async def test_plain_http_is_told_to_use_https(door):
-    port, _ = await door()
+async def test_plain_http_is_told_to_use_https(api):
+    port, _ = await api()
     async with (
         aiohttp.ClientSession() as session,
         session.get(f"http://127.0.0.1:{port}/", headers={"X": "y" * 4000}) as answer,
@@ -151,14 +151,14 @@ async def test_plain_http_is_told_to_use_https(door):
         assert "https://" in problem["hint"]
 
 
-async def test_while_tls_is_allowed_both_are_served(door):
-    port, tls = await door(required=False)
+async def test_while_tls_is_allowed_both_are_served(api):
+    port, tls = await api(required=False)
     assert await get(f"http://127.0.0.1:{port}/", None) == "http anonymous"
     assert await get(f"https://127.0.0.1:{port}/", trusting(tls.files)) == "https anonymous"
 
 
-async def test_a_renewed_certificate_is_shown_to_the_next_caller(door, tmp_path):
-    port, tls = await door()
+async def test_a_renewed_certificate_is_shown_to_the_next_caller(api, tmp_path):
+    port, tls = await api()
     context = trusting(tls.files)
 
     async def shown():
@@ -193,10 +193,10 @@ async def is_closed(reader):
         hello()[:100] + random.Random(2).randbytes(2000),
     ],
 )
-async def test_garbage_is_let_go_without_a_word_in_the_log(door, garbage, caplog, monkeypatch):
+async def test_garbage_is_let_go_without_a_word_in_the_log(api, garbage, caplog, monkeypatch):
     monkeypatch.setattr(tls_listener, "HANDSHAKE_SECONDS", 600)  # the garbage ends it, not this
     caplog.set_level(logging.INFO)
-    port, tls = await door()
+    port, tls = await api()
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     with contextlib.suppress(ConnectionError):
         writer.write(garbage)
@@ -208,26 +208,26 @@ async def test_garbage_is_let_go_without_a_word_in_the_log(door, garbage, caplog
 
 
 @pytest.mark.parametrize("begun", [b"", b"\x16", b"\x16\x03\x01\x02\x00" + bytes(100), hello()])
-async def test_who_does_not_finish_the_handshake_in_time_is_let_go(door, begun, monkeypatch):
+async def test_who_does_not_finish_the_handshake_in_time_is_let_go(api, begun, monkeypatch):
     monkeypatch.setattr(tls_listener, "HANDSHAKE_SECONDS", 0.2)
-    port, _ = await door()
+    port, _ = await api()
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     writer.write(begun)
     assert await is_closed(reader)
     writer.close()
 
 
-async def test_a_crowd_of_silent_strangers_is_bounded_and_keeps_nobody_out(door, monkeypatch):
+async def test_a_crowd_of_silent_strangers_is_bounded_and_keeps_nobody_out(api, monkeypatch):
     monkeypatch.setattr(tls_listener, "HANDSHAKES_MAX", 10)
-    port, tls = await door()
-    strangers = [socket.create_connection(("127.0.0.1", port)) for _ in range(40)]
+    port, tls = await api()
+    outsiders = [socket.create_connection(("127.0.0.1", port)) for _ in range(40)]
     assert await get(f"https://127.0.0.1:{port}/", trusting(tls.files)) == "https anonymous"
     let_go = 0
-    for stranger in strangers:
-        stranger.setblocking(False)
+    for outsider in outsiders:
+        outsider.setblocking(False)
         with contextlib.suppress(BlockingIOError, ConnectionResetError):
-            let_go += stranger.recv(1) == b""
-        stranger.close()
+            let_go += outsider.recv(1) == b""
+        outsider.close()
     assert let_go >= 30
 
 

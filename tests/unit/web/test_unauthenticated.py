@@ -1,4 +1,4 @@
-"""Every door tried by those who may not come in: from the published interface, and from all routes.
+"""Unauthenticated requests to every operation of the OpenAPI document, and to every route.
 
 Endpoints are taken from the OpenAPI document as it is served, pages from the application's own routes,
 so that neither can be added without being tried here.
@@ -8,8 +8,6 @@ import re
 from datetime import timedelta
 
 import pytest
-from page_visitor import visiting
-from sample_services import ADMIN, PASSWORD
 
 from croncord.domain.auth.credentials import Token
 from croncord.features.web import ENDPOINTS
@@ -17,6 +15,8 @@ from croncord.operations.auth import TokenRef, UserRef
 from croncord.service.auth.users import sha256
 from croncord.web.api.openapi import describe
 from croncord.web.app_keys import PUBLIC_PATHS, SECRET_PREFIXES
+from tests.support.backend.services import ADMIN, PASSWORD
+from tests.support.web.page_client import open_pages
 
 DOCUMENT = describe(ENDPOINTS)
 ROLES = {"viewer": 0, "operator": 1, "admin": 2}
@@ -49,11 +49,11 @@ def test_only_health_checks_and_secret_addresses_are_open():
     assert known == {"/healthz", "/readyz"}
 
 
-async def credentials_that_are_none(office):
+async def credentials_that_are_none(backend):
     """Yield headers that look like a way in and are none."""
     yield "nothing", {}
     yield "a wrong token", {"Authorization": "Bearer croncord_wrong"}
-    now = office.clock.now()
+    now = backend.clock.now()
     expired = Token(
         id="old",
         name="old",
@@ -63,55 +63,55 @@ async def credentials_that_are_none(office):
         created_by="",
         expires_at=now - timedelta(seconds=1),
     )
-    await office.put_token(expired)
+    await backend.put_token(expired)
     yield "an expired token", {"Authorization": "Bearer expired"}
-    made = await office.services.users.create_token(ADMIN, {"name": "gone", "role": "admin"})
-    await office.services.users.revoke_token(ADMIN, TokenRef(id=made.id))
+    made = await backend.services.users.create_token(ADMIN, {"name": "gone", "role": "admin"})
+    await backend.services.users.revoke_token(ADMIN, TokenRef(id=made.id))
     yield "a revoked token", {"Authorization": f"Bearer {made.token}"}
-    made = await office.services.users.create_token(ADMIN, {"name": "turned", "role": "admin"})
-    await office.services.users.rotate_token(ADMIN, TokenRef(id=made.id))
+    made = await backend.services.users.create_token(ADMIN, {"name": "turned", "role": "admin"})
+    await backend.services.users.rotate_token(ADMIN, TokenRef(id=made.id))
     yield "a rotated token", {"Authorization": f"Bearer {made.token}"}
-    await office.add_user("eve", "admin")
-    caller, cookie = await office.services.access.sign_in("eve", PASSWORD, "")
-    await office.services.access.end_session(caller, cookie)
+    await backend.add_user("eve", "admin")
+    caller, cookie = await backend.services.access.sign_in("eve", PASSWORD, "")
+    await backend.services.access.end_session(caller, cookie)
     csrf = {"X-CSRF-Token": caller.csrf}
     yield "a session that was signed out", {"Cookie": f"croncord_d0f631ca={cookie}", **csrf}
-    _, cookie = await office.services.access.sign_in("eve", PASSWORD, "")
-    await office.services.users.end_sessions(ADMIN, UserRef(name="eve"))
+    _, cookie = await backend.services.access.sign_in("eve", PASSWORD, "")
+    await backend.services.users.end_sessions(ADMIN, UserRef(name="eve"))
     yield "a session ended everywhere", {"Cookie": f"croncord_d0f631ca={cookie}", **csrf}
 
 
-async def test_no_endpoint_answers_to_credentials_that_are_none(door):
-    async for name, headers in credentials_that_are_none(door.office):
-        before = door.office.replica.state.digest()
+async def test_no_endpoint_answers_to_credentials_that_are_none(api):
+    async for name, headers in credentials_that_are_none(api.backend):
+        before = api.backend.replica.state.digest()
         for case in OPERATIONS:
             method, path, _ = case.values
-            answer = await door.ask(method, filled(path), role=None, headers=headers)
+            answer = await api.ask(method, filled(path), role=None, headers=headers)
             assert answer.status == 401, (name, method, path)
             answer.close()
-        assert door.office.replica.state.digest() == before
+        assert api.backend.replica.state.digest() == before
 
 
 @each_operation
-async def test_no_endpoint_does_for_a_smaller_role_what_a_greater_one_may(door, method, path, role):
-    before = door.office.replica.state.digest()
+async def test_no_endpoint_does_for_a_smaller_role_what_a_greater_one_may(api, method, path, role):
+    before = api.backend.replica.state.digest()
     for smaller in ("viewer", "operator"):
         if ROLES[smaller] < ROLES[role]:
-            answer = await door.ask(method, filled(path), role=smaller, json={})
+            answer = await api.ask(method, filled(path), role=smaller, json={})
             assert answer.status == 403, (smaller, await answer.text())
-    assert door.office.replica.state.digest() == before
+    assert api.backend.replica.state.digest() == before
 
 
-async def test_a_session_changes_nothing_without_its_csrf_token(door):
-    cookie, _ = await door.cookie("admin")
-    before = door.office.replica.state.digest()
+async def test_a_session_changes_nothing_without_its_csrf_token(api):
+    cookie, _ = await api.cookie("admin")
+    before = api.backend.replica.state.digest()
     for case in OPERATIONS:
         method, path, _ = case.values
         if method != "GET":
-            answer = await door.ask(method, filled(path), role=None, headers=cookie, json={})
+            answer = await api.ask(method, filled(path), role=None, headers=cookie, json={})
             assert answer.status == 403, (method, path)
             assert "CSRF" in (await answer.json())["detail"]
-    assert door.office.replica.state.digest() == before
+    assert api.backend.replica.state.digest() == before
 
 
 def routes_of(app):
@@ -122,14 +122,14 @@ def routes_of(app):
             yield route.method, path
 
 
-async def test_no_page_is_shown_and_no_form_is_taken_from_nobody(office):
-    async with visiting(office) as visitor:
+async def test_no_page_is_shown_and_no_form_is_taken_from_nobody(backend):
+    async with open_pages(backend) as page_client:
         tried = 0
-        before = office.replica.state.digest()
-        for method, path in routes_of(visitor.client.app):
+        before = backend.replica.state.digest()
+        for method, path in routes_of(page_client.client.app):
             if path in PUBLIC_PATHS or path.startswith(("/static/", "/internal/")):
                 continue
-            answer = await visitor.client.request(
+            answer = await page_client.client.request(
                 method,
                 filled(path),
                 data={"a": "b"} if method == "POST" else None,
@@ -140,24 +140,26 @@ async def test_no_page_is_shown_and_no_form_is_taken_from_nobody(office):
                 assert answer.headers["Location"].startswith("/login")
             tried += 1
         assert tried > 40
-        assert office.replica.state.digest() == before
+        assert backend.replica.state.digest() == before
 
 
-async def test_no_form_changes_anything_for_a_viewer_or_without_the_csrf_token(office):
+async def test_no_form_changes_anything_for_a_viewer_or_without_the_csrf_token(backend):
     own = {"/preferences", "/logout", "/jobs/check", "/login", "/setup"}
-    async with visiting(office) as visitor:
-        await office.job()
-        await visitor.sign_in("viewer")
-        before = office.replica.state.digest()
-        for method, path in routes_of(visitor.client.app):
+    async with open_pages(backend) as page_client:
+        await backend.job()
+        await page_client.sign_in("viewer")
+        before = backend.replica.state.digest()
+        for method, path in routes_of(page_client.client.app):
             if method != "POST" or path in own:
                 continue
             good = path.replace("{job}", "backup").replace("{action:", "{action}")
             good = re.sub(r"{action}[^/]*", "pause", good)
-            answer = await visitor.client.post(filled(good), data={"a": "b"}, allow_redirects=False)
+            answer = await page_client.client.post(
+                filled(good), data={"a": "b"}, allow_redirects=False
+            )
             assert answer.status == 403, ("no csrf", path, answer.status)
             if path in ("/views", "/jobs/bulk/export"):
                 continue  # viewers may save their own views and export jobs
-            answer = await visitor.post(filled(good), name="AB", value="long enough")
+            answer = await page_client.post(filled(good), name="AB", value="long enough")
             assert answer.status in {403, 404, 422}, (path, answer.status)
-        assert office.replica.state.digest() == before
+        assert backend.replica.state.digest() == before

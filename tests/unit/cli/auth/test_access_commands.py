@@ -4,7 +4,8 @@ import io
 import json
 
 import msgspec
-from sample_services import PASSWORD
+
+from tests.support.backend.services import PASSWORD
 
 
 def test_a_token_for_some_jobs_and_some_acts(croncord):
@@ -33,7 +34,7 @@ def test_a_rotated_token_is_printed_alone(croncord):
 
 
 def test_a_user_is_changed_and_signed_out(croncord, node):
-    node.do(node.office.add_user("zoe", "viewer"))
+    node.do(node.backend.add_user("zoe", "viewer"))
     status, out, _ = croncord("user", "edit", "zoe", "--role", "operator", "--tag", "team-a")
     assert (status, out) == (0, "Updated zoe, role operator of team-a.\n")
     assert "operator of team-a" in croncord("user", "list")[1]
@@ -49,7 +50,7 @@ def test_a_user_is_changed_and_signed_out(croncord, node):
 
 
 def test_a_user_s_jobs_run_as_whom_and_where_was_said_until_something_else_is(croncord, node):
-    node.do(node.office.add_user("zoe", "viewer"))
+    node.do(node.backend.add_user("zoe", "viewer"))
 
     def edit(*options):
         return croncord("user", "edit", "zoe", *options)[1].partition("role ")[2]
@@ -64,7 +65,7 @@ def test_a_user_s_jobs_run_as_whom_and_where_was_said_until_something_else_is(cr
 
 
 def test_somebody_chooses_another_password(croncord, node, monkeypatch):
-    node.do(node.office.add_user("zoe", "viewer"))
+    node.do(node.backend.add_user("zoe", "viewer"))
 
     def change(*lines):
         monkeypatch.setattr("sys.stdin", io.StringIO("".join(f"{line}\n" for line in lines)))
@@ -122,7 +123,7 @@ def test_a_secret_is_set_from_a_file_listed_and_deleted(croncord, node, tmp_path
     status, out, _ = croncord("secret", "set", "TOKEN", "--file", str(file), "--tag", "team-a")
     assert (status, out) == (0, "Saved secret TOKEN. It is available to jobs tagged team-a.\n")
     sealed = node.state.secrets["TOKEN"]
-    assert node.office.secrets._vault.open("TOKEN", sealed.sealed) == "s3cr3t-value"
+    assert node.backend.secrets._vault.open("TOKEN", sealed.sealed) == "s3cr3t-value"
     listed = croncord("secret", "list")[1]
     assert "TOKEN" in listed
     assert "team-a" in listed
@@ -141,11 +142,11 @@ def test_a_secret_is_set_from_a_file_listed_and_deleted(croncord, node, tmp_path
 
 
 def test_revoking_a_token_lists_what_it_created(croncord, node):
-    node.do(node.office.job("deploy"))
+    node.do(node.backend.job("deploy"))
     secret = croncord("token", "create", "ci", "--role", "admin")[1].strip()
     croncord(f"--token={secret}", "token", "create", "child")
     croncord(f"--token={secret}", "webhook", "create", "deploy", "hook")
-    node.do(node.office.services.access.token_usage.flush())
+    node.do(node.backend.services.access.token_usage.flush())
     (used,) = (it.last_used_on for it in node.state.tokens.values() if it.name == "ci")
     assert croncord("token", "list")[1].endswith(f"  {used}\n")
     assert croncord(f"--token={secret}", "token", "revoke", "ci")[2].splitlines() == [

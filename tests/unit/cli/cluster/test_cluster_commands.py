@@ -4,14 +4,14 @@ import tomllib
 
 import msgspec
 import pytest
-from cluster_status import cluster_status, health_from
-from many_nodes import crowd_of_nodes
 
 from croncord.cli.cluster.commands import describe_level, describe_quorum
 from croncord.domain.feature_level import LEVEL
 from croncord.operations.health_checks import health_of
 from croncord.service import Caller
 from croncord.state.cluster.nodes import PutNode
+from tests.support.backend.many_nodes import crowd_of_nodes
+from tests.support.state.cluster_status import cluster_status, health_from
 
 
 def test_machines_are_listed_shown_drained_and_removed(croncord, node):
@@ -29,7 +29,7 @@ def test_releases_are_listed_while_machines_run_different_ones(croncord, node):
     assert "VERSION" not in croncord("node", "list")[1]
     for name, version in (("n1", "0.2.0"), ("n2", "0.1.0")):
         machine = msgspec.structs.replace(node.state.nodes[name], version=version)
-        node.do(node.office.do(PutNode(at=node.office.clock.now(), node=machine)))
+        node.do(node.backend.do(PutNode(at=node.backend.clock.now(), node=machine)))
     _, out, _ = croncord("node", "list")
     assert [line.split()[2] for line in out.splitlines()] == ["VERSION", "0.2.0", "0.1.0"]
 
@@ -141,7 +141,7 @@ def test_a_token_is_printed_alone_and_works_until_it_is_revoked(croncord, monkey
 def test_two_tokens_of_one_name_are_told_apart_by_their_ids(croncord, node):
     croncord("token", "create", "ci")
     (token,) = node.state.tokens.values()  # a release before this one made another of that name
-    node.do(node.office.put_token(msgspec.structs.replace(token, id="other")))
+    node.do(node.backend.put_token(msgspec.structs.replace(token, id="other")))
     assert croncord("token", "revoke", "ci")[0] == 6
     first = json.loads(croncord("token", "list", "--json")[1])["items"][0]["id"]
     assert croncord("token", "revoke", first)[0] == 0
@@ -172,7 +172,7 @@ def test_a_person_is_added_with_a_password_from_standard_input(
     assert node.state.users["ada"].role == "viewer"
     assert croncord("user", "list")[1].splitlines()[1].startswith("ada   viewer")
     ada = Caller("user:ada", "admin", "")
-    node.do(node.office.services.users.create_token(ada, {"name": "hers"}))
+    node.do(node.backend.services.users.create_token(ada, {"name": "hers"}))
     assert (
         croncord("user", "remove", "ada")[2]
         == "API tokens created by this user remain valid: hers.\n"
@@ -282,7 +282,7 @@ def test_the_status_names_the_nodes_that_must_be_upgraded():
 
 
 def test_the_status_of_hundreds_of_machines_names_those_that_want_a_look(croncord, node):
-    crowd_of_nodes(node.office, 500)
+    crowd_of_nodes(node.backend, 500)
     _, out, err = croncord("cluster", "status")
     first, *lines = out.splitlines()
     assert first.startswith("13 nodes are down: n1 is the leader, 489 of 502 nodes up")

@@ -17,9 +17,9 @@ def racks(node):
 
 
 def put(node, name, **labels):
-    now = node.office.clock.now()
+    now = node.backend.clock.now()
     machine = Node(name=name, http="", raft="", labels=labels, joined_at=now, changed_at=now)
-    node.do(node.office.do(PutNode(at=now, node=machine)))
+    node.do(node.backend.do(PutNode(at=now, node=machine)))
 
 
 def draining(node):
@@ -70,15 +70,15 @@ def test_nothing_is_drained_that_was_not_meant(croncord, racks, arguments, statu
 
 
 def test_waiting_ends_when_nothing_runs_there(croncord, racks, monkeypatch):
-    office = racks.office
-    racks.do(office.job())
-    run = racks.do(office.run()).id
-    racks.do(office.launch(run, node="web-a1"))
+    backend = racks.backend
+    racks.do(backend.job())
+    run = racks.do(backend.run()).id
+    racks.do(backend.launch(run, node="web-a1"))
 
     def finish_once_waited_for(text):
         note(text)
         if text.startswith("Waiting"):
-            racks.do(office.finish(run, node="web-a1"))
+            racks.do(backend.finish(run, node="web-a1"))
 
     monkeypatch.setattr("croncord.cli.cluster.node_drain.note", finish_once_waited_for)
     monkeypatch.setattr("croncord.cli.cluster.node_drain._PAUSE_SECONDS", 0.01)

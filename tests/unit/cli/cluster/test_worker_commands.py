@@ -7,15 +7,6 @@ from datetime import timedelta
 
 import msgspec
 import pytest
-from sample_services import ADMIN
-from sample_workers import (
-    OFFICE_SECRET,
-    exchange_secret_for_key,
-    introduce,
-    join,
-    report_secret_file,
-    send_secret,
-)
 
 from croncord.cli.cluster import node_trust
 from croncord.features.secrets.key_rotation import reseal
@@ -23,6 +14,15 @@ from croncord.features.secrets.operations import SecretDefinition
 from croncord.node.vault import SecretVault
 from croncord.service.state_client import StateClient
 from croncord.state.cluster.nodes import PutNode, RemoveNode
+from tests.support.backend.services import ADMIN
+from tests.support.backend.workers import (
+    BACKEND_SECRET,
+    exchange_secret_for_key,
+    introduce,
+    join,
+    report_secret_file,
+    send_secret,
+)
 
 OLD_SECRET = b"the previous cluster secret"
 
@@ -39,7 +39,7 @@ def as_json(croncord):
 
 def change_member(node, **fields):
     member = msgspec.structs.replace(node.state.nodes["n1"], **fields)
-    node.do(node.office.do(PutNode(at=node.office.clock.now(), node=member)))
+    node.do(node.backend.do(PutNode(at=node.backend.clock.now(), node=member)))
 
 
 def test_join_token_is_created_listed_and_revoked(croncord, as_json, node):
@@ -91,7 +91,7 @@ def test_invalid_join_token_is_refused(croncord, node, options, error):
 def test_only_a_worker_at_level_4_joins_without_a_certificate(
     as_json, node, level, role, needs_certificate
 ):
-    node.office.authority, node.state.level = "a CA", level
+    node.backend.authority, node.state.level = "a CA", level
     token = as_json("cluster", "join-token", "--role", role)
     assert ("--tls-cert" in token["command"]) == needs_certificate
     assert ("tls_cert" in token["settings"]) == needs_certificate
@@ -130,9 +130,9 @@ def test_new_commands_wait_for_feature_level_4(croncord, node, command):
 
 
 def test_changed_labels_are_shown_and_accepted(croncord, node, monkeypatch):
-    node.do(join(node.office, "w1", labels={"team": "a"}))
+    node.do(join(node.backend, "w1", labels={"team": "a"}))
     assert "has not requested other labels" in croncord("node", "accept", "w1")[2]
-    node.do(introduce(node.office, "w1", team="b"))
+    node.do(introduce(node.backend, "w1", team="b"))
     assert "label change waiting" in croncord("node", "list")[1]
     assert "team=b (to accept: croncord node accept w1)" in croncord("node", "show", "w1")[1]
     with monkeypatch.context() as terminal:
@@ -159,10 +159,10 @@ def test_node_is_reserved_and_released(croncord, as_json):
 
 
 def test_nodes_show_their_credential(croncord, as_json, node):
-    node.do(introduce(node.office, "old"))
+    node.do(introduce(node.backend, "old"))
     for name in ("w1", "w2"):
-        node.do(join(node.office, name, ephemeral_seconds=60))
-    report_secret_file(node.office, "w2")
+        node.do(join(node.backend, name, ephemeral_seconds=60))
+    report_secret_file(node.backend, "w2")
     change_member(node, runs_jobs=False)
     nodes = {it["name"]: it for it in as_json("node", "list")}
     assert {name: (it["credential"], it["has_cluster_secret"]) for name, it in nodes.items()} == {
@@ -180,9 +180,9 @@ def test_nodes_show_their_credential(croncord, as_json, node):
 
 
 def test_removal_lists_only_the_secrets_that_the_worker_received(croncord, as_json, node):
-    token_id = node.do(join(node.office, "w1", reusable=True))
-    node.do(send_secret(node.office, "w1", "DB"))
-    node.do(send_secret(node.office, "n1", "OTHER"))
+    token_id = node.do(join(node.backend, "w1", reusable=True))
+    node.do(send_secret(node.backend, "w1", "DB"))
+    node.do(send_secret(node.backend, "n1", "OTHER"))
     assert as_json("node", "secrets", "w1")["secrets"] == ["DB"]
     status, out, _ = croncord("node", "remove", "w1", "--force")
     assert status == 0
@@ -198,7 +198,7 @@ def test_removal_lists_only_the_secrets_that_the_worker_received(croncord, as_js
 
 
 def test_removal_revokes_the_join_token_on_request(croncord, as_json, node):
-    token_id = node.do(join(node.office, "w1", uses=2))
+    token_id = node.do(join(node.backend, "w1", uses=2))
     removed = as_json("node", "remove", "w1", "--revoke-token")
     assert (removed["state"], removed["revoked_token"]) == ("left", token_id)
     assert removed["received"]["next_steps"] == []
@@ -207,8 +207,8 @@ def test_removal_revokes_the_join_token_on_request(croncord, as_json, node):
 
 
 def test_spent_or_expired_join_token_is_not_reported_as_valid(as_json, node):
-    spent = node.do(join(node.office, "spent"))
-    expired = node.state.join_tokens[node.do(join(node.office, "expired", uses=2))]
+    spent = node.do(join(node.backend, "spent"))
+    expired = node.state.join_tokens[node.do(join(node.backend, "expired", uses=2))]
     past = expired.created_at - timedelta(seconds=1)
     node.state.join_tokens[expired.id] = msgspec.structs.replace(expired, expires_at=past)
     for name in ("spent", "expired"):
@@ -217,30 +217,32 @@ def test_spent_or_expired_join_token_is_not_reported_as_valid(as_json, node):
 
 
 def test_deregistering_does_not_clear_the_list_of_secrets(croncord, as_json, node):
-    node.do(join(node.office, "w1", ephemeral_seconds=60))
-    node.do(send_secret(node.office, "w1", "DB"))
-    node.do(node.office.finish(next(iter(node.state.open_runs)), node="w1"))
-    now = node.office.clock.now()
-    node.do(node.office.do(RemoveNode(at=now, by="node:w1", name="w1", deregisters=True)))
+    node.do(join(node.backend, "w1", ephemeral_seconds=60))
+    node.do(send_secret(node.backend, "w1", "DB"))
+    node.do(node.backend.finish(next(iter(node.state.open_runs)), node="w1"))
+    now = node.backend.clock.now()
+    node.do(node.backend.do(RemoveNode(at=now, by="node:w1", name="w1", deregisters=True)))
     assert "croncord node secrets w1" in croncord("node", "remove", "w1")[2]
     assert "DB" in croncord("audit", "--action", "node.deregister")[1]
-    node.do(join(node.office, "w1", disk="second start", ephemeral_seconds=60))
+    node.do(join(node.backend, "w1", disk="second start", ephemeral_seconds=60))
     assert as_json("node", "secrets", "w1")["secrets"] == ["DB"]
 
 
 @pytest.mark.parametrize("kind", ["member", "no key", "exchanged", "secret file", "level 3"])
 def test_node_that_had_the_cluster_secret_has_all_secrets(croncord, node, kind):
     node.do(
-        node.office.secrets.put(ADMIN, SecretDefinition(secret="DB", body={"value": "long enough"}))
+        node.backend.secrets.put(
+            ADMIN, SecretDefinition(secret="DB", body={"value": "long enough"})
+        )
     )
     name = "n2" if kind == "member" else "w1"
     if kind == "secret file":
-        node.do(join(node.office, name))
-        report_secret_file(node.office, name)
+        node.do(join(node.backend, name))
+        report_secret_file(node.backend, name)
     elif kind != "member":
-        node.do(introduce(node.office, name))
+        node.do(introduce(node.backend, name))
     if kind == "exchanged":
-        node.do(exchange_secret_for_key(node.office, name))
+        node.do(exchange_secret_for_key(node.backend, name))
     if kind == "level 3":
         node.state.level = 3
     out = croncord("node", "remove", name)[1]
@@ -249,8 +251,8 @@ def test_node_that_had_the_cluster_secret_has_all_secrets(croncord, node, kind):
 
 
 def test_list_of_a_worker_with_a_rotated_cluster_secret_may_be_incomplete(as_json, node):
-    node.do(introduce(node.office, "w1"))
-    node.do(exchange_secret_for_key(node.office, "w1", OLD_SECRET))
+    node.do(introduce(node.backend, "w1"))
+    node.do(exchange_secret_for_key(node.backend, "w1", OLD_SECRET))
     report = as_json("node", "secrets", "w1")
     assert report["cluster_secret"] == "previous"
     assert "may be incomplete" in report["next_steps"][-1]
@@ -274,37 +276,37 @@ def test_doctor_leads_through_the_change_to_keys_without_failing(croncord, node)
         assert croncord("cluster", "status")[1].startswith("Healthy")
 
     expect()
-    node.do(introduce(node.office, "w1"))
+    node.do(introduce(node.backend, "w1"))
     node.state.level = 3
     expect("use the cluster secret: w1 -> Finish the upgrade")
     node.state.level = 4
     expect("use the cluster secret: w1 -> A worker gets its key")
     status, _, err = croncord("cluster", "require-node-keys")
     assert (status, "w1" in err, "croncord node remove" in err) == (6, True, True)
-    node.do(exchange_secret_for_key(node.office, "w1"))
+    node.do(exchange_secret_for_key(node.backend, "w1"))
     expect("croncord cluster require-node-keys", "rotate it")
     assert "Rotate it" in croncord("cluster", "require-node-keys")[2]
-    node.do(introduce(node.office, "w1", team="b"))
+    node.do(introduce(node.backend, "w1", team="b"))
     expect("rotate it", "croncord node accept w1")
-    report_secret_file(node.office, "w1")
+    report_secret_file(node.backend, "w1")
     assert "can still read the cluster secret: w1" in worker_findings(croncord)[0][1]
     assert croncord("cluster", "require-node-keys", "--off")[0] == 0
     assert "require-node-keys" in worker_findings(croncord)[1][1]
 
 
 def test_doctor_passes_workers_that_joined_with_a_token(croncord, node):
-    node.do(join(node.office, "w1"))
+    node.do(join(node.backend, "w1"))
     assert [verdict for verdict, _ in worker_findings(croncord)] == ["ok"]
 
 
 def test_reseal_reports_worker_keys_apart_from_secrets(croncord, as_json, node):
-    node.do(introduce(node.office, "w1"))
-    node.do(exchange_secret_for_key(node.office, "w1", OLD_SECRET))
+    node.do(introduce(node.backend, "w1"))
+    node.do(exchange_secret_for_key(node.backend, "w1", OLD_SECRET))
     assert "croncord secret reseal" in worker_findings(croncord)[0][1]
     status, out, _ = croncord("secret", "reseal")
     assert (status, "the keys of these workers: w1." in out, "Set its" in out) == (1, True, False)
-    vault = SecretVault(OFFICE_SECRET, accepted=[OLD_SECRET])
-    report = node.do(reseal(StateClient(node.office.replica, node.office.clock), vault, ADMIN))
+    vault = SecretVault(BACKEND_SECRET, accepted=[OLD_SECRET])
+    report = node.do(reseal(StateClient(node.backend.replica, node.backend.clock), vault, ADMIN))
     assert (report.resealed, report.resealed_worker_keys, report.unreadable_workers) == (0, 1, [])
     assert [verdict for verdict, _ in worker_findings(croncord)] == ["ok"]
     assert as_json("secret", "reseal")["current"] == 0
@@ -312,8 +314,8 @@ def test_reseal_reports_worker_keys_apart_from_secrets(croncord, as_json, node):
 
 
 def test_events_name_a_worker_that_gets_a_key_and_nothing_else(node):
-    node.do(introduce(node.office, "w1"))
+    node.do(introduce(node.backend, "w1"))
     events = []
-    node.office.services.watch(events.append)
-    node.do(exchange_secret_for_key(node.office, "w1"))
+    node.backend.services.watch(events.append)
+    node.do(exchange_secret_for_key(node.backend, "w1"))
     assert [{**it, "index": 0} for it in events] == [{"index": 0, "kind": "node", "name": "w1"}]

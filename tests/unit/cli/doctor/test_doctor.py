@@ -3,11 +3,11 @@ import socket
 from datetime import UTC, datetime
 
 import pytest
-from cluster_status import health_from
 
 from croncord.cli.own_service import own_service
 from croncord.config.last_failure import recording_failure
 from croncord.errors import ConfigError
+from tests.support.state.cluster_status import health_from
 
 AT = datetime(2026, 11, 24, tzinfo=UTC)
 

@@ -3,9 +3,9 @@
 import json
 
 import pytest
-from sample_services import ADMIN
 
 from croncord.errors import Forbidden
+from tests.support.backend.services import ADMIN
 
 TYPO = "Upstream job 'etl-strat' does not exist yet."
 
@@ -50,7 +50,7 @@ def test_the_order_of_jobs_in_the_file_does_not_matter(apply, node):
 
 def test_a_limited_token_is_checked_against_its_grants(apply, node):
     grants = [{"role": "operator", "tags": ["a"], "run_as": ["*"]}]
-    made = node.do(node.office.services.users.create_token(ADMIN, {"name": "t", "grants": grants}))
+    made = node.do(node.backend.services.users.create_token(ADMIN, {"name": "t", "grants": grants}))
     ours = [job("second", "first", tags=["a"]), job("first", tags=["a"])]
     assert apply([*ours, job("other", tags=["b"])], "--token", made.token)[0] == 4
     assert names(node) == []
@@ -58,7 +58,7 @@ def test_a_limited_token_is_checked_against_its_grants(apply, node):
 
 
 def test_an_operator_can_describe_a_job_that_admins_approve(apply, node):
-    deploy, token = job("deploy", approver="admin"), node.do(node.office.add_token("operator"))
+    deploy, token = job("deploy", approver="admin"), node.do(node.backend.add_token("operator"))
     assert apply([deploy])[0] == 0
     assert apply([deploy | {"description": "Ships"}], "--token", token)[::2] == (0, "")
     status, _, err = apply([deploy | {"script": ":"}], "--dry-run", "--token", token)
@@ -67,7 +67,7 @@ def test_an_operator_can_describe_a_job_that_admins_approve(apply, node):
 
 
 def test_a_read_only_token_can_still_do_a_dry_run(apply, node):
-    token = node.do(node.office.add_token("viewer"))
+    token = node.do(node.backend.add_token("viewer"))
     status, _, err = apply([job("a")], "--dry-run", "--token", token)
     assert status == 0
     assert "permissions, secrets and channels were not checked" in err
@@ -82,14 +82,14 @@ def test_a_read_only_token_can_still_do_a_dry_run(apply, node):
 )
 def test_a_failure_midway_reports_what_was_saved(apply, node, monkeypatch, error, report):
     node.state.level = 3
-    real = node.office.services.jobs.replace
+    real = node.backend.services.jobs.replace
 
     async def failing(caller, ref, fields, *, if_match=None):
         if ref == "b":
             raise error
         return await real(caller, ref, fields, if_match=if_match)
 
-    monkeypatch.setattr(node.office.services.jobs, "replace", failing)
+    monkeypatch.setattr(node.backend.services.jobs, "replace", failing)
     status, out, err = apply([job("a"), job("b"), job("c")], "--json")
     assert status != 0
     assert report in err
@@ -122,7 +122,7 @@ def test_a_rename_keeps_the_id_and_can_be_repeated(apply, node):
     apply([job("old"), job("next", "old")])
     before = node.state.job_named("old").id
     renamed = [job("next", "new"), job("new", renamed_from="old")]
-    viewer = node.do(node.office.add_token("viewer"))
+    viewer = node.do(node.backend.add_token("viewer"))
     preview = apply(renamed, "--prune", "--dry-run", "--token", viewer)
     status, out, _ = apply(renamed, "--prune")
     assert (status, out) == (0, preview[1] + "Applied 2 of 2 changes.\n")
@@ -177,7 +177,7 @@ def test_show_names_the_upstream_jobs_also_after_a_rename(croncord, apply):
 
 
 def test_run_rejects_a_key_that_was_used_with_other_parameters(croncord, node):
-    node.do(node.office.job("deploy", parameters=[{"name": "STAGE"}]))
+    node.do(node.backend.job("deploy", parameters=[{"name": "STAGE"}]))
     run = ("job", "run", "deploy", "--idempotency-key", "77-1", "--param")
     assert croncord(*run, "STAGE=test") == croncord(*run, "STAGE=test")
     status, _, err = croncord(*run, "STAGE=prod")
@@ -187,7 +187,7 @@ def test_run_rejects_a_key_that_was_used_with_other_parameters(croncord, node):
 
 def test_dry_runs_of_importers_report_what_the_cluster_would_refuse(croncord, node, tmp_path):
     grants = [{"role": "operator", "tags": ["a"], "run_as": ["*"]}]
-    made = node.do(node.office.services.users.create_token(ADMIN, {"name": "t", "grants": grants}))
+    made = node.do(node.backend.services.users.create_token(ADMIN, {"name": "t", "grants": grants}))
     dkron = {"name": "a", "schedule": "@daily", "executor": "shell"}
     (tmp_path / "dkron").write_text(json.dumps([dkron | {"executor_config": {"command": "true"}}]))
     (tmp_path / "crontab").write_text("5 4 * * * true\n")

@@ -3,7 +3,8 @@ import sys
 import tomllib
 
 import pytest
-from sample_services import ADMIN
+
+from tests.support.backend.services import ADMIN
 
 TWO_JOBS = """
 [[jobs]]
@@ -66,7 +67,7 @@ def test_a_dry_run_changes_nothing(croncord, node, jobs_file):
 
 
 def test_only_prune_deletes(croncord, node, jobs_file):
-    node.do(node.office.job("old"))
+    node.do(node.backend.job("old"))
     croncord("job", "apply", "-f", str(jobs_file))
     assert node.state.job_named("old")
     status, out, _ = croncord("job", "apply", "-f", str(jobs_file), "--prune")
@@ -78,7 +79,7 @@ def test_prune_spares_what_a_file_describes_that_is_not_read(croncord, node, tmp
     jobs = tmp_path / "jobs"
     jobs.mkdir()
     for name, file in (("gone", "gone"), ("spare", "spare.toml.txt"), ("kept", "Kept.TOML")):
-        node.do(node.office.job(name))
+        node.do(node.backend.job(name))
         (jobs / file).write_text(f'name = "{name}"\nscript = "true"\n')
     (jobs / "gone").unlink()
     status, out, err = croncord("job", "apply", "-f", str(jobs), "--prune")
@@ -89,7 +90,7 @@ def test_prune_spares_what_a_file_describes_that_is_not_read(croncord, node, tmp
 
 
 def test_a_name_with_its_accents_apart_is_the_job_that_there_is(croncord, node, jobs_file):
-    node.do(node.office.job("k\u00f6ln", script="true"))
+    node.do(node.backend.job("k\u00f6ln", script="true"))
     jobs_file.write_text('name = "ko\u0308ln"\nscript = "true"\n')
     assert croncord("job", "apply", "-f", str(jobs_file), "--prune")[1] == "1 unchanged.\n"
 
@@ -115,12 +116,12 @@ def test_below_feature_level_4_a_conflict_stops_only_its_job(
 ):
     node.state.level = 3
     croncord("job", "apply", "-f", str(jobs_file))
-    real = node.office.services.jobs.replace
+    real = node.backend.services.jobs.replace
 
     async def somebody_was_faster(caller, ref, fields, *, if_match=None):
         return await real(caller, ref, fields, if_match=99 if ref == "a" else if_match)
 
-    monkeypatch.setattr(node.office.services.jobs, "replace", somebody_was_faster)
+    monkeypatch.setattr(node.backend.services.jobs, "replace", somebody_was_faster)
     jobs_file.write_text(TWO_JOBS.replace('name = "', 'owner = "ops"\nname = "'))
     status, out, err = croncord("job", "apply", "-f", str(jobs_file))
     assert status == 1
@@ -140,8 +141,8 @@ def test_the_plan_can_be_json(croncord, jobs_file):
 
 
 def test_what_is_exported_applies_as_unchanged(croncord, node, tmp_path):
-    node.do(node.office.job("full", schedule=["@daily", "@every 5m"], environment={"A": "1"}))
-    node.do(node.office.job("crlf", script="#!/bin/sh\r\necho\nx\n"))
+    node.do(node.backend.job("full", schedule=["@daily", "@every 5m"], environment={"A": "1"}))
+    node.do(node.backend.job("crlf", script="#!/bin/sh\r\necho\nx\n"))
     _, out, _ = croncord("job", "export")
     assert [job["name"] for job in tomllib.loads(out)["jobs"]] == ["crlf", "full"]
     (tmp_path / "jobs.toml").write_bytes(out.encode())
@@ -168,7 +169,7 @@ def test_a_person_is_asked_before_jobs_are_deleted(
     croncord, node, jobs_file, monkeypatch, answer, left
 ):
     croncord("job", "apply", "-f", str(jobs_file))
-    node.do(node.office.job("old"))
+    node.do(node.backend.job("old"))
     monkeypatch.setattr(sys, "stdin", Terminal(answer))
     monkeypatch.setattr(sys.stderr, "isatty", lambda: True, raising=False)
     status, _, err = croncord("job", "apply", "-f", str(jobs_file), "--prune")
@@ -180,7 +181,7 @@ def test_a_person_is_asked_before_jobs_are_deleted(
 def prune_while(croncord, node, jobs_file, monkeypatch):
     """Plan an update of `a` and the deletion of `old`, and run a coroutine before confirming."""
     croncord("job", "apply", "-f", str(jobs_file))
-    node.do(node.office.job("old"))
+    node.do(node.backend.job("old"))
     jobs_file.write_text(TWO_JOBS.replace("echo two", "echo 2"))
 
     def run(meanwhile):
@@ -197,7 +198,7 @@ def prune_while(croncord, node, jobs_file, monkeypatch):
 
 @pytest.mark.parametrize("name", ["a", "old"])
 def test_an_edit_after_the_plan_stops_the_whole_change(prune_while, node, name):
-    edit = node.office.services.jobs.replace(ADMIN, name, {"name": name, "script": "edited"})
+    edit = node.backend.services.jobs.replace(ADMIN, name, {"name": name, "script": "edited"})
     status, out, err = prune_while(edit)
     assert (status, node.job(name).script, len(node.state.jobs)) == (1, "edited", 3)
     assert "echo 2" not in node.job("a").script
@@ -207,9 +208,9 @@ def test_an_edit_after_the_plan_stops_the_whole_change(prune_while, node, name):
 
 def test_only_the_changes_that_were_shown_are_applied(prune_while, node):
     async def meanwhile():
-        await node.office.job("newer")
+        await node.backend.job("newer")
         for name in "ab":
-            await node.office.services.jobs.pause(ADMIN, name)
+            await node.backend.services.jobs.pause(ADMIN, name)
 
     assert prune_while(meanwhile())[0] == 0
     assert sorted(job.name for job in node.state.jobs.values()) == ["a", "b", "newer"]
@@ -218,7 +219,7 @@ def test_only_the_changes_that_were_shown_are_applied(prune_while, node):
 
 
 def test_apply_resumes_a_paused_job(croncord, node, jobs_file):
-    node.do(node.office.job("b", paused=True))
+    node.do(node.backend.job("b", paused=True))
     assert "paused: true → false" in croncord("job", "apply", "-f", str(jobs_file))[1]
     assert not node.job("b").paused
 
@@ -229,9 +230,9 @@ def test_prune_deletes_only_what_the_caller_may_edit(croncord, node, jobs_file):
         ("theirs", "team-b", "www"),
         ("ours, as another", "team-a", "root"),
     ):
-        node.do(node.office.job(name, tags=[tag], user=user))
+        node.do(node.backend.job(name, tags=[tag], user=user))
     grants = [{"role": "operator", "tags": ["team-a"], "run_as": ["www"]}, {"role": "viewer"}]
-    made = node.do(node.office.services.users.create_token(ADMIN, {"name": "a", "grants": grants}))
+    made = node.do(node.backend.services.users.create_token(ADMIN, {"name": "a", "grants": grants}))
     jobs_file.write_text(
         '[[jobs]]\nname = "new"\nscript = "true"\ntags = ["team-a"]\nuser = "www"\n'
     )

@@ -4,19 +4,19 @@ import json
 import tomllib
 
 import pytest
-from waiting import eventually
 
 from croncord.cli.jobs import bulk
 from croncord.client.http import Transport
 from croncord.errors import OutcomeUnknown
 from croncord.operations.jobs import PAUSE_JOB
+from tests.support.waiting import eventually
 
 
 @pytest.fixture(autouse=True)
 def jobs(node):
-    node.do(node.office.job("a", tags=["team", "prod"], environment={"KEEP": "1"}))
-    node.do(node.office.job("b", tags=["team"], timeout_seconds=60))
-    node.do(node.office.job("c", tags=["other"]))
+    node.do(node.backend.job("a", tags=["team", "prod"], environment={"KEEP": "1"}))
+    node.do(node.backend.job("b", tags=["team"], timeout_seconds=60))
+    node.do(node.backend.job("c", tags=["other"]))
 
 
 @pytest.fixture
@@ -80,7 +80,7 @@ def test_edit_keeps_the_other_values_of_each_job(results, node):
 
 
 def test_a_workflow_is_deleted_only_with_its_downstream_jobs(results, node):
-    node.do(node.office.job("d", after=["a"]))
+    node.do(node.backend.job("d", after=["a"]))
     assert results("delete a b --yes") == (1, {"a": "rejected", "b": "planned"})
     assert results("delete a b d --yes") == (0, dict.fromkeys("abd", "deleted"))
     assert [job.name for job in node.state.jobs.values()] == ["c"]
@@ -109,15 +109,15 @@ def test_an_outage_reports_how_far_the_action_got(results, node, monkeypatch):
 
 
 def test_waiting_covers_downstream_jobs_without_starting_them_twice(results, node):
-    node.do(node.office.job("d", after=["a"]))
-    node.do(node.office.job("e", after=["d"], tags=["team"]))
+    node.do(node.backend.job("d", after=["a"]))
+    node.do(node.backend.job("e", after=["d"], tags=["team"]))
 
     async def execute():
         for _ in "abde":
             await eventually(lambda: node.state.open_runs)
             run = next(iter(node.state.open_runs.values()))
-            await node.office.launch(run.id)
-            await node.office.finish(run.id, "failed" if run.job == "e" else "succeeded")
+            await node.backend.launch(run.id)
+            await node.backend.finish(run.id, "failed" if run.job == "e" else "succeeded")
 
     executing = node.start(execute())
     expected = {"a": "failed", "b": "succeeded", "e": "downstream"}
@@ -139,13 +139,13 @@ def test_deletions_print_json(croncord):
 
 
 def test_an_advised_command_quotes_the_name(croncord, node):
-    node.do(node.office.job("DB Backup"))
+    node.do(node.backend.job("DB Backup"))
     assert "`croncord job resume 'DB Backup'`" in croncord("job", "pause", "DB Backup")[1]
 
 
 def test_a_tag_with_a_comma_selects_the_jobs_that_job_list_shows(croncord, results, node):
-    node.do(node.office.job("d", tags=["team,prod"]))
-    node.do(node.office.ran("d"))
+    node.do(node.backend.job("d", tags=["team,prod"]))
+    node.do(node.backend.ran("d"))
     for noun, field in (("job", "name"), ("run", "job")):
         listed = json.loads(croncord(noun, "list", "--tag", "team,prod", "--json")[1])
         assert [it[field] for it in listed] == ["d"]

@@ -3,10 +3,10 @@ import stat
 import sys
 
 import pytest
-from builders import vitals
 
 from croncord.domain.model import Limits
 from croncord.protocol.vitals import NodeReport
+from tests.support.builders import vitals
 
 
 @pytest.fixture
@@ -81,8 +81,8 @@ def test_a_job_of_its_machine_s_start_is_shown_as_one(croncord, script):
 
 def test_what_no_node_can_hold_is_told_on_creation_and_by_why(croncord, node, script):
     names = node.state.nodes
-    node.office.node_reports = [
-        NodeReport(vitals=vitals(name, node.office.clock.now()), age_seconds=0, clock_offset_ms=0)
+    node.backend.node_reports = [
+        NodeReport(vitals=vitals(name, node.backend.clock.now()), age_seconds=0, clock_offset_ms=0)
         for name in names
     ]
     options = ["--script", script, "--cpu-percent", "50"]

@@ -160,6 +160,6 @@ def test_a_yaml_document_without_jobs_is_named(read):
 
 
 def test_a_field_appended_to_an_export_belongs_to_the_job(croncord, node, read):
-    node.do(node.office.job("t", environment={"MODE": "full"}))
+    node.do(node.backend.job("t", environment={"MODE": "full"}))
     job = read("toml", croncord("job", "export")[1] + "owner = 'ada'\n")
     assert (job.owner, job.environment) == ("ada", {"MODE": "full"})

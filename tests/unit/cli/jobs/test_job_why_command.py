@@ -2,8 +2,8 @@ import json
 
 
 def test_why_tells_the_story_of_the_last_tick_and_what_comes_next(croncord, node):
-    node.do(node.office.job("backup", schedule="@manual"))
-    node.do(node.office.ran("backup", state="failed"))
+    node.do(node.backend.job("backup", schedule="@manual"))
+    node.do(node.backend.ran("backup", state="failed"))
     status, out, _ = croncord("job", "why", "backup")
     lines = out.splitlines()
     assert status == 0
@@ -19,7 +19,7 @@ def test_why_tells_the_story_of_the_last_tick_and_what_comes_next(croncord, node
 
 def test_why_takes_a_time_without_zone_in_the_jobs_zone(croncord, node):
     fields = {"schedule": "30 2 * * *", "timezone": "Europe/Berlin", "dst": "skip"}
-    node.do(node.office.job("backup", **fields))
+    node.do(node.backend.job("backup", **fields))
     status, out, _ = croncord("job", "why", "backup", "--at", "2027-03-28T02:30", "--json")
     assert status == 0
     assert json.loads(out)["reason"] == "dst_gap"

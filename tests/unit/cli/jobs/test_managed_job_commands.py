@@ -3,12 +3,13 @@
 import json
 
 import pytest
-from managed_source import SampleSource, job
+
+from tests.support.backend.managed_source import SampleSource, job
 
 
 @pytest.fixture(autouse=True)
 def shop(node):
-    shop = node.do(SampleSource.add(node.office))
+    shop = node.do(SampleSource.add(node.backend))
     node.do(shop.sync(job("a", tags=["old"], nice=1)))
     node.do(shop.sync(job("a", tags=["old"])))
     return shop

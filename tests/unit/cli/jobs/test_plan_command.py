@@ -1,12 +1,12 @@
 import json
 
 import pytest
-from git_servers import Repository
-from sample_services import ADMIN
 
 from croncord.cli.jobs.checkout import Checkout
 from croncord.features.sources.operations import SourceBody, SourceDefinition
 from croncord.features.sources.service import SourceService
+from tests.support.backend.services import ADMIN
+from tests.support.servers.git_servers import Repository
 
 JOB = "name = 'a'\nschedule = '0 3 * * *'\nscript_file = '../a.sh'\n"
 OTHER = "name = 'b'\nscript = 'true'\n"
@@ -29,7 +29,7 @@ def plan(croncord, repository):
 def source(croncord, node, repository):
     body = SourceBody(repository=repository.url, path="jobs/")
     node.do(
-        node.office.services.get(SourceService).put(
+        node.backend.services.get(SourceService).put(
             ADMIN, SourceDefinition(source="shop", body=body)
         )
     )
@@ -37,7 +37,7 @@ def source(croncord, node, repository):
 
 
 def test_shows_fields_scripts_runs_and_deletions_without_applying(plan, node):
-    node.do(node.office.job("old"))
+    node.do(node.backend.job("old"))
     status, out, err = plan("--prune")
     assert (status, len(node.state.jobs)) == (0, 1)
     for text in (

@@ -7,8 +7,6 @@ from datetime import UTC, datetime, timedelta
 import msgspec
 import pytest
 from msgspec.structs import replace
-from page_visitor import check_html, visiting
-from waiting import eventually
 
 from croncord.domain.runs.explanation import explain_run
 from croncord.domain.runs.failure_cause import cause_of
@@ -19,35 +17,37 @@ from croncord.node.process.supervision import process_end
 from croncord.protocol.ports import LogKey, ProcessEnd
 from croncord.service.cluster.worker_values import bounded_result
 from croncord.state.cluster.nodes import PutNode
+from tests.support.waiting import eventually
+from tests.support.web.page_client import check_html, open_pages
 
 IMAGE = "registry.example.com/report:1"
 OLD, NEW = ("sha256:" + digit * 64 for digit in "ab")
 
 
-async def create_job(office, image=IMAGE, **fields):
-    capable = replace(office.replica.state.nodes["n1"], capabilities=("containers",))
-    await office.do(PutNode(at=office.clock.now(), node=capable))
-    await office.job(container={"image": image}, **fields)
+async def create_job(backend, image=IMAGE, **fields):
+    capable = replace(backend.replica.state.nodes["n1"], capabilities=("containers",))
+    await backend.do(PutNode(at=backend.clock.now(), node=capable))
+    await backend.job(container={"image": image}, **fields)
 
 
-async def launched(office):
-    later = office.clock.now() + timedelta(milliseconds=1)  # run IDs sort by the millisecond
-    await eventually(lambda: office.clock.now() > later)
-    run = await office.run()
-    await office.launch(run.id)
+async def launched(backend):
+    later = backend.clock.now() + timedelta(milliseconds=1)  # run IDs sort by the millisecond
+    await eventually(lambda: backend.clock.now() > later)
+    run = await backend.run()
+    await backend.launch(run.id)
     return run.id
 
 
-async def finished(office, state, **fields):
-    run = await launched(office)
-    await office.finish(run, state, **fields)
+async def finished(backend, state, **fields):
+    run = await launched(backend)
+    await backend.finish(run, state, **fields)
     return run
 
 
-async def page_text(office, run):
-    async with visiting(office) as visitor:
-        await visitor.sign_in()
-        page = await visitor.text(f"/runs/{run}")
+async def page_text(backend, run):
+    async with open_pages(backend) as page_client:
+        await page_client.sign_in()
+        page = await page_client.text(f"/runs/{run}")
     check_html(page)
     return " ".join(re.sub(r"<[^>]+>", " ", page).split())
 
@@ -59,7 +59,7 @@ def shown(croncord, run):
 def kill(croncord, node, run, *options, **result):
     async def end():
         await eventually(lambda: node.state.open_runs[run].kill is not None)
-        await node.office.finish(run, **result)
+        await node.backend.finish(run, **result)
 
     ending = node.start(end())
     printed = croncord("run", "kill", run, "--wait", *options)
@@ -72,17 +72,17 @@ def kill(croncord, node, run, *options, **result):
     [(IMAGE, "runtime", "confirmed by the container runtime"), ("", "tree", "no processes remain")],
 )
 def test_a_confirmed_kill_names_its_proof(croncord, node, image, proof, text):
-    node.do(create_job(node.office, image))
-    run = node.do(launched(node.office))
+    node.do(create_job(node.backend, image))
+    run = node.do(launched(node.backend))
     assert kill(croncord, node, run, state="killed", kill_proof=proof)[0] == 0
     assert shown(croncord, run)["kill"]["proof"] == proof
-    assert text in node.do(page_text(node.office, run))
+    assert text in node.do(page_text(node.backend, run))
 
 
 @pytest.mark.parametrize(("state", "proof"), [("killed", "none"), ("lost", "tree")])
 def test_nothing_presents_an_unconfirmed_kill_as_confirmed(croncord, node, state, proof):
-    node.do(create_job(node.office))
-    run = node.do(launched(node.office))
+    node.do(create_job(node.backend))
+    run = node.do(launched(node.backend))
     status, _, err = kill(croncord, node, run, state=state, kill_proof=proof)
     assert status == 1
     view = shown(croncord, run)["kill"]
@@ -90,7 +90,7 @@ def test_nothing_presents_an_unconfirmed_kill_as_confirmed(croncord, node, state
     for text in (
         err,
         croncord("run", "show", run)[1],
-        node.do(page_text(node.office, run)),
+        node.do(page_text(node.backend, run)),
         explain_run(node.state.run(run), None)[-1].text,
     ):
         assert f"croncord-{run}-1 may still be running on n1" in text
@@ -99,20 +99,20 @@ def test_nothing_presents_an_unconfirmed_kill_as_confirmed(croncord, node, state
 
 @pytest.mark.parametrize("result", [{"kill_proof": "none"}, {"survivors": (7,)}])
 def test_a_group_kill_fails_if_a_member_may_still_run(croncord, node, result):
-    node.do(create_job(node.office, for_each={"items": ["a"]}))
-    run = node.do(launched(node.office))
+    node.do(create_job(node.backend, for_each={"items": ["a"]}))
+    run = node.do(launched(node.backend))
     assert kill(croncord, node, run, "--group", state="killed", **result)[0] == 1
     assert shown(croncord, run)["kill"]["proof"] is None
 
 
 def test_canceled_pending_and_manually_closed_kills_have_no_proof(croncord, node):
-    node.do(create_job(node.office))
-    queued = node.do(node.office.run()).id
+    node.do(create_job(node.backend))
+    queued = node.do(node.backend.run()).id
     assert croncord("run", "kill", queued)[0] == 0
     assert shown(croncord, queued)["kill"]["proof"] is None
-    run = node.do(launched(node.office))
+    run = node.do(launched(node.backend))
     assert croncord("run", "kill", run)[0] == 0
-    node.do(node.office.lose(run))
+    node.do(node.backend.lose(run))
     view = shown(croncord, run)["kill"]
     assert (view["proof"], view["is_unconfirmed"]) == (None, False)
     croncord("run", "close", run, "--state", "failed")
@@ -121,25 +121,25 @@ def test_canceled_pending_and_manually_closed_kills_have_no_proof(croncord, node
 
 
 def test_each_attempt_has_its_own_digest(croncord, node):
-    node.do(create_job(node.office, retries={"count": 1}))
-    run = node.do(finished(node.office, "failed", image_digest=OLD))
+    node.do(create_job(node.backend, retries={"count": 1}))
+    run = node.do(finished(node.backend, "failed", image_digest=OLD))
     assert shown(croncord, run)["image_digest"] == ""
-    node.do(node.office.launch(run))
-    node.do(node.office.finish(run, attempt=2, image_digest=NEW))
+    node.do(node.backend.launch(run))
+    node.do(node.backend.finish(run, attempt=2, image_digest=NEW))
     view = shown(croncord, run)
     assert (view["image"], view["image_digest"]) == (IMAGE, NEW)
     assert view["attempts"][0]["image_digest"] == OLD
-    assert f"Image {IMAGE} Image digest {NEW}" in node.do(page_text(node.office, run))
-    node.do(node.office.ledger.flush())
-    assert node.office.ledger.get(run) == node.state.run(run)
+    assert f"Image {IMAGE} Image digest {NEW}" in node.do(page_text(node.backend, run))
+    node.do(node.backend.ledger.flush())
+    assert node.backend.ledger.get(run) == node.state.run(run)
 
 
 @pytest.mark.parametrize("delivery", ["at_most_once", "at_least_once"])
 def test_a_late_result_brings_its_digest(croncord, node, delivery):
-    node.do(create_job(node.office, delivery=delivery))
-    run = node.do(launched(node.office))
-    node.do(node.office.lose(run))
-    node.do(node.office.finish(run, image_digest=OLD))
+    node.do(create_job(node.backend, delivery=delivery))
+    run = node.do(launched(node.backend))
+    node.do(node.backend.lose(run))
+    node.do(node.backend.finish(run, image_digest=OLD))
     assert OLD in croncord("run", "show", run)[1]
 
 
@@ -147,23 +147,23 @@ def test_a_late_result_brings_its_digest(croncord, node, delivery):
     ("digest", "text"), [(NEW, f"changed from {'a' * 12} to {'b' * 12}"), (OLD, "not changed")]
 )
 def test_a_failure_is_compared_with_the_image_of_the_last_success(croncord, node, digest, text):
-    node.do(create_job(node.office))
-    node.do(finished(node.office, "succeeded", image_digest=OLD))
-    run = node.do(finished(node.office, "failed", image_digest=digest))
+    node.do(create_job(node.backend))
+    node.do(finished(node.backend, "succeeded", image_digest=OLD))
+    run = node.do(finished(node.backend, "failed", image_digest=digest))
     assert ("The image changed" in croncord("run", "show", run)[1]) == (digest == NEW)
-    assert f"Image since that success {text}" in node.do(page_text(node.office, run))
+    assert f"Image since that success {text}" in node.do(page_text(node.backend, run))
 
 
 def test_a_plain_run_stores_nothing_about_containers(croncord, node):
-    node.do(create_job(node.office, ""))
-    run = node.do(launched(node.office))
+    node.do(create_job(node.backend, ""))
+    run = node.do(launched(node.backend))
     kill(croncord, node, run, state="killed", image_digest=OLD, kill_proof="runtime")
     assert not re.search(b"image|runtime", msgspec.msgpack.encode(node.state.run(run)))
 
 
 def test_only_errors_of_the_image_are_grouped_by_image(node):
-    node.do(create_job(node.office))
-    run = node.state.run(node.do(node.office.ran("backup", b"error\n", state="failed")))
+    node.do(create_job(node.backend))
+    run = node.state.run(node.do(node.backend.ran("backup", b"error\n", state="failed")))
 
     def causes(detail="", **fields):
         images = IMAGE, f"{IMAGE}.1"
@@ -178,9 +178,9 @@ def test_only_errors_of_the_image_are_grouped_by_image(node):
 
 @pytest.mark.parametrize("output", ["", "Backup failed\n"])
 def test_pull_progress_is_no_failure_cause(node, output):
-    node.do(create_job(node.office))
+    node.do(create_job(node.backend))
     written = [output.encode()] if output else []
-    run = node.state.run(node.do(node.office.ran("backup", *written, state="failed")))
+    run = node.state.run(node.do(node.backend.ran("backup", *written, state="failed")))
     pulled = replace(run, excerpt=f"Storing signatures\npulled the image {IMAGE}\n{output}")
     assert cause_of(pulled) == cause_of(replace(run, excerpt=output))
 

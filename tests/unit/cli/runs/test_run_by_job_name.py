@@ -4,28 +4,29 @@ import json
 from datetime import timedelta
 
 import pytest
-from waiting import eventually
+
+from tests.support.waiting import eventually
 
 
 @pytest.fixture(autouse=True)
 def job(node):
-    node.do(node.office.job("backup", overlap="allow"))
+    node.do(node.backend.job("backup", overlap="allow"))
 
 
-async def execute(office, text, state):
-    next_millisecond = office.clock.now() + timedelta(milliseconds=1)
-    await eventually(lambda: office.clock.now() > next_millisecond)
-    run = (await office.run()).id
-    await office.launch(run)
-    await office.write(run, text)
-    await office.finish(run, state)
+async def execute(backend, text, state):
+    next_millisecond = backend.clock.now() + timedelta(milliseconds=1)
+    await eventually(lambda: backend.clock.now() > next_millisecond)
+    run = (await backend.run()).id
+    await backend.launch(run)
+    await backend.write(run, text)
+    await backend.finish(run, state)
     return run
 
 
 def test_each_command_picks_the_newest_run_that_it_can_use(croncord, node):
-    node.do(execute(node.office, b"old\n", "succeeded"))
-    failed = node.do(execute(node.office, b"new\n", "failed"))
-    queued = node.do(node.office.run()).id
+    node.do(execute(node.backend, b"old\n", "succeeded"))
+    failed = node.do(execute(node.backend, b"new\n", "failed"))
+    queued = node.do(node.backend.run()).id
     status, out, err = croncord("run", "logs", "backup")
     assert (status, out) == (0, "new\n")
     assert f"{failed} (failed on n1" in err
@@ -35,18 +36,18 @@ def test_each_command_picks_the_newest_run_that_it_can_use(croncord, node):
 
 
 def test_rerun_repeats_the_newest_finished_run(croncord, node):
-    failed = node.do(execute(node.office, b"x\n", "failed"))
+    failed = node.do(execute(node.backend, b"x\n", "failed"))
     assert json.loads(croncord("run", "rerun", "backup", "--json")[1])["rerun_of"] == failed
 
 
 @pytest.mark.parametrize("failing", ["n1", "n2"])
 def test_an_every_node_job_stands_for_the_node_that_failed(croncord, node, failing):
-    node.do(node.office.job("disk", target={"every_node": True}))
-    node.do(node.office.run("disk"))
+    node.do(node.backend.job("disk", target={"every_node": True}))
+    node.do(node.backend.run("disk"))
     for run in list(node.state.open_runs.values()):
         state = "failed" if run.target == failing else "succeeded"
-        node.do(node.office.launch(run.id, node=run.target))
-        node.do(node.office.finish(run.id, state, node=run.target))
+        node.do(node.backend.launch(run.id, node=run.target))
+        node.do(node.backend.finish(run.id, state, node=run.target))
     for verb in ("show", "logs", "rerun"):
         err = croncord("run", verb, "disk")[2]
         assert f"(failed on {failing}" in err
@@ -54,7 +55,7 @@ def test_an_every_node_job_stands_for_the_node_that_failed(croncord, node, faili
 
 
 def test_killing_several_runs_needs_all(croncord, node):
-    runs = {node.do(node.office.run()).id for _ in range(2)}
+    runs = {node.do(node.backend.run()).id for _ in range(2)}
     status, _, err = croncord("run", "kill", "backup")
     assert (status, set(node.state.open_runs)) == (6, runs)
     assert all(run in err for run in runs)
@@ -78,8 +79,8 @@ def test_a_missing_run_or_job_is_explained(croncord, verb, name, message):
 
 
 def test_a_group_is_killed_and_continued_by_job_name(croncord, node):
-    node.do(node.office.job("sync", for_each={"items": ["eu", "us"]}, overlap="allow"))
-    first, _ = (node.do(node.office.run("sync")).id for _ in range(2))
+    node.do(node.backend.job("sync", for_each={"items": ["eu", "us"]}, overlap="allow"))
+    first, _ = (node.do(node.backend.run("sync")).id for _ in range(2))
     assert "has 2 active groups" in croncord("run", "kill", "sync", "--group")[2]
     assert croncord("run", "kill", first, "--group")[0] == 0
     assert "The group has ended" in croncord("run", "kill", "sync", "--group", "--wait")[1]

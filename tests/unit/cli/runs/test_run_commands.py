@@ -7,34 +7,34 @@ import sys
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from sample_services import STDERR
-from waiting import HANG_SECONDS, eventually
 
 from croncord.__main__ import main
 from croncord.cli.runs import log_stream
 from croncord.cli.runs.log_stream import Piece
 from croncord.cli.runs.logs import last_lines
 from croncord.errors import NoLeader
+from tests.support.backend.services import STDERR
+from tests.support.waiting import HANG_SECONDS, eventually
 
 
 @pytest.fixture
 def job(node):
-    node.do(node.office.job("backup"))
+    node.do(node.backend.job("backup"))
 
 
-async def next_run(office):
+async def next_run(backend):
     """Return the id of the open run as soon as there is one."""
-    await eventually(lambda: office.replica.state.open_runs)
-    return next(iter(office.replica.state.open_runs))
+    await eventually(lambda: backend.replica.state.open_runs)
+    return next(iter(backend.replica.state.open_runs))
 
 
-async def play(office, *output, state="succeeded"):
+async def play(backend, *output, state="succeeded"):
     """Be the node: take the next run, write, finish."""
-    run = await next_run(office)
-    await office.launch(run)
+    run = await next_run(backend)
+    await backend.launch(run)
     for data in output:
-        await office.write(run, data)
-    await office.finish(run, state)
+        await backend.write(run, data)
+    await backend.finish(run, state)
 
 
 @pytest.mark.usefixtures("job")
@@ -69,7 +69,7 @@ def test_a_run_at_a_later_time_says_when_and_how_it_is_taken_back(croncord, node
     [("succeeded", 0, "backup succeeded on n1"), ("failed", 1, "backup failed on n1")],
 )
 def test_waiting_for_a_run_tells_how_it_ended(croncord, node, state, status, said):
-    playing = node.start(play(node.office, state=state))
+    playing = node.start(play(node.backend, state=state))
     ended, out, _ = croncord("job", "run", "backup", "--wait")
     playing.result()
     assert ended == status
@@ -78,7 +78,7 @@ def test_waiting_for_a_run_tells_how_it_ended(croncord, node, state, status, sai
 
 @pytest.mark.usefixtures("job")
 def test_following_a_run_prints_its_output_alone_on_standard_output(croncord, node):
-    playing = node.start(play(node.office, b"\xff\x00 one\r\n", b"two", state="failed"))
+    playing = node.start(play(node.backend, b"\xff\x00 one\r\n", b"two", state="failed"))
     status, out, err = croncord("job", "run", "backup", "--follow")
     playing.result()
     assert (status, out) == (1, "\\xff\x00 one\r\ntwo")
@@ -89,7 +89,7 @@ def test_following_a_run_prints_its_output_alone_on_standard_output(croncord, no
 
 @pytest.mark.usefixtures("job")
 def test_the_answer_to_wait_can_be_json(croncord, node):
-    playing = node.start(play(node.office))
+    playing = node.start(play(node.backend))
     _, out, _ = croncord("job", "run", "backup", "--wait", "--json")
     playing.result()
     assert json.loads(out)["state"] == "succeeded"
@@ -104,13 +104,13 @@ def test_the_answer_to_wait_can_be_json(croncord, node):
     ],
 )
 def test_a_file_is_tried_without_saving_it(croncord, node, tmp_path, file, text, options, tried):
-    node.do(node.office.job("backup", environment={"A": "1"}))
+    node.do(node.backend.job("backup", environment={"A": "1"}))
     (tmp_path / file).write_text(text)
 
     async def play_trial():
-        run = node.state.open_runs[await next_run(node.office)]
+        run = node.state.open_runs[await next_run(node.backend)]
         spec = node.state.job_version(run.job_id, 1).spec
-        await play(node.office, b"out\n", state="failed")
+        await play(node.backend, b"out\n", state="failed")
         return spec
 
     playing = node.start(play_trial())
@@ -124,7 +124,7 @@ def test_a_file_is_tried_without_saving_it(croncord, node, tmp_path, file, text,
 
 def test_a_test_run_with_json_sends_its_logs_to_standard_error(croncord, node, tmp_path):
     (tmp_path / "t.sh").write_text("true")
-    playing = node.start(play(node.office, b"out\n", state="failed"))
+    playing = node.start(play(node.backend, b"out\n", state="failed"))
     status, out, err = croncord("job", "try", str(tmp_path / "t.sh"), "--json")
     playing.result()
     assert (status, json.loads(out)["state"]) == (1, "failed")
@@ -138,10 +138,10 @@ def test_the_cause_of_a_failed_start_is_printed_once(croncord, node, tmp_path, c
     (tmp_path / "t.sh").write_text("true")
 
     async def refuse():
-        run = await next_run(node.office)
-        await node.office.launch(run)
-        await node.office.write(run, f"{logged}\n".encode())
-        await node.office.finish(
+        run = await next_run(node.backend)
+        await node.backend.launch(run)
+        await node.backend.write(run, f"{logged}\n".encode())
+        await node.backend.finish(
             run, "failed", reason="start_failed", detail="no such volume", excerpt=logged
         )
 
@@ -180,22 +180,22 @@ async def until_printed(first):
 
 @pytest.mark.usefixtures("job")
 def test_output_comes_back_byte_for_byte(printed, node):
-    run = node.do(node.office.ran("backup", EVERY_BYTE, b"caf\xc3", b"\xa9\n"))
+    run = node.do(node.backend.ran("backup", EVERY_BYTE, b"caf\xc3", b"\xa9\n"))
     assert printed("run", "logs", run) == EVERY_BYTE + "café\n".encode()
     assert printed("run", "logs", "-f", run) == EVERY_BYTE + "café\n".encode()
 
 
 @pytest.mark.usefixtures("job")
 def test_one_stream_can_be_read_alone(printed, node):
-    async def both(office):
-        run = (await office.run("backup")).id
-        await office.launch(run)
-        await office.write(run, b"out\n")
-        await office.write(run, b"err\n", stream=STDERR)
-        await office.finish(run)
+    async def both(backend):
+        run = (await backend.run("backup")).id
+        await backend.launch(run)
+        await backend.write(run, b"out\n")
+        await backend.write(run, b"err\n", stream=STDERR)
+        await backend.finish(run)
         return run
 
-    run = node.do(both(node.office))
+    run = node.do(both(node.backend))
     assert printed("run", "logs", run) == b"out\nerr\n"
     assert printed("run", "logs", "--stream", "stderr", run) == b"err\n"
 
@@ -206,7 +206,7 @@ def test_one_stream_can_be_read_alone(printed, node):
     [("0", b""), ("1", b"7"), ("2", b"6\n7"), ("3", b"5\n6\n7"), ("99", b"1\n2\n3\n4\n5\n6\n7")],
 )
 def test_the_tail_has_exactly_that_many_lines(printed, node, lines, shown):
-    run = node.do(node.office.ran("backup", b"1\n2\n3\n", b"4", b"\n5\n6\n", b"7"))
+    run = node.do(node.backend.ran("backup", b"1\n2\n3\n", b"4", b"\n5\n6\n", b"7"))
     assert printed("run", "logs", "--tail", lines, run) == shown
     assert printed("run", "logs", "--tail", lines, "-f", run) == shown
 
@@ -225,9 +225,9 @@ def test_last_lines_are_those_of_the_whole(pieces, lines):
 @pytest.mark.usefixtures("job")
 def test_following_goes_on_after_the_node_was_away(printed, node, monkeypatch):
     """The node stops serving in the middle and comes back; not a byte is lost or doubled."""
-    run = node.do(node.office.run("backup")).id
-    node.do(node.office.launch(run))
-    node.do(node.office.write(run, b"before\n"))
+    run = node.do(node.backend.run("backup")).id
+    node.do(node.backend.launch(run))
+    node.do(node.backend.write(run, b"before\n"))
 
     failures, spend = [], log_stream._RetryWindow.spend
 
@@ -240,13 +240,13 @@ def test_following_goes_on_after_the_node_was_away(printed, node, monkeypatch):
 
     async def restart():
         await until_printed(b"before\n")
-        await node.shut_doors_here()
-        await node.office.write(run, b"while away \xff\n")
+        await node.stop_server_async()
+        await node.backend.write(run, b"while away \xff\n")
         await eventually(lambda: len(failures) >= 3, "refused reconnections")
-        await node.open_doors_here()
+        await node.start_server_async()
         await until_printed(b"before\nwhile away \xff\n")
-        await node.office.write(run, b"after\n")
-        await node.office.finish(run)
+        await node.backend.write(run, b"after\n")
+        await node.backend.finish(run)
 
     restarting = node.start(restart())
     assert printed("run", "logs", "-f", run) == b"before\nwhile away \xff\nafter\n"
@@ -255,14 +255,14 @@ def test_following_goes_on_after_the_node_was_away(printed, node, monkeypatch):
 
 @pytest.mark.usefixtures("job")
 def test_following_from_the_tail_goes_on_where_the_tail_ended(printed, node):
-    run = node.do(node.office.run("backup")).id
-    node.do(node.office.launch(run))
-    node.do(node.office.write(run, b"1\n2\n3\n"))
+    run = node.do(node.backend.run("backup")).id
+    node.do(node.backend.launch(run))
+    node.do(node.backend.write(run, b"1\n2\n3\n"))
 
     async def more():
         await until_printed(b"3\n")
-        await node.office.write(run, b"4\n")
-        await node.office.finish(run)
+        await node.backend.write(run, b"4\n")
+        await node.backend.finish(run)
 
     writing = node.start(more())
     assert printed("run", "logs", "-f", "--tail", "1", run) == b"3\n4\n"
@@ -271,21 +271,21 @@ def test_following_from_the_tail_goes_on_where_the_tail_ended(printed, node):
 
 @pytest.mark.usefixtures("job")
 def test_following_waits_for_a_run_that_has_not_started(printed, node):
-    run = node.do(node.office.run("backup")).id
-    playing = node.start(play(node.office, b"late\n"))
+    run = node.do(node.backend.run("backup")).id
+    playing = node.start(play(node.backend, b"late\n"))
     assert printed("run", "logs", "--follow", run) == b"late\n"
     playing.result()
 
 
 @pytest.mark.usefixtures("job")
 def test_a_run_is_killed_once(croncord, node):
-    run = node.do(node.office.run("backup")).id
-    node.do(node.office.launch(run))
+    run = node.do(node.backend.run("backup")).id
+    node.do(node.backend.launch(run))
     status, out, _ = croncord("run", "kill", run, "--grace", "3")
     assert (status, out) == (0, f"Kill requested for run {run} of backup.\n")
     assert node.state.open_runs[run].kill.grace_seconds == 3
     assert "pending: the node has not confirmed the kill yet" in croncord("run", "show", run)[1]
-    node.do(node.office.finish(run, "killed", signal=15))
+    node.do(node.backend.finish(run, "killed", signal=15))
     status, _, err = croncord("run", "kill", run)
     assert status == 6
     assert "already finished" in err
@@ -293,12 +293,12 @@ def test_a_run_is_killed_once(croncord, node):
 
 @pytest.mark.usefixtures("job")
 def test_waiting_for_a_kill_tells_when_it_is_done(croncord, node):
-    run = node.do(node.office.run("backup")).id
-    node.do(node.office.launch(run))
+    run = node.do(node.backend.run("backup")).id
+    node.do(node.backend.launch(run))
 
     async def die():
         await eventually(lambda: node.state.open_runs[run].kill is not None)
-        await node.office.finish(run, "killed", signal=9)
+        await node.backend.finish(run, "killed", signal=9)
 
     dying = node.start(die())
     status, out, _ = croncord("run", "kill", run, "--wait")
@@ -309,7 +309,7 @@ def test_waiting_for_a_kill_tells_when_it_is_done(croncord, node):
 
 @pytest.mark.usefixtures("job")
 def test_a_shown_run_has_its_result_and_its_output_size(croncord, node):
-    run = node.do(node.office.ran("backup", b"line\n" * 3, state="failed"))
+    run = node.do(node.backend.ran("backup", b"line\n" * 3, state="failed"))
     _, out, _ = croncord("run", "show", run)
     assert out.startswith("backup failed on n1 after ")
     assert "15 B in 3 lines" in out
@@ -317,8 +317,8 @@ def test_a_shown_run_has_its_result_and_its_output_size(croncord, node):
 
 @pytest.mark.usefixtures("job")
 def test_runs_are_filtered(croncord, node):
-    good = node.do(node.office.ran("backup"))
-    bad = node.do(node.office.ran("backup", state="failed"))
+    good = node.do(node.backend.ran("backup"))
+    bad = node.do(node.backend.ran("backup", state="failed"))
 
     def ids(*options):
         return [r["id"] for r in json.loads(croncord("run", "list", "--json", *options)[1])]
@@ -333,7 +333,7 @@ def test_runs_are_filtered(croncord, node):
 
 @pytest.mark.usefixtures("job")
 def test_unknown_job_is_an_error_but_a_deleted_job_keeps_its_history(croncord, node):
-    run = node.do(node.office.ran("backup"))
+    run = node.do(node.backend.ran("backup"))
     for command in (["list"], ["search", "text"]):
         status, _, err = croncord("run", *command, "--job", "ba")
         assert status != 0
@@ -350,9 +350,9 @@ def start_program(*arguments):
 
 @pytest.mark.usefixtures("job")
 def test_ctrl_c_while_following_ends_quietly(node):
-    run = node.do(node.office.run("backup")).id
-    node.do(node.office.launch(run))
-    node.do(node.office.write(run, b"begun\n"))
+    run = node.do(node.backend.run("backup")).id
+    node.do(node.backend.launch(run))
+    node.do(node.backend.write(run, b"begun\n"))
     with start_program("run", "logs", "-f", run) as program:
         assert program.stdout.readline() == b"begun\n"
         program.send_signal(signal.SIGINT)
@@ -362,7 +362,7 @@ def test_ctrl_c_while_following_ends_quietly(node):
 
 @pytest.mark.usefixtures("job")
 def test_a_reader_that_has_seen_enough_ends_the_command_quietly(node):
-    run = node.do(node.office.ran("backup", *[EVERY_BYTE] * 40))
+    run = node.do(node.backend.ran("backup", *[EVERY_BYTE] * 40))
     with start_program("run", "logs", run) as program:
         program.stdout.read(10)
         program.stdout.close()
@@ -371,7 +371,7 @@ def test_a_reader_that_has_seen_enough_ends_the_command_quietly(node):
 
 
 def test_a_table_whose_reader_is_gone_ends_quietly_too(node):
-    node.do(node.office.job("a"))
+    node.do(node.backend.job("a"))
     with start_program("job", "list") as program:
         program.stdout.close()
         assert program.stderr.read() == b""
@@ -379,16 +379,16 @@ def test_a_table_whose_reader_is_gone_ends_quietly_too(node):
 
 
 def test_following_goes_through_all_attempts(node, capfdbinary):
-    node.do(node.office.job("flaky", retries={"count": 1, "delay_seconds": 0}))
+    node.do(node.backend.job("flaky", retries={"count": 1, "delay_seconds": 0}))
 
     async def fail_once():
-        run = await next_run(node.office)
-        await node.office.launch(run)
-        await node.office.write(run, b"first\n")
-        await node.office.finish(run, "failed")
-        await node.office.launch(run)
-        await node.office.write(run, b"second\n", attempt=2)
-        await node.office.finish(run, attempt=2)
+        run = await next_run(node.backend)
+        await node.backend.launch(run)
+        await node.backend.write(run, b"first\n")
+        await node.backend.finish(run, "failed")
+        await node.backend.launch(run)
+        await node.backend.write(run, b"second\n", attempt=2)
+        await node.backend.finish(run, attempt=2)
         return run
 
     failing = node.start(fail_once())
@@ -404,12 +404,12 @@ def test_following_goes_through_all_attempts(node, capfdbinary):
 
 
 def test_a_read_without_a_leader_says_whose_copy_it_is(croncord, node, monkeypatch):
-    node.do(node.office.job("a"))
+    node.do(node.backend.job("a"))
 
     async def nobody_leads(*, timeout_seconds=0):
         raise NoLeader("no majority")
 
-    monkeypatch.setattr(node.office.replica, "barrier", nobody_leads)
+    monkeypatch.setattr(node.backend.replica, "barrier", nobody_leads)
     status, out, err = croncord("job", "list")
     assert status == 0
     assert out.splitlines()[1].startswith("a ")
@@ -421,10 +421,10 @@ def test_a_read_without_a_leader_says_whose_copy_it_is(croncord, node, monkeypat
 
 @pytest.mark.usefixtures("job")
 def test_output_that_was_cut_short_is_told_as_such(croncord, node):
-    run = node.do(node.office.run("backup")).id
-    node.do(node.office.launch(run))
-    node.do(node.office.write(run, b"and then\n"))
-    losing = node.start(node.office.lose(run))
+    run = node.do(node.backend.run("backup")).id
+    node.do(node.backend.launch(run))
+    node.do(node.backend.write(run, b"and then\n"))
+    losing = node.start(node.backend.lose(run))
     status, out, err = croncord("run", "logs", "-f", run)
     losing.result()
     assert (status, out, err) == (0, "and then\n", "note: the end of the logs is missing\n")
@@ -432,10 +432,10 @@ def test_output_that_was_cut_short_is_told_as_such(croncord, node):
 
 def test_a_flow_is_shown_and_goes_on_from_what_failed(croncord, node):
     for name, after in (("load", []), ("sums", [{"job": "load"}])):
-        node.do(node.office.job(name, after=after))
-    failed = node.do(node.office.run("load")).id
-    node.do(node.office.launch(failed))
-    node.do(node.office.finish(failed, "failed", excerpt="at it\nno \x1b disk\n"))
+        node.do(node.backend.job(name, after=after))
+    failed = node.do(node.backend.run("load")).id
+    node.do(node.backend.launch(failed))
+    node.do(node.backend.finish(failed, "failed", excerpt="at it\nno \x1b disk\n"))
     _, shown, _ = croncord("run", "workflow", failed)
     assert r"exit 1: no \x1b disk" in shown
     lines = [line.split() for line in shown.splitlines()]
@@ -453,7 +453,7 @@ def test_a_run_is_started_with_a_file(croncord, node, tmp_path):
     report = tmp_path / "report.csv"
     report.write_bytes(b"a,b\n")
     asked = [{"name": "REPORT", "kind": "file"}, {"name": "NOTE"}]
-    node.do(node.office.job("load", parameters=asked))
+    node.do(node.backend.job("load", parameters=asked))
     given = ("--param", f"REPORT=@{report}", "--param", "NOTE=@home")
     status, out, err = croncord("job", "run", "load", *given)
     assert status == 0, out + err
@@ -467,14 +467,14 @@ def test_a_run_is_started_with_a_file(croncord, node, tmp_path):
 
 
 def test_somebody_else_approves_a_run(croncord, node):
-    node.do(node.office.job("load", approver="operator"))
+    node.do(node.backend.job("load", approver="operator"))
     _, out, _ = croncord("job", "run", "load")
     assert "is waiting for approval by another user" in out
     (own,) = node.state.open_runs
     status, _, err = croncord("run", "approve", own)
     assert status != 0
     assert "you cannot approve a run that you started" in err
-    node.do(node.office.run("load", environment={"AMOUNT": "99999", "NOTE": f"a\n{' ' * 600}b"}))
+    node.do(node.backend.run("load", environment={"AMOUNT": "99999", "NOTE": f"a\n{' ' * 600}b"}))
     (run,) = set(node.state.open_runs) - {own}
     inputs = f'inputs:\n  AMOUNT="99999"\n  NOTE="a\\n{" " * 600}b"\n'
     assert inputs in croncord("run", "show", run)[1]

@@ -3,7 +3,6 @@
 import json
 
 import pytest
-from waiting import HANG_SECONDS, eventually
 
 from croncord.cli.runs.workflows import _outcome_of_older_server
 from croncord.client.typed import Reply
@@ -11,6 +10,7 @@ from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.operations.runs import FlowView
 from croncord.service.runs import workflows
 from croncord.state.runs.results import ConcludeRuns, Conclusion
+from tests.support.waiting import HANG_SECONDS, eventually
 
 
 @pytest.fixture(autouse=True)
@@ -18,9 +18,9 @@ def short_pauses(monkeypatch):
     monkeypatch.setattr("croncord.client.waiting._FIRST_PAUSE_SECONDS", 0.01)
 
 
-async def play(office, *failing, skipping=""):
+async def play(backend, *failing, skipping=""):
     """Finish runs until none is active. `failing` are names of jobs or nodes."""
-    active = office.replica.state.open_runs
+    active = backend.replica.state.open_runs
     await eventually(lambda: active)
     while active:
         run = min(active.values(), key=lambda run: run.shard_index)
@@ -28,13 +28,13 @@ async def play(office, *failing, skipping=""):
             skip = Conclusion(
                 run_id=run.id, attempt=1, state=RunState.SKIPPED, reason=Reason.OVERLAP
             )
-            term = office.replica.state.term
-            await office.do(ConcludeRuns(at=office.clock.now(), term=term, conclusions=(skip,)))
+            term = backend.replica.state.term
+            await backend.do(ConcludeRuns(at=backend.clock.now(), term=term, conclusions=(skip,)))
             continue
         name = run.target or "n1"
-        await office.launch(run.id, node=name)
-        await office.write(run.id, f"{run.job} on {name}\n".encode())
-        await office.finish(
+        await backend.launch(run.id, node=name)
+        await backend.write(run.id, f"{run.job} on {name}\n".encode())
+        await backend.finish(
             run.id, "failed" if {name, run.job} & {*failing} else "succeeded", node=name
         )
 
@@ -42,7 +42,7 @@ async def play(office, *failing, skipping=""):
 @pytest.fixture
 def run_with(croncord, node):
     def run(command, *failing, **options):
-        playing = node.start(play(node.office, *failing, **options))
+        playing = node.start(play(node.backend, *failing, **options))
         result = croncord(*command.split())
         playing.result(HANG_SECONDS)
         return result
@@ -52,14 +52,14 @@ def run_with(croncord, node):
 
 @pytest.fixture
 def rollout(node):
-    node.do(node.office.job("rollout", target={"every_node": True}))
+    node.do(node.backend.job("rollout", target={"every_node": True}))
 
 
 @pytest.fixture
 def etl(node):
-    node.do(node.office.job("extract"))
-    node.do(node.office.job("load", after=[{"job": "extract"}]))
-    node.do(node.office.job("page", after=[{"job": "extract", "on": "failure"}]))
+    node.do(node.backend.job("extract"))
+    node.do(node.backend.job("load", after=[{"job": "extract"}]))
+    node.do(node.backend.job("page", after=[{"job": "extract", "on": "failure"}]))
 
 
 @pytest.mark.usefixtures("rollout")

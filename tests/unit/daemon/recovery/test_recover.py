@@ -3,14 +3,14 @@
 import os
 
 import pytest
-from sample_services import fast_directory
-from system_service import SERVICE_USER, install_service, needs_root, owners
 
 from croncord.__main__ import main
 from croncord.config.node_identity import NodeIdentity
 from croncord.daemon.data_dir import ClusterRecord, DataDir
 from croncord.daemon.recovery import recover
 from croncord.daemon.setup.ownership import acting_as
+from tests.support.backend.services import fast_directory
+from tests.support.system.system_service import SERVICE_USER, install_service, needs_root, owners
 
 
 def test_a_node_that_others_reached_needs_no_secret_to_be_recovered(tmp_path, monkeypatch, capsys):

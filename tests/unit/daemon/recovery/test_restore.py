@@ -11,9 +11,6 @@ from datetime import UTC, datetime
 
 import pytest
 from msgspec.structs import replace
-from sample_services import ADMIN, OPERATOR, Office, fast_directory
-from sample_workers import join, send_secret
-from system_service import SERVICE_USER, install_service, needs_root, owners
 
 from croncord.__main__ import main
 from croncord.cli.cluster import commands as cluster
@@ -37,6 +34,9 @@ from croncord.protocol.ports import LogKey, RunFilter
 from croncord.raft.journal import LmdbJournal
 from croncord.raft.snapshotfile import read_snapshot
 from croncord.state.image import decode_image
+from tests.support.backend.services import ADMIN, OPERATOR, Backend, fast_directory
+from tests.support.backend.workers import join, send_secret
+from tests.support.system.system_service import SERVICE_USER, install_service, needs_root, owners
 
 SECRET = "the cluster secret"
 OTHER = "another cluster's secret"
@@ -49,48 +49,48 @@ def here():
 
 
 async def taken(path, *, output=True, secret=False, worker=False, channel=False):
-    """Take a backup of an office with a user, two jobs, two runs that ended and one that runs."""
+    """Take a backup of a backend with a user, two jobs, two runs that ended and one that runs."""
     (path / "office").mkdir()
-    office = await Office.open(path / "office")
-    await office.add_user("ada", "admin")
-    await office.job("backup", schedule="* * * * *")
-    await office.job("report")
+    backend = await Backend.open(path / "office")
+    await backend.add_user("ada", "admin")
+    await backend.job("backup", schedule="* * * * *")
+    await backend.job("report")
     if secret:
-        await office.secrets.put(
+        await backend.secrets.put(
             ADMIN, SecretDefinition(secret="DB_PASSWORD", body={"value": "hunter22"})
         )
     if channel:
         fields = {"kind": "webhook", "url": "https://example.com/hook"}
-        await office.notification_service.put_channel(
+        await backend.notification_service.put_channel(
             ADMIN, ChannelDefinition(channel="ops", body=fields)
         )
     if worker:
-        await join(office, "w1", reusable=True)
-        await send_secret(office, "w1", "API_KEY")
-    done = await office.ran("backup", b"one\n", b"two\n")
-    await office.ran("report", b"failed\n", state="failed")
-    running = await office.run("report")
-    await office.launch(running.id)
-    await office.write(running.id, b"half\n")
+        await join(backend, "w1", reusable=True)
+        await send_secret(backend, "w1", "API_KEY")
+    done = await backend.ran("backup", b"one\n", b"two\n")
+    await backend.ran("report", b"failed\n", state="failed")
+    running = await backend.run("report")
+    await backend.launch(running.id)
+    await backend.write(running.id, b"half\n")
     order = BackupOrder(ledger=output, output=output)
-    pieces = [piece async for piece in await office.backup.begin(ADMIN, order)]
-    state = office.replica.state
-    await office.close()
+    pieces = [piece async for piece in await backend.backup.begin(ADMIN, order)]
+    state = backend.replica.state
+    await backend.close()
     file = path / "b.backup"
     file.write_bytes(b"".join(pieces))
     return file, state, done, running.id
 
 
 async def test_a_backup_can_hold_a_job_whose_versions_exceed_the_size_limit_of_a_frame(here):
-    office = await Office.open(here)
-    job = await office.job("large")
-    state = office.replica.state
+    backend = await Backend.open(here)
+    job = await backend.job("large")
+    state = backend.replica.state
     first = state.jobs[job.id]
     spec = replace(first.spec, script="#" * (BODY_BYTES_MAX // 10))
     for version in range(2, 14):
         state.put_version(replace(first, version=version, spec=spec))
-    pieces = [piece async for piece in await office.backup.begin(ADMIN, BackupOrder())]
-    await office.close()
+    pieces = [piece async for piece in await backend.backup.begin(ADMIN, BackupOrder())]
+    await backend.close()
     (here / "b.backup").write_bytes(b"".join(pieces))
     restored, _ = check_backup(here / "b.backup", lambda _share, _doing: None)
     assert restored.versions.digest == state.versions.digest
@@ -160,10 +160,10 @@ async def test_only_an_admin_gets_a_backup_and_it_holds_no_key_to_come_in_with(h
     assert file.read_bytes().startswith(MAGIC)
     state, _ = check_backup(file, lambda _done, _what: None)
     assert (state.session_key, len(state.links), len(state.join_tokens)) == (b"", 0, 0)
-    office = await Office.open(here / "office")
+    backend = await Backend.open(here / "office")
     with pytest.raises(Forbidden):
-        await office.backup.begin(OPERATOR, BackupOrder())
-    await office.close()
+        await backend.backup.begin(OPERATOR, BackupOrder())
+    await backend.close()
 
 
 async def test_a_dry_run_says_what_is_in_the_file_and_changes_nothing(here, capsys):

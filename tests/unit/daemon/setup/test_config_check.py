@@ -8,16 +8,16 @@ from datetime import UTC, datetime, timedelta
 from unittest.mock import Mock
 
 import pytest
-from certificates import NOW, expired, write_files
-from peer_server import free_port
-from sample_services import fast_directory
-from system_service import SERVICE_USER, install_service, needs_root
 
 from croncord.__main__ import main
 from croncord.daemon import serve
 from croncord.daemon.bootstrap import prepare_data_dir
 from croncord.daemon.data_dir import DataDir
 from croncord.daemon.setup.ownership import acting_as, check_not_started_by_root
+from tests.support.backend.peer_server import free_port
+from tests.support.backend.services import fast_directory
+from tests.support.certificates import NOW, expired, write_files
+from tests.support.system.system_service import SERVICE_USER, install_service, needs_root
 
 
 @pytest.fixture

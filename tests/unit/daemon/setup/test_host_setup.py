@@ -6,8 +6,6 @@ import tomllib
 from argparse import Namespace
 
 import pytest
-from sample_services import CLUSTER_SECRET, fast_directory
-from system_service import SERVICE_USER, needs_root, owners
 
 from croncord.__main__ import main
 from croncord.daemon.data_dir import ClusterRecord, DataDir
@@ -17,6 +15,8 @@ from croncord.daemon.setup.join import _joining_changes
 from croncord.errors import ConfigError, Unauthenticated
 from croncord.protocol.join import JoinAnswer, JoinRequest, ca_fingerprint
 from croncord.raft.invitation import Invitations, JoinCall, pinned_ca
+from tests.support.backend.services import CLUSTER_SECRET, fast_directory
+from tests.support.system.system_service import SERVICE_USER, needs_root, owners
 
 
 @pytest.fixture

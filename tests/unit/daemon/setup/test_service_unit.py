@@ -5,7 +5,6 @@ import os
 import pwd
 import subprocess
 import sys
-from pathlib import Path
 
 import jinja2
 import pytest
@@ -17,8 +16,9 @@ from croncord.daemon.setup.service_unit import (
     network_environment,
     unit_of,
 )
+from tests import ROOT
 
-ROLE = Path(__file__).parents[4] / "deploy/ansible/roles/croncord/templates/croncord.service.j2"
+ROLE = ROOT / "deploy/ansible/roles/croncord/templates/croncord.service.j2"
 OWN = {"ExecStart", "User", "WorkingDirectory", "LimitNOFILE"}
 """What differs with who makes the unit."""
 

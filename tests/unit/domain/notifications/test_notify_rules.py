@@ -2,7 +2,6 @@
 
 import msgspec
 import pytest
-from builders import NOON, Cluster, at
 
 from croncord.domain.model import Target
 from croncord.domain.notifications.model import JOB_KINDS, Notify, NotifySettings, Route, Watch
@@ -15,6 +14,7 @@ from croncord.domain.notifications.routing import (
     watch_after_job_change,
 )
 from croncord.domain.runs.lifecycle import RunState, Trigger
+from tests.support.builders import NOON, Cluster, at
 
 DEFAULTS = NotifySettings()
 

@@ -3,11 +3,11 @@
 from datetime import timedelta
 
 import pytest
-from builders import NOON
 
 from croncord.domain.notifications.anomalies import alike, find
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import LogInfo, Run, run_id
+from tests.support.builders import NOON
 
 
 def run(seconds, lines=100, *, number=0, state="succeeded", **fields):

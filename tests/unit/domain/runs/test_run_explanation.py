@@ -1,5 +1,4 @@
 import pytest
-from builders import Cluster, at
 
 from croncord.domain.runs.explanation import (
     _DUE,
@@ -11,6 +10,7 @@ from croncord.domain.runs.explanation import (
     span,
 )
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from tests.support.builders import Cluster, at
 
 
 def test_every_reason_trigger_and_state_has_its_words():

@@ -3,10 +3,10 @@
 from urllib.parse import quote
 
 import pytest
-from left_files import leave
-from page_visitor import check_html, visiting
 
 from croncord.protocol.ports import LogKey
+from tests.support.backend.artifacts import leave
+from tests.support.web.page_client import check_html, open_pages
 
 NAMES = [
     "report.csv",
@@ -21,21 +21,21 @@ PAGE = b"<script>alert(1)</script>"
 
 
 @pytest.fixture
-async def run(office):
+async def run(backend):
     """A run that left files, each with its name in it."""
-    await office.job("backup", tags=["team-a"])
-    run = (await office.run()).id
-    await office.launch(run)
+    await backend.job("backup", tags=["team-a"])
+    run = (await backend.run()).id
+    await backend.launch(run)
     left = {name: name.encode() for name in NAMES} | {"page.html": PAGE, "long": b"x" * 200_000}
-    files = await leave(office.logs, LogKey(run, 1), left | {"too big": b"x" * 900_000})
-    await office.finish(run, files=files)
+    files = await leave(backend.logs, LogKey(run, 1), left | {"too big": b"x" * 900_000})
+    await backend.finish(run, files=files)
     return run
 
 
-async def test_files_are_listed_and_the_row_counts_them(door, run):
-    row = await (await door.ask("GET", f"/api/v1/runs/{run}")).json()
+async def test_files_are_listed_and_the_row_counts_them(api, run):
+    row = await (await api.ask("GET", f"/api/v1/runs/{run}")).json()
     assert row["files"] == {"count": 9, "bytes": row["files"]["bytes"], "left_out": 1}
-    answer = await (await door.ask("GET", f"/api/v1/runs/{run}/files")).json()
+    answer = await (await api.ask("GET", f"/api/v1/runs/{run}/files")).json()
     assert {file["name"] for file in answer["items"]} == {*NAMES, "page.html", "long"}
     assert sum(file["size"] for file in answer["items"]) == row["files"]["bytes"]
     assert answer["left_out"] == [
@@ -47,23 +47,23 @@ async def test_files_are_listed_and_the_row_counts_them(door, run):
 
 
 @pytest.mark.parametrize("safe", ["", "/"], ids=["slashes escaped", "slashes as they are"])
-async def test_a_file_of_any_name_is_downloaded_under_its_own(door, run, safe):
+async def test_a_file_of_any_name_is_downloaded_under_its_own(api, run, safe):
     for name in NAMES:
-        answer = await door.ask("GET", f"/api/v1/runs/{run}/files/{quote(name, safe=safe)}")
+        answer = await api.ask("GET", f"/api/v1/runs/{run}/files/{quote(name, safe=safe)}")
         assert await answer.read() == name.encode()
         saved_as = quote(name.rpartition("/")[2], safe="")
         assert answer.headers["Content-Disposition"] == f"attachment; filename*=UTF-8''{saved_as}"
 
 
-async def test_a_download_is_in_the_audit_log(door, run):
-    await door.ask("HEAD", f"/api/v1/runs/{run}/files/long", role="viewer")
-    await door.ask("GET", f"/api/v1/runs/{run}/files/page.html", role="viewer")
-    (entry,) = (await door.get("/api/v1/audit?action=run.download"))["items"]
+async def test_a_download_is_in_the_audit_log(api, run):
+    await api.ask("HEAD", f"/api/v1/runs/{run}/files/long", role="viewer")
+    await api.ask("GET", f"/api/v1/runs/{run}/files/page.html", role="viewer")
+    (entry,) = (await api.get("/api/v1/audit?action=run.download"))["items"]
     assert entry["detail"] == "of job backup: artifact page.html of attempt 1"
 
 
-async def test_a_page_that_a_script_left_is_no_page_of_this_site(door, run):
-    answer = await door.ask("GET", f"/api/v1/runs/{run}/files/page.html")
+async def test_a_page_that_a_script_left_is_no_page_of_this_site(api, run):
+    answer = await api.ask("GET", f"/api/v1/runs/{run}/files/page.html")
     assert await answer.read() == PAGE
     assert answer.headers["Content-Type"] == "application/octet-stream"
     assert answer.headers["X-Content-Type-Options"] == "nosniff"
@@ -71,38 +71,38 @@ async def test_a_page_that_a_script_left_is_no_page_of_this_site(door, run):
     assert "sandbox" in answer.headers["Content-Security-Policy"]
 
 
-async def test_the_size_is_known_before_and_what_is_not_there_is_not_found(door, run):
-    answer = await door.ask("HEAD", f"/api/v1/runs/{run}/files/long")
+async def test_the_size_is_known_before_and_what_is_not_there_is_not_found(api, run):
+    answer = await api.ask("HEAD", f"/api/v1/runs/{run}/files/long")
     assert answer.headers["Content-Length"] == "200000"
     for path in ("nothing", "too big", "../log", "sub", "sub/dir"):
-        answer = await door.ask("GET", f"/api/v1/runs/{run}/files/{quote(path, safe='')}")
+        answer = await api.ask("GET", f"/api/v1/runs/{run}/files/{quote(path, safe='')}")
         assert answer.status == 404, path
-    assert (await door.ask("GET", f"/api/v1/runs/{run}/files?attempt=2")).status == 404
+    assert (await api.ask("GET", f"/api/v1/runs/{run}/files?attempt=2")).status == 404
 
 
-async def test_a_run_that_left_nothing_has_an_empty_list(door, office):
-    await office.job("quiet")
-    run = await office.ran("quiet", b"done\n")
-    answer = await (await door.ask("GET", f"/api/v1/runs/{run}/files")).json()
+async def test_a_run_that_left_nothing_has_an_empty_list(api, backend):
+    await backend.job("quiet")
+    run = await backend.ran("quiet", b"done\n")
+    answer = await (await api.ask("GET", f"/api/v1/runs/{run}/files")).json()
     assert answer == {"items": [], "left_out": []}
 
 
-async def test_files_of_each_attempt_are_kept(door, office):
-    await office.job("flaky", retries={"count": 1})
-    run = (await office.run("flaky")).id
+async def test_files_of_each_attempt_are_kept(api, backend):
+    await backend.job("flaky", retries={"count": 1})
+    run = (await backend.run("flaky")).id
     for attempt, state in ((1, "failed"), (2, "succeeded")):
-        await office.launch(run)
-        files = await leave(office.logs, LogKey(run, attempt), {"n": b"%d" % attempt})
-        await office.finish(run, state, attempt=attempt, files=files)
+        await backend.launch(run)
+        files = await leave(backend.logs, LogKey(run, attempt), {"n": b"%d" % attempt})
+        await backend.finish(run, state, attempt=attempt, files=files)
     for attempt in ("1", "2"):
-        answer = await door.ask("GET", f"/api/v1/runs/{run}/files/n?attempt={attempt}")
+        answer = await api.ask("GET", f"/api/v1/runs/{run}/files/n?attempt={attempt}")
         assert await answer.text() == attempt
 
 
-async def test_the_runs_page_lists_them(office, run):
-    async with visiting(office) as visitor:
-        await visitor.sign_in()
-        page = await visitor.text(f"/runs/{run}")
+async def test_the_runs_page_lists_them(backend, run):
+    async with open_pages(backend) as page_client:
+        await page_client.sign_in()
+        page = await page_client.text(f"/runs/{run}")
     check_html(page)
     for name in NAMES:
         assert f"/api/v1/runs/{run}/files/{quote(name)}?attempt=1" in page

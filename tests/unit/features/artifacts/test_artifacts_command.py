@@ -1,7 +1,7 @@
 import pytest
-from left_files import leave
 
 from croncord.protocol.ports import LogKey
+from tests.support.backend.artifacts import leave
 
 LEFT = {"report.csv": b"a,b\n", "sub/two\nlines": b"\0" * 100_000, "März": b""}
 
@@ -9,12 +9,12 @@ LEFT = {"report.csv": b"a,b\n", "sub/two\nlines": b"\0" * 100_000, "März": b""}
 @pytest.fixture
 def run(node):
     async def play():
-        office = node.office
-        await office.job("backup")
-        run = (await office.run()).id
-        await office.launch(run)
-        files = await leave(office.logs, LogKey(run, 1), LEFT | {"huge": b"x" * 2_000_000})
-        await office.finish(run, files=files)
+        backend = node.backend
+        await backend.job("backup")
+        run = (await backend.run()).id
+        await backend.launch(run)
+        files = await leave(backend.logs, LogKey(run, 1), LEFT | {"huge": b"x" * 2_000_000})
+        await backend.finish(run, files=files)
         return run
 
     return node.do(play())

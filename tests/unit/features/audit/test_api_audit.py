@@ -5,10 +5,10 @@ import io
 import json
 
 import pytest
-from sample_services import ADMIN
-from test_reach import introduce
 
 from croncord.operations.auth import Creation
+from tests.support.backend.services import ADMIN
+from tests.unit.web.test_permissions import introduce
 
 AUDIT = "/api/v1/audit"
 SECRET = "long enough secret"
@@ -16,15 +16,15 @@ JOB = {"name": "backup", "script": f"echo {SECRET}\n", "environment": {"KEY": SE
 
 
 @pytest.fixture
-async def busy(door):
+async def busy(api):
     """Somebody with a token creates, edits and runs a job, and admits a user."""
-    await door.ask("POST", "/api/v1/jobs", role="operator", json=JOB)
-    await door.ask("PATCH", "/api/v1/jobs/backup", role="operator", json={"tags": ["team-a"]})
-    await door.ask(
+    await api.ask("POST", "/api/v1/jobs", role="operator", json=JOB)
+    await api.ask("PATCH", "/api/v1/jobs/backup", role="operator", json={"tags": ["team-a"]})
+    await api.ask(
         "POST", "/api/v1/jobs/backup/run", role="operator", json={"environment": {"K": SECRET}}
     )
-    await door.ask("POST", "/api/v1/users", json={"name": "zoe", "password": SECRET})
-    return door
+    await api.ask("POST", "/api/v1/users", json={"name": "zoe", "password": SECRET})
+    return api
 
 
 async def test_each_change_is_told_with_who_and_from_where(busy):
@@ -87,10 +87,10 @@ async def test_it_is_exported_as_lines_and_as_a_table(busy):
 
 
 async def test_a_name_is_no_formula_in_a_spreadsheet(busy):
-    await busy.office.services.users.create_user(
+    await busy.backend.services.users.create_user(
         ADMIN, Creation(body={"name": "=1+1", "password": SECRET})
     )
-    await busy.office.add_user("x")
+    await busy.backend.add_user("x")
     answer = await busy.ask("GET", f"{AUDIT}?format=csv&action=user.create")
     assert "user:=1+1" in await answer.text()
     await busy.ask("POST", "/api/v1/jobs", json={"name": 'a,b"c', "script": "true\n"})
@@ -101,7 +101,7 @@ async def test_a_name_is_no_formula_in_a_spreadsheet(busy):
 
 
 async def test_who_is_no_admin_sees_what_concerns_their_jobs_and_no_addresses(busy):
-    await busy.office.job("theirs", tags=["team-b"])
+    await busy.backend.job("theirs", tags=["team-b"])
     seen = (await busy.get(f"{AUDIT}?limit=1000", role="viewer"))["items"]
     assert {it["subject"] for it in seen} == {"job:backup", "job:theirs"}
     assert {it["from"] for it in seen} == {""}

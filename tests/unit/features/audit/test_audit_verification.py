@@ -5,11 +5,7 @@ from datetime import UTC, datetime, timedelta
 
 import msgspec
 import pytest
-from audit_tampering import rehashed, stored_entries
-from manual_clock import ManualClock
 from msgspec.structs import replace
-from sample_services import ADMIN, OPERATOR, Office
-from waiting import eventually
 
 from croncord.domain.audit.entry import AuditEntry, AuditFilter
 from croncord.domain.audit.hash_chain import append
@@ -21,6 +17,10 @@ from croncord.logs.history.audit_sync import AuditSync
 from croncord.state.auth.users import RemoveUser
 from croncord.state.image import decode_image, encode_image
 from croncord.state.snapshot import copy_state
+from tests.support.audit_tampering import rehashed, stored_entries
+from tests.support.backend.services import ADMIN, OPERATOR, Backend
+from tests.support.manual_clock import ManualClock
+from tests.support.waiting import eventually
 
 START = datetime(2026, 11, 24, 12, tzinfo=UTC)
 DAY = timedelta(days=1)
@@ -29,31 +29,31 @@ DAY = timedelta(days=1)
 @pytest.fixture
 async def member(tmp_path):
     """A member with ten entries after the start of the chain, a day apart."""
-    office = await Office.open(tmp_path, clock=ManualClock(START))
+    backend = await Backend.open(tmp_path, clock=ManualClock(START))
     for day in range(10):
-        await office.clock.advance(86400)
-        await office.job(f"job-{day}")
-    yield office
-    await office.close()
+        await backend.clock.advance(86400)
+        await backend.job(f"job-{day}")
+    yield backend
+    await backend.close()
 
 
-async def verify(office, *anchors, peers=None):
-    office.services.peers, office.services.audit = peers, office.audit
-    return await AuditVerifier(office.services).verify(ADMIN, anchors)
+async def verify(backend, *anchors, peers=None):
+    backend.services.peers, backend.services.audit = peers, backend.audit
+    return await AuditVerifier(backend.services).verify(ADMIN, anchors)
 
 
-async def problems(office, *anchors):
-    result = await verify(office, *anchors)
+async def problems(backend, *anchors):
+    result = await verify(backend, *anchors)
     found = result.members[0].report.problems
     assert (result.intact, result.anchor is not None) == (not found, not found)
     return [problem.kind for problem in found]
 
 
-async def alter(office, directory, change):
-    await office.audit.stop()
+async def alter(backend, directory, change):
+    await backend.audit.stop()
     with stored_entries(directory / "audit") as entries:
         entries[:] = change(entries)
-    office.audit = await AuditLog.start(directory / "audit")
+    backend.audit = await AuditLog.start(directory / "audit")
 
 
 def rewritten(entries):

@@ -4,7 +4,8 @@ import json
 
 import pytest
 from msgspec.structs import replace
-from sample_services import ADMIN
+
+from tests.support.backend.services import ADMIN
 
 
 @pytest.fixture
@@ -69,7 +70,7 @@ def test_bad_input_is_explained(croncord, verify_file, tmp_path):
 
 
 def test_no_output_has_control_characters(croncord, node):
-    node.do(node.office.services.audit_events.record(ADMIN, "view.put", "v", "\x1b[2J\x9b\u202e"))
+    node.do(node.backend.services.audit_events.record(ADMIN, "view.put", "v", "\x1b[2J\x9b\u202e"))
     for options in ((), ("--json",), ("--export", "csv"), ("--export", "ndjson")):
         out = croncord("audit", "--action", "view", *options)[1]
         assert "202e" in out

@@ -4,47 +4,48 @@ import re
 from urllib.parse import urlencode
 
 import pytest
-from page_visitor import check_html, refused, visiting
+
+from tests.support.web.page_client import check_html, open_pages, refused
 
 PAGE = "/jobs/backup/backfill"
 PERIOD = {"since": "2026-01-01", "until": "2026-01-04"}
 
 
 @pytest.fixture
-async def visitor(office):
-    await office.job(schedule="@daily", timezone="Europe/Berlin", target={"every_node": True})
-    async with visiting(office) as visitor:
-        await visitor.sign_in("operator")
-        yield visitor
+async def page_client(backend):
+    await backend.job(schedule="@daily", timezone="Europe/Berlin", target={"every_node": True})
+    async with open_pages(backend) as page_client:
+        await page_client.sign_in("operator")
+        yield page_client
 
 
-async def test_preview_start_and_cancel(visitor, office):
-    runs = office.replica.state.open_runs
+async def test_preview_start_and_cancel(page_client, backend):
+    runs = backend.replica.state.open_runs
     query = urlencode(PERIOD | {"max_parallel": 2, "fire_dependents": "true"})
-    preview = await visitor.text(f"{PAGE}/preview?{query}")
+    preview = await page_client.text(f"{PAGE}/preview?{query}")
     check_html(preview)
     assert "Start 6 runs of backup?" in preview
     assert re.findall(r"(\d) Jan 2026 00:00:00 CET", preview) == ["1", "3"]
     assert not runs
     form = re.findall(r'name="(\w+)" value="([^"]*)"', preview.partition(f'action="{PAGE}"')[2])
     for _ in range(2):
-        assert (await visitor.post(PAGE, form[1:])).status == 303
+        assert (await page_client.post(PAGE, form[1:])).status == 303
     assert [(it.max_parallel, it.fire_dependents) for it in runs.values()] == [(2, True)] * 6
 
     first = min(it.id for it in runs.values() if it.target == "n1")
-    await office.launch(first)
-    page = await visitor.text(PAGE)
+    await backend.launch(first)
+    page = await page_client.text(PAGE)
     check_html(page)
     assert "1 running, 5 queued" in page
     cancel = re.search(r'action="([^"]+/cancel)"', page)[1]
-    await visitor.post(cancel)
+    await page_client.post(cancel)
     assert [(it.id, it.kill) for it in runs.values()] == [(first, None)]
-    await visitor.post(cancel, kill="true")
+    await page_client.post(cancel, kill="true")
     assert runs[first].kill
 
 
-async def test_the_preview_fixes_a_relative_period(visitor):
-    preview = await visitor.text(f"{PAGE}/preview?since=7d")
+async def test_the_preview_fixes_a_relative_period(page_client):
+    preview = await page_client.text(f"{PAGE}/preview?since=7d")
     assert re.findall(r'name="(\w+)" value="[\dT:.-]{23}Z"', preview) == ["since", "until"]
     assert f'href="{PAGE}?since=7d&amp;until=now' in preview
 
@@ -59,20 +60,20 @@ async def test_the_preview_fixes_a_relative_period(visitor):
         ("max_parallel", "0", "from 1 to 100"),
     ],
 )
-async def test_invalid_input_is_returned_with_its_error(visitor, field, value, message):
+async def test_invalid_input_is_returned_with_its_error(page_client, field, value, message):
     form = PERIOD | {field: value}
-    preview = await refused(await visitor.get(f"{PAGE}/preview", params=form))
-    for page in (preview, await refused(await visitor.post(PAGE, form))):
+    preview = await refused(await page_client.get(f"{PAGE}/preview", params=form))
+    for page in (preview, await refused(await page_client.post(PAGE, form))):
         assert message in page
         assert f'name="{field}" value="{value}"' in page
-    assert not visitor.office.replica.state.open_runs
+    assert not page_client.backend.replica.state.open_runs
 
 
-async def test_a_viewer_sees_only_the_progress(visitor):
-    await visitor.post(PAGE, PERIOD)
-    await visitor.sign_in("viewer")
-    page = await visitor.text(PAGE)
+async def test_a_viewer_sees_only_the_progress(page_client):
+    await page_client.post(PAGE, PERIOD)
+    await page_client.sign_in("viewer")
+    page = await page_client.text(PAGE)
     assert "0 running, 6 queued" in page
     assert "Cancel backfill" not in page
     assert "New backfill" not in page
-    assert (await visitor.post(PAGE, PERIOD)).status == 403
+    assert (await page_client.post(PAGE, PERIOD)).status == 403

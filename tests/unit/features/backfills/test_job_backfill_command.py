@@ -4,7 +4,7 @@ RANGE = ("--since", "2026-01-01", "--until", "2026-01-03")
 
 
 def test_a_backfill_is_started_listed_and_cancelled(croncord, node):
-    node.do(node.office.job("backup", schedule="0 */6 * * *"))
+    node.do(node.backend.job("backup", schedule="0 */6 * * *"))
     status, out, _ = croncord("job", "backfill", "backup", *RANGE, "--max-parallel", "2")
     assert status == 0
     assert out.endswith(": 8 runs.\n")
@@ -16,7 +16,7 @@ def test_a_backfill_is_started_listed_and_cancelled(croncord, node):
 
 
 def test_half_a_range_says_what_is_missing(croncord, node):
-    node.do(node.office.job("backup", schedule="0 */6 * * *"))
+    node.do(node.backend.job("backup", schedule="0 */6 * * *"))
     status, _, err = croncord("job", "backfill", "backup", "--since", "2026-01-01")
     assert status == 2
     assert "until" in err

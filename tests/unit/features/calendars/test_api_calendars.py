@@ -12,58 +12,58 @@ END:VCALENDAR
 PATH = "/api/v1/calendars/holidays"
 
 
-async def put(door, body=HOLIDAYS, **options):
-    return await door.ask("PUT", PATH, json=body, **options)
+async def put(api, body=HOLIDAYS, **options):
+    return await api.ask("PUT", PATH, json=body, **options)
 
 
-async def test_a_calendar_is_created_shown_used_and_deleted(door):
-    answer = await put(door, role="operator")
+async def test_a_calendar_is_created_shown_used_and_deleted(api):
+    answer = await put(api, role="operator")
     assert answer.status == 200, await answer.text()
-    await door.office.job(calendars=["holidays"])
-    shown = await door.get(PATH, role="viewer")
+    await api.backend.job(calendars=["holidays"])
+    shown = await api.get(PATH, role="viewer")
     assert (shown["dates"], shown["jobs"]) == (["12-25", "2027-01-01"], ["backup"])
-    assert [c["name"] for c in (await door.get("/api/v1/calendars"))["items"]] == ["holidays"]
-    status, problem = await door.problem("DELETE", PATH)
+    assert [c["name"] for c in (await api.get("/api/v1/calendars"))["items"]] == ["holidays"]
+    status, problem = await api.problem("DELETE", PATH)
     assert (status, "backup" in problem["detail"]) == (409, True)
-    await door.ask("DELETE", "/api/v1/jobs/backup")
-    assert (await door.ask("DELETE", PATH)).status == 204
-    assert (await door.problem("GET", PATH))[0] == 404
+    await api.ask("DELETE", "/api/v1/jobs/backup")
+    assert (await api.ask("DELETE", PATH)).status == 204
+    assert (await api.problem("GET", PATH))[0] == 404
 
 
-async def test_what_is_shown_can_be_sent_back(door):
-    await put(door)
-    shown = await door.get(PATH)
-    assert (await put(door, shown)).status == 200
+async def test_what_is_shown_can_be_sent_back(api):
+    await put(api)
+    shown = await api.get(PATH)
+    assert (await put(api, shown)).status == 200
 
 
-async def test_only_operators_change_calendars(door):
-    assert (await put(door, role="viewer")).status == 403
+async def test_only_operators_change_calendars(api):
+    assert (await put(api, role="viewer")).status == 403
 
 
-async def test_wrong_fields_are_named(door):
+async def test_wrong_fields_are_named(api):
     fields = {"dates": ["2026-02-30"], "times": ["late"], "colour": "red"}
-    assert set(await door.wrong_fields("PUT", PATH, json=fields)) == {"times", "colour"}
-    assert await door.wrong_fields("PUT", PATH, json={"dates": ["2026-02-30"]}) == ["dates"]
+    assert set(await api.wrong_fields("PUT", PATH, json=fields)) == {"times", "colour"}
+    assert await api.wrong_fields("PUT", PATH, json={"dates": ["2026-02-30"]}) == ["dates"]
     fields = {"name": "job", "script": "true", "calendars": ["nope"]}
-    assert await door.wrong_fields("POST", "/api/v1/jobs", json=fields) == ["calendars"]
+    assert await api.wrong_fields("POST", "/api/v1/jobs", json=fields) == ["calendars"]
 
 
-async def test_an_icalendar_file_is_imported_with_its_recurring_events(door):
+async def test_an_icalendar_file_is_imported_with_its_recurring_events(api):
     body = {"text": ICS, "kind": "allowed", "timezone": "UTC"}
-    answer = await door.ask("POST", PATH + "/import", json=body)
+    answer = await api.ask("POST", PATH + "/import", json=body)
     assert answer.status == 200, await answer.text()
     calendar = await answer.json()
     assert calendar["kind"] == "allowed"
     assert 5 <= len(calendar["periods"]) <= 7
-    assert await door.wrong_fields("POST", PATH + "/import", json={"text": "nope"}) == ["text"]
+    assert await api.wrong_fields("POST", PATH + "/import", json={"text": "nope"}) == ["text"]
     body = {"text": ICS, "timezone": "Mars/Olympus"}
-    assert await door.wrong_fields("POST", PATH + "/import", json=body) == ["timezone"]
+    assert await api.wrong_fields("POST", PATH + "/import", json=body) == ["timezone"]
 
 
-async def test_a_large_file_is_read(door):
+async def test_a_large_file_is_read(api):
     past = "BEGIN:VEVENT\nDTSTART:20200101T080000Z\nDURATION:PT1H\nDESCRIPTION:{}\nEND:VEVENT\n"
     text = ICS.replace("BEGIN:VEVENT", past.format("x" * 1000) * 3000 + "BEGIN:VEVENT", 1)
     body = io.BytesIO(json.dumps({"text": text}).encode())
     headers = {"Content-Type": "application/json"}
-    answer = await door.ask("POST", PATH + "/import", data=body, headers=headers)
+    answer = await api.ask("POST", PATH + "/import", data=body, headers=headers)
     assert answer.status == 200, await answer.text()

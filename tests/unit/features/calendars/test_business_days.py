@@ -17,29 +17,29 @@ JOB = {
 }
 
 
-async def payroll(office, **fields):
-    await office.put_calendar("holidays", {"dates": ["2100-03-01"]})
-    return await office.job("payroll", **JOB | fields)
+async def payroll(backend, **fields):
+    await backend.put_calendar("holidays", {"dates": ["2100-03-01"]})
+    return await backend.job("payroll", **JOB | fields)
 
 
-async def test_response_lists_what_moved(door):
-    assert (await payroll(door.office)).next_run == "2100-03-04T09:00:00.000Z"
-    saved = await (await door.ask("PUT", PATH, json={"dates": ["12-25"]})).json()
+async def test_response_lists_what_moved(api):
+    assert (await payroll(api.backend)).next_run == "2100-03-04T09:00:00.000Z"
+    saved = await (await api.ask("PUT", PATH, json={"dates": ["12-25"]})).json()
     times = {"before": "2100-03-04T09:00:00.000Z", "after": "2100-03-03T09:00:00.000Z"}
     assert saved["moved"] == [{"job": "payroll", "is_misfire": False, **times}]
     assert (saved["jobs"], saved["needs_dates"]) == (["payroll"], False)
-    assert (await door.get("/api/v1/jobs/payroll"))["next_run"] == times["after"]
-    status, problem = await door.problem("DELETE", PATH)
+    assert (await api.get("/api/v1/jobs/payroll"))["next_run"] == times["after"]
+    status, problem = await api.problem("DELETE", PATH)
     assert (status, "payroll" in problem["detail"]) == (409, True)
 
 
-async def test_hidden_jobs_are_not_listed(office):
-    await payroll(office)
-    await office.put_calendar("holidays", {"dates": ["2000-01-01"]})
+async def test_hidden_jobs_are_not_listed(backend):
+    await payroll(backend)
+    await backend.put_calendar("holidays", {"dates": ["2000-01-01"]})
     limited = Caller(
         "user:kim", "viewer", "127.0.0.1", grants=(Grant(tags=("web",), role="viewer"),)
     )
-    shown = await office.calendars.get(limited, CalendarQuery(calendar="holidays"))
+    shown = await backend.calendars.get(limited, CalendarQuery(calendar="holidays"))
     assert (shown.jobs, shown.moved, shown.needs_dates) == ([], [], False)
 
 
@@ -52,34 +52,34 @@ async def test_hidden_jobs_are_not_listed(office):
         ({"business_days": {"week": "SUN-THU"}, "schedule": "0 9 B * FRI"}, "schedule"),
     ],
 )
-async def test_invalid_business_days_are_refused(door, fields, field):
+async def test_invalid_business_days_are_refused(api, fields, field):
     body = {"name": "a", "script": "true", **fields}
-    _, problem = await door.problem("POST", "/api/v1/jobs", json=body)
+    _, problem = await api.problem("POST", "/api/v1/jobs", json=body)
     assert [it["field"] for it in problem["errors"]] == [field]
 
 
 @pytest.mark.parametrize(
     "schedule", ["0 9 B * *", "@daily roll next", "@oncalendar daily", "@after-end 1m"]
 )
-async def test_new_syntax_needs_feature_level_4(door, schedule):
-    door.office.replica.state.level = 3
+async def test_new_syntax_needs_feature_level_4(api, schedule):
+    api.backend.replica.state.level = 3
     body = {"name": "a", "script": "true", "schedule": schedule}
-    assert (await door.problem("POST", "/api/v1/jobs", json=body))[0] == 409
-    assert not door.office.replica.state.jobs
-    await door.office.job(schedule=["0 9 1 FEB *", "@every 5m"])
+    assert (await api.problem("POST", "/api/v1/jobs", json=body))[0] == 409
+    assert not api.backend.replica.state.jobs
+    await api.backend.job(schedule=["0 9 1 FEB *", "@every 5m"])
 
 
-async def test_preview_counts_business_days(door):
-    await payroll(door.office)
+async def test_preview_counts_business_days(api):
+    await payroll(api.backend)
     for query, day in {
         "": "03",
         "&business_week=WED-SUN": "05",
         "&business_calendar=holidays": "04",
         "&business_calendar=holidays&closed=2100-03-02,2100-03-03": "08",
     }.items():
-        assert (await door.get(PREVIEW + query))["times"] == [f"2100-03-{day}T09:00:00.000Z"]
+        assert (await api.get(PREVIEW + query))["times"] == [f"2100-03-{day}T09:00:00.000Z"]
     for name in ("business_week", "business_calendar", "closed"):
-        _, problem = await door.problem("GET", f"{PREVIEW}&{name}=wrong")
+        _, problem = await api.problem("GET", f"{PREVIEW}&{name}=wrong")
         assert [it["field"] for it in problem["errors"]] == [name]
 
 
@@ -91,23 +91,23 @@ async def test_preview_counts_business_days(door):
         ("1 * * shift +2", "The run for Mon 2100-03-01 is moved to 2100-03-03 09:00"),
     ],
 )
-async def test_why_explains_the_day(door, days, words):
-    await payroll(door.office, schedule=f"0 9 {days}")
-    why = await door.get("/api/v1/jobs/payroll/why?at=2100-03-01T09:00")
+async def test_why_explains_the_day(api, days, words):
+    await payroll(api.backend, schedule=f"0 9 {days}")
+    why = await api.get("/api/v1/jobs/payroll/why?at=2100-03-01T09:00")
     closed, moved = (it["text"] for it in why["sentences"] if it["rule"] == "business_days")
     assert closed == "Mon 2100-03-01 is not a business day: it is a holiday in calendar holidays."
     assert words in moved
 
 
-async def test_pages_show_moves_and_missing_dates(visitor):
-    await payroll(visitor.office)
-    await visitor.office.put_calendar("holidays", {"dates": ["2000-01-01"]})
-    await visitor.sign_in()
-    assert "Runs moved by the last change" in await visitor.text("/calendar/holidays")
-    assert "no date in the next twelve months" in await visitor.text("/jobs/payroll")
-    await visitor.office.put_calendar("holidays", {"weekdays": ["sat"]})
+async def test_pages_show_moves_and_missing_dates(page_client):
+    await payroll(page_client.backend)
+    await page_client.backend.put_calendar("holidays", {"dates": ["2000-01-01"]})
+    await page_client.sign_in()
+    assert "Runs moved by the last change" in await page_client.text("/calendar/holidays")
+    assert "no date in the next twelve months" in await page_client.text("/jobs/payroll")
+    await page_client.backend.put_calendar("holidays", {"weekdays": ["sat"]})
     query = "schedule=0+9+B+*+*&business_days.week=SAT-SUN&business_days.calendars=holidays"
-    preview = await visitor.text(f"/jobs/preview?{query}")
+    preview = await page_client.text(f"/jobs/preview?{query}")
     assert [name for name in ("Sat ", "Sun ", "Mon ") if name in preview] == ["Sun "]
 
 

@@ -1,6 +1,6 @@
 import json
 
-from notice_servers import http_sink
+from tests.support.servers.notification_sinks import http_sink
 
 
 def test_a_calendar_is_set_shown_listed_and_deleted(croncord, node):

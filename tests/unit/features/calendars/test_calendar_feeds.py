@@ -4,8 +4,6 @@ import gzip
 from datetime import timedelta
 
 import pytest
-from notice_servers import http_sink
-from sample_services import ADMIN, OPERATOR
 
 from croncord.domain.fields import write_fields
 from croncord.domain.notifications.model import NotifySettings
@@ -15,45 +13,47 @@ from croncord.features.calendars import feeds as calendar_feeds
 from croncord.features.notifications.operations import ChannelDefinition
 from croncord.node.vault import SecretVault
 from croncord.state.notifications.channels import SetNotifySettings
+from tests.support.backend.services import ADMIN, OPERATOR
+from tests.support.servers.notification_sinks import http_sink
 
 FREEZE = "BEGIN:VCALENDAR\nBEGIN:VEVENT\nDTSTART;VALUE=DATE:20{}0101\nEND:VEVENT\nEND:VCALENDAR\n"
 
 
 @pytest.fixture
-def server(office):
+def server(backend):
     """Serve a calendar with one day, next year."""
     with http_sink() as sink:
-        sink.year = office.clock.now().year % 100 + 1
+        sink.year = backend.clock.now().year % 100 + 1
         sink.body = FREEZE.format(sink.year).encode()
         yield sink
 
 
-async def follow(office, url, **more):
-    return await office.calendars.import_url(ADMIN, "freeze", url, more)
+async def follow(backend, url, **more):
+    return await backend.calendars.import_url(ADMIN, "freeze", url, more)
 
 
-def held(office):
-    return office.replica.state.calendars["freeze"]
+def held(backend):
+    return backend.replica.state.calendars["freeze"]
 
 
-async def look_later(office, monkeypatch, hours=1):
+async def look_later(backend, monkeypatch, hours=1):
     """Have the leader look when that time has passed."""
-    then = office.calendar_feeds._state_client.now() + timedelta(hours=hours)
-    client = office.calendar_feeds._state_client
+    then = backend.calendar_feeds._state_client.now() + timedelta(hours=hours)
+    client = backend.calendar_feeds._state_client
     monkeypatch.setattr(client, "now", lambda: then)
-    await office.calendar_feeds.run_once()
+    await backend.calendar_feeds.run_once()
 
 
-async def test_a_calendar_is_read_from_its_address_again_each_hour(office, server, monkeypatch):
-    shown = await follow(office, server.url, timezone="Europe/Berlin")
+async def test_a_calendar_is_read_from_its_address_again_each_hour(backend, server, monkeypatch):
+    shown = await follow(backend, server.url, timezone="Europe/Berlin")
     assert len(shown.periods) == 1
     assert shown.source.address == server.url.replace("hook/very-secret-path", "…")
     server.body = FREEZE.format(server.year + 1).encode()
-    await look_later(office, monkeypatch, hours=0.9)
+    await look_later(backend, monkeypatch, hours=0.9)
     assert len(server.requests) == 1
-    await look_later(office, monkeypatch, hours=0.2)
-    assert held(office).spec.periods[0].end.year == 2000 + server.year + 1
-    await look_later(office, monkeypatch, hours=0.2)
+    await look_later(backend, monkeypatch, hours=0.2)
+    assert held(backend).spec.periods[0].end.year == 2000 + server.year + 1
+    await look_later(backend, monkeypatch, hours=0.2)
     assert len(server.requests) == 2
 
 
@@ -67,42 +67,42 @@ async def test_a_calendar_is_read_from_its_address_again_each_hour(office, serve
     ],
 )
 async def test_the_last_good_copy_counts_and_somebody_is_told(
-    office, server, monkeypatch, status, body, words
+    backend, server, monkeypatch, status, body, words
 ):
-    client = office.calendar_feeds._state_client
-    await office.notification_service.put_channel(
+    client = backend.calendar_feeds._state_client
+    await backend.notification_service.put_channel(
         ADMIN,
         ChannelDefinition(channel="chat", body={"kind": "webhook", "url": "http://127.0.0.1:1/"}),
     )
     settings = NotifySettings(channels=("chat",))
     await client.propose(lambda at: SetNotifySettings(at=at, settings=settings))
-    await follow(office, server.url)
-    good, before = (server.status, server.body), held(office).spec
+    await follow(backend, server.url)
+    good, before = (server.status, server.body), held(backend).spec
     server.status, server.body = status, body
-    told = office.replica.state.deliveries
-    await look_later(office, monkeypatch)
-    assert (held(office).spec, len(told)) == (before, 0)
+    told = backend.replica.state.deliveries
+    await look_later(backend, monkeypatch)
+    assert (held(backend).spec, len(told)) == (before, 0)
     for _ in range(3):
-        await look_later(office, monkeypatch)
-    assert words in held(office).source.error
+        await look_later(backend, monkeypatch)
+    assert words in held(backend).source.error
     (notice,) = (delivery.notice for delivery in told.values())
     assert headline(notice) == "the calendar freeze cannot be fetched from its URL"
     assert words in notice.detail
     server.status, server.body = good
-    await look_later(office, monkeypatch)
-    assert held(office).source.error == ""
+    await look_later(backend, monkeypatch)
+    assert held(backend).source.error == ""
     assert [headline(it.notice) for it in told.values()][1:] == [
         "the calendar freeze can be fetched from its URL again"
     ]
 
 
-async def test_what_is_sent_back_goes_on_being_read_and_what_is_not_does_not(office, server):
-    shown = await follow(office, server.url)
-    changed = await office.put_calendar(
+async def test_what_is_sent_back_goes_on_being_read_and_what_is_not_does_not(backend, server):
+    shown = await follow(backend, server.url)
+    changed = await backend.put_calendar(
         "freeze", write_fields(shown) | {"description": "Year's end"}
     )
     assert changed.source.address == shown.source.address
-    changed = await office.put_calendar("freeze", write_fields(shown) | {"source": None})
+    changed = await backend.put_calendar("freeze", write_fields(shown) | {"source": None})
     assert (changed.source, changed.periods) == (None, shown.periods)
 
 
@@ -114,33 +114,33 @@ async def test_what_is_sent_back_goes_on_being_read_and_what_is_not_does_not(off
         ("ftp://127.0.0.1/a.ics", "must be an HTTP or HTTPS URL"),
     ],
 )
-async def test_an_address_must_be_one_that_nobody_listens_to(office, monkeypatch, url, words):
+async def test_an_address_must_be_one_that_nobody_listens_to(backend, monkeypatch, url, words):
     monkeypatch.setattr(calendar_feeds, "call", None)
     with pytest.raises(Invalid, match=words):
-        await follow(office, url)
+        await follow(backend, url)
 
 
-async def test_only_admins_decide_where_nodes_connect_to(office, server):
+async def test_only_admins_decide_where_nodes_connect_to(backend, server):
     with pytest.raises(Forbidden):
-        await office.calendars.import_url(OPERATOR, "freeze", server.url, {})
+        await backend.calendars.import_url(OPERATOR, "freeze", server.url, {})
     assert server.requests == []
 
 
-async def test_a_large_answer_is_refused(office, server, monkeypatch):
+async def test_a_large_answer_is_refused(backend, server, monkeypatch):
     monkeypatch.setattr(calendar_feeds, "BYTES_MAX", 50)
     with pytest.raises(Invalid, match="larger than"):
-        await follow(office, server.url)
+        await follow(backend, server.url)
 
 
 async def test_a_compressed_calendar_is_limited_by_its_decompressed_size(
-    office, server, monkeypatch
+    backend, server, monkeypatch
 ):
     text = server.body.replace(b"END:VEVENT", b"SUMMARY:" + b"x" * 1000 + b"\nEND:VEVENT")
     server.headers, server.body = {"Content-Encoding": "gzip"}, gzip.compress(text)
-    assert len((await follow(office, server.url)).periods) == 1
+    assert len((await follow(backend, server.url)).periods) == 1
     monkeypatch.setattr(calendar_feeds, "BYTES_MAX", len(text) - 1)
     with pytest.raises(Invalid, match="larger than"):
-        await follow(office, server.url)
+        await follow(backend, server.url)
 
 
 @pytest.mark.parametrize(
@@ -151,31 +151,31 @@ async def test_a_compressed_calendar_is_limited_by_its_decompressed_size(
         ("https://new.example.test/secret/error-budget.ics", "specify the final URL"),
     ],
 )
-async def test_a_redirect_is_explained_by_its_target(office, server, location, advice):
+async def test_a_redirect_is_explained_by_its_target(backend, server, location, advice):
     server.status, server.headers = 302, {"Location": location}
     with pytest.raises(Invalid, match=advice) as raised:
-        await follow(office, server.url)
+        await follow(backend, server.url)
     assert "secret" not in str(raised.value)
     assert len(server.requests) == 1
 
 
-async def test_a_lost_secret_is_told(office, server, monkeypatch):
-    await follow(office, server.url)
-    feeds = office.calendar_feeds
+async def test_a_lost_secret_is_told(backend, server, monkeypatch):
+    await follow(backend, server.url)
+    feeds = backend.calendar_feeds
     monkeypatch.setattr(feeds, "_vault", SecretVault(b"another secret of the cluster"))
-    await look_later(office, monkeypatch)
-    assert "the cluster secret has changed" in held(office).source.error
+    await look_later(backend, monkeypatch)
+    assert "the cluster secret has changed" in held(backend).source.error
 
 
-async def test_refresh_moves_the_jobs_that_count_business_days(office, server, monkeypatch):
-    await follow(office, server.url)
-    job = await office.job(
+async def test_refresh_moves_the_jobs_that_count_business_days(backend, server, monkeypatch):
+    await follow(backend, server.url)
+    job = await backend.job(
         schedule="0 9 1B 1 *",
         start_at=f"20{server.year}-01-01T00:00:00Z",
         business_days={"week": "MON-SUN", "calendars": ["freeze"]},
     )
     server.body = FREEZE.format(server.year + 1).encode()
-    await look_later(office, monkeypatch, hours=1.1)
-    (moved,) = held(office).moved
+    await look_later(backend, monkeypatch, hours=1.1)
+    (moved,) = held(backend).moved
     assert (moved.before.day, moved.after.day) == (2, 1)
-    assert office.replica.state.jobs[job.id].next_due == moved.after
+    assert backend.replica.state.jobs[job.id].next_due == moved.after

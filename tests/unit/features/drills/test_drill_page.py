@@ -1,8 +1,7 @@
 from types import SimpleNamespace
 
-from page_visitor import check_html
-
 from croncord.features.drills.pages import account
+from tests.support.web.page_client import check_html
 
 
 def row(**fields):
@@ -28,40 +27,40 @@ def test_every_tick_is_accounted_for():
     assert account([row(), row()], is_partial=False).doubles == 1
 
 
-async def test_only_admins_drill_and_nobody_alone(visitor):
-    await visitor.sign_in("operator")
-    assert (await visitor.get("/cluster/drill")).status == 403
-    assert (await visitor.post("/cluster/drill")).status == 403
-    await visitor.post("/logout")
-    await visitor.sign_in("admin")
-    page = await visitor.text("/cluster/drill")
+async def test_only_admins_drill_and_nobody_alone(page_client):
+    await page_client.sign_in("operator")
+    assert (await page_client.get("/cluster/drill")).status == 403
+    assert (await page_client.post("/cluster/drill")).status == 403
+    await page_client.post("/logout")
+    await page_client.sign_in("admin")
+    page = await page_client.text("/cluster/drill")
     check_html(page)
-    answer = await visitor.post("/cluster/drill")
+    answer = await page_client.post("/cluster/drill")
     assert answer.status == 409
     assert "there is no other voter to transfer leadership to" in (await answer.text()).lower()
 
 
-async def test_the_report_tells_the_ticks_of_its_minute(visitor):
-    await visitor.sign_in()
-    page = await visitor.text("/cluster/drill?since=2026-01-01T00:00:00Z&from=n9&term=3")
+async def test_the_report_tells_the_ticks_of_its_minute(page_client):
+    await page_client.sign_in()
+    page = await page_client.text("/cluster/drill?since=2026-01-01T00:00:00Z&from=n9&term=3")
     check_html(page)
     assert "Leadership moved from n9 (term 3) to n1" in page
     assert "No runs were scheduled during the drill." in page
-    await visitor.text("/cluster/drill?since=soon", status=422)
+    await page_client.text("/cluster/drill?since=soon", status=422)
 
 
-async def test_who_freezes_a_node_is_told_why_not(visitor):
-    await visitor.sign_in()
+async def test_who_freezes_a_node_is_told_why_not(page_client):
+    await page_client.sign_in()
     for fields, status in (
         ({"node": "n9", "seconds": "5"}, 404),
         ({"node": "n2", "seconds": "long"}, 422),
         ({"node": "n2", "seconds": "99"}, 422),
         ({"node": "n1", "seconds": "5"}, 409),
     ):
-        answer = await visitor.post("/cluster/drill/freeze", fields)
+        answer = await page_client.post("/cluster/drill/freeze", fields)
         assert answer.status == status, fields
         check_html(await answer.text())
-    page = await visitor.text(
+    page = await page_client.text(
         "/cluster/drill?since=2026-01-01T00:00:00Z&from=n9&term=3&frozen=n9&seconds=5"
     )
     assert "n9 was frozen for 5 s." in page

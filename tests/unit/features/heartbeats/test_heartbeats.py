@@ -5,42 +5,42 @@ from datetime import UTC, datetime, timedelta
 from urllib.parse import urlsplit
 
 import pytest
-from manual_clock import ManualClock
-from sample_services import Office, fast_directory
-from waiting import eventually
-from web_clients import door_to
 
 from croncord.domain.notifications.routing import is_overdue
 from croncord.errors import StoreError
 from croncord.features.heartbeats.service import BODY_BYTES_MAX
+from tests.support.backend.services import Backend, fast_directory
+from tests.support.manual_clock import ManualClock
+from tests.support.waiting import eventually
+from tests.support.web.api_client import api_client
 
 NOON = datetime(2026, 11, 24, 12, 0, tzinfo=UTC)
 
 
 @pytest.fixture
-async def door():
+async def api():
     with fast_directory() as path:
-        office = await Office.open(path, clock=ManualClock(NOON))
-        async with door_to(office) as door:
-            yield door
-        await office.close()
+        backend = await Backend.open(path, clock=ManualClock(NOON))
+        async with api_client(backend) as api:
+            yield api
+        await backend.close()
 
 
-async def make(door):
+async def make(api):
     """Make a job that runs elsewhere; returns the path of its address."""
-    await door.office.job("dump", expect_within_seconds=3600)
-    await door.office.job("after", after=[{"job": "dump"}])
+    await api.backend.job("dump", expect_within_seconds=3600)
+    await api.backend.job("after", after=[{"job": "dump"}])
     sent = {"name": "host", "purpose": "report"}
-    answer = await door.ask("POST", "/api/v1/jobs/dump/addresses", json=sent)
+    answer = await api.ask("POST", "/api/v1/jobs/dump/addresses", json=sent)
     return urlsplit((await answer.json())["url"]).path
 
 
-async def echo(door, path, event=""):
-    return (await door.ask("POST", f"{path}{event}", role=None)).status
+async def echo(api, path, event=""):
+    return (await api.ask("POST", f"{path}{event}", role=None)).status
 
 
-async def rows(door, job="dump"):
-    return (await door.get("/api/v1/runs", params={"job": job}))["items"]
+async def rows(api, job="dump"):
+    return (await api.get("/api/v1/runs", params={"job": job}))["items"]
 
 
 @pytest.mark.parametrize(
@@ -54,74 +54,74 @@ async def rows(door, job="dump"):
         ("/255", "failed", 255),
     ],
 )
-async def test_each_end_has_a_row(door, event, state, exit_code):
-    path = await make(door)
-    assert await echo(door, path, "/start") == 204
-    assert await rows(door) == []
-    await door.office.clock.advance(90)
-    assert await echo(door, path, event) == 204
-    (row,) = await rows(door)
+async def test_each_end_has_a_row(api, event, state, exit_code):
+    path = await make(api)
+    assert await echo(api, path, "/start") == 204
+    assert await rows(api) == []
+    await api.backend.clock.advance(90)
+    assert await echo(api, path, event) == 204
+    (row,) = await rows(api)
     assert (row["state"], row["exit_code"], row["duration_ms"]) == (state, exit_code, 90_000)
     assert (row["trigger"], row["by"], row["node"]) == ("elsewhere", "address:host", None)
-    (next_row,) = await rows(door, "after")
+    (next_row,) = await rows(api, "after")
     assert next_row["state"] == ("pending" if state == "succeeded" else "skipped")
 
 
-async def test_an_end_without_a_beginning_has_a_row_too(door):
-    path = await make(door)
+async def test_an_end_without_a_beginning_has_a_row_too(api):
+    path = await make(api)
     for _ in range(2):
-        await door.office.clock.advance(60)
-        await echo(door, path)
-    found = await rows(door)
+        await api.backend.clock.advance(60)
+        await echo(api, path)
+    found = await rows(api)
     assert [(row["state"], row["duration_ms"]) for row in found] == [("succeeded", None)] * 2
 
 
-async def test_silence_is_noticed_and_ends_with_the_next_success(door):
-    path, state = await make(door), door.office.replica.state
+async def test_silence_is_noticed_and_ends_with_the_next_success(api):
+    path, state = await make(api), api.backend.replica.state
     job = state.job_named("dump")
 
     def overdue():
-        return is_overdue(job, state.watches[job.id], door.office.clock.now())
+        return is_overdue(job, state.watches[job.id], api.backend.clock.now())
 
-    await door.office.clock.advance(timedelta(hours=2).total_seconds())
+    await api.backend.clock.advance(timedelta(hours=2).total_seconds())
     assert overdue()
-    await echo(door, path, "/start")
-    await echo(door, path, "/1")
+    await echo(api, path, "/start")
+    await echo(api, path, "/1")
     assert overdue()
-    await door.office.clock.advance(1)
-    await echo(door, path, "/0")
+    await api.backend.clock.advance(1)
+    await echo(api, path, "/0")
     assert not overdue()
 
 
 @pytest.mark.parametrize("event", ["/4294967296", "/-2147483649", "/done", "/%F0%9F%98%80", "/1.0"])
-async def test_another_word_is_refused(door, event):
-    path = await make(door)
-    assert await echo(door, path, event) == 422
-    assert await rows(door) == []
+async def test_another_word_is_refused(api, event):
+    path = await make(api)
+    assert await echo(api, path, event) == 422
+    assert await rows(api) == []
 
 
-async def test_an_address_does_only_what_it_is_for(door):
-    path = await make(door)
-    assert await echo(door, path.replace("/ping/", "/start/")) == 404
-    answer = await door.ask("POST", "/api/v1/jobs/dump/addresses", json={"name": "ci"})
+async def test_an_address_does_only_what_it_is_for(api):
+    path = await make(api)
+    assert await echo(api, path.replace("/ping/", "/start/")) == 404
+    answer = await api.ask("POST", "/api/v1/jobs/dump/addresses", json={"name": "ci"})
     starts = urlsplit((await answer.json())["url"]).path
-    assert await echo(door, starts.replace("/start/", "/ping/")) == 404
-    assert not door.office.replica.state.open_runs
+    assert await echo(api, starts.replace("/start/", "/ping/")) == 404
+    assert not api.backend.replica.state.open_runs
 
 
-async def test_its_page_and_its_reasons_can_be_read(door):
-    path = await make(door)
-    await echo(door, path, "/start")
-    await door.office.clock.advance(5)
-    await echo(door, path, "/3")
-    told = await door.get("/api/v1/jobs/dump/why", params={"at": "2026-11-24T12:00:00Z"})
+async def test_its_page_and_its_reasons_can_be_read(api):
+    path = await make(api)
+    await echo(api, path, "/start")
+    await api.backend.clock.advance(5)
+    await echo(api, path, "/3")
+    told = await api.get("/api/v1/jobs/dump/why", params={"at": "2026-11-24T12:00:00Z"})
     text = " ".join(step["text"] for step in told["sentences"])
     assert "address:host reported the result" in text
     assert "None" not in text
 
 
-async def log_of(door, run):
-    answer = await door.ask("GET", f"/api/v1/runs/{run['id']}/log")
+async def log_of(api, run):
+    answer = await api.ask("GET", f"/api/v1/runs/{run['id']}/log")
     assert answer.status == 200
     return await answer.read()
 
@@ -144,58 +144,56 @@ async def log_of(door, run):
         ("GET", "/-1073741819", "failed", -1073741819),
     ],
 )
-async def test_requests_of_healthchecks_clients_get_200(door, method, ending, state, exit_code):
-    answer = await door.ask(method, await make(door) + ending, role=None)
+async def test_requests_of_healthchecks_clients_get_200(api, method, ending, state, exit_code):
+    answer = await api.ask(method, await make(api) + ending, role=None)
     assert (answer.status, await answer.text()) == (200, "" if method == "HEAD" else "OK")
     assert answer.headers["Cache-Control"] == "no-store"
     assert answer.headers["Ping-Body-Limit"] == str(BODY_BYTES_MAX)
-    assert [(row["state"], row["exit_code"]) for row in await rows(door)] == [(state, exit_code)]
+    assert [(row["state"], row["exit_code"]) for row in await rows(api)] == [(state, exit_code)]
 
 
-async def test_overlapping_runs_get_their_own_durations_and_repeated_pings_count_once(door):
-    path = await make(door)
+async def test_overlapping_runs_get_their_own_durations_and_repeated_pings_count_once(api):
+    path = await make(api)
     for event in ("start?rid=a", "start?rid=b", "start?rid=a", "0?rid=a", "0?rid=a", "3?rid=b"):
-        await echo(door, path, f"/{event}")
-        await door.office.clock.advance(10)
-    await echo(door, path, "/fail?rid=b")
-    found = [(row["state"], row["duration_ms"]) for row in await rows(door)]
+        await echo(api, path, f"/{event}")
+        await api.backend.clock.advance(10)
+    await echo(api, path, "/fail?rid=b")
+    found = [(row["state"], row["duration_ms"]) for row in await rows(api)]
     assert found == [("failed", 40_000), ("succeeded", 30_000)]
-    assert len(await rows(door, "after")) == 2
+    assert len(await rows(api, "after")) == 2
 
 
-async def test_a_reused_run_id_loses_no_result(door):
-    path = await make(door)
+async def test_a_reused_run_id_loses_no_result(api):
+    path = await make(api)
     for pause, event in ((0, "0"), (1, "1"), (3600, "1"), (1, "start"), (1, "1")):
-        await door.office.clock.advance(pause)
-        await echo(door, path, f"/{event}?rid=host")
-    assert [row["state"] for row in await rows(door)] == ["failed"] * 3 + ["succeeded"]
+        await api.backend.clock.advance(pause)
+        await echo(api, path, f"/{event}?rid=host")
+    assert [row["state"] for row in await rows(api)] == ["failed"] * 3 + ["succeeded"]
 
 
-async def test_results_in_the_same_millisecond_are_separate_runs(door):
-    path = await make(door)
-    await asyncio.gather(echo(door, path, "/0"), echo(door, path, "/1"))
-    assert sorted(row["state"] for row in await rows(door)) == ["failed", "succeeded"]
+async def test_results_in_the_same_millisecond_are_separate_runs(api):
+    path = await make(api)
+    await asyncio.gather(echo(api, path, "/0"), echo(api, path, "/1"))
+    assert sorted(row["state"] for row in await rows(api)) == ["failed", "succeeded"]
 
 
 @pytest.mark.parametrize(
     "content_type",
     ["text/plain", "application/json", "application/x-www-form-urlencoded", "multipart/form-data"],
 )
-async def test_the_body_becomes_the_log(door, content_type):
-    path, body = await make(door), b"dumping \xff\nERROR: disk full\n"
-    await door.ask(
-        "POST", f"{path}/1", role=None, data=body, headers={"Content-Type": content_type}
-    )
-    (row,) = await rows(door)
-    assert await log_of(door, row) == body
+async def test_the_body_becomes_the_log(api, content_type):
+    path, body = await make(api), b"dumping \xff\nERROR: disk full\n"
+    await api.ask("POST", f"{path}/1", role=None, data=body, headers={"Content-Type": content_type})
+    (row,) = await rows(api)
+    assert await log_of(api, row) == body
     assert (row["log"]["bytes"], row["log"]["complete"]) == (len(body), True)
     assert row["excerpt"].endswith("\nERROR: disk full")
-    found = await door.get("/api/v1/logs/search", params={"q": "disk full"})
+    found = await api.get("/api/v1/logs/search", params={"q": "disk full"})
     assert len(found["items"]) == 1
 
 
-async def test_messages_precede_the_body_in_the_log_of_their_run(door):
-    path = await make(door)
+async def test_messages_precede_the_body_in_the_log_of_their_run(api):
+    path = await make(api)
     for event, text in (
         ("log", "early"),
         ("start?rid=a", "begin a"),
@@ -205,86 +203,86 @@ async def test_messages_precede_the_body_in_the_log_of_their_run(door):
         ("0?rid=a", f"+ curl {path}"),
         ("0?rid=b", ""),
     ):
-        await door.office.clock.advance(1)
-        assert (await door.ask("POST", f"{path}/{event}", role=None, data=text)).status == 200
+        await api.backend.clock.advance(1)
+        assert (await api.ask("POST", f"{path}/{event}", role=None, data=text)).status == 200
     masked = path.rpartition("/")[0] + "/***"
-    assert [(await log_of(door, row)).decode() for row in await rows(door)] == [
+    assert [(await log_of(api, row)).decode() for row in await rows(api)] == [
         "half of b\n",
         f"early\nbegin a\nhalf of a\n+ curl {masked}",
     ]
 
 
-async def test_a_run_that_many_newer_runs_overtook_gets_its_log(door):
-    path = await make(door)
-    await echo(door, path, "/start?rid=slow")
+async def test_a_run_that_many_newer_runs_overtook_gets_its_log(api):
+    path = await make(api)
+    await echo(api, path, "/start?rid=slow")
     for _ in range(6):
-        await door.office.clock.advance(1)
-        await echo(door, path)
-    await door.ask("POST", f"{path}/0?rid=slow", role=None, data="done")
-    assert await log_of(door, (await rows(door))[-1]) == b"done"
+        await api.backend.clock.advance(1)
+        await echo(api, path)
+    await api.ask("POST", f"{path}/0?rid=slow", role=None, data="done")
+    assert await log_of(api, (await rows(api))[-1]) == b"done"
 
 
-async def test_the_end_of_a_large_body_is_kept(door):
-    path, body = await make(door), b"x" * 3 * BODY_BYTES_MAX + b"\nlast line\n"
-    assert (await door.ask("POST", f"{path}/1", role=None, data=body)).status == 204
-    (row,) = await rows(door)
-    assert await log_of(door, row) == body[-BODY_BYTES_MAX:]
+async def test_the_end_of_a_large_body_is_kept(api):
+    path, body = await make(api), b"x" * 3 * BODY_BYTES_MAX + b"\nlast line\n"
+    assert (await api.ask("POST", f"{path}/1", role=None, data=body)).status == 204
+    (row,) = await rows(api)
+    assert await log_of(api, row) == body[-BODY_BYTES_MAX:]
     assert row["log"]["truncated_bytes"] == len(body) - BODY_BYTES_MAX
 
 
-async def test_a_body_that_cannot_be_decompressed_does_not_lose_the_ping(door):
-    path, headers = await make(door), {"Content-Encoding": "gzip", "Connection": "close"}
-    await door.ask("POST", f"{path}/1", role=None, data=b"not gzip", headers=headers)
-    assert [row["state"] for row in await rows(door)] == ["failed"]
+async def test_a_body_that_cannot_be_decompressed_does_not_lose_the_ping(api):
+    path, headers = await make(api), {"Content-Encoding": "gzip", "Connection": "close"}
+    await api.ask("POST", f"{path}/1", role=None, data=b"not gzip", headers=headers)
+    assert [row["state"] for row in await rows(api)] == ["failed"]
 
 
-async def test_a_sender_that_disconnects_during_the_body_does_not_lose_the_ping(door):
-    path, server = await make(door), door.client.server
+async def test_a_sender_that_disconnects_during_the_body_does_not_lose_the_ping(api):
+    path, server = await make(api), api.client.server
     _, writer = await asyncio.open_connection(server.host, server.port)
     writer.write(
         f"POST {path}/1 HTTP/1.1\r\nHost: localhost\r\nContent-Length: 99\r\n\r\nhalf".encode()
     )
     writer.close()
     await writer.wait_closed()
-    state = door.office.replica.state
+    state = api.backend.replica.state
     (run,) = await eventually(lambda: state.recent.get(state.job_named("dump").id))
     assert run.state == "failed"
 
 
-async def test_a_failing_log_store_does_not_lose_the_ping(door, monkeypatch):
+async def test_a_failing_log_store_does_not_lose_the_ping(api, monkeypatch):
     async def fail(*_args, **_options):
         raise StoreError("the disk is full")
 
-    path = await make(door)
-    monkeypatch.setattr(door.office.logs, "open", fail)
-    assert (await door.ask("POST", f"{path}/1", role=None, data="no space")).status == 204
-    (row,) = await rows(door)
-    assert (row["state"], row["excerpt"], await log_of(door, row)) == ("failed", "no space", b"")
+    path = await make(api)
+    monkeypatch.setattr(api.backend.logs, "open", fail)
+    assert (await api.ask("POST", f"{path}/1", role=None, data="no space")).status == 204
+    (row,) = await rows(api)
+    assert (row["state"], row["excerpt"], await log_of(api, row)) == ("failed", "no space", b"")
 
 
-async def test_below_level_4_results_are_recorded_without_bodies_and_run_ids(door):
-    path, state = await make(door), door.office.replica.state
+async def test_below_level_4_results_are_recorded_without_bodies_and_run_ids(api):
+    path, state = await make(api), api.backend.replica.state
     state.level = 3
     for event in ("start", "log", "3221225477"):
-        await door.office.clock.advance(1)
-        assert (await door.ask("POST", f"{path}/{event}?rid=a", role=None, data="x")).status == 200
-    (row,) = await rows(door)
+        await api.backend.clock.advance(1)
+        assert (await api.ask("POST", f"{path}/{event}?rid=a", role=None, data="x")).status == 200
+    (row,) = await rows(api)
     assert (row["exit_code"], row["duration_ms"], row["log"]["bytes"]) == (3221225477, 2000, 0)
     assert not state.external_runs
 
 
-async def test_the_daemon_log_does_not_contain_the_key(door, caplog):
-    path = await make(door)
+async def test_the_daemon_log_does_not_contain_the_key(api, caplog):
+    path = await make(api)
     caplog.set_level("INFO", logger="croncord")
     for method, ending in (("GET", "/"), ("HEAD", "/fail?rid=a"), ("GET", "/x"), ("PUT", "")):
-        await door.ask(method, path + ending, role=None)
+        await api.ask(method, path + ending, role=None)
     assert caplog.text.count("/api/v1/ping/") == 4
     assert path.rpartition("/")[2] not in caplog.text
 
 
-async def test_the_version_history_shows_a_deadline_that_was_added_and_removed(door):
-    await make(door)
+async def test_the_version_history_shows_a_deadline_that_was_added_and_removed(api):
+    await make(api)
     for value in ("2h", None):
-        await door.ask("PATCH", "/api/v1/jobs/dump", json={"must_end_by": value})
-    versions = (await door.get("/api/v1/jobs/dump/versions"))["items"]
+        await api.ask("PATCH", "/api/v1/jobs/dump", json={"must_end_by": value})
+    versions = (await api.get("/api/v1/jobs/dump/versions"))["items"]
     assert [it["changed"] for it in versions] == [["must_end_by"], ["must_end_by"], []]

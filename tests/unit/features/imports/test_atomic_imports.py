@@ -5,14 +5,14 @@ import json
 import re
 
 import pytest
-from managed_source import SampleSource, job
 from msgspec.structs import replace
-from page_visitor import visiting
-from sample_services import ADMIN
 
 from croncord.features.imports.cli_plan import ImportPlan
 from croncord.features.imports.operations import ImportWish, JobImport
 from croncord.state.cluster.nodes import PutNode
+from tests.support.backend.managed_source import SampleSource, job
+from tests.support.backend.services import ADMIN
+from tests.support.web.page_client import open_pages
 
 KINDS = ["crontab", "systemd", "cronicle", "dkron"]
 
@@ -49,15 +49,15 @@ def run_import(croncord, tmp_path):
     return run
 
 
-async def imported(office, text, **options):
+async def imported(backend, text, **options):
     request = JobImport(body=ImportWish(text=text, file="x", **options))
     return {
-        it.job or it.source: it for it in (await office.imports.import_jobs(ADMIN, request)).items
+        it.job or it.source: it for it in (await backend.imports.import_jobs(ADMIN, request)).items
     }
 
 
-def versions(office):
-    return {it.name: it.version for it in office.replica.state.jobs.values()}
+def versions(backend):
+    return {it.name: it.version for it in backend.replica.state.jobs.values()}
 
 
 def with_docker_run(kind, hour):
@@ -65,8 +65,8 @@ def with_docker_run(kind, hour):
     return re.sub(r"/opt/a\.sh|true", command, text_of(kind, "a", hour))
 
 
-def edit(office, name):
-    return office.services.jobs.patch(ADMIN, name, {"tags": ["edited"]})
+def edit(backend, name):
+    return backend.services.jobs.patch(ADMIN, name, {"tags": ["edited"]})
 
 
 @pytest.mark.parametrize("before", ["make", "apply"])
@@ -76,42 +76,42 @@ def test_concurrent_edit_stops_the_whole_command(run_import, node, monkeypatch, 
     step = getattr(ImportPlan, before)
 
     async def after_edit(*args, **options):
-        node.do(edit(node.office, "x-b"))
+        node.do(edit(node.backend, "x-b"))
         return await step(*args, **options)
 
     with monkeypatch.context() as patch:
         patch.setattr(ImportPlan, before, after_edit)
         status, out, _ = run_import(kind, "abc", 2, "--paused")
-    assert (status, versions(node.office)) == (1, {"x-a": 1, "x-b": 2})
+    assert (status, versions(node.backend)) == (1, {"x-a": 1, "x-b": 2})
     assert out.count("nothing was imported") == 3
     assert not re.search("systemctl|The jobs are paused", out)
     assert run_import(kind, "abc", 2)[0] == 0
-    assert versions(node.office) == {"x-a": 2, "x-b": 3, "x-c": 1}
+    assert versions(node.backend) == {"x-a": 2, "x-b": 3, "x-c": 1}
 
 
 @pytest.mark.parametrize("kind", [*KINDS, "json"])
-async def test_concurrent_edit_stops_the_whole_request(office, monkeypatch, kind):
-    await imported(office, text_of(kind, "ab", 1))
-    apply = office.services.plans.apply
+async def test_concurrent_edit_stops_the_whole_request(backend, monkeypatch, kind):
+    await imported(backend, text_of(kind, "ab", 1))
+    apply = backend.services.plans.apply
 
     async def after_edit(*args):
-        await edit(office, "x-b")
+        await edit(backend, "x-b")
         return await apply(*args)
 
-    monkeypatch.setattr(office.services.plans, "apply", after_edit)
-    items = (await imported(office, text_of(kind, "abc", 2))).values()
-    assert versions(office) == {"x-a": 1, "x-b": 2}
+    monkeypatch.setattr(backend.services.plans, "apply", after_edit)
+    items = (await imported(backend, text_of(kind, "abc", 2))).values()
+    assert versions(backend) == {"x-a": 1, "x-b": 2}
     assert [(it.done, "nothing was imported" in it.refused) for it in items] == [(False, True)] * 3
     assert not any("systemctl" in note for it in items for note in it.notes)
 
 
-async def test_edit_after_the_preview_page_changes_nothing(office):
-    await imported(office, text_of("json", "ab", 1))
-    async with visiting(office) as visitor:
-        await visitor.sign_in("operator")
+async def test_edit_after_the_preview_page_changes_nothing(backend):
+    await imported(backend, text_of("json", "ab", 1))
+    async with open_pages(backend) as page_client:
+        await page_client.sign_in("operator")
 
         async def preview():
-            page = await visitor.post(
+            page = await page_client.post(
                 "/jobs/import", {"text": text_of("json", "abc", 2), "timezone": "UTC"}
             )
             fields = re.findall(
@@ -120,67 +120,67 @@ async def test_edit_after_the_preview_page_changes_nothing(office):
             return [*((name, html.unescape(it)) for name, it in fields), ("then", "make")]
 
         form = await preview()
-        await edit(office, "x-b")
-        answer = await visitor.post("/jobs/import", form)
-        assert (answer.status, versions(office)) == (412, {"x-a": 1, "x-b": 2})
+        await edit(backend, "x-b")
+        answer = await page_client.post("/jobs/import", form)
+        assert (answer.status, versions(backend)) == (412, {"x-a": 1, "x-b": 2})
         assert "changed after the preview" in await answer.text()
         form = await preview()
         for _ in range(2):
-            assert (await visitor.post("/jobs/import", form)).status == 200
-            assert versions(office) == {"x-a": 2, "x-b": 3, "x-c": 1}
+            assert (await page_client.post("/jobs/import", form)).status == 200
+            assert versions(backend) == {"x-a": 2, "x-b": 3, "x-c": 1}
 
 
 @pytest.mark.parametrize("level", [3, 4])
-async def test_rejected_jobs_are_left_out_with_their_downstream_jobs(office, level):
-    office.replica.state.level = level
+async def test_rejected_jobs_are_left_out_with_their_downstream_jobs(backend, level):
+    backend.replica.state.level = level
     jobs = [job(name, after=[{"job": upstream}]) for name, upstream in ("cb", "ba", "ed", "gf")]
     jobs += [job("a", secrets=["MISSING"]), job("d"), job("f", schedule="bad"), job("unselected")]
-    items = await imported(office, json.dumps(jobs), jobs=tuple("abcdeg"))
+    items = await imported(backend, json.dumps(jobs), jobs=tuple("abcdeg"))
     assert {name for name, it in items.items() if it.refused} == set("abcfg")
-    assert {name for name, it in items.items() if it.done} == set(versions(office)) == set("de")
+    assert {name for name, it in items.items() if it.done} == set(versions(backend)) == set("de")
 
 
 @pytest.mark.parametrize(("level", "name"), [(3, "old"), (4, "new")])
-async def test_pasted_file_renames_a_job_at_feature_level_4(office, level, name):
-    office.replica.state.level = level
-    await imported(office, json.dumps(job("old")))
-    [job_id] = office.replica.state.jobs
+async def test_pasted_file_renames_a_job_at_feature_level_4(backend, level, name):
+    backend.replica.state.level = level
+    await imported(backend, json.dumps(job("old")))
+    [job_id] = backend.replica.state.jobs
     text = json.dumps([job("new", renamed_from="old"), job("other")])
-    item = (await imported(office, text))["new"]
+    item = (await imported(backend, text))["new"]
     assert (item.change, item.done, bool(item.refused)) == ("update", level == 4, level == 3)
-    assert not any(it.done for it in (await imported(office, text)).values())
-    assert office.replica.state.jobs[job_id].name == name
-    assert set(versions(office)) == {name, "other"}
+    assert not any(it.done for it in (await imported(backend, text)).values())
+    assert backend.replica.state.jobs[job_id].name == name
+    assert set(versions(backend)) == {name, "other"}
 
 
 @pytest.mark.parametrize("kind", [*KINDS, "json"])
 def test_managed_job_is_rejected_with_its_source_and_file(run_import, node, kind):
-    node.do(node.do(SampleSource.add(node.office)).sync(job("x-a")))
+    node.do(node.do(SampleSource.add(node.backend)).sync(job("x-a")))
     message = "job 'x-a' is managed by source shop, in file jobs/shop.toml"
-    items = node.do(imported(node.office, text_of(kind, "ab", 1))).values()
+    items = node.do(imported(node.backend, text_of(kind, "ab", 1))).values()
     assert [message in it.refused for it in items] == [True, False]
     if kind != "json":
         status, out, _ = run_import(kind, "a", 1)
         assert (status, message in out) == (1, True)
-    assert versions(node.office) == {"x-a": 1, "x-b": 1}
+    assert versions(node.backend) == {"x-a": 1, "x-b": 1}
 
 
 def test_rejected_deletion_is_reported_and_left_out(run_import, node):
     run_import("crontab", "abc", 1)
-    node.do(node.office.job("next", after=[{"job": "x-b"}]))
+    node.do(node.backend.job("next", after=[{"job": "x-b"}]))
     status, out, _ = run_import("crontab", "a", 2, "--yes", "--json")
     rows = [(it["change"], bool(it["refused"])) for it in json.loads(out)]
     assert (status, rows) == (6, [("update", False), ("unchanged", True), ("delete", False)])
-    assert versions(node.office) == {"x-a": 2, "x-b": 1, "next": 1}
+    assert versions(node.backend) == {"x-a": 2, "x-b": 1, "next": 1}
 
 
 def test_missing_permission_exits_with_4(run_import, node, monkeypatch):
     fields = {"name": "team", "grants": [{"role": "operator", "tags": ["team"]}]}
     monkeypatch.setenv(
-        "CRONCORD_TOKEN", node.do(node.office.services.users.create_token(ADMIN, fields)).token
+        "CRONCORD_TOKEN", node.do(node.backend.services.users.create_token(ADMIN, fields)).token
     )
     assert [run_import("dkron", "a", 1, *it)[0] for it in (["--dry-run"], [])] == [1, 4]
-    assert versions(node.office) == {}
+    assert versions(node.backend) == {}
 
 
 @pytest.mark.parametrize(("script", "command"), [("report\n", []), ("", ["report"])])
@@ -190,7 +190,7 @@ def test_a_job_that_was_moved_into_a_container_stays_there(
 ):
     for each in list(node.state.nodes.values()):
         capable = replace(each, capabilities=("containers",))
-        node.do(node.office.do(PutNode(at=node.office.clock.now(), node=capable)))
+        node.do(node.backend.do(PutNode(at=node.backend.clock.now(), node=capable)))
 
     def by_command(hour):
         (tmp_path / "x").write_text(with_docker_run(kind, hour))
@@ -200,15 +200,17 @@ def test_a_job_that_was_moved_into_a_container_stays_there(
         return out
 
     def by_request(hour):
-        return str(node.do(imported(node.office, with_docker_run(kind, hour))))
+        return str(node.do(imported(node.backend, with_docker_run(kind, hour))))
 
     for run in (by_command, by_request):
         assert "container.image" in run(1)
-        (name,) = versions(node.office)
+        (name,) = versions(node.backend)
         assert not node.state.job_named(name).spec.container.image
         container = {"image": "registry.example.com/a", "command": command}
         node.do(
-            node.office.services.jobs.patch(ADMIN, name, {"script": script, "container": container})
+            node.backend.services.jobs.patch(
+                ADMIN, name, {"script": script, "container": container}
+            )
         )
         before = node.state.job_named(name).spec
         for _ in range(2):
@@ -216,5 +218,5 @@ def test_a_job_that_was_moved_into_a_container_stays_there(
             after = node.state.job_named(name).spec
             assert (after.script, after.container) == (script, before.container)
             assert after.schedule != before.schedule
-            assert versions(node.office) == {name: 3}
-        node.do(node.office.services.jobs.delete(ADMIN, name))
+            assert versions(node.backend) == {name: 3}
+        node.do(node.backend.services.jobs.delete(ADMIN, name))

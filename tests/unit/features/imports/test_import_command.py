@@ -113,7 +113,7 @@ def test_after_a_move_the_jobs_go_on_that_the_old_scheduler_ran(croncord, node):
     assert "import again" not in out
     for name, role in (("n1", "db"), ("n2", "web")):
         labelled = replace(node.state.nodes[name], labels={"role": role})
-        node.do(node.office.do(PutNode(at=node.office.clock.now(), node=labelled)))
+        node.do(node.backend.do(PutNode(at=node.backend.clock.now(), node=labelled)))
     _, out, _ = croncord("import", "dkron", DKRON, "--paused")
     assert "import again without --paused" in out
     names = ("backup", "either", "everywhere")
@@ -168,7 +168,7 @@ def test_what_dkron_does_and_we_cannot_is_refused_by_name(dry_run):
 
 
 def test_a_job_of_the_same_name_that_was_not_imported_is_left_alone(croncord, node):
-    node.do(node.office.job("backup"))
+    node.do(node.backend.job("backup"))
     _, out, _ = croncord("import", "dkron", DKRON)
     assert (
         "rejected      backup: a job named backup already exists and was not created by an import"

@@ -7,10 +7,7 @@ import re
 from pathlib import Path
 
 import pytest
-from builders import vitals
 from msgspec.structs import replace
-from page_visitor import check_html, refused, visiting
-from sample_services import ADMIN
 
 from croncord.domain.auth.credentials import Grant
 from croncord.errors import Invalid
@@ -19,6 +16,9 @@ from croncord.features.imports.service import JOBS_MAX
 from croncord.operations import ReadInput
 from croncord.protocol.vitals import NodeReport
 from croncord.service.auth.rbac import Caller
+from tests.support.backend.services import ADMIN
+from tests.support.builders import vitals
+from tests.support.web.page_client import check_html, open_pages, refused
 
 CRONICLE = Path(__file__).parents[3] / "data" / "import" / "cronicle.txt"
 CRONTAB = """\
@@ -52,99 +52,103 @@ script_file = "beside.sh"
 
 
 @pytest.fixture
-async def visitor(office):
-    async with visiting(office) as visitor:
-        await visitor.sign_in("operator")
-        yield visitor
+async def page_client(backend):
+    async with open_pages(backend) as page_client:
+        await page_client.sign_in("operator")
+        yield page_client
 
 
-async def took(office, text, caller=ADMIN, **wish):
-    answer = await office.imports.import_jobs(caller, JobImport(body=ImportWish(text=text, **wish)))
+async def took(backend, text, caller=ADMIN, **wish):
+    answer = await backend.imports.import_jobs(
+        caller, JobImport(body=ImportWish(text=text, **wish))
+    )
     return {it.job or it.source: it for it in answer.items}
 
 
-def names(office):
-    return {job.name for job in office.replica.state.jobs.values()}
+def names(backend):
+    return {job.name for job in backend.replica.state.jobs.values()}
 
 
-async def test_a_pasted_crontab_is_looked_at_chosen_from_and_made(visitor):
-    check_html(await visitor.text("/jobs/import"))
+async def test_a_pasted_crontab_is_looked_at_chosen_from_and_made(page_client):
+    check_html(await page_client.text("/jobs/import"))
     typed = {"text": CRONTAB.replace("\n", "\r\n"), "user": "ada", "timezone": "Europe/Berlin"}
-    page = await (await visitor.post("/jobs/import", typed)).text()
+    page = await (await page_client.post("/jobs/import", typed)).text()
     check_html(page)
     assert "Crontab of ada, parsed with the rules of Debian&#39;s cron." in page
     assert "At 02:30" in page
     assert re.search(r"02:30 CES?T", page)
     assert "is not between" in page
-    assert names(visitor.office) == set()
+    assert names(page_client.backend) == set()
     hidden = re.findall(r'type="hidden" name="(?!csrf)(\w+)" value="([^"]*)"', page)
     kept = [(name, html.unescape(value)) for name, value in hidden]
     ticked = re.findall(r'name="job" value="([^"]+)"', page)
     assert ticked == ["crontab-backup"]
-    answer = await visitor.post("/jobs/import", [*kept, ("job", ticked[0]), ("then", "make")])
+    answer = await page_client.post("/jobs/import", [*kept, ("job", ticked[0]), ("then", "make")])
     assert "1 job was imported" in await answer.text()
-    [job] = visitor.office.replica.state.jobs.values()
+    [job] = page_client.backend.replica.state.jobs.values()
     assert (job.spec.user, job.spec.schedule) == ("ada", ("30 2 * * *",))
-    back = await (await visitor.post("/jobs/import", [*kept, ("then", "back")])).text()
+    back = await (await page_client.post("/jobs/import", [*kept, ("then", "back")])).text()
     assert "/opt/app/backup.sh --full" in back
 
 
-async def test_an_edited_crontab_changes_its_jobs_and_deletes_only_what_is_chosen(office):
-    await took(office, "0 6 * * * /opt/a.sh\n0 7 * * * /opt/b.sh\n", user="ada")
+async def test_an_edited_crontab_changes_its_jobs_and_deletes_only_what_is_chosen(backend):
+    await took(backend, "0 6 * * * /opt/a.sh\n0 7 * * * /opt/b.sh\n", user="ada")
     edited = "0 8 * * * /opt/a.sh"
-    found = await took(office, edited, user="ada", dry_run=True)
+    found = await took(backend, edited, user="ada", dry_run=True)
     assert {name: it.change for name, it in found.items()} == {
         "crontab-a": "update",
         "crontab-b": "delete",
     }
     assert [it.field for it in found["crontab-a"].differences] == ["schedule", "description"]
-    await took(office, edited, user="ada")
-    assert names(office) == {"crontab-a", "crontab-b"}
-    await took(office, edited, user="ada", jobs=("crontab-b",))
-    assert names(office) == {"crontab-a"}
+    await took(backend, edited, user="ada")
+    assert names(backend) == {"crontab-a", "crontab-b"}
+    await took(backend, edited, user="ada", jobs=("crontab-b",))
+    assert names(backend) == {"crontab-a"}
 
 
-async def test_jobs_stay_on_the_machine_that_their_crontab_is_from(office):
+async def test_jobs_stay_on_the_machine_that_their_crontab_is_from(backend):
     text = "@reboot root /opt/warm.sh\n5 4 * * * ada /opt/a.sh\n"
-    found = await took(office, text, dry_run=True)
+    found = await took(backend, text, dry_run=True)
     assert "specify the node that the crontab comes from" in found["line 1"].refused
-    found = await took(office, text, node="n1")
+    found = await took(backend, text, node="n1")
     assert [(it.user, it.where) for it in found.values()] == [("root", "n1"), ("ada", "n1")]
     assert found["crontab-warm"].when == "When its host boots"
-    again = await took(office, "5 5 * * * ada /opt/b.sh\n", node="n1", kind="system-crontab")
+    again = await took(backend, "5 5 * * * ada /opt/b.sh\n", node="n1", kind="system-crontab")
     assert again["crontab-a"].change == "unchanged"  # it may be from another crontab without a name
     with pytest.raises(Invalid, match="node 'n9' not found"):
-        await took(office, text, node="n9")
+        await took(backend, text, node="n9")
 
 
-async def test_events_of_cronicle_come_with_the_times_of_both(office):
-    found = await took(office, CRONICLE.read_text(), timezone="Europe/Berlin", paused=True)
+async def test_events_of_cronicle_come_with_the_times_of_both(backend):
+    found = await took(backend, CRONICLE.read_text(), timezone="Europe/Berlin", paused=True)
     assert any(it.done and it.paused and it.next == it.old_next != [] for it in found.values())
     assert any(it.refused for it in found.values())
 
 
-async def test_preview_says_that_pam_settings_were_not_considered(visitor):
+async def test_preview_says_that_pam_settings_were_not_considered(page_client):
     for text, is_noted in ((CRONTAB, True), (DKRON, False)):
-        page = await (await visitor.post("/jobs/import", {"text": text, "timezone": "UTC"})).text()
+        page = await (
+            await page_client.post("/jobs/import", {"text": text, "timezone": "UTC"})
+        ).text()
         assert ("expired accounts were not considered" in page) == is_noted
 
 
 @pytest.mark.parametrize(
     "text", [CRONTAB, DKRON, CRONICLE.read_text()], ids=["cron", "dkron", "cronicle"]
 )
-async def test_each_job_without_a_matching_node_gets_a_warning(office, text):
-    found = await took(office, text, labels={"zone": "none"}, dry_run=True)
+async def test_each_job_without_a_matching_node_gets_a_warning(backend, text):
+    found = await took(backend, text, labels={"zone": "none"}, dry_run=True)
     notes = [" ".join(it.notes) for it in found.values() if it.job]
     assert notes
     assert all("zone=none" in it and "can run this job" in it for it in notes)
 
 
-async def test_job_with_a_matching_node_gets_no_warning(office):
-    assert (await took(office, "@daily a", node="n1", dry_run=True))["crontab-a"].notes == []
+async def test_job_with_a_matching_node_gets_no_warning(backend):
+    assert (await took(backend, "@daily a", node="n1", dry_run=True))["crontab-a"].notes == []
 
 
-async def test_dkron_and_job_files_are_known_by_what_they_hold(office):
-    found = await took(office, DKRON)
+async def test_dkron_and_job_files_are_known_by_what_they_hold(backend):
+    found = await took(backend, DKRON)
     assert (found["sweep"].change, found["sweep"].paused, found["sweep"].done) == (
         "create",
         True,
@@ -152,10 +156,10 @@ async def test_dkron_and_job_files_are_known_by_what_they_hold(office):
     )
     assert found["sweep"].next == found["sweep"].old_next
     assert "the job uses the executor http" in found["call"].refused
-    found = await took(office, TOML)
+    found = await took(backend, TOML)
     assert found["report"].done
     assert "script_file: beside.sh cannot be read here" in found["beside"].refused
-    assert names(office) == {"sweep", "report"}
+    assert names(backend) == {"sweep", "report"}
 
 
 @pytest.mark.parametrize(
@@ -170,28 +174,28 @@ async def test_dkron_and_job_files_are_known_by_what_they_hold(office):
         ('{"rows": 5}', "defines no jobs"),
     ],
 )
-async def test_what_cannot_be_read_is_refused_with_its_reason(office, text, words):
+async def test_what_cannot_be_read_is_refused_with_its_reason(backend, text, words):
     with pytest.raises(Invalid, match=re.escape(words)):
-        await took(office, text)
+        await took(backend, text)
 
 
-async def test_who_is_limited_imports_within_their_limits(office):
+async def test_who_is_limited_imports_within_their_limits(backend):
     grant = Grant(role="operator", tags=("web",), run_as=("www-data",), run_on=("zone=eu",))
     caller = Caller(name="user:eve", role="viewer", address="", grants=(grant,))
     may = {"tags": ("web",), "labels": {"zone": "eu"}, "user": "www-data"}
     line = "5 4 * * * /opt/a.sh"
     for wrong in ({"tags": ()}, {"labels": {}}, {"user": "root"}):
         for dry_run in (True, False):
-            found = await took(office, line, caller, **may | wrong, dry_run=dry_run)
+            found = await took(backend, line, caller, **may | wrong, dry_run=dry_run)
             assert found["crontab-a"].refused
-    assert names(office) == set()
-    assert (await took(office, line, caller, **may))["crontab-a"].done
+    assert names(backend) == set()
+    assert (await took(backend, line, caller, **may))["crontab-a"].done
 
 
-async def test_a_file_that_is_no_text_is_refused_beside_its_field(visitor):
+async def test_a_file_that_is_no_text_is_refused_beside_its_field(page_client):
     file = io.BytesIO(b"5 4 * * * echo caf\xe9\n")
-    form = {"csrf_token": visitor.csrf, "timezone": "UTC", "upload": file}
-    page = await refused(await visitor.client.post("/jobs/import", data=form))
+    form = {"csrf_token": page_client.csrf, "timezone": "UTC", "upload": file}
+    page = await refused(await page_client.client.post("/jobs/import", data=form))
     assert "iconv" in page
 
 
@@ -202,10 +206,10 @@ TIMER = (
 
 
 @pytest.fixture
-def unprivileged(office):
+def unprivileged(backend):
     """All nodes run as `croncord`, and report only that, like release 0.4.0."""
-    own = (replace(vitals(it, office.clock.now()), daemon_user="croncord") for it in ("n1", "n2"))
-    office.node_reports = [NodeReport(vitals=it, age_seconds=0, clock_offset_ms=0) for it in own]
+    own = (replace(vitals(it, backend.clock.now()), daemon_user="croncord") for it in ("n1", "n2"))
+    backend.node_reports = [NodeReport(vitals=it, age_seconds=0, clock_offset_ms=0) for it in own]
 
 
 @pytest.mark.usefixtures("unprivileged")
@@ -219,19 +223,21 @@ def unprivileged(office):
     ],
     ids=["cron", "systemd", "dkron", "toml"],
 )
-async def test_job_whose_user_no_node_can_use_gets_the_remedy_and_no_stop_advice(visitor, text):
-    (item,) = (it for it in (await took(visitor.office, text, dry_run=True)).values() if it.job)
+async def test_job_whose_user_no_node_can_use_gets_the_remedy_and_no_stop_advice(page_client, text):
+    (item,) = (
+        it for it in (await took(page_client.backend, text, dry_run=True)).values() if it.job
+    )
     assert "cannot run as root on n1, n2" in item.cannot_run[0]
     form = {"text": text, "timezone": "UTC", "paused": "true", "job": item.job, "then": "make"}
-    page = await (await visitor.post("/jobs/import", form)).text()
+    page = await (await page_client.post("/jobs/import", form)).text()
     assert "1 job cannot run</h1>" in page
     assert page.count("User=root") == 1
     assert not re.search("stop the old scheduler|--now", page)
 
 
 @pytest.mark.usefixtures("unprivileged")
-async def test_doctor_names_a_paused_import_that_cannot_run(office):
-    await took(office, "@daily a", user="root", paused=True)
-    await took(office, "@daily b", user="croncord", paused=True)
-    (check,) = (await office.services.job_checks.checks(ADMIN, ReadInput())).items
+async def test_doctor_names_a_paused_import_that_cannot_run(backend):
+    await took(backend, "@daily a", user="root", paused=True)
+    await took(backend, "@daily b", user="croncord", paused=True)
+    (check,) = (await backend.services.job_checks.checks(ADMIN, ReadInput())).items
     assert check.message.startswith("crontab-a: cannot run as root")

@@ -4,13 +4,13 @@ import json
 
 import pytest
 from aiohttp import FormData
-from page_visitor import check_html
-from sample_services import ADMIN
 
 from croncord.domain.auth.credentials import Grant
 from croncord.features.imports.operations import ImportWish, JobImport
 from croncord.features.imports.systemd import host
 from croncord.service.auth.rbac import Caller
+from tests.support.backend.services import ADMIN
+from tests.support.web.page_client import check_html
 
 TIMER = "[Timer]\nOnCalendar=*-01-01 02:30\n[Install]\nWantedBy=timers.target\n"
 SERVICE = "[Service]\nType=oneshot\nExecStart=/opt/backup %i\nNice=5\n"
@@ -107,38 +107,38 @@ def test_user_units_never_become_jobs_of_root(run, node, root):
     assert (node.job("mail").user, node.job("mail").working_directory) == ("ada", "")
 
 
-async def test_same_timer_of_another_host_is_another_job(office):
+async def test_same_timer_of_another_host_is_another_job(backend):
     changes = []
     for node in ("", "n1", "n1"):
         request = JobImport(body=ImportWish(text=LISTING, node=node))
-        [item] = (await office.imports.import_jobs(ADMIN, request)).items
+        [item] = (await backend.imports.import_jobs(ADMIN, request)).items
         changes.append((item.job, item.change))
     assert changes == [("backup", "create"), ("backup-n1", "create"), ("backup-n1", "unchanged")]
-    assert office.replica.state.job_named("backup").spec.nice == 7
+    assert backend.replica.state.job_named("backup").spec.nice == 7
 
 
-async def test_page_imports_uploaded_units_without_the_named_directives(visitor):
+async def test_page_imports_uploaded_units_without_the_named_directives(page_client):
     async def upload(**fields):
-        form = FormData({"csrf_token": visitor.csrf, "timezone": "UTC", **fields})
+        form = FormData({"csrf_token": page_client.csrf, "timezone": "UTC", **fields})
         form.add_field("upload", TIMER.encode("utf-16"), filename="backup.timer")
         form.add_field("upload", f"{SERVICE}PrivateTmp=1".encode(), filename="backup.service")
-        page = await (await visitor.client.post("/jobs/import", data=form)).text()
+        page = await (await page_client.client.post("/jobs/import", data=form)).text()
         check_html(page)
         return page
 
-    await visitor.sign_in("admin")
+    await page_client.sign_in("admin")
     assert "cannot keep PrivateTmp" in await upload()
     page = await upload(without="sandboxing", then="make", job="backup")
     assert "1 job was imported" in page
     assert "systemctl disable --now backup.timer" in page
 
 
-async def test_limited_account_cannot_import_a_command_that_runs_as_root(office):
+async def test_limited_account_cannot_import_a_command_that_runs_as_root(backend):
     grant = Grant(role="operator", tags=("web",), run_as=("ada",))
     caller = Caller(name="user:eve", role="viewer", address="", grants=(grant,))
     for lines, is_allowed in (("User=ada\nExecStart=+/bin/id", False), ("User=ada", True)):
         request = JobImport(body=ImportWish(text=LISTING + lines, tags=("web",)))
-        [item] = (await office.imports.import_jobs(caller, request)).items
+        [item] = (await backend.imports.import_jobs(caller, request)).items
         assert item.done == is_allowed, item.refused
 
 

@@ -1,8 +1,9 @@
 import pytest
-from notifier_cluster import open_stage
+
+from tests.support.state.notifier_cluster import open_harness
 
 
 @pytest.fixture
-async def stage():
-    async with open_stage() as opened:
+async def harness():
+    async with open_harness() as opened:
         yield opened

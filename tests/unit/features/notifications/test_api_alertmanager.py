@@ -6,19 +6,19 @@ OPS = "/api/v1/notifications/channels/ops"
 CHANNEL = {"kind": "alertmanager", "url": "https://ada:hunter2@alerts.example:9093"}
 
 
-async def test_an_alertmanager_channel_needs_feature_level_4(door):
-    state = door.office.replica.state
+async def test_an_alertmanager_channel_needs_feature_level_4(api):
+    state = api.backend.replica.state
     state.level = 3
-    assert (await door.problem("PUT", OPS, json=CHANNEL))[0] == 409
+    assert (await api.problem("PUT", OPS, json=CHANNEL))[0] == 409
     state.level = 4
-    saved = await door.ask("PUT", OPS, json=CHANNEL)
+    saved = await api.ask("PUT", OPS, json=CHANNEL)
     assert (await saved.json())["shown"] == "https://alerts.example:9093/…"
     assert "hunter2" not in await saved.text()
 
 
-async def test_an_alertmanager_channel_needs_a_url_and_at_most_one_credential(door):
-    assert await door.wrong_fields("PUT", OPS, json={"kind": "alertmanager"}) == ["url"]
-    assert await door.wrong_fields("PUT", OPS, json=CHANNEL | {"key": "token"}) == ["key"]
+async def test_an_alertmanager_channel_needs_a_url_and_at_most_one_credential(api):
+    assert await api.wrong_fields("PUT", OPS, json={"kind": "alertmanager"}) == ["url"]
+    assert await api.wrong_fields("PUT", OPS, json=CHANNEL | {"key": "token"}) == ["key"]
 
 
 @pytest.mark.parametrize(
@@ -29,6 +29,6 @@ async def test_an_alertmanager_channel_needs_a_url_and_at_most_one_credential(do
         ("https://api.atlassian.com/jsm/ops/integration", False),
     ],
 )
-async def test_an_opsgenie_channel_shows_the_end_of_the_service(door, url, ends):
-    saved = await door.ask("PUT", OPS, json={"kind": "opsgenie", "key": "k", "url": url})
+async def test_an_opsgenie_channel_shows_the_end_of_the_service(api, url, ends):
+    saved = await api.ask("PUT", OPS, json={"kind": "opsgenie", "key": "k", "url": url})
     assert ("5 April 2027" in (await saved.json())["hint"]) == ends

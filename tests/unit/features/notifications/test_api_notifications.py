@@ -11,20 +11,20 @@ URL = "https://hooks.example.com:8443/services/T000/very-secret"
 MAIL = {"host": "mail.example.com", "sender": "cron@example.com"}
 
 
-async def webhook(door, name="ops", url=URL):
-    answer = await door.ask("PUT", f"{API}/channels/{name}", json={"kind": "webhook", "url": url})
+async def webhook(api, name="ops", url=URL):
+    answer = await api.ask("PUT", f"{API}/channels/{name}", json={"kind": "webhook", "url": url})
     assert answer.status == 200, await answer.text()
     return await answer.json()
 
 
-async def settings(door, **fields):
-    answer = await door.ask("PUT", f"{API}/settings", json=fields)
+async def settings(api, **fields):
+    answer = await api.ask("PUT", f"{API}/settings", json=fields)
     assert answer.status == 200, await answer.text()
     return await answer.json()
 
 
-async def test_a_channel_is_made_listed_used_and_deleted(door):
-    made = await webhook(door)
+async def test_a_channel_is_made_listed_used_and_deleted(api):
+    made = await webhook(api)
     assert made.pop("updated_at")
     assert made == {
         "name": "ops",
@@ -40,34 +40,34 @@ async def test_a_channel_is_made_listed_used_and_deleted(door):
         "is_readable": True,
         "updated_by": "token:admin",
     }
-    await door.office.job(notify={"channels": ["ops"]})
-    await settings(door, channels=["ops"])
-    (listed,) = (await door.get(f"{API}/channels", role="operator"))["items"]
+    await api.backend.job(notify={"channels": ["ops"]})
+    await settings(api, channels=["ops"])
+    (listed,) = (await api.get(f"{API}/channels", role="operator"))["items"]
     assert (listed["jobs"], listed["is_default"]) == (["backup"], True)
-    assert (await door.problem("DELETE", OPS))[0] == 409
-    await settings(door)
-    assert (await door.problem("DELETE", OPS))[0] == 409
-    await door.ask("PATCH", "/api/v1/jobs/backup", json={"notify": None})
-    assert (await door.ask("DELETE", OPS)).status == 204
-    assert (await door.problem("DELETE", OPS))[0] == 404
+    assert (await api.problem("DELETE", OPS))[0] == 409
+    await settings(api)
+    assert (await api.problem("DELETE", OPS))[0] == 409
+    await api.ask("PATCH", "/api/v1/jobs/backup", json={"notify": None})
+    assert (await api.ask("DELETE", OPS)).status == 204
+    assert (await api.problem("DELETE", OPS))[0] == 404
 
 
-async def test_addresses_and_passwords_are_nowhere_in_what_is_agreed_or_told(door, caplog):
+async def test_addresses_and_passwords_are_nowhere_in_what_is_agreed_or_told(api, caplog):
     caplog.set_level("DEBUG")
-    await webhook(door)
+    await webhook(api)
     await settings(
-        door,
+        api,
         channels=["ops"],
         smtp=MAIL | {"username": "cron", "password": "open-sesame-1"},
         heartbeat={"url": f"{URL}?beat"},
     )
-    await door.office.job()
-    await door.office.ran(state="failed")
-    await door.ask("POST", f"{OPS}/test")
-    state = door.office.replica.state
+    await api.backend.job()
+    await api.backend.ran(state="failed")
+    await api.ask("POST", f"{OPS}/test")
+    state = api.backend.replica.state
     agreed = [str(dict(table)) for table in state.tables().values()]
     told = [
-        await (await door.ask("GET", path)).text()
+        await (await api.ask("GET", path)).text()
         for path in (API, f"{API}/channels", f"{API}/settings", "/api/v1/audit", "/api/v1/jobs")
     ]
     for text in (*agreed, *told, caplog.text):
@@ -89,58 +89,58 @@ async def test_addresses_and_passwords_are_nowhere_in_what_is_agreed_or_told(doo
         ({"kind": "webhook", "url": URL, "body": '["{nothing}"]'}, ["body"]),
     ],
 )
-async def test_a_channel_needs_what_its_service_needs(door, fields, wrong):
-    assert await door.wrong_fields("PUT", OPS, json=fields) == wrong
+async def test_a_channel_needs_what_its_service_needs(api, fields, wrong):
+    assert await api.wrong_fields("PUT", OPS, json=fields) == wrong
 
 
-async def test_the_key_of_a_service_is_sealed_and_stays_with_its_address(door):
+async def test_the_key_of_a_service_is_sealed_and_stays_with_its_address(api):
     service = {"kind": "pagerduty", "key": "very-secret", "url": "https://events.example"}
-    assert "very-secret" not in str(await (await door.ask("PUT", OPS, json=service)).json())
-    assert "very-secret" not in str(door.office.replica.state.channels)
-    kept = await (await door.ask("PUT", OPS, json={"kind": "pagerduty"})).json()
+    assert "very-secret" not in str(await (await api.ask("PUT", OPS, json=service)).json())
+    assert "very-secret" not in str(api.backend.replica.state.channels)
+    kept = await (await api.ask("PUT", OPS, json={"kind": "pagerduty"})).json()
     assert kept["shown"] == "https://events.example/…"
     elsewhere = {"kind": "pagerduty", "url": "https://other.example"}
-    assert await door.wrong_fields("PUT", OPS, json=elsewhere) == ["key"]
-    usual = await (await door.ask("PUT", OPS, json={"kind": "pagerduty", "key": "x"})).json()
+    assert await api.wrong_fields("PUT", OPS, json=elsewhere) == ["key"]
+    usual = await (await api.ask("PUT", OPS, json={"kind": "pagerduty", "key": "x"})).json()
     assert usual["shown"] == "https://events.pagerduty.com/…"
 
 
-async def test_a_webhook_to_a_known_service_keeps_its_form_and_names_the_kind(door):
+async def test_a_webhook_to_a_known_service_keeps_its_form_and_names_the_kind(api):
     there = {"kind": "webhook", "url": "https://discord.com/api/webhooks/1/x/slack"}
-    told = await (await door.ask("PUT", OPS, json=there)).json()
+    told = await (await api.ask("PUT", OPS, json=there)).json()
     assert told["kind"] == "webhook"
     assert "the channel kind discord" in told["hint"]
 
 
-async def test_what_is_secret_stays_when_it_is_left_out(door):
-    await webhook(door)
+async def test_what_is_secret_stays_when_it_is_left_out(api):
+    await webhook(api)
     mail = MAIL | {"username": "cron", "password": "open-sesame-1"}
-    await settings(door, smtp=mail, heartbeat={"url": URL})
-    before = door.office.replica.state.notify_rule
-    sealed = door.office.replica.state.channels["ops"].sealed
-    assert (await door.ask("PUT", OPS, json={"kind": "webhook"})).status == 200
-    assert door.office.replica.state.channels["ops"].sealed == sealed
+    await settings(api, smtp=mail, heartbeat={"url": URL})
+    before = api.backend.replica.state.notify_rule
+    sealed = api.backend.replica.state.channels["ops"].sealed
+    assert (await api.ask("PUT", OPS, json={"kind": "webhook"})).status == 200
+    assert api.backend.replica.state.channels["ops"].sealed == sealed
     del mail["password"]
-    shown = await settings(door, smtp=mail, heartbeat={"every_seconds": 30})
+    shown = await settings(api, smtp=mail, heartbeat={"every_seconds": 30})
     assert shown["smtp"]["has_password"]
     assert shown["heartbeat"] == {"shown": "https://hooks.example.com:8443/…", "every_seconds": 30}
-    after = door.office.replica.state.notify_rule
+    after = api.backend.replica.state.notify_rule
     assert after.smtp.sealed == before.smtp.sealed
     assert after.heartbeat.sealed == before.heartbeat.sealed
     shown = await settings(
-        door, smtp={"host": "mail.example.com", "sender": "a@b"}, heartbeat={"url": ""}
+        api, smtp={"host": "mail.example.com", "sender": "a@b"}, heartbeat={"url": ""}
     )
     assert not shown["smtp"]["has_password"]
     assert shown["heartbeat"]["shown"] == ""
 
 
-async def test_a_password_does_not_follow_to_another_host(door):
-    await settings(door, smtp=MAIL | {"username": "cron", "password": "open-sesame-1"})
+async def test_a_password_does_not_follow_to_another_host(api):
+    await settings(api, smtp=MAIL | {"username": "cron", "password": "open-sesame-1"})
     other = {"host": "evil.example.com", "sender": "cron@example.com", "username": "cron"}
-    fields = await door.wrong_fields("PUT", f"{API}/settings", json={"smtp": other})
+    fields = await api.wrong_fields("PUT", f"{API}/settings", json={"smtp": other})
     assert fields == ["smtp.password"]
     other = {"host": "mail.example.com:587", "sender": "cron@example.com"}
-    assert await door.wrong_fields("PUT", f"{API}/settings", json={"smtp": other}) == ["smtp.host"]
+    assert await api.wrong_fields("PUT", f"{API}/settings", json={"smtp": other}) == ["smtp.host"]
 
 
 @pytest.mark.parametrize(
@@ -161,8 +161,8 @@ async def test_a_password_does_not_follow_to_another_host(door):
         ({"kind": "pigeon"}, ["kind"]),
     ],
 )
-async def test_a_channel_that_cannot_be_is_refused(door, body, fields):
-    assert await door.wrong_fields("PUT", OPS, json=body) == fields
+async def test_a_channel_that_cannot_be_is_refused(api, body, fields):
+    assert await api.wrong_fields("PUT", OPS, json=body) == fields
 
 
 @pytest.mark.parametrize(
@@ -183,8 +183,8 @@ async def test_a_channel_that_cannot_be_is_refused(door, body, fields):
         ),
     ],
 )
-async def test_settings_that_cannot_be_are_refused(door, body, fields):
-    assert await door.wrong_fields("PUT", f"{API}/settings", json=body) == fields
+async def test_settings_that_cannot_be_are_refused(api, body, fields):
+    assert await api.wrong_fields("PUT", f"{API}/settings", json=body) == fields
 
 
 @pytest.mark.parametrize(
@@ -198,21 +198,21 @@ async def test_settings_that_cannot_be_are_refused(door, body, fields):
         ({"expect_within_seconds": 0}, ["expect_within_seconds"]),
     ],
 )
-async def test_a_job_that_tells_nobody_who_exists_is_refused(door, fields, wrong):
+async def test_a_job_that_tells_nobody_who_exists_is_refused(api, fields, wrong):
     job = {"name": "odd", "script": "true\n"} | fields
-    assert await door.wrong_fields("POST", "/api/v1/jobs", json=job) == wrong
+    assert await api.wrong_fields("POST", "/api/v1/jobs", json=job) == wrong
 
 
-async def test_each_attempt_is_seen_and_only_by_those_who_see_the_job(door):
-    await webhook(door)
-    await settings(door, channels=["ops"])
-    await door.office.job(tags=["team-a"])
-    run = await door.office.ran(state="failed")
-    (delivery,) = door.office.replica.state.deliveries.values()
-    at, term = door.office.clock.now(), door.office.replica.state.term
+async def test_each_attempt_is_seen_and_only_by_those_who_see_the_job(api):
+    await webhook(api)
+    await settings(api, channels=["ops"])
+    await api.backend.job(tags=["team-a"])
+    run = await api.backend.ran(state="failed")
+    (delivery,) = api.backend.replica.state.deliveries.values()
+    at, term = api.backend.clock.now(), api.backend.replica.state.term
     result = DeliveryResult(delivery_id=delivery.id, at=at, error="no connection")
-    await door.office.do(RecordDeliveries(at=at, by="node:n1", term=term, results=(result,)))
-    answer = await door.get(API, role="viewer")
+    await api.backend.do(RecordDeliveries(at=at, by="node:n1", term=term, results=(result,)))
+    answer = await api.get(API, role="viewer")
     (item,) = answer["items"]
     assert answer["pending"] == 1
     assert (item["kind"], item["job"], item["run"], item["channel"], item["state"]) == (
@@ -220,33 +220,33 @@ async def test_each_attempt_is_seen_and_only_by_those_who_see_the_job(door):
         "pending",
     )
     assert item["attempts"][0]["error"] == "delivery failed; admins can see the cause"
-    assert (await door.get(API))["items"][0]["attempts"][0]["error"] == "no connection"
+    assert (await api.get(API))["items"][0]["attempts"][0]["error"] == "no connection"
     assert item["text"] == "backup failed (exit code 1)"
-    assert (await door.get(f"{API}?job=backup&state=delivered"))["items"] == []
+    assert (await api.get(f"{API}?job=backup&state=delivered"))["items"] == []
     body = {"name": "b", "grants": [{"role": "operator", "tags": ["team-b"]}]}
-    made = await (await door.ask("POST", "/api/v1/tokens", json=body)).json()
-    door.tokens["other"] = made["token"]
-    assert (await door.get(API, role="other"))["items"] == []
-    assert (await door.problem("GET", f"{API}?job=backup", role="other"))[0] == 404
+    made = await (await api.ask("POST", "/api/v1/tokens", json=body)).json()
+    api.tokens["other"] = made["token"]
+    assert (await api.get(API, role="other"))["items"] == []
+    assert (await api.problem("GET", f"{API}?job=backup", role="other"))[0] == 404
 
 
-async def test_a_test_is_on_its_way(door):
-    await webhook(door)
-    answer = await door.ask("POST", f"{OPS}/test")
+async def test_a_test_is_on_its_way(api):
+    await webhook(api)
+    answer = await api.ask("POST", f"{OPS}/test")
     assert answer.status == 202
     made = await answer.json()
     assert (made["kind"], made["state"]) == ("test", "pending")
-    assert made["id"] in door.office.replica.state.deliveries
-    assert (await door.problem("POST", f"{API}/channels/nobody/test"))[0] == 404
+    assert made["id"] in api.backend.replica.state.deliveries
+    assert (await api.problem("POST", f"{API}/channels/nobody/test"))[0] == 404
 
 
-async def test_a_job_keeps_what_it_says(door):
-    await webhook(door)
-    await door.office.job(
+async def test_a_job_keeps_what_it_says(api):
+    await webhook(api)
+    await api.backend.job(
         notify={"on": ["failure"], "channels": ["ops"], "too_long_seconds": 60},
         expect_within_seconds=3600,
     )
-    job = await door.get("/api/v1/jobs/backup")
+    job = await api.get("/api/v1/jobs/backup")
     assert job["notify"] == {
         "on": ["failure"],
         "channels": ["ops"],
@@ -254,5 +254,5 @@ async def test_a_job_keeps_what_it_says(door):
         "muted": False,
     }
     assert job["expect_within_seconds"] == 3600
-    kept = door.office.replica.state.job_named("backup").spec
+    kept = api.backend.replica.state.job_named("backup").spec
     assert kept.notify == Notify(on=("failure",), channels=("ops",), too_long_seconds=60)

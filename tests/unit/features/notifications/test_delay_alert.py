@@ -3,13 +3,13 @@
 from datetime import timedelta
 
 import pytest
-from alert_cluster import AlertCluster
-from builders import at
-from cluster_status import health_from
 
 from croncord.domain.fields import write_fields
 from croncord.domain.runs.lifecycle import Reason, Trigger
 from croncord.service.cluster.service import cluster_delay
+from tests.support.builders import at
+from tests.support.state.alert_cluster import AlertCluster
+from tests.support.state.cluster_status import health_from
 
 ONE_NODE = {"leader": "n1", "quorum": True, "voters": 1, "survives": 0, "paused": False}
 

@@ -1,6 +1,6 @@
 import json
 
-from sample_services import ADMIN
+from tests.support.backend.services import ADMIN
 
 URL = "https://hooks.example.com/very-secret"
 
@@ -101,7 +101,7 @@ def test_what_was_told_is_listed_and_jobs_say_what_they_want_told(croncord, node
     out = croncord("job", "show", "backup")[1]
     assert "if no run succeeds for 2 h" in out
     assert "failure; to chat" in out
-    node.do(node.office.ran(state="failed"))
+    node.do(node.backend.ran(state="failed"))
     out = croncord("notification", "list", "--job", "backup")[1]
     assert "backup failed (exit code 1)" in out
     assert "pending" in out
@@ -109,5 +109,5 @@ def test_what_was_told_is_listed_and_jobs_say_what_they_want_told(croncord, node
     assert told["pending"] == 1
     croncord("job", "edit", "backup", "--notify-muted")
     assert node.job("backup").notify.muted
-    exported = node.do(node.office.services.jobs.get(ADMIN, "backup"))
+    exported = node.do(node.backend.services.jobs.get(ADMIN, "backup"))
     assert exported.notify.muted

@@ -4,14 +4,14 @@ import asyncio
 import re
 
 import pytest
-from page_visitor import check_html, refused, visiting
-from sample_services import ADMIN
 
 from croncord.domain.notifications.channel_kinds import KINDS
 from croncord.domain.notifications.model import JOB_KINDS, Route
 from croncord.features.notifications import service as notifications
 from croncord.features.notifications.operations import ChannelDefinition
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries, SendTest
+from tests.support.backend.services import ADMIN
+from tests.support.web.page_client import check_html, open_pages, refused
 
 HERE = "/settings/notifications"
 URL = "https://hooks.example.com/very-secret"
@@ -19,16 +19,16 @@ CHANNEL = {"name": "chat", "kind": "webhook", "value": URL}
 
 
 @pytest.fixture
-async def visitor(office):
-    async with visiting(office) as visitor:
-        await visitor.sign_in("admin")
-        yield visitor
+async def page_client(backend):
+    async with open_pages(backend) as page_client:
+        await page_client.sign_in("admin")
+        yield page_client
 
 
-async def done(visitor, answer):
+async def done(page_client, answer):
     assert answer.status == 303, await answer.text()
     assert answer.headers["Location"].startswith(HERE)
-    page = await visitor.text(HERE)
+    page = await page_client.text(HERE)
     check_html(page)
     return page
 
@@ -40,29 +40,31 @@ async def done(visitor, answer):
         ({"kind": "opsgenie", "key": "token", "value": ""}, "5 April 2027; before then, move to"),
     ],
 )
-async def test_the_form_saves_alertmanager_and_warns_of_opsgenie(visitor, fields, shown):
-    assert shown in await done(visitor, await visitor.post(f"{HERE}/channels", CHANNEL | fields))
+async def test_the_form_saves_alertmanager_and_warns_of_opsgenie(page_client, fields, shown):
+    assert shown in await done(
+        page_client, await page_client.post(f"{HERE}/channels", CHANNEL | fields)
+    )
 
 
-async def test_a_channel_is_set_tested_and_deleted(visitor):
-    state = visitor.office.replica.state
-    page = await visitor.text(HERE)
+async def test_a_channel_is_set_tested_and_deleted(page_client):
+    state = page_client.backend.replica.state
+    page = await page_client.text(HERE)
     check_html(page)
     assert "Add a channel to receive notifications." in page
-    page = await refused(await visitor.post(f"{HERE}/channels", CHANNEL | {"to": "a b"}))
+    page = await refused(await page_client.post(f"{HERE}/channels", CHANNEL | {"to": "a b"}))
     assert 'value="chat"' in page
     assert "very-secret" not in page
-    page = await done(visitor, await visitor.post(f"{HERE}/channels", CHANNEL))
+    page = await done(page_client, await page_client.post(f"{HERE}/channels", CHANNEL))
     assert "webhook: https://hooks.example.com/…" in page
     assert "very-secret" not in page
-    await visitor.office.job(notify={"channels": ["chat"]})
-    await refused(await visitor.post(f"{HERE}/channels/chat/delete"), 409)
-    page = await done(visitor, await visitor.post(f"{HERE}/channels/chat/test"))
+    await page_client.backend.job(notify={"channels": ["chat"]})
+    await refused(await page_client.post(f"{HERE}/channels/chat/delete"), 409)
+    page = await done(page_client, await page_client.post(f"{HERE}/channels/chat/test"))
     assert "this is a test notification" in page
-    await visitor.office.services.jobs.patch(ADMIN, "backup", {"notify": None})
-    await done(visitor, await visitor.post(f"{HERE}/channels/chat/delete"))
+    await page_client.backend.services.jobs.patch(ADMIN, "backup", {"notify": None})
+    await done(page_client, await page_client.post(f"{HERE}/channels/chat/delete"))
     assert not state.channels
-    assert (await visitor.post(f"{HERE}/channels/chat/test")).status == 404
+    assert (await page_client.post(f"{HERE}/channels/chat/test")).status == 404
 
 
 @pytest.mark.parametrize(
@@ -74,31 +76,31 @@ async def test_a_channel_is_set_tested_and_deleted(visitor):
 )
 @pytest.mark.parametrize("action", ["channels/chat/test", "channels"])
 async def test_a_test_shows_what_the_channel_answered(
-    visitor, monkeypatch, action, attempt, status, told
+    page_client, monkeypatch, action, attempt, status, told
 ):
-    await visitor.post(f"{HERE}/channels", CHANNEL)
-    office = visitor.office
+    await page_client.post(f"{HERE}/channels", CHANNEL)
+    backend = page_client.backend
     monkeypatch.setattr(notifications, "ANSWER_SECONDS", 10)
 
     async def answer(_index, command, _outcome):
         if isinstance(command, SendTest):
-            now, term = office.clock.now(), office.replica.state.term
+            now, term = backend.clock.now(), backend.replica.state.term
             result = DeliveryResult(
                 delivery_id=command.delivery_id, at=now, reached=True, **attempt
             )
-            await office.do(RecordDeliveries(at=now, by="node:n1", term=term, results=(result,)))
+            await backend.do(RecordDeliveries(at=now, by="node:n1", term=term, results=(result,)))
 
     tasks = []
-    office.replica.subscribe(lambda *told: tasks.append(asyncio.ensure_future(answer(*told))))
-    answered = await visitor.post(f"{HERE}/{action}", CHANNEL, test="true")
+    backend.replica.subscribe(lambda *told: tasks.append(asyncio.ensure_future(answer(*told))))
+    answered = await page_client.post(f"{HERE}/{action}", CHANNEL, test="true")
     assert answered.status == status
-    page = await answered.text() if status != 303 else await visitor.text(HERE)
+    page = await answered.text() if status != 303 else await page_client.text(HERE)
     assert told in page
     await asyncio.gather(*tasks)
 
 
-async def test_the_settings_are_saved_and_secrets_stay(visitor):
-    await visitor.post(f"{HERE}/channels", CHANNEL)
+async def test_the_settings_are_saved_and_secrets_stay(page_client):
+    await page_client.post(f"{HERE}/channels", CHANNEL)
     form = [
         ("channels", "chat"),
         ("on", "failure"),
@@ -114,18 +116,18 @@ async def test_the_settings_are_saved_and_secrets_stay(visitor):
         ("value", URL),
         ("heartbeat.every_seconds", "5m"),
     ]
-    page = await done(visitor, await visitor.post(HERE, form))
+    page = await done(page_client, await page_client.post(HERE, form))
     assert "open-sesame" not in page
     assert "very-secret" not in page
-    rule = visitor.office.replica.state.notify_rule
+    rule = page_client.backend.replica.state.notify_rule
     assert (rule.on, rule.channels) == (("failure", "late"), ("chat",))
     assert (rule.smtp.port, rule.smtp.security, rule.heartbeat.every_seconds) == (465, "tls", 300)
     again = [(name, value) for name, value in form if name not in ("password", "value")]
-    await done(visitor, await visitor.post(HERE, again))
-    kept = visitor.office.replica.state.notify_rule
+    await done(page_client, await page_client.post(HERE, again))
+    kept = page_client.backend.replica.state.notify_rule
     assert (kept.smtp.sealed, kept.heartbeat.sealed) == (rule.smtp.sealed, rule.heartbeat.sealed)
-    await done(visitor, await visitor.post(HERE, [*again, ("no_heartbeat", "true")]))
-    assert not visitor.office.replica.state.notify_rule.heartbeat.shown
+    await done(page_client, await page_client.post(HERE, [*again, ("no_heartbeat", "true")]))
+    assert not page_client.backend.replica.state.notify_rule.heartbeat.shown
 
 
 @pytest.mark.parametrize(
@@ -138,13 +140,13 @@ async def test_the_settings_are_saved_and_secrets_stay(visitor):
         ("on", "triumph"),
     ],
 )
-async def test_settings_that_cannot_be_are_refused(visitor, field, value):
-    page = await refused(await visitor.post(HERE, {field: value}))
+async def test_settings_that_cannot_be_are_refused(page_client, field, value):
+    page = await refused(await page_client.post(HERE, {field: value}))
     assert 'role="alert"' in page
 
 
-async def test_settings_that_are_refused_stay_as_they_were_typed(visitor):
-    await visitor.post(f"{HERE}/channels", CHANNEL)
+async def test_settings_that_are_refused_stay_as_they_were_typed(page_client):
+    await page_client.post(f"{HERE}/channels", CHANNEL)
     form = [
         ("channels", "chat"),
         ("on", "late"),
@@ -155,7 +157,7 @@ async def test_settings_that_are_refused_stay_as_they_were_typed(visitor):
         ("password", "open-sesame"),
         ("heartbeat.every_seconds", "7m"),
     ]
-    page = await refused(await visitor.post(HERE, form))
+    page = await refused(await page_client.post(HERE, form))
     for typed in ("https://cron.example", "mail.example.com", "often", "cron@example.com", "7m"):
         assert f'value="{typed}"' in page, typed
     assert 'name="channels" value="chat" checked' in page
@@ -164,10 +166,10 @@ async def test_settings_that_are_refused_stay_as_they_were_typed(visitor):
     assert "open-sesame" not in page
 
 
-async def test_the_editor_of_a_job_has_it_all(visitor):
-    await visitor.post(f"{HERE}/channels", CHANNEL)
-    await visitor.office.job()
-    page = await visitor.text("/jobs/backup/edit")
+async def test_the_editor_of_a_job_has_it_all(page_client):
+    await page_client.post(f"{HERE}/channels", CHANNEL)
+    await page_client.backend.job()
+    page = await page_client.text("/jobs/backup/edit")
     check_html(page)
     for name in ("notify.channels", "notify.on", "notify.muted", "expect_within_seconds"):
         assert f'name="{name}"' in page, name
@@ -183,104 +185,104 @@ async def test_the_editor_of_a_job_has_it_all(visitor):
         ("expect_within_seconds", "26h"),
         ("version", "1"),
     ]
-    answer = await visitor.post("/jobs/backup/edit", form)
+    answer = await page_client.post("/jobs/backup/edit", form)
     assert answer.status == 303, await answer.text()
-    spec = visitor.office.replica.state.job_named("backup").spec
+    spec = page_client.backend.replica.state.job_named("backup").spec
     assert spec.expect_within_seconds == 26 * 3600
     assert (spec.notify.channels, spec.notify.on) == (("chat",), ("failure", "late"))
     assert spec.notify.too_long_seconds == 600
-    page = await visitor.text("/jobs/backup")
+    page = await page_client.text("/jobs/backup")
     check_html(page)
     assert "if no run succeeds for" in page
     form = [pair for pair in form if not pair[0].startswith(("notify", "expect", "version"))]
     form += [("expect_within_seconds", ""), ("notify.too_long_seconds", ""), ("version", "2")]
-    assert (await visitor.post("/jobs/backup/edit", form)).status == 303
-    spec = visitor.office.replica.state.job_named("backup").spec
+    assert (await page_client.post("/jobs/backup/edit", form)).status == 303
+    spec = page_client.backend.replica.state.job_named("backup").spec
     assert (spec.expect_within_seconds, spec.notify.channels, spec.notify.on) == (None, (), ())
     assert spec.notify.too_long_seconds is None
 
 
-async def test_a_wrong_channel_is_told_at_its_field(visitor):
+async def test_a_wrong_channel_is_told_at_its_field(page_client):
     form = {"name": "x", "script": "true\n", "schedule": "@daily", "notify.channels": "nobody"}
-    page = await refused(await visitor.post("/jobs/new", form))
+    page = await refused(await page_client.post("/jobs/new", form))
     assert "no channel is named" in page
     assert "(unknown)" in page
 
 
 @pytest.mark.parametrize("role", ["viewer", "operator"])
-async def test_what_was_told_is_seen_with_each_attempt_by_everybody(office, role):
-    await office.notification_service.put_channel(
+async def test_what_was_told_is_seen_with_each_attempt_by_everybody(backend, role):
+    await backend.notification_service.put_channel(
         ADMIN, ChannelDefinition(channel="chat", body={"kind": "webhook", "url": URL})
     )
-    await office.notification_service.put_settings(ADMIN, {"channels": ["chat"]})
-    await office.job("<b>job")
-    run = await office.ran("<b>job", state="failed")
-    (delivery,) = office.replica.state.deliveries.values()
-    at = office.clock.now()
+    await backend.notification_service.put_settings(ADMIN, {"channels": ["chat"]})
+    await backend.job("<b>job")
+    run = await backend.ran("<b>job", state="failed")
+    (delivery,) = backend.replica.state.deliveries.values()
+    at = backend.clock.now()
     result = DeliveryResult(delivery_id=delivery.id, at=at, error="<i>no connection")
     command = RecordDeliveries(
-        at=at, by="node:n1", term=office.replica.state.term, results=(result,)
+        at=at, by="node:n1", term=backend.replica.state.term, results=(result,)
     )
-    await office.do(command)
-    async with visiting(office) as visitor:
-        await visitor.sign_in(role)
+    await backend.do(command)
+    async with open_pages(backend) as page_client:
+        await page_client.sign_in(role)
         for page in (HERE, f"{HERE}?job=%3Cb%3Ejob", "/jobs/%3Cb%3Ejob"):
-            text = await visitor.text(page)
+            text = await page_client.text(page)
             check_html(text)
             assert "&lt;b&gt;job failed (exit code 1)" in text, page
             assert "delivery failed; admins can see the cause" in text, page
             assert "no connection" not in text
             assert f"/runs/{run}" in text
             assert "<b>job" not in text
-        assert ("Channels" in await visitor.text(HERE)) == (role == "operator")
+        assert ("Channels" in await page_client.text(HERE)) == (role == "operator")
         for path in ("", "/channels", "/channels/chat/test", "/channels/chat/delete"):
-            assert (await visitor.post(f"{HERE}{path}", CHANNEL)).status == 403, path
-        await visitor.sign_in("admin")
-        assert "&lt;i&gt;no connection" in await visitor.text(HERE)
+            assert (await page_client.post(f"{HERE}{path}", CHANNEL)).status == 403, path
+        await page_client.sign_in("admin")
+        assert "&lt;i&gt;no connection" in await page_client.text(HERE)
 
 
-async def test_the_channel_form_has_only_the_fields_of_its_service(visitor):
+async def test_the_channel_form_has_only_the_fields_of_its_service(page_client):
     for kind, service in KINDS.items():
-        page = await visitor.text(f"{HERE}/channels?kind={kind}")
+        page = await page_client.text(f"{HERE}/channels?kind={kind}")
         check_html(page)
         names = re.findall(r'name="(value|key|chat|to|command|body)"', page)
         assert names == [it.replace("url", "value") for it in service.needs + service.takes]
 
 
-async def test_adding_never_replaces_a_channel_and_editing_keeps_its_url(visitor):
-    channels = visitor.office.replica.state.channels
-    await visitor.post(f"{HERE}/channels", CHANNEL, body='{"marker": 1}')
+async def test_adding_never_replaces_a_channel_and_editing_keeps_its_url(page_client):
+    channels = page_client.backend.replica.state.channels
+    await page_client.post(f"{HERE}/channels", CHANNEL, body='{"marker": 1}')
     sealed = channels["chat"].sealed
-    await refused(await visitor.post(f"{HERE}/channels", CHANNEL, is_new="true"), 409)
-    page = await visitor.text(f"{HERE}/channels?name=chat")
+    await refused(await page_client.post(f"{HERE}/channels", CHANNEL, is_new="true"), 409)
+    page = await page_client.text(f"{HERE}/channels?name=chat")
     assert "marker" in page
     assert "very-secret" not in page
-    await done(visitor, await visitor.post(f"{HERE}/channels", CHANNEL | {"value": ""}))
+    await done(page_client, await page_client.post(f"{HERE}/channels", CHANNEL | {"value": ""}))
     assert channels["chat"].sealed == sealed
 
 
-async def test_routing_rules_are_changed_one_at_a_time(visitor):
-    state, routes = visitor.office.replica.state, f"{HERE}/routes"
-    await visitor.office.job(tags=["billing"])
-    await visitor.post(f"{HERE}/channels", CHANNEL)
-    await visitor.post(HERE, routes="etl-=chat")
-    assert 'value="biling"' in await refused(await visitor.post(routes, tag="biling"))
-    page = await done(visitor, await visitor.post(routes, tag="biling", channels="chat"))
+async def test_routing_rules_are_changed_one_at_a_time(page_client):
+    state, routes = page_client.backend.replica.state, f"{HERE}/routes"
+    await page_client.backend.job(tags=["billing"])
+    await page_client.post(f"{HERE}/channels", CHANNEL)
+    await page_client.post(HERE, routes="etl-=chat")
+    assert 'value="biling"' in await refused(await page_client.post(routes, tag="biling"))
+    page = await done(page_client, await page_client.post(routes, tag="biling", channels="chat"))
     assert "Did you mean “billing”?" in page
     first, second = re.findall(r"routes\?rule=(\w+)", page)
-    assert 'value="chat" checked' in await visitor.text(f"{routes}?rule={second}")
-    await done(visitor, await visitor.post(f"{routes}/delete", rule=first))
+    assert 'value="chat" checked' in await page_client.text(f"{routes}?rule={second}")
+    await done(page_client, await page_client.post(f"{routes}/delete", rule=first))
     edit = {"rule": second, "tag": "team=a", "prefix": "x", "channels": "chat"}
-    await done(visitor, await visitor.post(routes, edit))
-    assert 'value="team=a"' in await refused(await visitor.post(routes, edit), 409)
-    assert (await visitor.post(f"{routes}/delete", rule=first)).status == 404
-    await done(visitor, await visitor.post(HERE, on="failure"))
+    await done(page_client, await page_client.post(routes, edit))
+    assert 'value="team=a"' in await refused(await page_client.post(routes, edit), 409)
+    assert (await page_client.post(f"{routes}/delete", rule=first)).status == 404
+    await done(page_client, await page_client.post(HERE, on="failure"))
     assert state.notify_rule.routes == (Route(tag="team=a", prefix="x", channels=("chat",)),)
 
 
-async def test_the_most_routing_rules_fit_on_the_page(visitor):
-    await visitor.post(f"{HERE}/channels", CHANNEL)
+async def test_the_most_routing_rules_fit_on_the_page(page_client):
+    await page_client.post(f"{HERE}/channels", CHANNEL)
     rules = "\n".join(f"tag:team-{number}=chat" for number in range(200))
-    assert len(await done(visitor, await visitor.post(HERE, routes=rules))) < 150_000
-    answer = await visitor.post(f"{HERE}/routes", tag="a", channels="chat")
+    assert len(await done(page_client, await page_client.post(HERE, routes=rules))) < 150_000
+    answer = await page_client.post(f"{HERE}/routes", tag="a", channels="chat")
     assert "at most 200 routing rules" in await refused(answer, 409)

@@ -4,14 +4,14 @@ import asyncio
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from builders import NOON
-from notifier_cluster import open_stage
 
 from croncord.domain.notifications.model import Channel, NotifySettings, ReportPlan
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run, run_id
 from croncord.features.notifications.weekly_report import Tally, WeeklyReport, last_due, report_text
 from croncord.state.notifications.channels import PutChannel, SetNotifySettings
+from tests.support.builders import NOON
+from tests.support.state.notifier_cluster import open_harness
 
 
 class Rows:
@@ -90,24 +90,24 @@ def test_a_report_says_what_failed_and_what_took_longer():
 
 
 async def test_each_report_is_sent_once_and_none_of_the_time_before_it_was_wished():
-    async with open_stage() as stage:
-        seat = stage.join("n1", leads=True)
+    async with open_harness() as harness:
+        seat = harness.join("n1", leads=True)
         ledger = Rows()
-        report = WeeklyReport(name="n1", replica=seat, clock=stage.clock, ledger=ledger)
+        report = WeeklyReport(name="n1", replica=seat, clock=harness.clock, ledger=ledger)
         mail = Channel(
             name="mail", kind="email", shown="", to=("a@x.example",), updated_at=NOON, updated_by=""
         )
-        await stage.do(PutChannel(at=NOON, channel=mail))
+        await harness.do(PutChannel(at=NOON, channel=mail))
         wish = NotifySettings(report=ReportPlan(channels=("mail",)))
-        await stage.do(SetNotifySettings(at=NOON, settings=wish))
+        await harness.do(SetNotifySettings(at=NOON, settings=wish))
         await report.run_once()
-        assert stage.sink.taken == []
+        assert harness.sink.taken == []
         for _ in range(2):
-            await stage.clock.advance(7 * 86400)
-            now = stage.clock.now()
+            await harness.clock.advance(7 * 86400)
+            now = harness.clock.now()
             ledger.rows = [row("job", now - timedelta(days=8, minutes=n)) for n in range(700)]
             for _ in range(2):
-                await asyncio.gather(report.run_once(), stage.passes(2))
-        assert stage.sink.kinds() == ["report", "report"]
-        texts = [it.notice.detail for it in stage.state.delivered.values()]
+                await asyncio.gather(report.run_once(), harness.passes(2))
+        assert harness.sink.kinds() == ["report", "report"]
+        texts = [it.notice.detail for it in harness.state.delivered.values()]
         assert all("of 1 job, none failed" in text for text in texts)

@@ -1,8 +1,6 @@
 """SMTP settings in the API and the web UI: OAuth, stored secrets and default ports."""
 
 import pytest
-from page_visitor import check_html, refused, visiting
-from sample_services import ADMIN
 
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.notifications.model import MICROSOFT_SMTP_SCOPE, SMTP_SEAL
@@ -10,6 +8,8 @@ from croncord.features.notifications import service as notifications
 from croncord.features.notifications.operations import ChannelDefinition, ChannelRef
 from croncord.state.notifications.deliveries import RecordDeliveries
 from croncord.state.secrets import sealed_values
+from tests.support.backend.services import ADMIN
+from tests.support.web.page_client import check_html, open_pages, refused
 
 SETTINGS = "/api/v1/notifications/settings"
 PAGE = "/settings/notifications"
@@ -20,32 +20,32 @@ CLIENT = {"token_url": "https://login.example.com/tenant/token", "client_id": "a
 OAUTH = MAILBOX | {"oauth": CLIENT | {"client_secret": SECRET}}
 
 
-async def save(door, smtp):
-    response = await door.ask("PUT", SETTINGS, json={"smtp": smtp})
+async def save(api, smtp):
+    response = await api.ask("PUT", SETTINGS, json={"smtp": smtp})
     assert response.status == 200, await response.text()
     return (await response.json())["smtp"]
 
 
-async def wrong_fields(door, smtp):
-    return await door.wrong_fields("PUT", SETTINGS, json={"smtp": smtp})
+async def wrong_fields(api, smtp):
+    return await api.wrong_fields("PUT", SETTINGS, json={"smtp": smtp})
 
 
-def stored_secrets(office):
+def stored_secrets(backend):
     """Return the values that backups and a rotation of the cluster secret work with."""
-    vault = office.notification_service._vault
-    return {it.name: vault.open(it.name, it.sealed) for it in sealed_values(office.replica.state)}
+    vault = backend.notification_service._vault
+    return {it.name: vault.open(it.name, it.sealed) for it in sealed_values(backend.replica.state)}
 
 
-async def test_client_secret_is_encrypted_kept_and_never_shown(door, caplog):
+async def test_client_secret_is_encrypted_kept_and_never_shown(api, caplog):
     caplog.set_level("DEBUG")
-    shown = await save(door, OAUTH)
+    shown = await save(api, OAUTH)
     assert shown["oauth"] == CLIENT | {"scope": MICROSOFT_SMTP_SCOPE}
     assert not shown.pop("has_password")
-    await save(door, shown)  # as the CLI of earlier releases does
-    assert stored_secrets(door.office) == {SMTP_SEAL: SECRET}
-    audit = await (await door.ask("GET", "/api/v1/audit")).text()
+    await save(api, shown)  # as the CLI of earlier releases does
+    assert stored_secrets(api.backend) == {SMTP_SEAL: SECRET}
+    audit = await (await api.ask("GET", "/api/v1/audit")).text()
     assert f"SMTP OAuth client app at {CLIENT['token_url']}" in audit
-    tables = [dict(table) for table in door.office.replica.state.tables().values()]
+    tables = [dict(table) for table in api.backend.replica.state.tables().values()]
     assert SECRET not in f"{shown} {audit} {tables} {caplog.text}"
 
 
@@ -58,16 +58,16 @@ async def test_client_secret_is_encrypted_kept_and_never_shown(door, caplog):
         ({}, "password"),
     ],
 )
-async def test_stored_client_secret_cannot_be_redirected(door, changes, field):
-    await save(door, OAUTH)
-    assert await wrong_fields(door, MAILBOX | changes) == [f"smtp.{field}"]
-    await save(door, MAILBOX | changes | {"host": ""})
-    assert await wrong_fields(door, MAILBOX | changes) == [f"smtp.{field}"]
+async def test_stored_client_secret_cannot_be_redirected(api, changes, field):
+    await save(api, OAUTH)
+    assert await wrong_fields(api, MAILBOX | changes) == [f"smtp.{field}"]
+    await save(api, MAILBOX | changes | {"host": ""})
+    assert await wrong_fields(api, MAILBOX | changes) == [f"smtp.{field}"]
 
 
-async def test_stored_password_does_not_become_a_client_secret(door):
-    await save(door, MAILBOX | {"password": SECRET})
-    assert await wrong_fields(door, MAILBOX | {"oauth": CLIENT}) == ["smtp.oauth.client_secret"]
+async def test_stored_password_does_not_become_a_client_secret(api):
+    await save(api, MAILBOX | {"password": SECRET})
+    assert await wrong_fields(api, MAILBOX | {"oauth": CLIENT}) == ["smtp.oauth.client_secret"]
 
 
 @pytest.mark.parametrize(
@@ -83,76 +83,76 @@ async def test_stored_password_does_not_become_a_client_secret(door):
         ),
     ],
 )
-async def test_invalid_oauth_settings_are_rejected(door, changes, field):
-    assert await wrong_fields(door, OAUTH | changes) == [f"smtp.{field}"]
+async def test_invalid_oauth_settings_are_rejected(api, changes, field):
+    assert await wrong_fields(api, OAUTH | changes) == [f"smtp.{field}"]
 
 
-async def test_token_url_must_be_an_allowed_host(door, monkeypatch):
+async def test_token_url_must_be_an_allowed_host(api, monkeypatch):
     policy = SecurityPolicy(notify_allowed_hosts=("smtp.example.com",))
-    monkeypatch.setattr(door.office.notification_service, "_policy", policy)
-    assert await wrong_fields(door, OAUTH) == ["smtp.oauth.token_url"]
+    monkeypatch.setattr(api.backend.notification_service, "_policy", policy)
+    assert await wrong_fields(api, OAUTH) == ["smtp.oauth.token_url"]
 
 
-async def test_oauth_needs_feature_level_4(door):
-    door.office.replica.state.level = 3
-    assert (await door.ask("PUT", SETTINGS, json={"smtp": OAUTH})).status == 409
-    await save(door, MAILBOX | {"password": SECRET})
+async def test_oauth_needs_feature_level_4(api):
+    api.backend.replica.state.level = 3
+    assert (await api.ask("PUT", SETTINGS, json={"smtp": OAUTH})).status == 409
+    await save(api, MAILBOX | {"password": SECRET})
 
 
-async def test_default_port_follows_the_security_mode(door):
+async def test_default_port_follows_the_security_mode(api):
     for security, port in (("starttls", 587), ("tls", 465), ("none", 587)):
-        assert (await save(door, RELAY | {"security": security}))["port"] == port
+        assert (await save(api, RELAY | {"security": security}))["port"] == port
 
 
-async def test_request_without_a_port_keeps_the_default_of_earlier_releases(door):
-    await save(door, RELAY | {"security": "none", "port": 587})
-    assert (await save(door, RELAY | {"security": "none"}))["port"] == 587
+async def test_request_without_a_port_keeps_the_default_of_earlier_releases(api):
+    await save(api, RELAY | {"security": "none", "port": 587})
+    assert (await save(api, RELAY | {"security": "none"}))["port"] == 587
 
 
 @pytest.fixture
-async def admin(office):
-    async with visiting(office) as visitor:
-        await visitor.sign_in("admin")
-        yield visitor
+async def admin(backend):
+    async with open_pages(backend) as page_client:
+        await page_client.sign_in("admin")
+        yield page_client
 
 
-async def test_form_sets_keeps_and_removes_oauth(admin, office):
+async def test_form_sets_keeps_and_removes_oauth(admin, backend):
     relay = {f"smtp.{name}": value for name, value in RELAY.items()}
     form = relay | {"smtp.username": "cron@example.com"}
     form |= {f"smtp.oauth.{name}": value for name, value in CLIENT.items()}
     assert f'value="{CLIENT["token_url"]}"' in await refused(await admin.post(PAGE, form))
     for secret in (SECRET, ""):
         assert (await admin.post(PAGE, form | {"client_secret": secret})).status == 303
-        assert stored_secrets(office) == {SMTP_SEAL: SECRET}
+        assert stored_secrets(backend) == {SMTP_SEAL: SECRET}
     page = await admin.text(PAGE)
     check_html(page)
     assert 'name="smtp.oauth.client_id" value="app"' in page
     assert SECRET not in page
     assert (await admin.post(PAGE, relay)).status == 303
-    assert (office.replica.state.notify_rule.smtp.oauth, stored_secrets(office)) == (None, {})
+    assert (backend.replica.state.notify_rule.smtp.oauth, stored_secrets(backend)) == (None, {})
 
 
 @pytest.mark.parametrize(("typed", "stored"), [("", 465), ("587", 587)])
-async def test_form_shows_only_a_port_that_is_not_the_default(admin, office, typed, stored):
+async def test_form_shows_only_a_port_that_is_not_the_default(admin, backend, typed, stored):
     await admin.post(PAGE, {"smtp.security": "tls", "smtp.port": typed})
-    assert office.replica.state.notify_rule.smtp.port == stored
+    assert backend.replica.state.notify_rule.smtp.port == stored
     assert f'name="smtp.port" value="{typed}"' in await admin.text(PAGE)
 
 
-async def test_history_shows_an_email_that_awaits_confirmation(admin, office, monkeypatch):
+async def test_history_shows_an_email_that_awaits_confirmation(admin, backend, monkeypatch):
     monkeypatch.setattr(notifications, "ANSWER_SECONDS", 0)
-    service = office.notification_service
+    service = backend.notification_service
     await service.put_channel(
         ADMIN, ChannelDefinition(channel="mail", body={"kind": "email", "to": ["ops@example.com"]})
     )
     queued = await service.test_channel(ADMIN, ChannelRef(channel="mail"))
     assert not queued.awaits_confirmation
     sent = RecordDeliveries(
-        at=office.clock.now(),
+        at=backend.clock.now(),
         by="node:n1",
-        term=office.replica.state.term,
+        term=backend.replica.state.term,
         results=(),
         sent=(queued.id,),
     )
-    await office.replica.propose(sent)
+    await backend.replica.propose(sent)
     assert "Waiting for the SMTP server to confirm" in await admin.text(PAGE)

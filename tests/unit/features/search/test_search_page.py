@@ -4,47 +4,49 @@ import re
 from html import unescape
 
 import pytest
-from page_visitor import check_html, visiting
-from sample_services import STDERR
 
 from croncord.protocol.log_frames import STDOUT
 from croncord.state.cluster.nodes import MarkNodes
+from tests.support.backend.services import STDERR
+from tests.support.web.page_client import check_html, open_pages
 
 
 @pytest.fixture
-async def visitor(office):
-    async with visiting(office) as visitor:
-        await office.job("backup")
-        await office.job("sync")
-        visitor.older = await office.ran("backup", b"starting\nerror: <disk> full\ndone\n")
-        visitor.newer = await office.ran("sync", b"ERROR one\nerror: again\n")
-        await visitor.sign_in()
-        yield visitor
+async def page_client(backend):
+    async with open_pages(backend) as page_client:
+        await backend.job("backup")
+        await backend.job("sync")
+        page_client.older = await backend.ran("backup", b"starting\nerror: <disk> full\ndone\n")
+        page_client.newer = await backend.ran("sync", b"ERROR one\nerror: again\n")
+        await page_client.sign_in()
+        yield page_client
 
 
 def links(page):
     return [unescape(href) for href in re.findall(r'<li><a href="([^"]+)" aria-label="Line', page)]
 
 
-async def test_hits_come_newest_run_first_and_lead_to_their_lines(visitor):
-    page = await visitor.text("/logs?q=error%3A")
+async def test_hits_come_newest_run_first_and_lead_to_their_lines(page_client):
+    page = await page_client.text("/logs?q=error%3A")
     check_html(page)
     assert page.index("again") < page.index("&lt;disk&gt; full")
     assert "2 logs searched" in page
     assert "<mark>error:</mark> &lt;disk&gt; full" in page
     newest, oldest = links(page)
-    assert newest.startswith(f"/runs/{visitor.newer}?")
-    shown = await visitor.text(oldest.split("#")[0])
+    assert newest.startswith(f"/runs/{page_client.newer}?")
+    shown = await page_client.text(oldest.split("#")[0])
     check_html(shown)
     marked = re.findall(r'<span class="hit">.*?</span>', shown, re.DOTALL)
     assert len(marked) == 1
     assert "full" in marked[0]
 
 
-async def test_two_lines_around_a_hit_are_shown_once_and_gaps_between_them_are_marked(visitor):
+async def test_two_lines_around_a_hit_are_shown_once_and_gaps_between_them_are_marked(page_client):
     text = "".join(f"line {n}\n" for n in range(1, 21)).replace("line 7", "<b> 7 needle")
-    await visitor.office.ran("backup", text.replace("line 8", "a needle").encode() + b"needle\n")
-    page = await visitor.text("/logs?q=needle")
+    await page_client.backend.ran(
+        "backup", text.replace("line 8", "a needle").encode() + b"needle\n"
+    )
+    page = await page_client.text("/logs?q=needle")
     check_html(page)
     lines = re.search(r'<ul class="lines">(.*?)</ul>', page, re.DOTALL)[1]
     assert re.findall(r'">(\d+)</a>', lines) == ["7", "8", "21"]
@@ -66,16 +68,16 @@ NARROWER = {
 }
 
 
-async def test_text_job_node_stream_and_time_narrow_it(visitor):
+async def test_text_job_node_stream_and_time_narrow_it(page_client):
     for query, hits in NARROWER.items():
-        page = await visitor.text(f"/logs?{query}&case=true")
+        page = await page_client.text(f"/logs?{query}&case=true")
         check_html(page)
         assert len(links(page)) == hits, query
         assert ("No matching lines." in page) == (hits == 0), query
 
 
-async def test_one_run_its_job_and_everything_are_a_click_apart(visitor):
-    page = await visitor.text(f"/logs?q=error&run={visitor.older}")
+async def test_one_run_its_job_and_everything_are_a_click_apart(page_client):
+    page = await page_client.text(f"/logs?q=error&run={page_client.older}")
     check_html(page)
     assert len(links(page)) == 1
     chips = re.search('<nav class="chips".*?</nav>', page, re.DOTALL)[0]
@@ -85,7 +87,7 @@ async def test_one_run_its_job_and_everything_are_a_click_apart(visitor):
         "All jobs",
     ]
     everything = unescape(re.findall('href="([^"]+)"', chips)[-1])
-    assert len(links(await visitor.text(everything))) == 3
+    assert len(links(await page_client.text(everything))) == 3
 
 
 WRONG = {
@@ -96,61 +98,61 @@ WRONG = {
 }
 
 
-async def test_what_is_wrong_is_said_and_what_was_typed_stays(visitor):
+async def test_what_is_wrong_is_said_and_what_was_typed_stays(page_client):
     for query, said in WRONG.items():
-        page = await visitor.text(f"/logs?{query}", status=422)
+        page = await page_client.text(f"/logs?{query}", status=422)
         check_html(page)
         assert said in page
         assert f'value="{query.split("&")[0][2:]}"' in page
 
 
-async def test_a_run_that_nobody_knows_is_a_page_too(visitor):
-    page = await visitor.text(f"/logs?q=x&run={'0' * 24}", status=404)
+async def test_a_run_that_nobody_knows_is_a_page_too(page_client):
+    page = await page_client.text(f"/logs?q=x&run={'0' * 24}", status=404)
     check_html(page)
     assert f"Run &#39;{'0' * 24}&#39; not found" in page
 
 
-async def test_more_hits_than_a_page_go_on_and_none_is_told_twice(visitor):
+async def test_more_hits_than_a_page_go_on_and_none_is_told_twice(page_client):
     lines = b"".join(b"needle %d\n" % number for number in range(150))
-    await visitor.office.ran("backup", lines)
-    first = await visitor.text("/logs?q=needle")
+    await page_client.backend.ran("backup", lines)
+    first = await page_client.text("/logs?q=needle")
     check_html(first)
     onward = unescape(re.search('rel="next" href="([^"]+)"', first)[1])
-    second = await visitor.text(onward)
+    second = await page_client.text(onward)
     assert (len(links(first)), len(links(second))) == (100, 50)
     assert not set(links(first)) & set(links(second))
     assert 'rel="next"' not in second
 
 
-async def test_a_node_that_is_down_is_named(visitor, office):
-    at, term = office.clock.now(), office.replica.state.term
-    await office.do(MarkNodes(at=at, term=term, down=("n2",)))
-    page = await visitor.text("/logs?q=error")
+async def test_a_node_that_is_down_is_named(page_client, backend):
+    at, term = backend.clock.now(), backend.replica.state.term
+    await backend.do(MarkNodes(at=at, term=term, down=("n2",)))
+    page = await page_client.text("/logs?q=error")
     check_html(page)
     assert "n2 did not respond." in page
 
 
-async def test_the_line_is_found_among_two_streams_that_end_anywhere(visitor, office):
-    run = await office.run("backup")
-    await office.launch(run.id)
+async def test_the_line_is_found_among_two_streams_that_end_anywhere(page_client, backend):
+    run = await backend.run("backup")
+    await backend.launch(run.id)
     for data, stream in (
         (b"out 1\nout ", STDOUT),
         (b"err 1 and a long word\nerr", STDERR),
         (b"2\n", STDOUT),
         (b" 2\nneedle here\n", STDERR),
     ):
-        await office.write(run.id, data, stream=stream)
-    await office.finish(run.id)
+        await backend.write(run.id, data, stream=stream)
+    await backend.finish(run.id)
     for query in ("", "&stream=stderr"):
-        (href,) = links(await visitor.text(f"/logs?q=needle{query}"))
-        page = await visitor.text(href.split("#")[0])
+        (href,) = links(await page_client.text(f"/logs?q=needle{query}"))
+        page = await page_client.text(href.split("#")[0])
         marked = re.findall(r'<span class="e hit">.*?</span>', page, re.DOTALL)
         assert len(marked) == 1
         assert "needle here" in marked[0]
 
 
-async def test_the_form_alone_says_what_it_does(visitor):
-    page = await visitor.text("/logs")
+async def test_the_form_alone_says_what_it_does(page_client):
+    page = await page_client.text("/logs")
     check_html(page)
     assert "Search the logs of all runs" in page
 
@@ -165,10 +167,10 @@ async def test_the_form_alone_says_what_it_does(visitor):
         ("q=error&until=1h", []),
     ],
 )
-async def test_search_ignores_case_by_default_and_applies_filters(visitor, query, marked):
-    await visitor.office.job("import", tags=["eu"])
-    await visitor.office.ran("import", "Error (Überlauf)\n".encode())
-    page = await visitor.text(f"/logs?{query}")
+async def test_search_ignores_case_by_default_and_applies_filters(page_client, query, marked):
+    await page_client.backend.job("import", tags=["eu"])
+    await page_client.backend.ran("import", "Error (Überlauf)\n".encode())
+    page = await page_client.text(f"/logs?{query}")
     assert re.findall("<mark>(.*?)</mark>", page) == marked
     main = page.partition("<main")[2].partition("</main>")[0]
     assert "data-live-region" not in main, "each refresh would repeat the search"

@@ -1,9 +1,9 @@
 """Setting and listing external secrets."""
 
 import pytest
-from sample_workers import join
 
 from croncord.domain.auth.secret_reference import parse_reference
+from tests.support.backend.workers import join
 
 PATH = "/api/v1/secrets/TOKEN"
 REFERENCE = "vault:secret/data/shop/db#password"
@@ -64,35 +64,35 @@ def test_invalid_reference_is_explained_but_not_quoted(text, advice):
     "body",
     [{"from": "hunter2"}, {"from": ""}, {"from": 1}, {"from": REFERENCE, "value": "hunter2"}],
 )
-async def test_invalid_source_is_rejected(door, body):
-    status, problem = await door.problem("PUT", PATH, json=body)
+async def test_invalid_source_is_rejected(api, body):
+    status, problem = await api.problem("PUT", PATH, json=body)
     assert (status, [it["field"] for it in problem["errors"]]) == (422, ["from"])
     assert "hunter2" not in str(problem)
 
 
-async def test_switching_the_source_keeps_only_the_tags(door):
-    secrets = door.office.replica.state.secrets
-    await door.ask("PUT", PATH, json={"value": "hunter2", "tags": ["a"]})
-    view = await (await door.ask("PUT", PATH, json={"from": REFERENCE})).json()
+async def test_switching_the_source_keeps_only_the_tags(api):
+    secrets = api.backend.replica.state.secrets
+    await api.ask("PUT", PATH, json={"value": "hunter2", "tags": ["a"]})
+    view = await (await api.ask("PUT", PATH, json={"from": REFERENCE})).json()
     assert (view["source"], view["from"], view["tags"]) == ("vault", REFERENCE, ["a"])
     assert (secrets["TOKEN"].sealed, secrets["TOKEN"].key_id) == (b"", "")
-    view = await (await door.ask("PUT", PATH, json={"value": "hunter2"})).json()
+    view = await (await api.ask("PUT", PATH, json={"value": "hunter2"})).json()
     assert not {"source", "from", "warning"} & set(view)
     assert (secrets["TOKEN"].reference, view["tags"]) == ("", ["a"])
 
 
-async def test_only_admins_see_the_reference(door):
-    await door.ask("PUT", PATH, json={"from": REFERENCE})
-    (listed,) = (await door.get("/api/v1/secrets", role="operator"))["items"]
+async def test_only_admins_see_the_reference(api):
+    await api.ask("PUT", PATH, json={"from": REFERENCE})
+    (listed,) = (await api.get("/api/v1/secrets", role="operator"))["items"]
     assert listed["source"] == "vault"
     assert "shop" not in str(listed)
-    assert f"for all jobs, from {REFERENCE}" in str(await door.get("/api/v1/audit"))
-    assert "shop" not in await (await door.ask("GET", "/api/v1/audit", role="operator")).text()
+    assert f"for all jobs, from {REFERENCE}" in str(await api.get("/api/v1/audit"))
+    assert "shop" not in await (await api.ask("GET", "/api/v1/audit", role="operator")).text()
 
 
-async def test_reseal_ignores_external_secrets(door):
-    await door.ask("PUT", PATH, json={"from": REFERENCE})
-    report = await (await door.ask("POST", "/api/v1/secrets:reseal", json={})).json()
+async def test_reseal_ignores_external_secrets(api):
+    await api.ask("PUT", PATH, json={"from": REFERENCE})
+    report = await (await api.ask("POST", "/api/v1/secrets:reseal", json={})).json()
     assert (report["resealed"], report["current"], report["unreadable"]) == (0, 0, [])
 
 
@@ -103,13 +103,13 @@ def test_cli_warns_if_no_node_has_the_store(croncord):
     assert croncord("secret", "check", "TOKEN")[0] == 1
 
 
-async def test_report_of_a_worker_advises_a_change_in_the_store(door):
-    office = door.office
-    await join(office, "w1")
-    await door.ask("PUT", PATH, json={"value": "hunter2"})
-    await office.job(secrets=["TOKEN"])
-    await office.launch((await office.run()).id, node="w1")
-    await door.ask("PUT", PATH, json={"from": REFERENCE})
-    revoke, change = (await door.get("/api/v1/nodes/w1/secrets"))["next_steps"]
+async def test_report_of_a_worker_advises_a_change_in_the_store(api):
+    backend = api.backend
+    await join(backend, "w1")
+    await api.ask("PUT", PATH, json={"value": "hunter2"})
+    await backend.job(secrets=["TOKEN"])
+    await backend.launch((await backend.run()).id, node="w1")
+    await api.ask("PUT", PATH, json={"from": REFERENCE})
+    revoke, change = (await api.get("/api/v1/nodes/w1/secrets"))["next_steps"]
     assert "credentials for Vault" in revoke
     assert "in their store" in change

@@ -1,11 +1,11 @@
 """Secrets: they go in and never come out."""
 
 import pytest
-from sample_services import ADMIN
-from test_reach import introduce
 
 from croncord.node.vault import SecretVault
 from croncord.operations import Input
+from tests.support.backend.services import ADMIN
+from tests.unit.web.test_permissions import introduce
 
 VALUE = "s3cr3t-value"
 PATH = "/api/v1/secrets/TOKEN"
@@ -13,10 +13,10 @@ JOB = {"name": "backup", "script": "true\n", "secrets": ["TOKEN"]}
 
 
 @pytest.fixture
-async def kept(door):
-    answer = await door.ask("PUT", PATH, json={"value": VALUE})
+async def kept(api):
+    answer = await api.ask("PUT", PATH, json={"value": VALUE})
     assert answer.status == 200
-    return door
+    return api
 
 
 async def test_a_secret_is_set_listed_by_name_replaced_and_deleted(kept):
@@ -39,7 +39,7 @@ async def test_the_value_is_nowhere_in_what_is_agreed_logged_or_told(kept, caplo
     caplog.set_level("DEBUG")
     await kept.ask("PUT", PATH, json={"value": VALUE})
     await kept.ask("POST", "/api/v1/jobs", json=JOB)
-    state = kept.office.replica.state
+    state = kept.backend.replica.state
     assert VALUE not in str(state.secrets.copy_entries())
     assert VALUE.encode() not in state.secrets["TOKEN"].sealed
     for path in ("/secrets", "/audit", "/jobs/backup", "/jobs/backup/versions", "/cluster"):
@@ -69,14 +69,14 @@ async def test_only_admins_set_and_delete(kept):
         ("CRONCORD_X", {"value": VALUE}, "name"),
     ],
 )
-async def test_a_wrong_secret_is_refused_with_the_field(door, name, body, field):
-    fields = await door.wrong_fields("PUT", f"/api/v1/secrets/{name}", json=body)
+async def test_a_wrong_secret_is_refused_with_the_field(api, name, body, field):
+    fields = await api.wrong_fields("PUT", f"/api/v1/secrets/{name}", json=body)
     assert fields == [field]
 
 
-async def test_a_job_that_names_an_unknown_secret_is_refused(door):
-    assert await door.wrong_fields("POST", "/api/v1/jobs", json=JOB) == ["secrets"]
-    report = await (await door.ask("POST", "/api/v1/jobs:validate", json=JOB)).json()
+async def test_a_job_that_names_an_unknown_secret_is_refused(api):
+    assert await api.wrong_fields("POST", "/api/v1/jobs", json=JOB) == ["secrets"]
+    report = await (await api.ask("POST", "/api/v1/jobs:validate", json=JOB)).json()
     assert report["errors"] == [{"field": "secrets", "message": "no secret is named 'TOKEN'"}]
 
 
@@ -117,6 +117,6 @@ async def test_a_team_cannot_reach_for_another_team_s_secret(kept):
 
 async def test_a_secret_sealed_under_another_key_is_told_as_such(kept):
 
-    kept.office.secrets._vault = SecretVault(b"a new cluster secret")
-    (listed,) = (await kept.office.secrets.list_secrets(ADMIN, Input())).items
+    kept.backend.secrets._vault = SecretVault(b"a new cluster secret")
+    (listed,) = (await kept.backend.secrets.list_secrets(ADMIN, Input())).items
     assert not listed.is_readable

@@ -5,10 +5,6 @@ from contextlib import suppress
 
 import msgspec
 import pytest
-import sample_workers
-from builders import NOON
-from sample_services import ADMIN, OPERATOR
-from waiting import eventually
 
 from croncord.domain.calendar_model import CalendarSource, CalendarSpec
 from croncord.domain.notifications.model import (
@@ -25,6 +21,10 @@ from croncord.features.secrets.service import SecretService
 from croncord.node.vault import SecretVault
 from croncord.state.calendars import PutCalendar
 from croncord.state.secrets import Reseal, Resealed, sealed_values
+from tests.support.backend.services import ADMIN, OPERATOR
+from tests.support.backend.workers import BACKEND_SECRET, join
+from tests.support.builders import NOON
+from tests.support.waiting import eventually
 
 OLD, NEW = b"the secret of before", b"the secret of now"
 URL = "https://hooks.example.com/x"
@@ -32,20 +32,20 @@ BOTH = SecretVault(NEW, accepted=(OLD,))
 
 
 @pytest.fixture
-async def kept(office, monkeypatch):
+async def kept(backend, monkeypatch):
     """Services that sealed one value of each kind with the old secret."""
     old = SecretVault(OLD)
-    for service in (office.secrets, office.notification_service):
+    for service in (backend.secrets, backend.notification_service):
         monkeypatch.setattr(service, "_vault", old)
-    await office.secrets.put(
+    await backend.secrets.put(
         ADMIN, SecretDefinition(secret="TOKEN", body={"value": "a value", "tags": ["a"]})
     )
-    await office.notification_service.put_channel(
+    await backend.notification_service.put_channel(
         ADMIN, ChannelDefinition(channel="chat", body={"kind": "webhook", "url": URL})
     )
     smtp = {"host": "mail.example.com", "sender": "a@example.com", "username": "a"}
     settings = {"smtp": smtp | {"password": "pass"}, "heartbeat": {"url": URL}}
-    await office.notification_service.put_settings(ADMIN, settings)
+    await backend.notification_service.put_settings(ADMIN, settings)
     source = CalendarSource(
         shown="",
         sealed=old.seal(f"{CALENDAR_SEAL}freeze", URL),
@@ -54,12 +54,12 @@ async def kept(office, monkeypatch):
         next_at=NOON,
     )
     freeze = CalendarSpec(name="freeze")
-    await office.replica.propose(PutCalendar(at=NOON, calendar=freeze, source=source))
-    return office
+    await backend.replica.propose(PutCalendar(at=NOON, calendar=freeze, source=source))
+    return backend
 
 
-def state_client(office):
-    return office.secrets._state_client
+def state_client(backend):
+    return backend.secrets._state_client
 
 
 async def test_everything_is_sealed_anew_and_opens_without_the_old_secret(kept):
@@ -115,12 +115,12 @@ async def test_only_admins_reseal(kept):
         await reseal(state_client(kept), BOTH, OPERATOR)
 
 
-async def test_the_leader_re_encrypts_worker_keys_by_itself(office):
-    await sample_workers.join(office, "w1")
-    state = office.replica.state
+async def test_the_leader_re_encrypts_worker_keys_by_itself(backend):
+    await join(backend, "w1")
+    state = backend.replica.state
     (before,) = sealed_values(state)
-    vault = SecretVault(NEW, accepted=(sample_workers.OFFICE_SECRET,))
-    task = asyncio.create_task(WorkerKeyRotation(state_client(office), vault).run())
+    vault = SecretVault(NEW, accepted=(BACKEND_SECRET,))
+    task = asyncio.create_task(WorkerKeyRotation(state_client(backend), vault).run())
     await eventually(lambda: state.workers["w1"].current.key_id == vault.key_id)
     task.cancel()
     with suppress(asyncio.CancelledError):

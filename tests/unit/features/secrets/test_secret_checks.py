@@ -4,23 +4,23 @@ import asyncio
 
 import msgspec
 import pytest
-from builders import node, vitals
-from sample_services import ADMIN
-from waiting import eventually
-from worker_site import ME, Site
 
 from croncord.errors import NotFound, Unreachable
 from croncord.features.secrets import checks
 from croncord.features.secrets.operations import SecretCheck, SecretCheckBody, SecretDefinition
 from croncord.node.vault import SecretVault
 from croncord.protocol.vitals import NodeReport
+from tests.support.backend.member_and_worker import ME, Site
+from tests.support.backend.services import ADMIN
+from tests.support.builders import node, vitals
+from tests.support.waiting import eventually
 
 
 class Members:
     """Stands in for the other members, and records the nodes that they are asked about."""
 
-    def __init__(self, office):
-        self.office = office
+    def __init__(self, backend):
+        self.backend = backend
         self.asked, self.errors = [], {}
         self.responds = asyncio.Event()
         self.responds.set()
@@ -32,26 +32,26 @@ class Members:
             raise self.errors[request.node]
 
     def add_worker(self, name, level=4, **fields):
-        office = self.office
-        office.replica.state.nodes[name] = node(
+        backend = self.backend
+        backend.replica.state.nodes[name] = node(
             name, role="worker", level=level, capabilities=("vault",), **fields
         )
-        own = msgspec.structs.replace(vitals(name, office.clock.now()), member="n2")
-        office.node_reports += (NodeReport(vitals=own, age_seconds=0, clock_offset_ms=0),)
+        own = msgspec.structs.replace(vitals(name, backend.clock.now()), member="n2")
+        backend.node_reports += (NodeReport(vitals=own, age_seconds=0, clock_offset_ms=0),)
 
     async def check(self, name=""):
         request = SecretCheck(secret="DB", body=SecretCheckBody(node=name))
-        report = await self.office.secrets.check(ADMIN, request)
+        report = await self.backend.secrets.check(ADMIN, request)
         return report.ok, {it.node: it.status for it in report.nodes if it.node.startswith("w")}
 
 
 @pytest.fixture
-async def members(office):
-    office.services.peers = Members(office)
-    office.replica.state.nodes["n2"] = node("n2")
+async def members(backend):
+    backend.services.peers = Members(backend)
+    backend.replica.state.nodes["n2"] = node("n2")
     body = {"from": "vault:kv/db#password", "tags": ["a"]}
-    await office.secrets.put(ADMIN, SecretDefinition(secret="DB", body=body))
-    return office.services.peers
+    await backend.secrets.put(ADMIN, SecretDefinition(secret="DB", body=body))
+    return backend.services.peers
 
 
 async def test_worker_of_another_team_is_never_asked(members):
@@ -62,12 +62,12 @@ async def test_worker_of_another_team_is_never_asked(members):
     assert members.asked == ["wa"]
 
 
-async def test_jobs_select_the_nodes_and_each_needs_a_configured_one(members, office):
+async def test_jobs_select_the_nodes_and_each_needs_a_configured_one(members, backend):
     members.add_worker("w1")
     members.add_worker("w2")
-    await office.job("one", tags=["a"], secrets=["DB"], target={"nodes": ["w1"]})
+    await backend.job("one", tags=["a"], secrets=["DB"], target={"nodes": ["w1"]})
     assert await members.check() == (True, {"w1": "ok"})
-    await office.job("two", tags=["a"], secrets=["DB"], target={"nodes": ["n1"]})
+    await backend.job("two", tags=["a"], secrets=["DB"], target={"nodes": ["n1"]})
     assert await members.check() == (False, {"w1": "ok"})
     assert await members.check("w2") == (True, {"w2": "ok"})
 
@@ -81,12 +81,12 @@ async def test_jobs_select_the_nodes_and_each_needs_a_configured_one(members, of
     ],
 )
 async def test_setting_a_reference_names_the_jobs_that_lose_nodes(
-    members, office, only_for, every_node, warning
+    members, backend, only_for, every_node, warning
 ):
     members.add_worker("w1", only_for=(only_for,))
-    await office.job("one", tags=["a"], secrets=["DB"], target={"every_node": every_node})
+    await backend.job("one", tags=["a"], secrets=["DB"], target={"every_node": every_node})
     definition = SecretDefinition(secret="DB", body={"from": "vault:kv/db#new"})
-    assert (await office.secrets.put(ADMIN, definition)).warning == warning
+    assert (await backend.secrets.put(ADMIN, definition)).warning == warning
 
 
 @pytest.mark.parametrize("error", [None, Unreachable("no route"), NotFound("older release")])
@@ -98,13 +98,13 @@ async def test_node_without_a_result_fails_the_check(members, error):
 
 
 async def test_stored_secret_fails_with_another_key_and_is_unknown_on_an_old_worker(
-    members, office
+    members, backend
 ):
     members.add_worker("w1", level=3)
-    await office.secrets.put(ADMIN, SecretDefinition(secret="DB", body={"value": "hunter2"}))
-    office.services.vault = SecretVault(b"another cluster secret")
-    office.services.secret_stores = office.services.workers = object()
-    report = await office.secrets.check(ADMIN, SecretCheck(secret="DB"))
+    await backend.secrets.put(ADMIN, SecretDefinition(secret="DB", body={"value": "hunter2"}))
+    backend.services.vault = SecretVault(b"another cluster secret")
+    backend.services.secret_stores = backend.services.workers = object()
+    report = await backend.secrets.check(ADMIN, SecretCheck(secret="DB"))
     assert [(it.node, it.status) for it in report.nodes[:2]] == [
         ("n1", "failed"),
         ("w1", "unknown"),

@@ -12,13 +12,21 @@ from pathlib import Path
 
 import psutil
 import pytest
-from git_servers import COMMITTED_AT, HOST, PASSWORD, Repository, https_server, new_key, sshd
-from outbound_proxy import BLOCKED_HOST, tinyproxy
-from waiting import HANG_SECONDS, wait_until
 
 from croncord.features.sources.git import GitCache, GitError, Limits, Remote
 from croncord.jobfiles.reader import FileError
 from croncord.net.proxies import PROXY_VARIABLES
+from tests.support.servers.git_servers import (
+    COMMITTED_AT,
+    HOST,
+    PASSWORD,
+    Repository,
+    https_server,
+    new_key,
+    sshd,
+)
+from tests.support.servers.outbound_proxy import BLOCKED_HOST, tinyproxy
+from tests.support.waiting import HANG_SECONDS, wait_until
 
 JOBS = {"jobs/a.toml": b"first\r\n", "jobs/sub dir/é.toml": b""}
 NOISE = random.Random(1).randbytes(2**19)

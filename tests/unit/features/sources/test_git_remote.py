@@ -1,7 +1,6 @@
 """Validation of repository URLs, branches, paths and credentials."""
 
 import pytest
-from git_servers import new_key
 
 from croncord.errors import Invalid
 from croncord.features.sources.git_remote import (
@@ -11,6 +10,7 @@ from croncord.features.sources.git_remote import (
     checked_remote,
     parse_repository,
 )
+from tests.support.servers.git_servers import new_key
 
 SSH = {"repository": "git@host:shop", "known_hosts": "host ssh-ed25519 AAAAC3"}
 INVALID = {

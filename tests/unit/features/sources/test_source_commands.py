@@ -4,17 +4,17 @@ import json
 import sys
 
 import pytest
-from git_servers import PASSWORD, https_server, new_key
-from git_source import GitSource
-from waiting import eventually
 
 from croncord.features.sources.git_programs import ProgramCheck
 from croncord.state.sources.table import SOURCES
+from tests.support.backend.git_source import GitSource
+from tests.support.servers.git_servers import PASSWORD, https_server, new_key
+from tests.support.waiting import eventually
 
 
 @pytest.fixture
 def shop(node):
-    return GitSource(node.office)
+    return GitSource(node.backend)
 
 
 @pytest.fixture
@@ -99,18 +99,20 @@ def test_sync_succeeds_only_if_the_commit_is_applied(croncord, node, shop):
     assert source["committed_at"] == "2026-03-01T12:00:00.000Z"
 
 
-async def test_voter_reports_only_the_missing_programs_that_it_needs(office, tmp_path, monkeypatch):
-    check = ProgramCheck(office.replica)
+async def test_voter_reports_only_the_missing_programs_that_it_needs(
+    backend, tmp_path, monkeypatch
+):
+    check = ProgramCheck(backend.replica)
 
     def missing():
-        assert not list(ProgramCheck(office.replica).checks())
+        assert not list(ProgramCheck(backend.replica).checks())
         with monkeypatch.context() as bare_host:
             bare_host.setenv("PATH", str(tmp_path))
             bare_host.setitem(sys.modules, "yaml", None)
             return [it.message.split()[0] for it in check.checks()]
 
     assert missing() == []
-    shop = await GitSource(office).create()
+    shop = await GitSource(backend).create()
     await shop.sync()
     assert missing() == ["git"]
     shop.repository.commit({"jobs/a.yaml": "name: a\nscript: date\n"})

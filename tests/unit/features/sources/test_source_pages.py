@@ -3,23 +3,24 @@
 import json
 
 import pytest
-from git_source import GitSource
-from page_visitor import check_html, visiting
-from sample_services import ADMIN
+
+from tests.support.backend.git_source import GitSource
+from tests.support.backend.services import ADMIN
+from tests.support.web.page_client import check_html, open_pages
 
 FIELDS = {"source": "shop", "branch": "main", "every_seconds": "5m", "prune_limit": "3"}
 
 
 @pytest.fixture
-async def visitor(office):
-    async with visiting(office) as visitor:
-        await visitor.sign_in("admin")
-        yield visitor
+async def page_client(backend):
+    async with open_pages(backend) as page_client:
+        await page_client.sign_in("admin")
+        yield page_client
 
 
 @pytest.fixture
-async def shop(office):
-    source = await GitSource(office).create(prune=True, prune_limit=0, manual=True)
+async def shop(backend):
+    source = await GitSource(backend).create(prune=True, prune_limit=0, manual=True)
     await source.sync()
     return source
 
@@ -33,34 +34,36 @@ async def shop(office):
         ({"source": "new", "prune_limit": "-1"}, 422, "limit: must be"),
     ],
 )
-async def test_rejected_form_does_not_return_credentials(visitor, shop, fields, status, message):
+async def test_rejected_form_does_not_return_credentials(
+    page_client, shop, fields, status, message
+):
     secrets = {
         "repository": "https://a:hunter2@127.0.0.1/x",
         "password": "hunter2",
         "ssh_key": "hunter2",
     }
-    response = await visitor.post("/new-source", FIELDS | secrets | fields)
+    response = await page_client.post("/new-source", FIELDS | secrets | fields)
     page = await response.text()
     assert (response.status, message in page, "hunter2" in page) == (status, True, False)
     assert (await shop.show()).state == "synced"
 
 
-async def test_confirmation_applies_only_the_commit_that_was_shown(visitor, shop, office):
+async def test_confirmation_applies_only_the_commit_that_was_shown(page_client, shop, backend):
     shown = shop.push(report=None, other="")
     await shop.poll()
-    page = await visitor.text("/sources/shop")
+    page = await page_client.text("/sources/shop")
     assert f'name="expect_commit" value="{shown}"' in page
     assert page.index("- delete report") < page.index("+ create other")
     newer = shop.push(third="")
     for commit, status in (("x" * 100, 422), (shown, 409), (newer, 303)):
-        assert office.replica.state.job_named("report")
+        assert backend.replica.state.job_named("report")
         fields = {"allow_deletes": "yes", "expect_commit": commit}
-        assert (await visitor.post("/sources/shop/sync", fields)).status == status
-    assert not office.replica.state.job_named("report")
+        assert (await page_client.post("/sources/shop/sync", fields)).status == status
+    assert not backend.replica.state.job_named("report")
 
 
 @pytest.mark.heavy
-async def test_page_stays_small_with_1000_jobs(visitor, shop):
+async def test_page_stays_small_with_1000_jobs(page_client, shop):
     def push(script, invalid=0):
         jobs = [
             {"name": f"{n:060}", "script": script, "secrets": ["GONE"] if n < invalid else []}
@@ -72,22 +75,22 @@ async def test_page_stays_small_with_1000_jobs(visitor, shop):
     await shop.sync()
     push("echo '<blink>'\n" * 20, invalid=500)
     await shop.poll()
-    page = await visitor.text("/sources/shop")
+    page = await page_client.text("/sources/shop")
     check_html(page)
     assert len(page.encode()) < 150_000
     for text in ("jobs/all.json:6", "more errors", "more changes", "&lt;blink&gt;"):
         assert text in page
 
 
-async def test_job_deleted_with_an_override_is_listed_without_a_link(visitor, shop, office):
-    await office.services.jobs.delete(ADMIN.overriding("outage"), "report")
-    assert "report (deleted)</td>" in await visitor.text("/sources/shop")
+async def test_job_deleted_with_an_override_is_listed_without_a_link(page_client, shop, backend):
+    await backend.services.jobs.delete(ADMIN.overriding("outage"), "report")
+    assert "report (deleted)</td>" in await page_client.text("/sources/shop")
 
 
-async def test_pages_are_for_admins(visitor, shop):
-    await visitor.sign_in("operator")
+async def test_pages_are_for_admins(page_client, shop):
+    await page_client.sign_in("operator")
     for path in ("/sources", "/new-source", "/sources/shop", "/sources/shop/edit"):
-        assert (await visitor.get(path)).status == 403
+        assert (await page_client.get(path)).status == 403
     for path in ("/new-source", *(f"/sources/shop/{it}" for it in ("edit", "sync", "delete"))):
-        response = await visitor.post(path, FIELDS | {"repository": shop.repository.url})
+        response = await page_client.post(path, FIELDS | {"repository": shop.repository.url})
         assert response.status == 403

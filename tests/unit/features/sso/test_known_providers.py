@@ -5,7 +5,10 @@ from contextlib import nullcontext
 
 import jwt
 import pytest
-from oidc_provider import (
+
+from croncord.errors import Unauthenticated
+from croncord.features.sso.id_token import read_id_token
+from tests.support.servers.oidc_provider import (
     CLIENT,
     CLIENT_SECRET,
     KNOWN_PROVIDERS,
@@ -15,10 +18,7 @@ from oidc_provider import (
     entra_with_many_groups,
     signed,
 )
-from test_provider_sign_in import come_in, users, visiting_staff
-
-from croncord.errors import Unauthenticated
-from croncord.features.sso.id_token import read_id_token
+from tests.unit.features.sso.test_provider_sign_in import come_in, open_pages_with_sso, users
 
 
 @pytest.fixture
@@ -30,34 +30,34 @@ async def company():
 @pytest.mark.parametrize("provider", KNOWN_PROVIDERS, ids=lambda provider: provider.__name__)
 async def test_who_is_in_the_group_gets_its_role(company, provider):
     settings = provider(company)
-    async with visiting_staff(company, oidc_issuer=company.issuer, **settings) as visitor:
-        status, page = await come_in(visitor)
+    async with open_pages_with_sso(company, oidc_issuer=company.issuer, **settings) as page_client:
+        status, page = await come_in(page_client)
         assert status == 200, page
-        assert [role for role, _ in users(visitor).values()] == ["operator"]
+        assert [role for role, _ in users(page_client).values()] == ["operator"]
 
 
 @pytest.mark.parametrize("default", ["none", "viewer"])
 async def test_groups_that_cannot_be_told_give_no_smaller_role(company, default):
     settings = entra_with_many_groups(company)
     settings |= {"oidc_scope": ["openid", "profile"], "oidc_default_role": default}
-    async with visiting_staff(company, oidc_issuer=company.issuer, **settings) as visitor:
-        status, page = await come_in(visitor)
+    async with open_pages_with_sso(company, oidc_issuer=company.issuer, **settings) as page_client:
+        status, page = await come_in(page_client)
         assert (status, "more groups than" in page, "User.Read" in page) == (502, True, True)
-        assert users(visitor) == {}
+        assert users(page_client) == {}
 
 
 async def test_groups_that_nobody_asks_for_are_not_looked_up(company):
     settings = entra_with_many_groups(company)
     settings |= {"oidc_group": [], "oidc_default_role": "viewer", "oidc_scope": ["openid"]}
-    async with visiting_staff(company, oidc_issuer=company.issuer, **settings) as visitor:
-        assert (await come_in(visitor))[0] == 200
+    async with open_pages_with_sso(company, oidc_issuer=company.issuer, **settings) as page_client:
+        assert (await come_in(page_client))[0] == 200
 
 
 async def test_without_a_signing_key_it_says_to_choose_one(company):
     settings = authentik(company)
     company.sign = lambda claims: jwt.encode(claims, CLIENT_SECRET * 2, "HS256")
-    async with visiting_staff(company, oidc_issuer=company.issuer, **settings) as visitor:
-        status, page = await come_in(visitor)
+    async with open_pages_with_sso(company, oidc_issuer=company.issuer, **settings) as page_client:
+        status, page = await come_in(page_client)
         assert (status, "Configure a signing key" in page) == (401, True)
 
 

@@ -9,10 +9,6 @@ from functools import partial
 
 import pytest
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
-from oidc_provider import CLIENT, KEY, OTHER_KEY, agree_at, company_at_work, provider_for, signed
-from page_visitor import check_html, visiting
-from sample_services import ADMIN, PASSWORD, Office, fast_directory
-from test_carried_forms import JOB, fields_of
 from yarl import URL
 
 from croncord.domain.audit.entry import AuditFilter
@@ -20,6 +16,18 @@ from croncord.domain.auth.credentials import Grant
 from croncord.errors import Conflict
 from croncord.operations.auth import UserRef, UserUpdate
 from croncord.state.notifications.channels import SetPublicUrl
+from tests.support.backend.services import ADMIN, PASSWORD, Backend, fast_directory
+from tests.support.servers.oidc_provider import (
+    CLIENT,
+    KEY,
+    OTHER_KEY,
+    agree_at,
+    company_at_work,
+    provider_for,
+    signed,
+)
+from tests.support.web.page_client import check_html, open_pages
+from tests.unit.web.pages.test_forms_after_login import JOB, fields_of
 
 CALLBACK = "/login/oidc/callback"
 HOUR = 3600
@@ -32,74 +40,76 @@ async def company():
 
 
 @asynccontextmanager
-async def visiting_staff(company, **settings):
-    """Give a visitor of pages on which the company's people may sign in."""
+async def open_pages_with_sso(company, **settings):
+    """Yield a page client for a backend with single sign-on."""
     with fast_directory() as path:
-        office = await Office.open(path, provider=provider_for(company, path, **settings))
-        async with visiting(office) as visitor:
-            company.returns.add(str(visitor.client.make_url(CALLBACK)))
-            yield visitor
-        await office.close()
+        backend = await Backend.open(path, provider=provider_for(company, path, **settings))
+        async with open_pages(backend) as page_client:
+            company.returns.add(str(page_client.client.make_url(CALLBACK)))
+            yield page_client
+        await backend.close()
 
 
 @pytest.fixture
-async def visitor(company):
-    async with visiting_staff(company) as visitor:
-        yield visitor
+async def page_client(company):
+    async with open_pages_with_sso(company) as page_client:
+        yield page_client
 
 
-async def sent_back(visitor, next_path="/jobs"):
+async def sent_back(page_client, next_path="/jobs"):
     """Go to the provider, agree, and return the path with which the browser comes back."""
-    answer = await visitor.get("/login/oidc", params={"next": next_path})
+    answer = await page_client.get("/login/oidc", params={"next": next_path})
     assert answer.status == 303, await answer.text()
     return str((await agree_at(answer.headers["Location"])).relative())
 
 
-async def come_in(visitor, path=None):
+async def come_in(page_client, path=None):
     """Come back from the provider; returns status and page."""
-    answer = await visitor.get(path or await sent_back(visitor))
+    answer = await page_client.get(path or await sent_back(page_client))
     page = await answer.text()
     check_html(page)
     return answer.status, page
 
 
-def users(visitor):
-    found = visitor.office.replica.state.users.values()
+def users(page_client):
+    found = page_client.backend.replica.state.users.values()
     return {user.name: (user.role, user.grants) for user in found}
 
 
-async def test_who_agrees_at_the_provider_lands_where_they_wanted(visitor, company):
-    page = await visitor.text("/login?next=/jobs%3Fq%3Dnight")
+async def test_who_agrees_at_the_provider_lands_where_they_wanted(page_client, company):
+    page = await page_client.text("/login?next=/jobs%3Fq%3Dnight")
     assert "Sign in with Example &amp; Co" in page
     link = re.search('href="(/login/oidc[^"]*)"', page)[1]
     assert link == "/login/oidc?next=%2Fjobs%3Fq%3Dnight"
-    status, page = await come_in(visitor, await sent_back(visitor, "/jobs?q=night"))
+    status, page = await come_in(page_client, await sent_back(page_client, "/jobs?q=night"))
     assert (status, 'content="0;url=/jobs?q=night"' in page) == (200, True)
-    assert users(visitor) == {"ada": ("operator", ())}
-    assert '<strong class="wrap">ada</strong>' in await visitor.text("/jobs?q=night")
-    assert (await come_in(visitor))[0] == 200  # again, which is no change and needs no command
+    assert users(page_client) == {"ada": ("operator", ())}
+    assert '<strong class="wrap">ada</strong>' in await page_client.text("/jobs?q=night")
+    assert (await come_in(page_client))[0] == 200  # again, which is no change and needs no command
     where = AuditFilter(action="user.admit")
-    (entry,) = (await visitor.office.audit_service.page(ADMIN, where)).items
+    (entry,) = (await page_client.backend.audit_service.page(ADMIN, where)).items
     assert (entry.by, entry.subject) == ("provider:localhost", "user:ada")
     assert entry.detail == f"identity provider {company.issuer}; role operator"
 
 
-async def test_another_node_may_answer_the_way_back(visitor, company, tmp_path):
-    path = await sent_back(visitor)
-    office = visitor.office
-    again = Office(
-        office.replica,
-        office.ledger,
-        office.logs,
-        office.clock,
+async def test_another_node_may_answer_the_way_back(page_client, company, tmp_path):
+    path = await sent_back(page_client)
+    backend = page_client.backend
+    again = Backend(
+        backend.replica,
+        backend.ledger,
+        backend.logs,
+        backend.clock,
         None,
-        office.audit,
+        backend.audit,
         provider_for(company, tmp_path),
     )
-    async with visiting(again) as other:
-        jar = visitor.client.session.cookie_jar
+    async with open_pages(again) as other:
+        jar = page_client.client.session.cookie_jar
         cookies = {cookie.key: cookie.value for cookie in jar}
-        host = {"Host": f"127.0.0.1:{visitor.client.port}"}  # one name for both, as a balancer has
+        host = {
+            "Host": f"127.0.0.1:{page_client.client.port}"
+        }  # one name for both, as a balancer has
         answer = await other.get(path, cookies=cookies, headers=host)
         assert answer.status == 200, await answer.text()
 
@@ -111,91 +121,95 @@ async def test_what_somebody_may_follows_their_groups_at_each_sign_in(company):
         ("web",): ("viewer", (Grant(role="operator", tags=("shop",)),)),
         ("all",): ("viewer", ()),
     }
-    async with visiting_staff(company, oidc_group=rules) as visitor:
+    async with open_pages_with_sso(company, oidc_group=rules) as page_client:
         for groups, reach in told.items():
             company.employee["groups"] = list(groups)
-            assert (await come_in(visitor))[0] == 200
-            assert users(visitor) == {"ada": reach}
-        before = visitor.office.replica.state.digest()
+            assert (await come_in(page_client))[0] == 200
+            assert users(page_client) == {"ada": reach}
+        before = page_client.backend.replica.state.digest()
         company.employee["groups"] = ["sales"]
-        status, page = await come_in(visitor)
+        status, page = await come_in(page_client)
         assert (status, "not in any group that has a role" in page) == (403, True)
-        assert visitor.office.replica.state.digest() == before
+        assert page_client.backend.replica.state.digest() == before
 
 
-async def test_a_name_that_somebody_has_here_stays_theirs(visitor, company):
-    await visitor.office.add_user("ada", "admin")
-    status, page = await come_in(visitor)
+async def test_a_name_that_somebody_has_here_stays_theirs(page_client, company):
+    await page_client.backend.add_user("ada", "admin")
+    status, page = await come_in(page_client)
     assert (status, "belongs to another account" in page) == (409, True)
-    assert users(visitor) == {"ada": ("admin", ())}
-    await visitor.office.services.access.sign_in("ada", PASSWORD, "")
+    assert users(page_client) == {"ada": ("admin", ())}
+    await page_client.backend.services.access.sign_in("ada", PASSWORD, "")
     company.employee["preferred_username"] = "ada.l"
-    assert (await come_in(visitor))[0] == 200
+    assert (await come_in(page_client))[0] == 200
     company.employee["sub"] = "008"
-    assert (await come_in(visitor))[0] == 409, "another person whom the provider calls so"
+    assert (await come_in(page_client))[0] == 409, "another person whom the provider calls so"
     company.employee |= {"sub": "007", "preferred_username": "countess"}
-    assert (await come_in(visitor))[0] == 200, "who is called otherwise there keeps the name here"
-    assert set(users(visitor)) == {"ada", "ada.l"}
+    assert (await come_in(page_client))[0] == 200, (
+        "who is called otherwise there keeps the name here"
+    )
+    assert set(users(page_client)) == {"ada", "ada.l"}
 
 
-async def test_who_is_removed_is_out_and_comes_again_as_somebody_new(visitor):
-    users, access = visitor.office.services.users, visitor.office.services.access
-    await come_in(visitor)
-    cookie = next(c.value for c in visitor.client.session.cookie_jar)
+async def test_who_is_removed_is_out_and_comes_again_as_somebody_new(page_client):
+    users, access = page_client.backend.services.users, page_client.backend.services.access
+    await come_in(page_client)
+    cookie = next(c.value for c in page_client.client.session.cookie_jar)
     assert access.session(cookie, "").name == "user:ada"
     await users.remove_user(ADMIN, UserRef(name="ada"))
-    assert (await visitor.get("/jobs")).status == 303
-    await come_in(visitor)
-    assert (await visitor.get("/jobs")).status == 200
+    assert (await page_client.get("/jobs")).status == 303
+    await come_in(page_client)
+    assert (await page_client.get("/jobs")).status == 200
     assert access.session(cookie, "") is None, "the old session stays ended"
 
 
-async def test_who_has_no_password_here_signs_in_with_none_and_is_given_none(visitor):
-    await come_in(visitor)
-    assert (await visitor.post("/login", name="ada", password="")).status == 401
+async def test_who_has_no_password_here_signs_in_with_none_and_is_given_none(page_client):
+    await come_in(page_client)
+    assert (await page_client.post("/login", name="ada", password="")).status == 401
     with pytest.raises(Conflict, match="managed by the identity provider"):
-        await visitor.office.services.users.change_user(
+        await page_client.backend.services.users.change_user(
             ADMIN, UserUpdate(name="ada", body={"password": PASSWORD})
         )
-    assert "Change your password" not in await visitor.text("/settings")
-    await visitor.sign_in("admin")
+    assert "Change your password" not in await page_client.text("/settings")
+    await page_client.sign_in("admin")
     for path in ("/settings/users", "/settings/users/ada"):
-        page = await visitor.text(path)
+        page = await page_client.text(path)
         check_html(page)
         assert "igns in with http://localhost:" in page
 
 
-async def test_a_form_whose_session_had_ended_waits_in_its_tab(visitor):
-    await come_in(visitor)
-    await visitor.office.services.users.end_sessions(ADMIN, UserRef(name="ada"))
-    page = await (await visitor.post("/jobs/new", JOB)).text()
+async def test_a_form_whose_session_had_ended_waits_in_its_tab(page_client):
+    await come_in(page_client)
+    await page_client.backend.services.users.end_sessions(ADMIN, UserRef(name="ada"))
+    page = await (await page_client.post("/jobs/new", JOB)).text()
     check_html(page)
     assert "Sign in with Example &amp; Co in a new tab" in page
     kept = fields_of(page, "/login")
     assert ("meanwhile", "yes") in kept
-    early = await visitor.post("/login", kept)
+    early = await page_client.post("/login", kept)
     assert early.status == 401
     assert dict(fields_of(await early.text(), "/login")) == dict(kept)
-    await come_in(visitor)
-    page = await (await visitor.post("/login", kept)).text()
-    done = await visitor.client.post(
+    await come_in(page_client)
+    page = await (await page_client.post("/login", kept)).text()
+    done = await page_client.client.post(
         "/jobs/new", data=fields_of(page, "/jobs/new"), allow_redirects=False
     )
     assert done.status == 303
-    assert visitor.office.replica.state.job_named("night").updated_by == "user:ada"
+    assert page_client.backend.replica.state.job_named("night").updated_by == "user:ada"
 
 
-async def test_claims_that_the_token_lacks_are_asked_for(visitor, company):
+async def test_claims_that_the_token_lacks_are_asked_for(page_client, company):
     company.employee = {"sub": "007"}
     company.beside = {"email": "ada@example.com", "groups": "ops"}
-    assert (await come_in(visitor))[0] == 200
-    assert users(visitor) == {"ada@example.com": ("operator", ())}
+    assert (await come_in(page_client))[0] == 200
+    assert users(page_client) == {"ada@example.com": ("operator", ())}
     company.employee = {"sub": "009"}
     company.beside |= {"sub": "007"}
-    assert (await come_in(visitor))[0] == 403, "what is said of somebody else counts for nothing"
+    assert (await come_in(page_client))[0] == 403, (
+        "what is said of somebody else counts for nothing"
+    )
     company.beside = {"email": "eve@example.com", "email_verified": False, "groups": "ops"}
-    assert (await come_in(visitor))[0] == 403
-    assert set(users(visitor)) == {"ada@example.com"}
+    assert (await come_in(page_client))[0] == 403
+    assert set(users(page_client)) == {"ada@example.com"}
 
 
 # --- what lies -------------------------------------------------------------------------------------
@@ -255,61 +269,67 @@ LIES = {
 }
 
 
-async def test_a_token_that_is_not_what_it_says_changes_nothing(visitor, company):
+async def test_a_token_that_is_not_what_it_says_changes_nothing(page_client, company):
     for lie, sign in LIES.items():
         company.sign = signed
-        assert (await come_in(visitor))[0] == 200
-        visitor.client.session.cookie_jar.clear()
+        assert (await come_in(page_client))[0] == 200
+        page_client.client.session.cookie_jar.clear()
         company.sign = sign
         await _is_refused(
-            visitor, await sent_back(visitor), 401, "from the identity provider is invalid", why=lie
+            page_client,
+            await sent_back(page_client),
+            401,
+            "from the identity provider is invalid",
+            why=lie,
         )
 
 
-async def test_small_differences_of_clocks_do_no_harm(visitor, company):
+async def test_small_differences_of_clocks_do_no_harm(page_client, company):
     company.sign = aged(30)
-    assert (await come_in(visitor))[0] == 200
+    assert (await come_in(page_client))[0] == 200
     company.sign = aged(-330)
-    assert (await come_in(visitor))[0] == 200
+    assert (await come_in(page_client))[0] == 200
 
 
-async def _is_refused(visitor, path, status, words, *, why="", **options):
-    before = visitor.office.replica.state.digest()
-    answer = await visitor.get(path, **options)
+async def _is_refused(page_client, path, status, words, *, why="", **options):
+    before = page_client.backend.replica.state.digest()
+    answer = await page_client.get(path, **options)
     page = await answer.text()
     assert (answer.status, words in page) == (status, True), (why, page)
-    assert visitor.office.replica.state.digest() == before, why
-    assert (await visitor.get("/jobs")).status == 303, "nobody is signed in"
+    assert page_client.backend.replica.state.digest() == before, why
+    assert (await page_client.get("/jobs")).status == 303, "nobody is signed in"
 
 
-async def test_an_answer_counts_once_and_in_the_browser_that_asked(visitor, company):
+async def test_an_answer_counts_once_and_in_the_browser_that_asked(page_client, company):
     strange = "started in another browser"
-    path = await sent_back(visitor)
-    await _is_refused(visitor, path.replace("state=", "state=x"), 401, strange)
-    await _is_refused(visitor, path, 401, strange)  # the auth_request is over
-    theirs = await sent_back(visitor)
-    visitor.client.session.cookie_jar.clear()
-    await _is_refused(visitor, theirs, 401, strange)
-    await sent_back(visitor)
-    await _is_refused(visitor, theirs, 401, strange)
-    own = await sent_back(visitor)
-    kept = {cookie.key: cookie.value for cookie in visitor.client.session.cookie_jar}
-    assert (await come_in(visitor, own))[0] == 200
-    visitor.client.session.cookie_jar.clear()
-    await _is_refused(visitor, own, 502, "invalid_grant", cookies=kept)
+    path = await sent_back(page_client)
+    await _is_refused(page_client, path.replace("state=", "state=x"), 401, strange)
+    await _is_refused(page_client, path, 401, strange)  # the auth_request is over
+    theirs = await sent_back(page_client)
+    page_client.client.session.cookie_jar.clear()
+    await _is_refused(page_client, theirs, 401, strange)
+    await sent_back(page_client)
+    await _is_refused(page_client, theirs, 401, strange)
+    own = await sent_back(page_client)
+    kept = {cookie.key: cookie.value for cookie in page_client.client.session.cookie_jar}
+    assert (await come_in(page_client, own))[0] == 200
+    page_client.client.session.cookie_jar.clear()
+    await _is_refused(page_client, own, 502, "invalid_grant", cookies=kept)
 
 
-async def test_a_provider_that_says_no_is_quoted_and_nobody_else_can_write_on_the_page(visitor):
+async def test_a_provider_that_says_no_is_quoted_and_nobody_else_can_write_on_the_page(page_client):
     said = "Example &amp; Co denied the sign-in"
-    await _is_refused(visitor, f"{CALLBACK}?error=access_denied", 401, f"{said}: access_denied.")
-    await _is_refused(visitor, f"{CALLBACK}?error=Call+0123+now", 401, f"{said}.")
+    await _is_refused(
+        page_client, f"{CALLBACK}?error=access_denied", 401, f"{said}: access_denied."
+    )
+    await _is_refused(page_client, f"{CALLBACK}?error=Call+0123+now", 401, f"{said}.")
 
 
-async def test_nobody_is_sent_to_a_foreign_site(visitor):
-    answer = await visitor.get("/login/oidc", headers={"Host": "evil.example"})
+async def test_nobody_is_sent_to_a_foreign_site(page_client):
+    answer = await page_client.get("/login/oidc", headers={"Host": "evil.example"})
     assert answer.status == 421
     for target in ("https://evil.example", "//evil.example", "/\\evil.example", "/" + "a" * 4000):
-        _, page = await come_in(visitor, await sent_back(visitor, target))
+        _, page = await come_in(page_client, await sent_back(page_client, target))
         assert 'content="0;url=/"' in page
 
 
@@ -324,35 +344,35 @@ async def test_nobody_is_sent_to_a_foreign_site(visitor):
     ],
 )
 async def test_a_provider_that_is_not_as_it_should_be_is_told_and_passwords_still_work(
-    visitor, company, described, words
+    page_client, company, described, words
 ):
     company.described = described
-    answer = await visitor.get("/login/oidc")
+    answer = await page_client.get("/login/oidc")
     if answer.status == 303:
-        answer = await visitor.get(str((await agree_at(answer.headers["Location"])).relative()))
+        answer = await page_client.get(str((await agree_at(answer.headers["Location"])).relative()))
     page = await answer.text()
     assert (answer.status, words in page) == (502, True), page
     assert "sign in with a password" in page
-    await visitor.sign_in("viewer")
+    await page_client.sign_in("viewer")
 
 
-async def test_guessing_codes_is_slowed_down(visitor):
-    path = re.sub("code=[^&]+", "code=guess", await sent_back(visitor))
-    kept = {cookie.key: cookie.value for cookie in visitor.client.session.cookie_jar}
-    answers = [(await visitor.get(path, cookies=kept)).status for _ in range(7)]
+async def test_guessing_codes_is_slowed_down(page_client):
+    path = re.sub("code=[^&]+", "code=guess", await sent_back(page_client))
+    kept = {cookie.key: cookie.value for cookie in page_client.client.session.cookie_jar}
+    answers = [(await page_client.get(path, cookies=kept)).status for _ in range(7)]
     assert answers == [502] * 5 + [429] * 2
 
 
-async def test_without_a_provider_there_is_no_button_and_no_way(office):
-    async with visiting(office) as visitor:
-        assert "/login/oidc" not in await visitor.text("/login")
-        assert (await visitor.get("/login/oidc")).status == 404
-        assert (await visitor.get(CALLBACK)).status == 404
+async def test_without_a_provider_there_is_no_button_and_no_way(backend):
+    async with open_pages(backend) as page_client:
+        assert "/login/oidc" not in await page_client.text("/login")
+        assert (await page_client.get("/login/oidc")).status == 404
+        assert (await page_client.get(CALLBACK)).status == 404
 
 
-async def test_the_provider_sends_people_back_to_the_public_address(visitor):
+async def test_the_provider_sends_people_back_to_the_public_address(page_client):
     url = "https://cron.example/tools/cron"
-    await visitor.office.do(SetPublicUrl(at=visitor.office.clock.now(), url=url))
-    answer = await visitor.get("/login/oidc", headers={"Host": "cron.example"})
+    await page_client.backend.do(SetPublicUrl(at=page_client.backend.clock.now(), url=url))
+    answer = await page_client.get("/login/oidc", headers={"Host": "cron.example"})
     assert URL(answer.headers["Location"]).query["redirect_uri"] == url + CALLBACK
     assert "; Path=/tools/cron; SameSite=Lax; Secure" in answer.headers["Set-Cookie"]

@@ -3,26 +3,26 @@
 from datetime import date, datetime, timedelta
 
 import pytest
-from builders import NOON
-from planned_office import planned_office
-from sample_services import ADMIN
 
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.business_date import business_date, day_start
 from croncord.errors import Conflict, Invalid
 from croncord.features.backfills.service import BackfillService
+from tests.support.backend.planner import planned_office
+from tests.support.backend.services import ADMIN
+from tests.support.builders import NOON
 
 TODAY, DAY = NOON.date(), timedelta(days=1)
 
 
 @pytest.fixture
-async def office():
+async def backend():
     async with planned_office() as it:
         yield it
 
 
-def dates(office, name):
-    return [run.business_date for run in office.runs(name)]
+def dates(backend, name):
+    return [run.business_date for run in backend.runs(name)]
 
 
 @pytest.mark.parametrize(
@@ -46,60 +46,60 @@ def test_the_date_changes_once_also_across_clock_changes(zone, starts_at, day, i
 
 
 @pytest.mark.parametrize("text", ["", "24:00", "5", "05:00:00", "05:00\n"])
-async def test_an_invalid_start_of_day_is_refused(office, text):
+async def test_an_invalid_start_of_day_is_refused(backend, text):
     with pytest.raises(Invalid, match="day_starts_at"):
-        await office.job("a", day_starts_at=text)
+        await backend.job("a", day_starts_at=text)
 
 
 @pytest.mark.parametrize("text", ["2027-02-30", "20270131", "0001-01-01", "today"])
-async def test_an_invalid_date_is_refused(office, text):
-    await office.job("a")
+async def test_an_invalid_date_is_refused(backend, text):
+    await backend.job("a")
     with pytest.raises(Invalid, match="business_date"):
-        await office.start("a", business_date=text)
+        await backend.start("a", business_date=text)
 
 
-async def test_schedules_backfills_and_delayed_runs_use_their_own_time(office):
-    await office.job("a", schedule="0 13 * * *", day_starts_at="14:00")
-    await office.wait(3600)
-    await office.start("a", at=f"{TODAY + DAY}T14:00")
-    await office.wait(1)
-    backfills = office.services.get(BackfillService)
+async def test_schedules_backfills_and_delayed_runs_use_their_own_time(backend):
+    await backend.job("a", schedule="0 13 * * *", day_starts_at="14:00")
+    await backend.wait(3600)
+    await backend.start("a", at=f"{TODAY + DAY}T14:00")
+    await backend.wait(1)
+    backfills = backend.services.get(BackfillService)
     await backfills.start(ADMIN, "a", since=NOON - 2 * DAY, until=NOON)
-    assert dates(office, "a") == [TODAY + it * DAY for it in (-1, 1, -3, -2)]
+    assert dates(backend, "a") == [TODAY + it * DAY for it in (-1, 1, -3, -2)]
 
 
-async def test_steps_joins_resumes_and_reruns_keep_the_date(office):
-    await office.job("a")
-    await office.job("b", after=["a"], timezone="Pacific/Auckland")
-    await office.job("join", after=["a", "b"], after_mode="all")
-    first = await office.start("a", business_date="2024-02-29")
-    await office.end("a")
-    failed = await office.end("b", "failed")
-    reruns = office.services.reruns
+async def test_steps_joins_resumes_and_reruns_keep_the_date(backend):
+    await backend.job("a")
+    await backend.job("b", after=["a"], timezone="Pacific/Auckland")
+    await backend.job("join", after=["a", "b"], after_mode="all")
+    first = await backend.start("a", business_date="2024-02-29")
+    await backend.end("a")
+    failed = await backend.end("b", "failed")
+    reruns = backend.services.reruns
     for repeat, run_id in ((reruns.resume, failed.id), (reruns.rerun, first)):
         await repeat(ADMIN, run_id)
-        await office.schedule()
-        await office.end_all()
-    assert dates(office, "b") == dates(office, "join") == [date(2024, 2, 29)] * 3
+        await backend.schedule()
+        await backend.end_all()
+    assert dates(backend, "b") == dates(backend, "join") == [date(2024, 2, 29)] * 3
 
 
-async def test_an_idempotency_key_covers_the_date(office):
-    await office.job("a")
-    await office.start("a", business_date="2024-02-29", idempotency_key="k")
+async def test_an_idempotency_key_covers_the_date(backend):
+    await backend.job("a")
+    await backend.start("a", business_date="2024-02-29", idempotency_key="k")
     with pytest.raises(Invalid):
-        await office.start("a", business_date="2024-03-01", idempotency_key="k")
+        await backend.start("a", business_date="2024-03-01", idempotency_key="k")
 
 
-async def test_below_level_4_the_date_is_derived_and_cannot_be_set(office):
-    await office.job("a", timezone="Pacific/Auckland")
-    office.state.level = 3
-    run_id = await office.start("a")
-    await office.end("a")
-    assert (await office.services.runs.get(ADMIN, run_id)).business_date == str(TODAY + DAY)
+async def test_below_level_4_the_date_is_derived_and_cannot_be_set(backend):
+    await backend.job("a", timezone="Pacific/Auckland")
+    backend.state.level = 3
+    run_id = await backend.start("a")
+    await backend.end("a")
+    assert (await backend.services.runs.get(ADMIN, run_id)).business_date == str(TODAY + DAY)
     with pytest.raises(Conflict):
-        await office.start("a", business_date="2024-02-29")
-    for office.state.level in (3, 4):
-        await office.wait(1)
-        await office.services.reruns.rerun(ADMIN, run_id)
+        await backend.start("a", business_date="2024-02-29")
+    for backend.state.level in (3, 4):
+        await backend.wait(1)
+        await backend.services.reruns.rerun(ADMIN, run_id)
     # The first rerun got its date when it was assigned, at level 4.
-    assert dates(office, "a") == [None, TODAY + DAY, TODAY + DAY]
+    assert dates(backend, "a") == [None, TODAY + DAY, TODAY + DAY]

@@ -8,10 +8,10 @@ import re
 from urllib.parse import urlencode, urlsplit
 
 import pytest
-from page_visitor import check_html
-from sample_services import ADMIN
 
 from croncord.state.snapshot import encode_state
+from tests.support.backend.services import ADMIN
+from tests.support.web.page_client import check_html
 
 ADDRESSES = "/api/v1/jobs/deploy/addresses"
 COMMIT, ZEROS = "5e" * 20, "0" * 40
@@ -37,8 +37,8 @@ def push(sender, ref="refs/heads/main", after=COMMIT):
 class Repository:
     """Sends deliveries with the headers of GitHub or GitLab."""
 
-    def __init__(self, door, sender, made):
-        self.door, self.sender = door, sender
+    def __init__(self, api, sender, made):
+        self.api, self.sender = api, sender
         self.path, self.secret = urlsplit(made["url"]).path, made["secret"]
 
     def headers(self, body, event="push", delivery="d-1"):
@@ -57,7 +57,7 @@ class Repository:
 
     async def post(self, body, headers):
         headers = {"Content-Type": "application/json"} | headers
-        answer = await self.door.ask("POST", self.path, role=None, data=body, headers=headers)
+        answer = await self.api.ask("POST", self.path, role=None, data=body, headers=headers)
         return answer.status, await answer.json()
 
     async def send(self, payload=None, *, form=False, **options):
@@ -68,26 +68,26 @@ class Repository:
         return await self.post(body, self.headers(body, **options) | content_type)
 
 
-async def connect(door, sender, job=None, **options):
-    await door.office.job("deploy", **job or {})
+async def connect(api, sender, job=None, **options):
+    await api.backend.job("deploy", **job or {})
     fields = {"name": "repo", "sender": sender} | options
-    answer = await door.ask("POST", ADDRESSES, role="operator", json=fields)
+    answer = await api.ask("POST", ADDRESSES, role="operator", json=fields)
     assert answer.status == 201, await answer.text()
-    return Repository(door, sender, await answer.json())
+    return Repository(api, sender, await answer.json())
 
 
-def runs(door):
-    return list(door.office.replica.state.open_runs.values())
+def runs(api):
+    return list(api.backend.replica.state.open_runs.values())
 
 
 @pytest.mark.parametrize(
     ("sender", "form"), [("github", False), ("github", True), ("gitlab", False)]
 )
-async def test_push_starts_the_job_with_variables_and_the_unchanged_payload(door, sender, form):
+async def test_push_starts_the_job_with_variables_and_the_unchanged_payload(api, sender, form):
     job = {"parameters": [{"name": "WEBHOOK_PAYLOAD", "kind": "file"}]}
-    repository = await connect(door, sender, job)
+    repository = await connect(api, sender, job)
     status, reply = await repository.send(form=form)
-    (run,) = runs(door)
+    (run,) = runs(api)
     assert (status, reply["run"]) == (202, run.id)
     assert run.environment == {
         "WEBHOOK_EVENT": "push",
@@ -99,7 +99,7 @@ async def test_push_starts_the_job_with_variables_and_the_unchanged_payload(door
         "WEBHOOK_COMMIT": COMMIT,
     }
     path = f"/api/v1/runs/{run.id}/files/WEBHOOK_PAYLOAD/payload.json?attempt=0"
-    stored = await (await door.ask("GET", path)).read()
+    stored = await (await api.ask("GET", path)).read()
     assert stored == json.dumps(push(sender), ensure_ascii=False).encode()
 
 
@@ -136,18 +136,18 @@ GITLAB_RELEASE = {"object_kind": "release", "action": "create", "tag": "v1", "co
         ("github", "star", {"action": "created", "repository": None, "ref": 1.5}, ("",) * 4),
     ],
 )
-async def test_other_events_set_their_ref_and_commit(door, sender, event, payload, expected):
-    repository = await connect(door, sender, events=["*"])
+async def test_other_events_set_their_ref_and_commit(api, sender, event, payload, expected):
+    repository = await connect(api, sender, events=["*"])
     assert (await repository.send(payload, event=event))[0] == 202
-    (run,) = runs(door)
+    (run,) = runs(api)
     names = ("REF", "BRANCH", "TAG", "COMMIT")
     assert tuple(run.environment[f"WEBHOOK_{name}"] for name in names) == expected
 
 
 @pytest.mark.parametrize("sender", SENDERS)
-async def test_branch_filter_matches_whole_branch_names_and_explicit_refs(door, sender):
+async def test_branch_filter_matches_whole_branch_names_and_explicit_refs(api, sender):
     branches = ["main", "release/*", "refs/tags/v*"]
-    repository = await connect(door, sender, events=["push", "tag_push"], branches=branches)
+    repository = await connect(api, sender, events=["push", "tag_push"], branches=branches)
     accepted = ["heads/main", "heads/release/1.0", "tags/v2"]
     for ref in ["heads/main-old", "heads/x/main", "tags/main", "heads/refs/tags/v1", "heads/v2"]:
         status, reply = await repository.send(push(sender, f"refs/{ref}"), delivery=ref)
@@ -155,7 +155,7 @@ async def test_branch_filter_matches_whole_branch_names_and_explicit_refs(door, 
         assert f"refs/{ref} does not match the branch filter" in reply["summary"]
     for ref in accepted:
         assert (await repository.send(push(sender, f"refs/{ref}"), delivery=ref))[0] == 202
-    assert [run.environment["WEBHOOK_REF"] for run in runs(door)] == [f"refs/{r}" for r in accepted]
+    assert [run.environment["WEBHOOK_REF"] for run in runs(api)] == [f"refs/{r}" for r in accepted]
 
 
 @pytest.mark.parametrize(
@@ -169,23 +169,21 @@ async def test_branch_filter_matches_whole_branch_names_and_explicit_refs(door, 
         *[(it, {}, "push", push(it, after=ZEROS), "deleted refs/heads/main") for it in SENDERS],
     ],
 )
-async def test_ignored_event_gets_200_with_the_reason(
-    door, sender, options, event, payload, reason
-):
-    repository = await connect(door, sender, **options)
+async def test_ignored_event_gets_200_with_the_reason(api, sender, options, event, payload, reason):
+    repository = await connect(api, sender, **options)
     status, reply = await repository.send(payload, event=event)
-    assert (status, reply["ignored"], runs(door)) == (200, True, [])
+    assert (status, reply["ignored"], runs(api)) == (200, True, [])
     assert reason in reply["summary"]
 
 
-async def test_event_filter_can_name_an_action(door):
-    repository = await connect(door, "github", events=["release.published"])
+async def test_event_filter_can_name_an_action(api):
+    repository = await connect(api, "github", events=["release.published"])
     assert (await repository.send(GITHUB_RELEASE, event="release"))[0] == 202
 
 
 @pytest.mark.parametrize("sender", SENDERS)
-async def test_delivery_without_the_right_secret_is_rejected(door, sender):
-    repository = await connect(door, sender)
+async def test_delivery_without_the_right_secret_is_rejected(api, sender):
+    repository = await connect(api, sender)
     body = json.dumps(push(sender)).encode()
     header = "X-Hub-Signature-256" if sender == "github" else "X-Gitlab-Token"
     right = repository.headers(body)
@@ -196,18 +194,18 @@ async def test_delivery_without_the_right_secret_is_rejected(door, sender):
         assert header in reply["detail"]
     if sender == "github":
         assert (await repository.post(body + b" ", right))[0] == 403
-    assert not runs(door)
+    assert not runs(api)
 
 
 @pytest.mark.parametrize("sender", SENDERS)
-async def test_secret_is_shown_once_and_not_stored_or_logged(door, sender, caplog):
+async def test_secret_is_shown_once_and_not_stored_or_logged(api, sender, caplog):
     caplog.set_level(logging.DEBUG)
-    repository = await connect(door, sender, branches=["main"])
+    repository = await connect(api, sender, branches=["main"])
     await repository.send()
-    state = door.office.replica.state
-    (listed,) = (await door.get(ADDRESSES))["items"]
+    state = api.backend.replica.state
+    (listed,) = (await api.get(ADDRESSES))["items"]
     assert (listed["sender"], listed["events"], listed["branches"]) == (sender, ["push"], ["main"])
-    visible = f"{listed} {await door.get('/api/v1/audit')} {caplog.text}"
+    visible = f"{listed} {await api.get('/api/v1/audit')} {caplog.text}"
     ((address,),) = state.addresses.values()
     assert repository.secret not in visible
     assert address.repository.salt not in visible
@@ -215,23 +213,23 @@ async def test_secret_is_shown_once_and_not_stored_or_logged(door, sender, caplo
 
 
 @pytest.mark.parametrize("sender", SENDERS)
-async def test_redelivery_returns_the_first_run(door, sender):
-    repository = await connect(door, sender)
+async def test_redelivery_returns_the_first_run(api, sender):
+    repository = await connect(api, sender)
     first, again, other = [await repository.send(delivery=it) for it in ("a", "a", "b")]
     assert first[1]["run"] == again[1]["run"] != other[1]["run"]
-    assert len(runs(door)) == 2
+    assert len(runs(api)) == 2
 
 
-async def test_old_gitlab_is_deduplicated_by_event_uuid_and_event(door):
-    repository = await connect(door, "gitlab")
+async def test_old_gitlab_is_deduplicated_by_event_uuid_and_event(api):
+    repository = await connect(api, "gitlab")
     headers = {"X-Gitlab-Token": repository.secret, "X-Gitlab-Event-UUID": "u"}
     for branch in ("a", "a", "b"):
         await repository.post(json.dumps(push("gitlab", f"refs/heads/{branch}")).encode(), headers)
-    assert [run.environment["WEBHOOK_BRANCH"] for run in runs(door)] == ["a", "b"]
+    assert [run.environment["WEBHOOK_BRANCH"] for run in runs(api)] == ["a", "b"]
 
 
-async def test_payload_may_be_as_large_as_the_senders_allow(door):
-    repository = await connect(door, "github")
+async def test_payload_may_be_as_large_as_the_senders_allow(api):
+    repository = await connect(api, "github")
     assert (await repository.send(push("github") | {"x": "x" * 3 * 2**20}))[0] == 202
     status, reply = await repository.post(b" " * (25 * 2**20 + 1), {})
     assert (status, reply["detail"]) == (413, "the payload exceeds the limit of 26214400 bytes")
@@ -249,47 +247,47 @@ async def test_payload_may_be_as_large_as_the_senders_allow(door):
     ],
     ids=range(6),
 )
-async def test_malformed_payload_starts_nothing(door, body):
-    repository = await connect(door, "github")
+async def test_malformed_payload_starts_nothing(api, body):
+    repository = await connect(api, "github")
     assert (await repository.post(body, repository.headers(body)))[0] == 400
-    assert not runs(door)
+    assert not runs(api)
 
 
-async def test_user_who_can_only_run_the_job_can_rerun_a_delivery(door):
-    repository = await connect(door, "github")
+async def test_user_who_can_only_run_the_job_can_rerun_a_delivery(api):
+    repository = await connect(api, "github")
     first = (await repository.send())[1]["run"]
-    await door.office.launch(first)
-    await door.office.finish(first, "failed")
+    await api.backend.launch(first)
+    await api.backend.finish(first, "failed")
     fields = {"name": "runner", "role": "operator", "scopes": ["run"]}
-    token = (await door.office.services.users.create_token(ADMIN, fields)).token
+    token = (await api.backend.services.users.create_token(ADMIN, fields)).token
     headers = {"Authorization": f"Bearer {token}"}
-    answer = await door.ask("POST", f"/api/v1/runs/{first}/continue", headers=headers, json={})
+    answer = await api.ask("POST", f"/api/v1/runs/{first}/continue", headers=headers, json={})
     assert answer.status < 300, await answer.text()
-    assert runs(door)[0].environment["WEBHOOK_COMMIT"] == COMMIT
+    assert runs(api)[0].environment["WEBHOOK_COMMIT"] == COMMIT
 
 
 @pytest.mark.parametrize(
     ("sender", "form"), [("github", False), ("github", True), ("gitlab", False)]
 )
-async def test_generic_webhook_names_the_sender_option(door, sender, form):
-    repository = await connect(door, "generic")
+async def test_generic_webhook_names_the_sender_option(api, sender, form):
+    repository = await connect(api, "generic")
     repository.sender = sender
     status, reply = await repository.send(form=form)
     assert status in (403, 422)
     assert f"--sender {sender}" in reply["hint"]
 
 
-async def test_generic_webhook_still_accepts_a_github_form_as_a_parameter(door):
-    repository = await connect(door, "generic", {"parameters": [{"name": "payload"}]})
+async def test_generic_webhook_still_accepts_a_github_form_as_a_parameter(api):
+    repository = await connect(api, "generic", {"parameters": [{"name": "payload"}]})
     repository.sender = "github"
     assert (await repository.send(form=True))[0] == 202
-    assert json.loads(runs(door)[0].environment["payload"]) == push("github")
+    assert json.loads(runs(api)[0].environment["payload"]) == push("github")
 
 
-async def test_generic_webhook_cannot_set_event_variables(door):
-    repository = await connect(door, "generic")
+async def test_generic_webhook_cannot_set_event_variables(api):
+    repository = await connect(api, "generic")
     status, _ = await repository.post(b"WEBHOOK_COMMIT=abc", {"Content-Type": FORM})
-    assert (status, runs(door)) == (403, [])
+    assert (status, runs(api)) == (403, [])
 
 
 @pytest.mark.parametrize(
@@ -303,34 +301,36 @@ async def test_generic_webhook_cannot_set_event_variables(door):
         ({"sender": "gitlab", "events": ["Push Hook"]}, "events"),
     ],
 )
-async def test_options_that_could_never_apply_are_rejected(door, fields, wrong):
-    await door.office.job("deploy")
-    assert await door.wrong_fields("POST", ADDRESSES, json={"name": "x"} | fields) == [wrong]
+async def test_options_that_could_never_apply_are_rejected(api, fields, wrong):
+    await api.backend.job("deploy")
+    assert await api.wrong_fields("POST", ADDRESSES, json={"name": "x"} | fields) == [wrong]
 
 
 @pytest.mark.parametrize("option", [{"sender": "github"}, {"respect_pauses": True}])
-async def test_new_options_need_feature_level_4(door, option):
-    await door.office.job("deploy")
-    door.office.replica.state.level = 3
-    assert (await door.problem("POST", ADDRESSES, json={"name": "x"} | option))[0] == 409
-    assert (await door.ask("POST", ADDRESSES, json={"name": "x"})).status == 201
+async def test_new_options_need_feature_level_4(api, option):
+    await api.backend.job("deploy")
+    api.backend.replica.state.level = 3
+    assert (await api.problem("POST", ADDRESSES, json={"name": "x"} | option))[0] == 409
+    assert (await api.ask("POST", ADDRESSES, json={"name": "x"})).status == 201
 
 
-async def test_form_creates_a_github_webhook_and_keeps_the_input_after_an_error(visitor, office):
-    await office.job("deploy")
-    await visitor.sign_in("operator")
+async def test_form_creates_a_github_webhook_and_keeps_the_input_after_an_error(
+    page_client, backend
+):
+    await backend.job("deploy")
+    await page_client.sign_in("operator")
     here = "/jobs/deploy/addresses"
-    assert re.search(r'name="respect_pauses"[^>]* checked', await visitor.text(here))
+    assert re.search(r'name="respect_pauses"[^>]* checked', await page_client.text(here))
     form = {"name": "repo", "branches": "main, release/*", "respect_pauses": "true"}
-    answer = await visitor.post(here, form | {"purpose": "start"})
+    answer = await page_client.post(here, form | {"purpose": "start"})
     page = await answer.text()
     assert answer.status == 422
     assert 'value="main, release/*"' in page
     check_html(page)
-    page = await (await visitor.post(here, form | {"purpose": "github"})).text()
+    page = await (await page_client.post(here, form | {"purpose": "github"})).text()
     assert 'id="shared-secret"' in page
     assert "GitHub webhook, respects pauses" in page
     assert "Events: push. Branches: main, release/*." in page
     check_html(page)
     ping = {"name": "host", "purpose": "report", "respect_pauses": "true"}
-    assert (await visitor.post(here, ping)).status == 200
+    assert (await page_client.post(here, ping)).status == 200

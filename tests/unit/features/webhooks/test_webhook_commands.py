@@ -20,7 +20,7 @@ def post(url):
 def test_an_address_is_printed_alone_and_listed_until_it_is_withdrawn(
     croncord, node, options, does, status
 ):
-    node.do(node.office.job("deploy"))
+    node.do(node.backend.job("deploy"))
     exit_status, out, err = croncord("webhook", "create", "deploy", "ci", *options)
     assert exit_status == 0
     assert "will not be shown again" in err
@@ -38,7 +38,7 @@ def test_an_address_is_printed_alone_and_listed_until_it_is_withdrawn(
 
 
 def test_repository_webhook_prints_its_secret_and_lists_its_options(croncord, node):
-    node.do(node.office.job("deploy"))
+    node.do(node.backend.job("deploy"))
     options = ("--sender", "gitlab", "--branch", "main", "--branch", "v*", "--respect-pauses")
     url, secret = croncord("webhook", "create", "deploy", "repo", *options)[1].split()
     payload = b'{"object_kind": "push", "ref": "refs/heads/main"}'

@@ -5,15 +5,15 @@ from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from manual_clock import ManualClock
-from sample_services import fast_directory
-from waiting import eventually
 
 from croncord.domain.audit.entry import KEPT_DAYS, AuditEntry, AuditFilter
 from croncord.errors import Invalid, Unreachable
 from croncord.logs.history import audit_log
 from croncord.logs.history.audit_log import AuditLog
 from croncord.logs.history.audit_sync import AuditSync
+from tests.support.backend.services import fast_directory
+from tests.support.manual_clock import ManualClock
+from tests.support.waiting import eventually
 
 START = datetime(2026, 11, 24, 12, tzinfo=UTC)
 

@@ -7,10 +7,7 @@ from contextlib import asynccontextmanager
 from datetime import timedelta
 
 import pytest
-from log_material import store_at
-from manual_clock import ManualClock
 from msgspec.structs import replace
-from test_log_retention import NOW, OtherLedger, row
 
 from croncord.domain import model
 from croncord.domain.runs.lifecycle import RunState
@@ -25,6 +22,9 @@ from croncord.logs.retention import SOON, Retention
 from croncord.logs.scrub import SHARES, Scrub
 from croncord.logs.store import Reading, Store
 from croncord.state.groups.members import members_of
+from tests.support.log_samples import store_at
+from tests.support.manual_clock import ManualClock
+from tests.unit.logs.test_log_retention import NOW, OtherLedger, row
 
 STATES = [*[RunState.SUCCEEDED] * 4, *sorted(FAILURES), RunState.SKIPPED, RunState.MISSED]
 JOBS = ("j1", "j2")

@@ -6,10 +6,9 @@ from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 from types import SimpleNamespace
 
-from many_jobs import ENDS, row
-
 from croncord.logs.history import state_counts
 from croncord.logs.history.run_history import RunHistoryStore
+from tests.support.backend.many_jobs import ENDS, row
 
 START = datetime(2027, 1, 4, tzinfo=UTC)
 JOBS = [SimpleNamespace(id=f"{n:016x}", spec=SimpleNamespace(name=f"job-{n}")) for n in range(6)]

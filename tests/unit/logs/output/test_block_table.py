@@ -2,7 +2,6 @@
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from log_material import a_key
 
 from croncord.logs.output.block_table import (
     PAGE_BYTES,
@@ -15,6 +14,7 @@ from croncord.logs.output.block_table import (
 from croncord.logs.output.days import BLOCKS
 from croncord.logs.output.keys import block_key, pack
 from croncord.logs.store import Store
+from tests.support.log_samples import a_key
 
 ONE, TWO = sorted([pack(a_key("one")), pack(a_key("two"))])
 SIZES = [1, PIECE_BYTES, PIECE_BYTES + 1, PAGE_BYTES - 1, PAGE_BYTES, PAGE_BYTES + 1, 300_000]

@@ -1,7 +1,6 @@
 """The end of an output in memory, as transcripts: what is fed, what is held, what is said."""
 
 import pytest
-from log_material import end, numbered, out
 
 from croncord.errors import Conflict, Invalid
 from croncord.logs.output.blocks import BLOCK_BYTES
@@ -11,6 +10,7 @@ from croncord.logs.output.keys import LogRow
 from croncord.logs.output.live import LiveLog
 from croncord.logs.output.live_logs import LiveLogs
 from croncord.protocol.log_frames import STDOUT, SYSTEM, decode_frames, encode_frame, encode_gap
+from tests.support.log_samples import end, numbered, out
 
 
 @pytest.fixture

@@ -4,13 +4,23 @@ import subprocess
 import sys
 
 import pytest
-from log_material import NOMINAL, a_key, end, framed, numbered, out, store_at, text, write
 
 from croncord.errors import StoreError
 from croncord.logs.output.days import Days
 from croncord.logs.output.disk import Batch, Disk
 from croncord.logs.output.keys import day_of, pack, pack_number
 from croncord.logs.store import Store
+from tests.support.log_samples import (
+    NOMINAL,
+    a_key,
+    end,
+    framed,
+    numbered,
+    out,
+    store_at,
+    text,
+    write,
+)
 
 KEY = a_key()
 OTHER = a_key("other")

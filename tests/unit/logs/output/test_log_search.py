@@ -5,14 +5,14 @@ import re
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from log_material import a_key, end, err, numbered, out, store_at, write
-from waiting import HANG_SECONDS
 
 from croncord.logs.output import search
 from croncord.logs.output.regex_worker import matching_lines
 from croncord.logs.output.search import lines_with
 from croncord.protocol.log_frames import STDOUT, encode_frame
 from croncord.protocol.ports import LogSearchRequest
+from tests.support.log_samples import a_key, end, err, numbered, out, store_at, write
+from tests.support.waiting import HANG_SECONDS
 
 KEY = a_key()
 OTHER = a_key("other")

@@ -4,14 +4,14 @@ import asyncio
 import random
 
 import pytest
-from log_material import NOMINAL, a_key, end, out
-from waiting import HANG_SECONDS
 
 from croncord.errors import StoreError
 from croncord.logs.log_store import LogStore
 from croncord.logs.output.local import LocalLogs
 from croncord.logs.output.reading import local_frames
 from croncord.protocol.log_frames import SYSTEM, decode_frames, gap_bytes
+from tests.support.log_samples import NOMINAL, a_key, end, out
+from tests.support.waiting import HANG_SECONDS
 
 KEY = a_key()
 PIECES = [out(random.Random(n).randbytes(50_000), n) for n in range(120)]

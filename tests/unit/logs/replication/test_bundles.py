@@ -1,10 +1,9 @@
 """Many small outputs are copied in one call, and what cannot be is copied by itself."""
 
-from log_material import NOMINAL, a_key, end, framed, numbered, out, write
-from peer_server import members
-from waiting import eventually
-
 from croncord.errors import NotFound
+from tests.support.backend.peer_server import members
+from tests.support.log_samples import NOMINAL, a_key, end, framed, numbered, out, write
+from tests.support.waiting import eventually
 
 KEYS = [a_key(f"job-{n}") for n in range(30)]
 WHOLE, HELD = ("POST", "/internal/v1/logs/whole"), ("POST", "/internal/v1/logs/held")

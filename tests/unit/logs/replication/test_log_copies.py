@@ -4,8 +4,6 @@ from datetime import timedelta
 
 import msgspec
 import pytest
-from builders import node as agreed_node
-from test_log_retention import row
 
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.log_replicas import keepers
@@ -15,6 +13,8 @@ from croncord.protocol.ports import LogKey, LogStatus
 from croncord.state.runs.claims import ClaimRuns
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.state import Outcome
+from tests.support.builders import node as agreed_node
+from tests.unit.logs.test_log_retention import row
 
 WHOLE = LogInfo(bytes=3, sha256="d" * 64, complete=True)
 RUN = msgspec.structs.replace(

@@ -9,12 +9,6 @@ from types import SimpleNamespace
 
 import msgspec
 import pytest
-from builders import node as agreed_node
-from log_material import end, numbered, write
-from manual_clock import ManualClock
-from peer_server import Member
-from test_log_retention import NOW, row
-from waiting import eventually
 
 from croncord.errors import NotFound
 from croncord.logs.health import ALARM_TIME, LogHealth
@@ -29,6 +23,12 @@ from croncord.logs.replication.required_copies import RequiredCopies
 from croncord.logs.replication.survey import Survey
 from croncord.logs.scrub import Scrub
 from croncord.protocol.ports import Absence, LogKey
+from tests.support.backend.peer_server import Member
+from tests.support.builders import node as agreed_node
+from tests.support.log_samples import end, numbered, write
+from tests.support.manual_clock import ManualClock
+from tests.support.waiting import eventually
+from tests.unit.logs.test_log_retention import NOW, row
 
 REPLICAS = ("n1", "n2", "n3")
 SMALL = numbered(2) + end()

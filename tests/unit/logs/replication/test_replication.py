@@ -5,14 +5,14 @@ import random
 
 import msgspec
 import pytest
-from log_material import NOMINAL, a_key, end, framed, numbered, out, sizes, text, write
-from peer_server import members
-from waiting import eventually
 
 from croncord.domain.runs.record import LogInfo
 from croncord.errors import NotFound, StoreError, Unreachable
 from croncord.logs.output.keys import day_of, pack
 from croncord.logs.replication import copying
+from tests.support.backend.peer_server import members
+from tests.support.log_samples import NOMINAL, a_key, end, framed, numbered, out, sizes, text, write
+from tests.support.waiting import eventually
 
 KEY = a_key()
 

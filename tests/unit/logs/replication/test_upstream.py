@@ -4,12 +4,12 @@ import asyncio
 from contextlib import AsyncExitStack
 
 import pytest
-from log_material import NOMINAL, a_key, end, numbered, out
-from peer_server import Member
-from waiting import HANG_SECONDS, eventually
 
 from croncord.errors import NotFound, Unreachable
 from croncord.logs.replication.shared_follow import KEPT_BYTES, Upstream
+from tests.support.backend.peer_server import Member
+from tests.support.log_samples import NOMINAL, a_key, end, numbered, out
+from tests.support.waiting import HANG_SECONDS, eventually
 
 KEY = a_key()
 

@@ -3,8 +3,6 @@
 from datetime import timedelta
 
 import pytest
-from builders import Cluster
-from scripted_runner import Play, ScriptedMachine, ScriptedRunner
 
 from croncord.domain.model import Dependency, JobSpec
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -22,6 +20,8 @@ from croncord.state.jobs import PutJob
 from croncord.state.runs.claims import Claim, ClaimRuns
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.runs.results import FinishRuns, RunResult
+from tests.support.backend.scripted_runner import Play, ScriptedMachine, ScriptedRunner
+from tests.support.builders import Cluster
 
 
 async def test_an_assigned_run_is_claimed_started_and_reported(world):

@@ -3,10 +3,7 @@
 import asyncio
 
 import pytest
-from builders import node
 from msgspec import structs
-from scripted_runner import Play
-from volatile_journal import VolatileJournal
 
 from croncord.domain.feature_level import LEVEL
 from croncord.domain.model import Misfire
@@ -15,6 +12,9 @@ from croncord.node.agent.journal import Note
 from croncord.protocol.ports import LogKey
 from croncord.state.cluster.nodes import MarkNodes, PutNode
 from croncord.state.runs.claims import Claim, ClaimRuns
+from tests.support.backend.scripted_runner import Play
+from tests.support.backend.volatile_journal import VolatileJournal
+from tests.support.builders import node
 
 ME = "n1"
 

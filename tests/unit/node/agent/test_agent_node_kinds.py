@@ -1,8 +1,7 @@
 """The agent of a member that runs no jobs, and of an ephemeral worker."""
 
-from builders import node
-
 from croncord.domain.runs.lifecycle import Reason, RunState
+from tests.support.builders import node
 
 
 async def test_a_member_without_jobs_starts_no_script_that_was_claimed_for_it(world):

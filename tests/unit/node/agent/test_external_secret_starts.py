@@ -4,8 +4,6 @@ import asyncio
 from datetime import UTC, datetime
 
 import pytest
-from test_step_inputs import VAULT, level, site  # noqa: F401  # fixtures
-from waiting import eventually
 
 from croncord.domain.auth.credentials import Secret
 from croncord.domain.node_model import Node
@@ -19,6 +17,8 @@ from croncord.state.cluster.worker_orders import OrderTracker
 from croncord.state.runs.kills import RequestKill
 from croncord.state.runs.results import ConcludeRuns, Conclusion
 from croncord.state.secrets import PutSecret
+from tests.support.waiting import eventually
+from tests.unit.node.agent.test_step_inputs import VAULT, level, site  # noqa: F401  # fixtures
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 

@@ -9,9 +9,6 @@ from datetime import timedelta
 
 import msgspec
 import pytest
-from solo_replica import SoloReplica
-from volatile_journal import VolatileJournal
-from waiting import eventually
 
 from croncord.clock import SystemClock
 from croncord.domain.auth.credentials import Grant, Secret
@@ -36,6 +33,9 @@ from croncord.state.runs.manual import TriggerRun
 from croncord.state.runs.results import RunResult
 from croncord.state.runs.scheduling import Assignment, AssignRuns
 from croncord.state.secrets import PutSecret
+from tests.support.backend.solo_replica import SoloReplica
+from tests.support.backend.volatile_journal import VolatileJournal
+from tests.support.waiting import eventually
 
 VAULT = SecretVault(b"the cluster secret")
 EXPORT = 'echo "::output file=/srv/$DB/dump.sql"'

@@ -14,8 +14,6 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from podman import IMAGE, private_podman
-from waiting import HANG_SECONDS, eventually
 
 import croncord
 from croncord.clock import SystemClock
@@ -25,6 +23,8 @@ from croncord.node.executors.container_options import ContainerSettings, contain
 from croncord.node.process.runner import ProcessRunner
 from croncord.node.shim.kill import below, look
 from croncord.node.shim.rundir import StartRefused
+from tests.support.system.podman import IMAGE, private_podman
+from tests.support.waiting import HANG_SECONDS, eventually
 
 pytestmark = pytest.mark.heavy
 

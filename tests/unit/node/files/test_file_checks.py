@@ -7,15 +7,15 @@ from pathlib import Path
 
 import psutil
 import pytest
-from builders import NOON
-from manual_clock import ManualClock
 from msgspec.structs import replace
-from waiting import eventually
 
 from croncord.errors import NoLeader
 from croncord.node.files import processes
 from croncord.node.files.watcher import FileWatcher
 from croncord.protocol.file_checks import FileInfo, FileQuery, JobWatch, Listing, RunWatch
+from tests.support.builders import NOON
+from tests.support.manual_clock import ManualClock
+from tests.support.waiting import eventually
 
 
 def watch(path, job="a", **rules):

@@ -5,12 +5,12 @@ import threading
 from types import SimpleNamespace
 
 import pytest
-from podman import private_podman
-from vault_server import VaultServer
 
 from croncord.config.settings import Settings
 from croncord.node.host import capability_checks
 from croncord.node.host.capability_checks import checks_for, watch_capabilities
+from tests.support.servers.vault_server import VaultServer
+from tests.support.system.podman import private_podman
 
 
 @pytest.fixture(autouse=True)

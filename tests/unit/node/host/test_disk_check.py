@@ -4,10 +4,10 @@ from datetime import UTC, datetime
 from types import SimpleNamespace
 
 import pytest
-from manual_clock import ManualClock
 
 from croncord.errors import StoreError
 from croncord.node.host.disk_check import ROLLBACK_WARNING_SECONDS, DiskCheck
+from tests.support.manual_clock import ManualClock
 
 
 @pytest.mark.parametrize(

@@ -7,10 +7,10 @@ import sys
 from pathlib import Path
 
 import pytest
-from waiting import wait_until
 
 from croncord.node.host import freezer_worker
 from croncord.node.host.freezer_worker import look
+from tests.support.waiting import wait_until
 
 WORKER = """
 import os, runpy, sys, time

@@ -2,12 +2,12 @@
 
 import msgspec
 import pytest
-from builders import Cluster
-from scripted_runner import Play
 
 from croncord.domain.model import Target
 from croncord.domain.runs.lifecycle import RunState
 from croncord.node.host.pressure import Resources, pressure
+from tests.support.backend.scripted_runner import Play
+from tests.support.builders import Cluster
 
 FINE = Resources(
     memory_bytes=8 << 30,

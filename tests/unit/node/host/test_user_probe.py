@@ -3,10 +3,10 @@
 from types import SimpleNamespace
 
 import pytest
-from fleet import wait_for
 
 from croncord.node.host import user_probe
 from croncord.node.host.user_probe import UserProbe, find_users
+from tests.support.nodes.fleet import wait_for
 
 
 @pytest.fixture

@@ -2,10 +2,9 @@
 
 from datetime import UTC, datetime
 
-from manual_clock import ManualClock
-
 from croncord.node.host.vitals import VitalsProbe
 from croncord.node.process.cgroup_root import NO_GROUPS
+from tests.support.manual_clock import ManualClock
 
 
 async def test_vitals_are_those_of_this_machine(tmp_path):

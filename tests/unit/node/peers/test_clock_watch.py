@@ -4,13 +4,13 @@ from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 
 import pytest
-from builders import node
-from manual_clock import ManualClock
 
 from croncord.clock.cluster import ClockReading, ClusterClock
 from croncord.errors import NotFound, Unreachable
 from croncord.node.peers.clock_watch import ClockWatch
 from croncord.node.peers.node_reports import NodeReports
+from tests.support.builders import node
+from tests.support.manual_clock import ManualClock
 
 NOON = datetime(2026, 11, 24, 12, tzinfo=UTC)
 

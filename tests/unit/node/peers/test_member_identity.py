@@ -5,15 +5,15 @@ from datetime import UTC, datetime
 
 import msgspec
 import pytest
-from manual_clock import ManualClock
-from sample_services import Office
-from solo_replica import SoloReplica
-from waiting import eventually
 
 from croncord.errors import OutcomeUnknown
 from croncord.node.peers.member_identity import PERIOD_SECONDS, REPORTED_SECONDS, MemberIdentity
 from croncord.state.cluster.workers import TakeIdentity
 from croncord.state.port import RefusedCopy
+from tests.support.backend.services import Backend
+from tests.support.backend.solo_replica import SoloReplica
+from tests.support.manual_clock import ManualClock
+from tests.support.waiting import eventually
 
 NOON = datetime(2026, 12, 1, 12, tzinfo=UTC)
 
@@ -40,8 +40,8 @@ class Replica(SoloReplica):
 
 
 class Member:
-    def __init__(self, office):
-        self.replica, self.clock = office.replica, office.clock
+    def __init__(self, backend):
+        self.replica, self.clock = backend.replica, backend.clock
         self.identity = MemberIdentity(
             name="n1", instance="own", replica=self.replica, clock=self.clock
         )
@@ -70,13 +70,13 @@ class Member:
 
 @pytest.fixture
 async def member(tmp_path):
-    office = await Office.open(tmp_path, clock=ManualClock(NOON), replica=Replica())
-    made = Member(office)
+    backend = await Backend.open(tmp_path, clock=ManualClock(NOON), replica=Replica())
+    made = Member(backend)
     yield made
     if made.task:
         made.task.cancel()
         await asyncio.gather(made.task, return_exceptions=True)
-    await office.close()
+    await backend.close()
 
 
 def take(instance):

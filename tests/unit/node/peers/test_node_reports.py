@@ -2,10 +2,10 @@ from datetime import UTC, datetime, timedelta
 
 import msgspec
 import pytest
-from builders import vitals
-from manual_clock import ManualClock
 
 from croncord.node.peers.node_reports import NodeReports
+from tests.support.builders import vitals
+from tests.support.manual_clock import ManualClock
 
 NOON = datetime(2026, 3, 1, 12, tzinfo=UTC)
 

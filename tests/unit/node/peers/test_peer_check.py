@@ -1,14 +1,14 @@
 """What the other nodes say while this one hears no leader."""
 
 import pytest
-from cut_replica import NO_LEADER, Cut
-from sample_services import Office, fast_directory
 
 from croncord.clock import SystemClock
 from croncord.errors import NotFound, Unreachable
 from croncord.node.peers.client import RefusedCall
 from croncord.node.peers.leader_check import PeerCheck
 from croncord.protocol.peer_status import PeerAnswer, PeerStatus
+from tests.support.backend.leaderless_replica import NO_LEADER, Cut
+from tests.support.backend.services import Backend, fast_directory
 
 N2, N3 = "http://n2.example:8470", "http://n3.example:8470"
 LED = PeerStatus(name="n2", leader="n3", has_leader=True)
@@ -31,57 +31,59 @@ class Answers:
 
 
 @pytest.fixture
-async def office():
+async def backend():
     with fast_directory() as path:
-        office = await Office.open(path, replica=Cut("n1"), nodes=("n1", "n2", "n3"))
-        office.replica.state_of_things = NO_LEADER
-        yield office
-        await office.close()
+        backend = await Backend.open(path, replica=Cut("n1"), nodes=("n1", "n2", "n3"))
+        backend.replica.state_of_things = NO_LEADER
+        yield backend
+        await backend.close()
 
 
-async def answers_of(office, **told):
-    check = PeerCheck(name="n1", replica=office.replica, clock=SystemClock(), peers=Answers(**told))
+async def answers_of(backend, **told):
+    check = PeerCheck(
+        name="n1", replica=backend.replica, clock=SystemClock(), peers=Answers(**told)
+    )
     await check.look()
     return check.answers()
 
 
-async def test_each_node_is_asked_who_leads(office):
-    assert await answers_of(office, n2=LED, n3=Unreachable("no")) == {
+async def test_each_node_is_asked_who_leads(backend):
+    assert await answers_of(backend, n2=LED, n3=Unreachable("no")) == {
         "n2": PeerAnswer(LED),
         "n3": PeerAnswer(None, "is not responding"),
     }
 
 
-async def test_an_older_release_tells_only_whether_it_is_ready(office):
-    told = await answers_of(office, n2=NotFound("no"), n3=NotFound("no"), ready=[N2])
+async def test_an_older_release_tells_only_whether_it_is_ready(backend):
+    told = await answers_of(backend, n2=NotFound("no"), n3=NotFound("no"), ready=[N2])
     assert told == {
         "n2": PeerAnswer(PeerStatus(has_leader=True)),
         "n3": PeerAnswer(PeerStatus()),
     }
 
 
-async def test_a_node_that_refuses_our_calls_is_asked_as_anybody_may(office):
+async def test_a_node_that_refuses_our_calls_is_asked_as_anybody_may(backend):
     refusal = RefusedCall(N2, "the request is not signed with the cluster secret")
-    told = await answers_of(office, n2=refusal, n3=refusal, ready=[N2, N3])
+    told = await answers_of(backend, n2=refusal, n3=refusal, ready=[N2, N3])
     problem = "rejects requests from this node: the request is not signed with the cluster secret"
     assert told["n2"] == PeerAnswer(PeerStatus(has_leader=True), problem)
 
 
-async def test_a_member_that_leads_another_cluster_is_not_taken_for_the_leader(office):
+async def test_a_member_that_leads_another_cluster_is_not_taken_for_the_leader(backend):
     wiped = PeerStatus(name="n2", cluster_id="c9", leader="n2", has_leader=True)
-    answers = await answers_of(office, n2=wiped, n3=Unreachable("no"))
+    answers = await answers_of(backend, n2=wiped, n3=Unreachable("no"))
     assert answers["n2"] == PeerAnswer(None, "belongs to a different cluster")
 
 
-async def test_while_a_leader_is_heard_nobody_is_asked(office):
-    office.replica.state_of_things = ""
-    assert await answers_of(office, n2=AssertionError("asked"), n3=AssertionError("asked")) == {}
+async def test_while_a_leader_is_heard_nobody_is_asked(backend):
+    backend.replica.state_of_things = ""
+    assert await answers_of(backend, n2=AssertionError("asked"), n3=AssertionError("asked")) == {}
 
 
-async def test_nodes_that_moved_are_met_by_what_a_person_gave_and_tell_where_they_are_now(office):
+async def test_nodes_that_moved_are_met_by_what_a_person_gave_and_tell_where_they_are_now(backend):
     """Only members of this cluster count, whoever has got an old address meanwhile."""
     met = {}
-    own = office.replica.state.cluster_id
+    own = backend.replica.state.cluster_id
     moved = PeerStatus(
         name="n3",
         cluster_id=own,
@@ -97,7 +99,7 @@ async def test_nodes_that_moved_are_met_by_what_a_person_gave_and_tell_where_the
     }
     check = PeerCheck(
         name="n1",
-        replica=office.replica,
+        replica=backend.replica,
         clock=SystemClock(),
         peers=answers,
         seeds=("http://name.example", "http://other.example"),

@@ -8,10 +8,6 @@ from datetime import UTC, datetime, timedelta
 import aiohttp
 import msgspec
 import pytest
-from log_material import NOMINAL, a_key, end, numbered, out, store_at, write
-from manual_clock import ManualClock
-from peer_server import SECRET, PeerServer, free_port
-from waiting import HANG_SECONDS, eventually
 
 from croncord.clock import SystemClock
 from croncord.domain.runs.record import milliseconds
@@ -22,6 +18,10 @@ from croncord.protocol.peer_status import PeerStatus
 from croncord.protocol.ports import LogKey
 from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.web import peer_routes
+from tests.support.backend.peer_server import SECRET, PeerServer, free_port
+from tests.support.log_samples import NOMINAL, a_key, end, numbered, out, store_at, write
+from tests.support.manual_clock import ManualClock
+from tests.support.waiting import HANG_SECONDS, eventually
 
 KEY = a_key()
 VITALS = Vitals(

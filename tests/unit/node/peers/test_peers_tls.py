@@ -5,9 +5,6 @@ from datetime import UTC, datetime
 
 import aiohttp
 import pytest
-from certificates import STRANGER, node_tls
-from log_material import a_key, end, out, store_at, write
-from peer_server import SECRET, PeerServer
 
 from croncord.clock import SystemClock
 from croncord.domain.runs.record import milliseconds
@@ -15,6 +12,9 @@ from croncord.errors import Unreachable
 from croncord.net.peer_auth import PeerSigner
 from croncord.node.peers.client import HttpPeers
 from croncord.protocol.vitals import Vitals
+from tests.support.backend.peer_server import SECRET, PeerServer
+from tests.support.certificates import OUTSIDER, node_tls
+from tests.support.log_samples import a_key, end, out, store_at, write
 
 KEY = a_key()
 
@@ -92,7 +92,7 @@ async def test_who_allows_tls_answers_nodes_without_it(serve, caller):
 
 
 async def test_an_impostor_gets_no_call(serve, caller):
-    server, peers = await serve(authority=STRANGER), caller()
+    server, peers = await serve(authority=OUTSIDER), caller()
     with pytest.raises(Unreachable, match="certificate verify failed"):
         await peers.log_status(server.url, KEY)
     assert server.asked == []
@@ -107,10 +107,10 @@ async def test_a_certificate_for_another_host_gets_no_call(serve, caller):
 
 async def test_a_caller_of_another_authority_is_not_answered(serve, caller):
     server = await serve()
-    stranger = caller(authority=STRANGER)
-    stranger._tls.contexts.caller.load_verify_locations(server._tls.files.ca)
+    outsider = caller(authority=OUTSIDER)
+    outsider._tls.contexts.caller.load_verify_locations(server._tls.files.ca)
     with pytest.raises(Unreachable):
-        await stranger.log_status(server.url, KEY)
+        await outsider.log_status(server.url, KEY)
     assert server.asked == []
 
 

@@ -3,14 +3,14 @@
 import asyncio
 
 import msgspec
-from builders import NOON, node, vitals
-from solo_replica import SoloReplica
-from waiting import HANG_SECONDS
 
 from croncord.clock import SystemClock
 from croncord.node.peers.node_reports import NodeReports
 from croncord.node.peers.reporter import Reporter
 from croncord.state.cluster.nodes import PutNode
+from tests.support.backend.solo_replica import SoloReplica
+from tests.support.builders import NOON, node, vitals
+from tests.support.waiting import HANG_SECONDS
 
 
 class Follower:

@@ -9,8 +9,6 @@ from datetime import UTC, datetime
 from types import SimpleNamespace
 
 import pytest
-from left_files import MEGABYTE, keep, leave, run_directory
-from waiting import eventually
 
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import InputFiles, Run, RunFiles
@@ -18,6 +16,8 @@ from croncord.errors import StoreError
 from croncord.node.process import artifacts, launch_spec
 from croncord.protocol.artifacts import StoredFiles
 from croncord.protocol.ports import LogKey
+from tests.support.backend.artifacts import MEGABYTE, keep, leave, run_directory
+from tests.support.waiting import eventually
 
 KEY = LogKey("run", 1)
 NOON = datetime(2027, 1, 31, 12, tzinfo=UTC)

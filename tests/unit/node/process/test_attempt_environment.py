@@ -1,8 +1,7 @@
 """What a script finds in its environment."""
 
-from builders import Cluster
-
 from croncord.node.agent.inputs import Inputs, attempt_environment
+from tests.support.builders import Cluster
 
 
 def test_inputs_override_the_variables_of_the_job():

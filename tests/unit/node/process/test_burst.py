@@ -5,10 +5,10 @@ import threading
 import time
 
 import pytest
-from waiting import HANG_SECONDS, eventually
 
 from croncord.node.process import burst, launch_spec
 from croncord.node.shim import rundir
+from tests.support.waiting import HANG_SECONDS, eventually
 
 
 @pytest.fixture

@@ -4,10 +4,10 @@ import os
 from pathlib import Path
 
 import pytest
-from waiting import wait_until
 
 from croncord.node.process.cgroup_root import find_home, label_of
 from croncord.node.shim.cgroup import Cgroup
+from tests.support.waiting import wait_until
 
 LIMITS = {"memory_bytes": 64 << 20, "processes": 9, "cpu_percent": 150}
 

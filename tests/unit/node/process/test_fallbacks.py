@@ -12,14 +12,14 @@ import subprocess
 import sys
 
 import pytest
-from prerequisites import needs_compiled_shim
-from restricted_machine import restricted
-from waiting import eventually, wait_until
 
 from croncord.node.host import daemon_process
 from croncord.node.process import forker, launcher
 from croncord.node.process.cgroup_root import CgroupRoot, find_home
 from croncord.node.shim import kill, spawn, usage
+from tests.support.prerequisites import needs_compiled_shim
+from tests.support.system.restricted_machine import restricted
+from tests.support.waiting import eventually, wait_until
 
 only_compiled = pytest.mark.parametrize(
     "watcher", [pytest.param("compiled", marks=needs_compiled_shim)]

@@ -16,7 +16,6 @@ import time
 from pathlib import Path
 
 import pytest
-from waiting import eventually
 
 from croncord.domain.runs.record import Messages
 from croncord.errors import Conflict, Forbidden, NotFound, StoreError
@@ -25,6 +24,7 @@ from croncord.node.process import supervision
 from croncord.node.shim.rundir import read_json
 from croncord.protocol.log_frames import gap_bytes
 from croncord.protocol.ports import LogKey, OutputBehind
+from tests.support.waiting import eventually
 
 PYTHON = f"#!{sys.executable}\n"
 

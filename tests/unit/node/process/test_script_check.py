@@ -3,9 +3,9 @@
 import shutil
 
 import pytest
-from waiting import HANG_SECONDS
 
 from croncord.node.process.syntax_check import SyntaxChecker
+from tests.support.waiting import HANG_SECONDS
 
 if shutil.which("bash", path="/bin:/usr/bin") is None:  # pragma: no cover
     pytest.skip("no bash here", allow_module_level=True)

@@ -3,11 +3,11 @@
 import time
 
 import msgspec
-from builders import NOON, at, vitals
-from manual_clock import ManualClock
 
 from croncord.node.peers.node_reports import NodeReports
 from croncord.protocol.vitals import RunningScripts
+from tests.support.builders import NOON, at, vitals
+from tests.support.manual_clock import ManualClock
 
 
 async def test_a_script_is_reported_until_it_ends_also_after_a_restart_of_the_daemon(bench):

@@ -9,10 +9,10 @@ import threading
 
 import psutil
 import pytest
-from prerequisites import needs_compiled_shim
-from waiting import HANG_SECONDS, eventually
 
 from croncord.node.process import launch_spec, launcher
+from tests.support.prerequisites import needs_compiled_shim
+from tests.support.waiting import HANG_SECONDS, eventually
 
 WRITER = """
 import asyncio, sys, time

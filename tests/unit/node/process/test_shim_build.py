@@ -3,9 +3,9 @@
 import subprocess
 
 import pytest
-from prerequisites import require
 
 from croncord.node.process.launcher import PROGRAM
+from tests.support.prerequisites import require
 
 
 @pytest.mark.heavy

@@ -5,13 +5,13 @@ import socket
 from datetime import UTC, datetime
 
 import msgspec
-from left_files import keep, leave, run_directory
 
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import Run, RunFiles
 from croncord.node.process.artifacts import NAMED_MAX
 from croncord.node.process.upstream_artifacts import download
 from croncord.protocol.ports import LogKey
+from tests.support.backend.artifacts import keep, leave, run_directory
 
 NOON = datetime(2026, 3, 1, 12, tzinfo=UTC)
 

@@ -4,11 +4,11 @@ import asyncio
 
 import psutil
 import pytest
-from script_probes import Gate
-from waiting import eventually
 
 from croncord.errors import StoreError
 from croncord.node.secret_stores import stores
+from tests.support.script_probes import Gate
+from tests.support.waiting import eventually
 
 
 @pytest.fixture

@@ -7,13 +7,13 @@ import threading
 
 import pytest
 from aiohttp import web
-from certificates import write_files
-from outbound_proxy import tinyproxy
-from vault_server import VaultServer
-from waiting import eventually
 
 from croncord.errors import StoreError
 from croncord.node.secret_stores import stores
+from tests.support.certificates import write_files
+from tests.support.servers.outbound_proxy import tinyproxy
+from tests.support.servers.vault_server import VaultServer
+from tests.support.waiting import eventually
 
 DB = "vault:secret/data/shop/db#password"
 MOCKED = "vault:kv/db#password"

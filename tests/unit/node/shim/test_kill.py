@@ -9,13 +9,13 @@ import subprocess
 import sys
 
 import pytest
-from waiting import HANG_SECONDS, eventually, wait_until
 
 from croncord.node.process.cleanup import end_runs
 from croncord.node.process.shim_handle import ShimHandle
 from croncord.node.shim import kill
 from croncord.node.shim.rundir import read_json
 from croncord.protocol.ports import LogKey
+from tests.support.waiting import HANG_SECONDS, eventually, wait_until
 
 PYTHON = f"#!{sys.executable} -I\n"
 

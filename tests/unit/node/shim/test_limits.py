@@ -6,12 +6,12 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
-from waiting import eventually
 
 from croncord.node.agent.result_queue import result_of
 from croncord.node.shim import usage
 from croncord.node.shim.kill import look
 from croncord.protocol.log_frames import gap_bytes
+from tests.support.waiting import eventually
 
 PYTHON = f"#!{sys.executable}\n"
 MEGABYTE = 1024 * 1024

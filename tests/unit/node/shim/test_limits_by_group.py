@@ -6,10 +6,10 @@ import sys
 from pathlib import Path
 
 import pytest
-from waiting import eventually
 
 from croncord.node.shim.cgroup import Cgroup
 from croncord.node.shim.kill import look
+from tests.support.waiting import eventually
 
 PYTHON = f"#!{sys.executable}\n"
 MEGABYTE = 1024 * 1024

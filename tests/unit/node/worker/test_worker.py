@@ -3,10 +3,6 @@
 import asyncio
 
 import pytest
-from peer_server import SECRET
-from scripted_runner import Play
-from waiting import HANG_SECONDS, eventually
-from worker_site import DISK, ME, Site, vitals
 
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -27,6 +23,10 @@ from croncord.state.runs.manual import TriggerRun
 from croncord.state.runs.reconnecting import ReconnectRuns
 from croncord.state.runs.results import ConcludeRuns, Conclusion, FinishRuns, RunResult
 from croncord.state.state import ClusterState
+from tests.support.backend.member_and_worker import DISK, ME, Site, vitals
+from tests.support.backend.peer_server import SECRET
+from tests.support.backend.scripted_runner import Play
+from tests.support.waiting import HANG_SECONDS, eventually
 
 
 @pytest.fixture

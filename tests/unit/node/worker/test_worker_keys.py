@@ -5,10 +5,6 @@ from datetime import timedelta
 
 import msgspec
 import pytest
-from peer_server import SECRET
-from scripted_runner import Play, ScriptedMachine
-from waiting import HANG_SECONDS, eventually
-from worker_site import ME, Site
 
 from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import NoLeader, Unauthenticated
@@ -23,6 +19,10 @@ from croncord.state.cluster.workers import (
     RequireWorkerKeys,
     identity_of,
 )
+from tests.support.backend.member_and_worker import ME, Site
+from tests.support.backend.peer_server import SECRET
+from tests.support.backend.scripted_runner import Play, ScriptedMachine
+from tests.support.waiting import HANG_SECONDS, eventually
 
 DAY = timedelta(days=1, seconds=1)
 

@@ -4,15 +4,15 @@ import asyncio
 import ssl
 
 import pytest
-from certificates import NOW, write_files
-from peer_server import free_port
-from sample_services import fast_directory
-from worker_site import Site
 
 from croncord.node.worker.connection import Attachment
 from croncord.state.cluster.settings import InitCluster
 from croncord.tls.authority import new_authority
 from croncord.tls.caller import verifying_context
+from tests.support.backend.member_and_worker import Site
+from tests.support.backend.peer_server import free_port
+from tests.support.backend.services import fast_directory
+from tests.support.certificates import NOW, write_files
 
 
 @pytest.fixture

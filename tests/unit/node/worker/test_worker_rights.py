@@ -4,10 +4,6 @@ from typing import get_args, get_type_hints
 
 import msgspec
 import pytest
-from peer_server import SECRET
-from scripted_runner import Play
-from waiting import eventually
-from worker_site import DISK, ME, Site
 
 from croncord.domain.auth.credentials import Secret
 from croncord.domain.health import HealthCheck
@@ -44,6 +40,10 @@ from croncord.state.runs.results import FinishRuns, RunResult
 from croncord.state.runs.scheduling import Assignment, AssignRuns
 from croncord.state.secrets import PutSecret
 from croncord.state.waiting.file_conditions import ReportFiles
+from tests.support.backend.member_and_worker import DISK, ME, Site
+from tests.support.backend.peer_server import SECRET
+from tests.support.backend.scripted_runner import Play
+from tests.support.waiting import eventually
 
 VAULT = SecretVault(SECRET)
 WRITES = {

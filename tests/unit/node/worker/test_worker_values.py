@@ -5,9 +5,6 @@ from datetime import UTC, datetime, timedelta
 
 import msgspec
 import pytest
-from scripted_runner import Play
-from waiting import eventually
-from worker_site import DISK, ME, Site
 
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.lifecycle import RunState
@@ -25,6 +22,9 @@ from croncord.state.runs.kills import ReportKill
 from croncord.state.runs.reconnecting import ReconnectRuns
 from croncord.state.runs.results import FinishRuns, RunResult
 from croncord.web.peer_routes import VITALS_BYTES_MAX
+from tests.support.backend.member_and_worker import DISK, ME, Site
+from tests.support.backend.scripted_runner import Play
+from tests.support.waiting import eventually
 
 NOW = datetime(2026, 5, 1, tzinfo=UTC)
 NAIVE = NOW.replace(tzinfo=None)

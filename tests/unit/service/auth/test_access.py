@@ -4,9 +4,6 @@ from datetime import UTC, datetime, timedelta
 
 import msgspec
 import pytest
-from manual_clock import ManualClock
-from sample_services import ADMIN, ADMIN_TOKEN, OPERATOR, PASSWORD, VIEWER, Office, fast_directory
-from solo_replica import SoloReplica
 
 from croncord.clock import SystemClock
 from croncord.config.security_policy import SecurityPolicy
@@ -20,6 +17,17 @@ from croncord.service.auth.users import UserService
 from croncord.service.auth.visibility import sees_all
 from croncord.service.state_client import StateClient
 from croncord.state.auth import sessions
+from tests.support.backend.services import (
+    ADMIN,
+    ADMIN_TOKEN,
+    OPERATOR,
+    PASSWORD,
+    VIEWER,
+    Backend,
+    fast_directory,
+)
+from tests.support.backend.solo_replica import SoloReplica
+from tests.support.manual_clock import ManualClock
 
 HERE = "127.0.0.1"
 
@@ -28,30 +36,30 @@ HERE = "127.0.0.1"
 async def timed():
     clock = ManualClock(datetime(2026, 11, 24, 12, tzinfo=UTC))
     with fast_directory() as path:
-        office = await Office.open(path, clock=clock)
-        yield office
-        await office.close()
+        backend = await Backend.open(path, clock=clock)
+        yield backend
+        await backend.close()
 
 
-async def test_the_admin_token_of_the_node_opens_everything(office):
-    caller = await office.services.access.authenticate_token(ADMIN_TOKEN, HERE)
+async def test_the_admin_token_of_the_node_opens_everything(backend):
+    caller = await backend.services.access.authenticate_token(ADMIN_TOKEN, HERE)
     assert (caller.name, caller.role, caller.address) == ("token:admin", "admin", HERE)
 
 
 @pytest.mark.parametrize("token", ["", "x", ADMIN_TOKEN + "x", ADMIN_TOKEN[:-1], "\udcff", "é"])
-async def test_an_unknown_token_opens_nothing(office, token):
+async def test_an_unknown_token_opens_nothing(backend, token):
     with pytest.raises(Unauthenticated):
-        await office.services.access.authenticate_token(token, HERE)
+        await backend.services.access.authenticate_token(token, HERE)
 
 
-async def test_a_token_is_shown_once_and_kept_as_a_digest(office):
-    access, users = office.services.access, office.services.users
+async def test_a_token_is_shown_once_and_kept_as_a_digest(backend):
+    access, users = backend.services.access, backend.services.users
     made = await users.create_token(ADMIN, {"name": "deploy", "role": "operator"})
     caller = await access.authenticate_token(made.token, HERE)
     assert (caller.name, caller.role) == ("token:deploy", "operator")
     (listed,) = (await users.list_tokens(ADMIN, PageQuery())).items
     assert "token" not in msgspec.to_builtins(listed)
-    assert made.token not in str(office.replica.state.tokens.copy_entries())
+    assert made.token not in str(backend.replica.state.tokens.copy_entries())
     await users.revoke_token(ADMIN, TokenRef(id=made.id))
     with pytest.raises(Unauthenticated):
         await access.authenticate_token(made.token, HERE)
@@ -81,14 +89,14 @@ async def test_a_token_ends_when_it_was_said_to(timed):
         ({"name": "a", "expires_at": "later"}, "expires_at"),
     ],
 )
-async def test_a_wrong_token_is_refused_with_the_field(office, fields, field):
+async def test_a_wrong_token_is_refused_with_the_field(backend, fields, field):
     with pytest.raises(Invalid) as caught:
-        await office.services.users.create_token(ADMIN, fields)
+        await backend.services.users.create_token(ADMIN, fields)
     assert [e.field for e in caught.value.errors] == [field]
 
 
-async def test_only_admins_see_and_change_who_may_come_in(office):
-    access, users = office.services.access, office.services.users
+async def test_only_admins_see_and_change_who_may_come_in(backend):
+    access, users = backend.services.access, backend.services.users
     for caller in (VIEWER, OPERATOR):
         for ask in (
             users.list_tokens(caller, PageQuery()),
@@ -103,32 +111,32 @@ async def test_only_admins_see_and_change_who_may_come_in(office):
                 await ask
 
 
-async def test_a_password_opens_a_session_that_names_its_user(office):
-    await office.add_user("eve", "viewer")
-    caller, cookie = await office.services.access.sign_in("eve", PASSWORD, HERE)
-    again = office.services.access.session(cookie, "10.0.0.9")
+async def test_a_password_opens_a_session_that_names_its_user(backend):
+    await backend.add_user("eve", "viewer")
+    caller, cookie = await backend.services.access.sign_in("eve", PASSWORD, HERE)
+    again = backend.services.access.session(cookie, "10.0.0.9")
     assert (again.name, again.role, again.csrf) == ("user:eve", "viewer", caller.csrf)
     assert len(again.csrf) > 20
     assert again.csrf not in cookie
 
 
-async def test_two_sessions_have_different_csrf_tokens(office):
-    await office.add_user("eve")
-    first, _ = await office.services.access.sign_in("eve", PASSWORD, HERE)
-    second, _ = await office.services.access.sign_in("eve", PASSWORD, HERE)
+async def test_two_sessions_have_different_csrf_tokens(backend):
+    await backend.add_user("eve")
+    first, _ = await backend.services.access.sign_in("eve", PASSWORD, HERE)
+    second, _ = await backend.services.access.sign_in("eve", PASSWORD, HERE)
     assert first.csrf != second.csrf
 
 
 @pytest.mark.parametrize("change", [lambda c: c[:-1], lambda c: "1." + c, lambda c: c[2:]])
-async def test_a_cookie_that_was_tampered_with_is_no_session(office, change):
-    await office.add_user("eve")
-    _, cookie = await office.services.access.sign_in("eve", PASSWORD, HERE)
-    assert office.services.access.session(change(cookie), HERE) is None
+async def test_a_cookie_that_was_tampered_with_is_no_session(backend, change):
+    await backend.add_user("eve")
+    _, cookie = await backend.services.access.sign_in("eve", PASSWORD, HERE)
+    assert backend.services.access.session(change(cookie), HERE) is None
 
 
 @pytest.mark.parametrize("cookie", ["", ".", "1.", "1..", "1.e30.", "é", "1.\udcff.x", "1." * 9999])
-async def test_garbage_is_no_session(office, cookie):
-    assert office.services.access.session(cookie, HERE) is None
+async def test_garbage_is_no_session(backend, cookie):
+    assert backend.services.access.session(cookie, HERE) is None
 
 
 async def test_a_session_ends_with_its_time(timed):
@@ -149,22 +157,22 @@ async def test_a_session_of_a_clock_that_was_ahead_is_not_good_for_days(timed):
     assert timed.services.access.session(cookie, HERE) is None
 
 
-async def test_a_session_follows_its_user(office):
-    await office.add_user("eve", "admin")
-    _, cookie = await office.services.access.sign_in("eve", PASSWORD, HERE)
-    await office.add_user("eve", "viewer", "another password")
-    assert office.services.access.session(cookie, HERE) is None, "the password was changed"
-    _, cookie = await office.services.access.sign_in("eve", "another password", HERE)
-    assert office.services.access.session(cookie, HERE).role == "viewer"
-    await office.services.users.remove_user(ADMIN, UserRef(name="eve"))
-    assert office.services.access.session(cookie, HERE) is None, "the user was removed"
+async def test_a_session_follows_its_user(backend):
+    await backend.add_user("eve", "admin")
+    _, cookie = await backend.services.access.sign_in("eve", PASSWORD, HERE)
+    await backend.add_user("eve", "viewer", "another password")
+    assert backend.services.access.session(cookie, HERE) is None, "the password was changed"
+    _, cookie = await backend.services.access.sign_in("eve", "another password", HERE)
+    assert backend.services.access.session(cookie, HERE).role == "viewer"
+    await backend.services.users.remove_user(ADMIN, UserRef(name="eve"))
+    assert backend.services.access.session(cookie, HERE) is None, "the user was removed"
 
 
-async def test_wrong_names_and_wrong_passwords_are_told_alike(office):
-    await office.add_user("eve")
+async def test_wrong_names_and_wrong_passwords_are_told_alike(backend):
+    await backend.add_user("eve")
     for name, password in (("eve", "wrong"), ("nobody", PASSWORD), ("", ""), ("\udcff", "\udcff")):
         with pytest.raises(Unauthenticated, match="incorrect username or password"):
-            await office.services.access.sign_in(name, password, f"the place of {name!r}")
+            await backend.services.access.sign_in(name, password, f"the place of {name!r}")
 
 
 async def test_guessing_is_slowed_down_and_the_wait_is_told(timed):
@@ -200,8 +208,8 @@ async def test_who_guesses_keeps_nobody_out_who_knows_the_password(timed):
     await access.sign_in("eve", PASSWORD, HERE, known)
 
 
-async def test_a_setup_link_makes_one_admin_and_signs_in(office):
-    access, users = office.services.access, office.services.users
+async def test_a_setup_link_makes_one_admin_and_signs_in(backend):
+    access, users = backend.services.access, backend.services.users
     secret = await access.make_link(None, "setup")
     assert access.link_purpose(secret) == "setup"
     for name, password, field in (("ada", "short", "password"), ("a/b", PASSWORD, "name")):
@@ -216,16 +224,16 @@ async def test_a_setup_link_makes_one_admin_and_signs_in(office):
     assert [user.name for user in (await users.list_users(ADMIN, PageQuery())).items] == ["ada"]
 
 
-async def test_a_taken_name_does_not_use_the_link_up(office):
-    await office.add_user("ada")
-    secret = await office.services.access.make_link(None, "setup")
+async def test_a_taken_name_does_not_use_the_link_up(backend):
+    await backend.add_user("ada")
+    secret = await backend.services.access.make_link(None, "setup")
     with pytest.raises(Conflict):
-        await office.services.access.set_up(secret, "ada", PASSWORD, HERE)
-    assert office.services.access.link_purpose(secret) == "setup"
+        await backend.services.access.set_up(secret, "ada", PASSWORD, HERE)
+    assert backend.services.access.link_purpose(secret) == "setup"
 
 
-async def test_a_signin_link_opens_one_session(office):
-    access = office.services.access
+async def test_a_signin_link_opens_one_session(backend):
+    access = backend.services.access
     secret = await access.make_link(await access.authenticate_token(ADMIN_TOKEN, HERE), "signin")
     caller, cookie = await access.use_link(secret, HERE)
     assert (caller.name, caller.role) == ("token:admin", "admin")
@@ -234,8 +242,8 @@ async def test_a_signin_link_opens_one_session(office):
         await access.use_link(secret, HERE)
 
 
-async def test_a_link_is_good_for_its_purpose_only(office):
-    access = office.services.access
+async def test_a_link_is_good_for_its_purpose_only(backend):
+    access = backend.services.access
     setup = await access.make_link(None, "setup")
     with pytest.raises(NotFound, match="the wrong kind of link"):
         await access.use_link(setup, HERE)
@@ -253,12 +261,12 @@ async def test_a_link_expires(timed):
         await timed.services.access.use_link(secret, HERE)
 
 
-async def test_nothing_is_signed_before_the_cluster_has_its_key(office):
-    await office.add_user("eve")
-    office.replica.state.session_key = b""
+async def test_nothing_is_signed_before_the_cluster_has_its_key(backend):
+    await backend.add_user("eve")
+    backend.replica.state.session_key = b""
     with pytest.raises(NotReady):
-        await office.services.access.sign_in("eve", PASSWORD, HERE)
-    assert office.services.access.session("1.e30.x", HERE) is None
+        await backend.services.access.sign_in("eve", PASSWORD, HERE)
+    assert backend.services.access.session("1.e30.x", HERE) is None
 
 
 @pytest.mark.parametrize(
@@ -272,14 +280,14 @@ async def test_nothing_is_signed_before_the_cluster_has_its_key(office):
         ({"name": "a\u202e", "password": PASSWORD}, "name"),
     ],
 )
-async def test_a_wrong_user_is_refused_with_the_field(office, fields, field):
+async def test_a_wrong_user_is_refused_with_the_field(backend, fields, field):
     with pytest.raises(Invalid) as caught:
-        await office.services.users.create_user(ADMIN, Creation(body=fields))
+        await backend.services.users.create_user(ADMIN, Creation(body=fields))
     assert [e.field for e in caught.value.errors] == [field]
 
 
-async def test_users_are_created_once_and_their_passwords_never_shown(office):
-    access, users = office.services.access, office.services.users
+async def test_users_are_created_once_and_their_passwords_never_shown(backend):
+    access, users = backend.services.access, backend.services.users
     made = await users.create_user(
         ADMIN, Creation(body={"name": "zoe", "password": PASSWORD, "role": "viewer"})
     )
@@ -287,12 +295,12 @@ async def test_users_are_created_once_and_their_passwords_never_shown(office):
     with pytest.raises(Conflict):
         await users.create_user(ADMIN, Creation(body={"name": "zoe", "password": PASSWORD}))
     await access.sign_in("zoe", PASSWORD, HERE)
-    assert PASSWORD not in str(office.replica.state.users.copy_entries())
+    assert PASSWORD not in str(backend.replica.state.users.copy_entries())
 
 
-async def test_a_signed_out_session_is_worthless_wherever_its_cookie_is(office):
-    await office.add_user("eve")
-    access = office.services.access
+async def test_a_signed_out_session_is_worthless_wherever_its_cookie_is(backend):
+    await backend.add_user("eve")
+    access = backend.services.access
     caller, cookie = await access.sign_in("eve", PASSWORD, HERE)
     _, other = await access.sign_in("eve", PASSWORD, HERE)
     await access.end_session(caller, cookie)
@@ -327,10 +335,10 @@ async def test_ended_sessions_are_forgotten_when_their_cookies_have_expired(time
     assert len(state.ended_sessions) == 1
 
 
-async def test_signing_out_everywhere_ends_all_sessions_of_that_user_only(office):
+async def test_signing_out_everywhere_ends_all_sessions_of_that_user_only(backend):
     for name in ("eve", "bob"):
-        await office.add_user(name)
-    access, users = office.services.access, office.services.users
+        await backend.add_user(name)
+    access, users = backend.services.access, backend.services.users
     eve, mine = await access.sign_in("eve", PASSWORD, HERE)
     _, also_mine = await access.sign_in("eve", PASSWORD, HERE)
     bob, his = await access.sign_in("bob", PASSWORD, HERE)
@@ -348,8 +356,8 @@ async def test_signing_out_everywhere_ends_all_sessions_of_that_user_only(office
         await users.end_sessions(ADMIN, UserRef(name="nobody"))
 
 
-async def test_a_rotated_token_has_a_new_secret_and_the_same_reach(office):
-    access, users = office.services.access, office.services.users
+async def test_a_rotated_token_has_a_new_secret_and_the_same_reach(backend):
+    access, users = backend.services.access, backend.services.users
     grants = [{"role": "operator", "tags": ["team-a"]}]
     made = await users.create_token(ADMIN, {"name": "ci", "grants": grants, "scopes": ["run"]})
     _, cookie = await access.sign_in_token(made.token, HERE)
@@ -366,9 +374,9 @@ async def test_a_rotated_token_has_a_new_secret_and_the_same_reach(office):
         await users.rotate_token(ADMIN, TokenRef(id="nope"))
 
 
-async def test_a_user_s_role_grants_and_password_change_at_once(office):
-    access, users = office.services.access, office.services.users
-    await office.add_user("eve", "operator")
+async def test_a_user_s_role_grants_and_password_change_at_once(backend):
+    access, users = backend.services.access, backend.services.users
+    await backend.add_user("eve", "operator")
     _, cookie = await access.sign_in("eve", PASSWORD, HERE)
     grants = [{"role": "viewer", "tags": ["team-a"]}]
     await users.change_user(ADMIN, UserUpdate(name="eve", body={"grants": grants}))
@@ -389,11 +397,11 @@ async def test_a_user_s_role_grants_and_password_change_at_once(office):
         await users.change_user(ADMIN, UserUpdate(name="nobody", body={"role": "viewer"}))
 
 
-async def test_long_lists_of_tokens_and_users_come_in_pages(office):
-    users = office.services.users
+async def test_long_lists_of_tokens_and_users_come_in_pages(backend):
+    users = backend.services.users
     for number in range(5):
         await users.create_token(ADMIN, {"name": f"t{number}"})
-        await office.add_user(f"u{number}")
+        await backend.add_user(f"u{number}")
     for ask in (users.list_tokens, users.list_users):
         first = await ask(ADMIN, PageQuery(limit=3))
         rest = await ask(ADMIN, PageQuery(limit=3, cursor=first.next_cursor))
@@ -402,9 +410,9 @@ async def test_long_lists_of_tokens_and_users_come_in_pages(office):
         assert (first.total, rest.next_cursor) == (5, None)
 
 
-async def test_a_user_changes_their_own_password_with_the_present_one(office):
-    access, state = office.services.access, office.replica.state
-    await office.add_user("eve", "viewer")
+async def test_a_user_changes_their_own_password_with_the_present_one(backend):
+    access, state = backend.services.access, backend.replica.state
+    await backend.add_user("eve", "viewer")
     eve, mine = await access.sign_in("eve", PASSWORD, HERE)
     _, other = await access.sign_in("eve", PASSWORD, "192.0.2.9")
     new = "a better password"
@@ -438,11 +446,11 @@ async def test_guessing_the_present_password_is_slowed_down_like_signing_in(time
         await access.change_password(eve, "eve", wrong)
 
 
-async def test_a_token_that_may_only_read_changes_no_password(office):
-    await office.add_user("eve")
+async def test_a_token_that_may_only_read_changes_no_password(backend):
+    await backend.add_user("eve")
     reader = Caller("token:reader", "admin", HERE, scopes=("read",))
     with pytest.raises(Forbidden, match="scope"):
-        await office.services.access.change_password(
+        await backend.services.access.change_password(
             reader, "eve", {"current_password": PASSWORD, "password": "a better password"}
         )
 

@@ -4,7 +4,6 @@ from datetime import timedelta
 
 import msgspec
 import pytest
-from sample_services import ADMIN, OPERATOR
 
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.jobs.eligibility import may_run
@@ -16,6 +15,7 @@ from croncord.operations.jobs import ChangesCheck, JobChanges, JobFields, JobQue
 from croncord.operations.runs import RunKill
 from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.service import Caller
+from tests.support.backend.services import ADMIN, OPERATOR
 
 BOTH = ["team-a", "team-b"]
 
@@ -35,18 +35,18 @@ def fields(name="grab", **more):
 
 
 @pytest.fixture
-async def jobs(office):
+async def jobs(backend):
     for caller in (TEAM_A, TEAM_B):
-        await office.add_user(caller.name.removeprefix("user:"), "viewer", grants=caller.grants)
-    return office.services.jobs
+        await backend.add_user(caller.name.removeprefix("user:"), "viewer", grants=caller.grants)
+    return backend.services.jobs
 
 
-def saved(office, name="grab"):
-    return office.replica.state.job_named(name)
+def saved(backend, name="grab"):
+    return backend.replica.state.job_named(name)
 
 
-async def put_secret(office, **more):
-    await office.secrets.put(
+async def put_secret(backend, **more):
+    await backend.secrets.put(
         ADMIN, SecretDefinition(secret="DB", body={"value": "only-for-b"} | more)
     )
 
@@ -54,18 +54,18 @@ async def put_secret(office, **more):
 # Secrets
 
 
-async def test_adding_a_tag_does_not_bring_back_a_secret(office, jobs):
-    await put_secret(office)
+async def test_adding_a_tag_does_not_bring_back_a_secret(backend, jobs):
+    await put_secret(backend)
     await jobs.create(TEAM_A, fields(secrets=["DB"]))
     await jobs.patch(TEAM_A, "grab", {"tags": BOTH})
     await jobs.patch(TEAM_A, "grab", {"tags": ["team-a"]})
-    await put_secret(office, tags=["team-b"])
+    await put_secret(backend, tags=["team-b"])
     wanted = fields(secrets=["DB"], tags=BOTH)
     for attempt in (
         jobs.patch(TEAM_A, "grab", {"tags": BOTH}),
         jobs.replace(TEAM_A, "grab", wanted),
         jobs.restore(TEAM_A, "grab", 2),
-        office.services.trials.start(TEAM_A, wanted),
+        backend.services.trials.start(TEAM_A, wanted),
     ):
         with pytest.raises(Invalid, match="the secret DB is no longer available to this job"):
             await attempt
@@ -76,38 +76,38 @@ async def test_adding_a_tag_does_not_bring_back_a_secret(office, jobs):
     await jobs.patch(TEAM_A, "grab", {"secrets": []})
 
 
-async def test_tag_added_before_the_secret_was_restricted_does_not_count(office, jobs):
-    await put_secret(office)
+async def test_tag_added_before_the_secret_was_restricted_does_not_count(backend, jobs):
+    await put_secret(backend)
     await jobs.create(TEAM_A, fields(secrets=["DB"], tags=BOTH))
-    await put_secret(office, tags=["team-b"])
-    assert saved(office).trusted_tags == ("team-a",)
+    await put_secret(backend, tags=["team-b"])
+    assert saved(backend).trusted_tags == ("team-a",)
     with pytest.raises(Invalid, match="no longer available"):
-        await office.services.trials.start(TEAM_A, fields(secrets=["DB"], tags=BOTH))
+        await backend.services.trials.start(TEAM_A, fields(secrets=["DB"], tags=BOTH))
 
 
-async def test_job_that_an_admin_shared_keeps_its_secret_when_either_team_edits(office, jobs):
-    await put_secret(office, tags=["team-b"])
+async def test_job_that_an_admin_shared_keeps_its_secret_when_either_team_edits(backend, jobs):
+    await put_secret(backend, tags=["team-b"])
     await jobs.create(ADMIN, fields(secrets=["DB"], tags=BOTH))
     await jobs.patch(TEAM_A, "grab", {"script": "date\n"})
-    assert saved(office).rights == JobRights()
+    assert saved(backend).rights == JobRights()
 
 
-async def test_foreign_tag_counts_once_its_team_saves_the_job(office, jobs):
+async def test_foreign_tag_counts_once_its_team_saves_the_job(backend, jobs):
     await jobs.create(TEAM_A, fields(tags=BOTH))
     await jobs.patch(TEAM_A, "grab", {"script": "date\n"})
-    assert saved(office).rights.foreign_tags == ("team-b",)
+    assert saved(backend).rights.foreign_tags == ("team-b",)
     await jobs.patch(TEAM_B, "grab", {"user": "b"})
-    assert saved(office).rights == JobRights()
+    assert saved(backend).rights == JobRights()
 
 
-async def test_foreign_tag_inherits_no_secret_parameter(office, jobs):
+async def test_foreign_tag_inherits_no_secret_parameter(backend, jobs):
     parameters = [{"name": "PIN", "kind": "secret"}]
-    await office.job("exp", tags=["team-b"], parameters=parameters)
+    await backend.job("exp", tags=["team-b"], parameters=parameters)
     await jobs.create(READER_OF_B, fields(tags=BOTH, after=[{"job": "exp"}], parameters=parameters))
-    run = await office.run("exp", parameters={"PIN": "1234"})
-    await office.launch(run.id)
-    await office.finish(run.id)
-    (step,) = office.replica.state.runs_of_job(saved(office).id)
+    run = await backend.run("exp", parameters={"PIN": "1234"})
+    await backend.launch(run.id)
+    await backend.finish(run.id)
+    (step,) = backend.replica.state.runs_of_job(saved(backend).id)
     assert (step.secrets, step.inherited.withheld) == ((), ("PIN",))
 
 
@@ -120,67 +120,67 @@ async def workflow(jobs):
     await jobs.create(TEAM_A, fields(after=[{"job": "exp"}]))
 
 
-async def starts_downstream(office, upstream="exp"):
-    run_id = await office.ran(upstream)
-    steps = office.replica.state.runs_of_job(saved(office).id)
+async def starts_downstream(backend, upstream="exp"):
+    run_id = await backend.ran(upstream)
+    steps = backend.replica.state.runs_of_job(saved(backend).id)
     for step in steps:
-        await office.services.runs.kill(ADMIN, RunKill(run=step.id))
+        await backend.services.runs.kill(ADMIN, RunKill(run=step.id))
     return [step.upstream for step in steps] == [run_id]
 
 
 @pytest.mark.usefixtures("workflow")
-async def test_moving_the_upstream_job_suspends_the_dependency(office, jobs):
-    assert await starts_downstream(office)
+async def test_moving_the_upstream_job_suspends_the_dependency(backend, jobs):
+    assert await starts_downstream(backend)
     await jobs.patch(ADMIN, "exp", {"tags": ["team-b"], "user": "b"})
-    assert not await starts_downstream(office)
+    assert not await starts_downstream(backend)
     (warning,) = (await jobs.checks.warnings(TEAM_A, JobQuery(job="grab"))).warnings
     assert "no longer starts this job" in warning
     assert "exp" not in warning
-    assert "is suspended" in str(await office.services.why.explain(TEAM_A, WhyQuery(job="grab")))
+    assert "is suspended" in str(await backend.services.why.explain(TEAM_A, WhyQuery(job="grab")))
     await jobs.patch(TEAM_B, "exp", {"name": "export"})
     await jobs.patch(ADMIN, "grab", {"description": "an unrelated change"})
-    assert not await starts_downstream(office, "export")
+    assert not await starts_downstream(backend, "export")
     (warning,) = (await jobs.checks.warnings(ADMIN, JobQuery(job="grab"))).warnings
     assert "The dependency on 'export' is suspended" in warning
     with pytest.raises(Invalid, match="cycle"):
         await jobs.patch(ADMIN, "export", {"after": [{"job": "grab"}]})
     await jobs.delete(TEAM_B, "export")
     await jobs.patch(TEAM_A, "grab", {"description": ""})
-    assert (saved(office).spec.after, saved(office).rights) == ((), JobRights())
+    assert (saved(backend).spec.after, saved(backend).rights) == ((), JobRights())
 
 
 @pytest.mark.usefixtures("workflow")
 @pytest.mark.parametrize("tag", ["nightly", "team-b"])
-async def test_common_tag_does_not_keep_a_dependency(office, jobs, tag):
+async def test_common_tag_does_not_keep_a_dependency(backend, jobs, tag):
     await jobs.patch(TEAM_A, "grab", {"tags": ["team-a", tag]})
     await jobs.patch(ADMIN, "exp", {"tags": ["team-b", "nightly"]})
-    assert not await starts_downstream(office)
+    assert not await starts_downstream(backend)
 
 
 @pytest.mark.usefixtures("workflow")
 @pytest.mark.parametrize("order", [("exp", "grab"), ("grab", "exp")])
-async def test_moving_both_jobs_keeps_the_dependency(office, jobs, order):
+async def test_moving_both_jobs_keeps_the_dependency(backend, jobs, order):
     for name in order:
         await jobs.patch(ADMIN, name, {"tags": ["team-b"]}, if_match=1)
-    assert await starts_downstream(office)
+    assert await starts_downstream(backend)
 
 
 @pytest.mark.usefixtures("workflow")
-async def test_admin_authorizes_a_dependency_across_teams(office, jobs):
+async def test_admin_authorizes_a_dependency_across_teams(backend, jobs):
     await jobs.patch(ADMIN, "exp", {"tags": ["team-b", "nightly"], "user": "b"})
     await jobs.patch(ADMIN, "grab", {"after": []})
     await jobs.patch(ADMIN, "grab", {"after": [{"job": "exp"}]})
     await jobs.patch(TEAM_B, "exp", {"tags": ["team-b", "hourly"]})
     await jobs.patch(TEAM_A, "grab", {"tags": ["team-a", "hourly"]})
-    assert await starts_downstream(office)
-    await office.add_user("cy", "viewer", grants=operator("team-c").grants)
+    assert await starts_downstream(backend)
+    await backend.add_user("cy", "viewer", grants=operator("team-c").grants)
     with pytest.raises(Invalid, match="cannot share this job with another team"):
         await jobs.patch(TEAM_A, "grab", {"tags": ["team-a", "team-c"]})
     await jobs.patch(ADMIN, "exp", {"tags": ["team-c"]})
-    assert not await starts_downstream(office)
+    assert not await starts_downstream(backend)
 
 
-async def test_other_team_cannot_block_a_deletion_or_inherit_the_name(office, jobs):
+async def test_other_team_cannot_block_a_deletion_or_inherit_the_name(backend, jobs):
     upstream = fields("exp", tags=["team-b"], user="b")
     await jobs.create(TEAM_B, upstream)
     await jobs.create(READER_OF_B, fields(after=[{"job": "exp"}]))
@@ -192,24 +192,24 @@ async def test_other_team_cannot_block_a_deletion_or_inherit_the_name(office, jo
         await jobs.delete(ADMIN, "exp")
     await jobs.delete(TEAM_B, "exp")
     await jobs.create(TEAM_B, upstream)
-    assert not await starts_downstream(office)
+    assert not await starts_downstream(backend)
 
 
-async def test_join_does_not_start_without_its_deleted_upstream_job(office, jobs):
+async def test_join_does_not_start_without_its_deleted_upstream_job(backend, jobs):
     await jobs.create(TEAM_B, fields("check", tags=["team-b"], user="b"))
     await jobs.create(TEAM_A, fields("exp"))
     await jobs.create(ADMIN, fields(after=[{"job": "exp"}, {"job": "check"}], after_mode="all"))
     await jobs.delete(TEAM_B, "check")
-    assert not await starts_downstream(office)
+    assert not await starts_downstream(backend)
 
 
 @pytest.mark.usefixtures("workflow")
-async def test_dependencies_follow_the_old_rule_below_level_4(office, jobs):
-    office.replica.state.level = 3
+async def test_dependencies_follow_the_old_rule_below_level_4(backend, jobs):
+    backend.replica.state.level = 3
     await jobs.patch(ADMIN, "exp", {"tags": ["team-b"], "user": "b"})
     await jobs.patch(operator("team-a"), "grab", {"tags": ["team-a", "nightly"]})
-    assert saved(office).rights == JobRights()
-    assert await starts_downstream(office)
+    assert saved(backend).rights == JobRights()
+    assert await starts_downstream(backend)
     with pytest.raises(Conflict, match="a job that you cannot access depends on 'exp'"):
         await jobs.delete(TEAM_B, "exp")
 
@@ -218,9 +218,9 @@ async def test_dependencies_follow_the_old_rule_below_level_4(office, jobs):
 
 
 @pytest.fixture
-def daemon_users(office):
+def daemon_users(backend):
     idle = dict.fromkeys((it.name for it in msgspec.structs.fields(Vitals) if it.required), 0)
-    office.node_reports = [
+    backend.node_reports = [
         NodeReport(
             vitals=Vitals(**idle | {"name": name, "daemon_user": user}),
             age_seconds=0,
@@ -233,8 +233,8 @@ def daemon_users(office):
 @pytest.mark.usefixtures("daemon_users")
 @pytest.mark.parametrize("user", ["", "root", "croncord"])
 @pytest.mark.parametrize("more", [(), (Grant(),)])
-async def test_daemon_user_and_root_require_a_grant_that_names_them(office, jobs, user, more):
-    for attempt in (jobs.create, office.services.trials.start):
+async def test_daemon_user_and_root_require_a_grant_that_names_them(backend, jobs, user, more):
+    for attempt in (jobs.create, backend.services.trials.start):
         with pytest.raises(Forbidden) as refused:
             await attempt(operator("team-a", *more), fields(user=user))
         assert "run_as" in refused.value.hint
@@ -244,16 +244,16 @@ async def test_daemon_user_and_root_require_a_grant_that_names_them(office, jobs
     assert error.field == "user"
     await jobs.create(operator("team-a", run_as=(user or "*",)), fields(user=user))
     await jobs.create(OPERATOR, fields("unrestricted", user=user))
-    assert saved(office).rights == saved(office, "unrestricted").rights == JobRights()
+    assert saved(backend).rights == saved(backend, "unrestricted").rights == JobRights()
 
 
 @pytest.mark.usefixtures("daemon_users")
-async def test_nodes_check_a_user_that_the_grant_does_not_name(office, jobs):
+async def test_nodes_check_a_user_that_the_grant_does_not_name(backend, jobs):
     wanted = fields(user="croncord", target={"nodes": ["n1"]})
     await jobs.create(operator("team-a"), wanted)
-    trial = await office.services.trials.start(operator("team-a"), wanted)
-    assert saved(office).rights.needs_own_user
-    assert office.replica.state.job_version(trial.job_id, 1).rights.needs_own_user
+    trial = await backend.services.trials.start(operator("team-a"), wanted)
+    assert saved(backend).rights.needs_own_user
+    assert backend.replica.state.job_version(trial.job_id, 1).rights.needs_own_user
 
 
 async def test_operator_sets_no_code_variable_for_a_user_that_the_grant_does_not_name(jobs):
@@ -265,30 +265,30 @@ async def test_operator_sets_no_code_variable_for_a_user_that_the_grant_does_not
 # Reserved nodes
 
 
-def reserve(office, *tags):
-    nodes = office.replica.state.nodes
+def reserve(backend, *tags):
+    nodes = backend.replica.state.nodes
     nodes["n2"] = msgspec.structs.replace(nodes["n2"], only_for=tags)
 
 
-async def test_another_team_s_tag_does_not_open_its_reserved_nodes(office, jobs):
-    reserve(office, "team-b")
+async def test_another_team_s_tag_does_not_open_its_reserved_nodes(backend, jobs):
+    reserve(backend, "team-b")
     await jobs.create(TEAM_A, fields())
     as_other_user = operator("team-a", *TEAM_B.grants, run_as=("a",))
     for attempt in (
         jobs.create(TEAM_A, fields("new", tags=BOTH)),
         jobs.patch(TEAM_A, "grab", {"tags": BOTH}),
         jobs.patch(as_other_user, "grab", {"tags": BOTH}),
-        office.services.trials.start(TEAM_A, fields(tags=BOTH)),
+        backend.services.trials.start(TEAM_A, fields(tags=BOTH)),
     ):
         with pytest.raises(Invalid, match="nodes are reserved for the tag 'team-b'"):
             await attempt
     assert not (await jobs.checks.validate(TEAM_A, JobFields(body=fields("new", tags=BOTH)))).valid
-    reserve(office, *BOTH)
+    reserve(backend, *BOTH)
     await jobs.patch(TEAM_A, "grab", {"tags": BOTH})
 
 
-async def test_shared_job_on_reserved_nodes_takes_no_code_from_the_other_team(office, jobs):
-    reserve(office, "team-b")
+async def test_shared_job_on_reserved_nodes_takes_no_code_from_the_other_team(backend, jobs):
+    reserve(backend, "team-b")
     await jobs.create(ADMIN, fields(tags=BOTH))
     with pytest.raises(Invalid, match="reserved"):
         await jobs.patch(TEAM_A, "grab", {"script": "id\n"})
@@ -297,15 +297,15 @@ async def test_shared_job_on_reserved_nodes_takes_no_code_from_the_other_team(of
     await jobs.run(TEAM_A, "grab")
 
 
-async def test_tag_added_before_a_node_was_reserved_does_not_open_it(office, jobs):
+async def test_tag_added_before_a_node_was_reserved_does_not_open_it(backend, jobs):
     await jobs.create(TEAM_A, fields(tags=BOTH))
-    reserve(office, "team-b")
-    assert not may_run(saved(office), office.replica.state.nodes["n2"], {})
+    reserve(backend, "team-b")
+    assert not may_run(saved(backend), backend.replica.state.nodes["n2"], {})
 
 
-async def test_join_token_reserves_a_tag_before_its_first_node_joins(office, jobs):
-    now = office.clock.now()
-    office.replica.state.join_tokens["t"] = JoinToken(
+async def test_join_token_reserves_a_tag_before_its_first_node_joins(backend, jobs):
+    now = backend.clock.now()
+    backend.replica.state.join_tokens["t"] = JoinToken(
         id="t", key="k", only_for=("team-b",), created_at=now, expires_at=now + timedelta(days=1)
     )
     with pytest.raises(Invalid, match="reserved"):

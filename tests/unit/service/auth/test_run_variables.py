@@ -1,11 +1,11 @@
 """A caller who can start a job but not edit it sets only the inputs that the job offers."""
 
 import pytest
-from sample_services import ADMIN, OPERATOR
 
 from croncord.errors import Forbidden
 from croncord.operations.jobs import JobFields, JobQuery
 from croncord.service import Caller
+from tests.support.backend.services import ADMIN, OPERATOR
 
 STARTER = Caller("token:ci", "operator", "", scopes=("run",))
 CODE = "$(id >&2)"
@@ -14,9 +14,9 @@ CODE = "$(id >&2)"
 @pytest.mark.parametrize(
     "name", ["BASH_ENV", "PATH", "SHELL", "LD_PRELOAD", "PYTHONPATH", "PERL5OPT", "NODE_OPTIONS"]
 )
-async def test_code_variable_is_rejected_although_the_job_defines_it(office, name):
-    jobs = office.services.jobs
-    await office.job(environment={name: "/etc/profile", "ENV": "test"}, overlap="allow")
+async def test_code_variable_is_rejected_although_the_job_defines_it(backend, name):
+    jobs = backend.services.jobs
+    await backend.job(environment={name: "/etc/profile", "ENV": "test"}, overlap="allow")
     for at in ("", "2999-01-01T00:00"):
         with pytest.raises(Forbidden, match=f"cannot set {name}: such a variable can run other"):
             await jobs.run(STARTER, "backup", environment={name: CODE}, at=at)
@@ -28,17 +28,17 @@ async def test_code_variable_is_rejected_although_the_job_defines_it(office, nam
     "fields",
     [{"parameters": [{"name": "VERSION"}]}, {"origin": {"crontab": "/etc/crontab on web1"}}],
 )
-async def test_variables_are_fixed_in_imported_jobs_and_jobs_with_parameters(office, fields):
-    job = await office.job(environment={"DB_HOST": "db1"}, **fields)
+async def test_variables_are_fixed_in_imported_jobs_and_jobs_with_parameters(backend, fields):
+    job = await backend.job(environment={"DB_HOST": "db1"}, **fields)
     with pytest.raises(Forbidden, match="cannot set DB_HOST: token:ci can set only the parameters"):
-        await office.services.jobs.run(STARTER, "backup", environment={"DB_HOST": "elsewhere"})
-    assert not office.services.jobs.checks.settable_variables(STARTER, job.id)
+        await backend.services.jobs.run(STARTER, "backup", environment={"DB_HOST": "elsewhere"})
+    assert not backend.services.jobs.checks.settable_variables(STARTER, job.id)
 
 
-async def test_webhook_of_an_admin_sets_parameters_only(office):
-    job = await office.job(environment={"BASH_ENV": "/etc/profile"}, parameters=[{"name": "V"}])
-    webhooks = office.webhooks
-    await office.add_user("ada", "admin")
+async def test_webhook_of_an_admin_sets_parameters_only(backend):
+    job = await backend.job(environment={"BASH_ENV": "/etc/profile"}, parameters=[{"name": "V"}])
+    webhooks = backend.webhooks
+    await backend.add_user("ada", "admin")
     url = (await webhooks.create(ADMIN, "backup", {"name": "ci"}, "")).url
     webhook = await webhooks.webhook(job.id, url.rpartition("/")[2], "")
     rest = {"parameters": {}, "files": {}, "idempotency_key": ""}
@@ -47,12 +47,12 @@ async def test_webhook_of_an_admin_sets_parameters_only(office):
     await webhooks.start(webhook, "", environment={"V": "1"}, **rest)
 
 
-async def test_rerun_and_resume_follow_the_same_rule(office):
-    reruns = office.services.reruns
-    await office.job(environment={"BASH_ENV": "/etc/profile"})
-    run = await office.run(environment={"BASH_ENV": "/tmp/debug"})  # noqa: S108  # never read
-    await office.launch(run.id)
-    await office.finish(run.id, "failed")
+async def test_rerun_and_resume_follow_the_same_rule(backend):
+    reruns = backend.services.reruns
+    await backend.job(environment={"BASH_ENV": "/etc/profile"})
+    run = await backend.run(environment={"BASH_ENV": "/tmp/debug"})  # noqa: S108  # never read
+    await backend.launch(run.id)
+    await backend.finish(run.id, "failed")
     for attempt in (
         reruns.rerun(STARTER, run.id),
         reruns.resume(STARTER, run.id, environment={"BASH_ENV": CODE}),
@@ -63,8 +63,8 @@ async def test_rerun_and_resume_follow_the_same_rule(office):
 
 
 @pytest.mark.parametrize("name", ["PATH", "BASH_ENV", "LD_PRELOAD"])
-async def test_parameter_that_accepts_code_gets_a_warning_and_needs_an_editor(office, name):
-    jobs = office.services.jobs
+async def test_parameter_that_accepts_code_gets_a_warning_and_needs_an_editor(backend, name):
+    jobs = backend.services.jobs
     fields = {"name": "backup", "script": "true\n", "parameters": [{"name": name}]}
     (warning,) = (await jobs.checks.validate(ADMIN, JobFields(body=fields))).warnings
     assert f"the parameter {name} can make the script run other code" in warning

@@ -4,10 +4,8 @@ import random
 from datetime import timedelta
 
 import pytest
-from many_jobs import ENDS, row
 from msgspec import to_builtins
 from msgspec.structs import replace
-from sample_services import ADMIN
 
 from croncord.domain.auth.credentials import Grant
 from croncord.logs.store import Reading
@@ -15,6 +13,8 @@ from croncord.operations.jobs import JobsQuery
 from croncord.operations.runs import RunsQuery
 from croncord.service import Caller
 from croncord.state.tables.table import Table
+from tests.support.backend.many_jobs import ENDS, row
+from tests.support.backend.services import ADMIN
 
 JOBS = 300
 
@@ -24,9 +24,9 @@ def viewer(tag):
 
 
 @pytest.fixture
-async def services(office):
-    await office.job("first", schedule="0 4 * * *")
-    state, now, rng, records = office.replica.state, office.clock.now(), random.Random(4), []
+async def services(backend):
+    await backend.job("first", schedule="0 4 * * *")
+    state, now, rng, records = backend.replica.state, backend.clock.now(), random.Random(4), []
     first = state.job_named("first")
     for number in range(JOBS):
         tags = ("wide",) * (number % 5 == 0) + ("narrow",) * (number < 3)
@@ -38,9 +38,9 @@ async def services(office):
             at = now.replace(microsecond=0) - timedelta(minutes=age)
             records.append(row(job, at, *rng.choice(ENDS)))
             state.close_run(records[-1])
-    office.ledger.put(records)
-    await office.ledger.flush()
-    return office.services
+    backend.ledger.put(records)
+    await backend.ledger.flush()
+    return backend.services
 
 
 async def all_pages(read, caller, **options):

@@ -1,7 +1,6 @@
 """Teams that share a cluster and cannot see each other: refusals, the audit trail, secrets, machines."""
 
 import pytest
-from sample_services import ADMIN, PASSWORD
 
 from croncord.domain.audit.entry import AuditFilter
 from croncord.domain.auth.credentials import Grant
@@ -14,6 +13,7 @@ from croncord.operations.jobs import JobRef, JobsQuery, WhyQuery
 from croncord.operations.runs import RunsQuery
 from croncord.service import Caller
 from croncord.state.runs.results import ConcludeRuns, Conclusion
+from tests.support.backend.services import ADMIN, PASSWORD
 
 HERE = "127.0.0.1"
 HIDDEN = "payroll"
@@ -28,12 +28,12 @@ TEAM_A = operator(tags=("team-a",))
 
 
 @pytest.fixture
-async def shared(office):
+async def shared(backend):
     """Jobs of two teams, tied to each other by an admin: grab, then payroll, then report."""
-    await office.job("grab", tags=["team-a"])
-    await office.job(HIDDEN, tags=["team-b"], after=[{"job": "grab"}])
-    await office.job("report", tags=["team-a"], after=[{"job": HIDDEN}])
-    return office
+    await backend.job("grab", tags=["team-a"])
+    await backend.job(HIDDEN, tags=["team-b"], after=[{"job": "grab"}])
+    await backend.job("report", tags=["team-a"], after=[{"job": HIDDEN}])
+    return backend
 
 
 async def test_a_list_has_nothing_of_the_one_that_somebody_else_asked_for_before(shared):
@@ -96,21 +96,21 @@ async def test_an_old_version_does_not_name_a_hidden_job_that_is_gone(shared):
     assert HIDDEN in str((await jobs.versions(ADMIN, JobRef(job="report"))).items)
 
 
-async def test_a_lock_that_a_hidden_run_holds_is_told_without_that_run(office):
-    services, now = office.services, office.clock.now()
-    await office.job(HIDDEN, tags=["team-b"], locks=["db"])
-    await office.job("ours", tags=["team-a"], locks=["db"])
-    await office.job("ours too", tags=["team-a"], locks=["db"])
-    holder = (await office.run(HIDDEN)).id
-    await office.launch(holder)
-    waits, skipped = (await office.run("ours")).id, (await office.run("ours too")).id
-    blocker = office.replica.state.lock_blocker(skipped, ["db"])
+async def test_a_lock_that_a_hidden_run_holds_is_told_without_that_run(backend):
+    services, now = backend.services, backend.clock.now()
+    await backend.job(HIDDEN, tags=["team-b"], locks=["db"])
+    await backend.job("ours", tags=["team-a"], locks=["db"])
+    await backend.job("ours too", tags=["team-a"], locks=["db"])
+    holder = (await backend.run(HIDDEN)).id
+    await backend.launch(holder)
+    waits, skipped = (await backend.run("ours")).id, (await backend.run("ours too")).id
+    blocker = backend.replica.state.lock_blocker(skipped, ["db"])
     assert holder in blocker
     conclusion = Conclusion(
         run_id=skipped, attempt=1, state="skipped", reason="lock_held", detail=blocker
     )
-    term = office.replica.state.term
-    await office.do(ConcludeRuns(at=now, term=term, conclusions=(conclusion,)))
+    term = backend.replica.state.term
+    await backend.do(ConcludeRuns(at=now, term=term, conclusions=(conclusion,)))
 
     async def told(caller):
         return [
@@ -126,13 +126,13 @@ async def test_a_lock_that_a_hidden_run_holds_is_told_without_that_run(office):
     assert waits in (await told(TEAM_A))[1]
 
 
-async def test_numbers_are_of_jobs_in_reach(office):
+async def test_numbers_are_of_jobs_in_reach(backend):
     for name, tag in (("ours", "team-a"), (HIDDEN, "team-b"), ("ledger", "team-b")):
-        await office.job(name, tags=[tag])
-        await office.run(name)
+        await backend.job(name, tags=[tag])
+        await backend.run(name)
     for caller, count in ((TEAM_A, 1), (ADMIN, 3)):
-        told = await office.services.cluster.show(caller, ReadInput())
-        families = {it.name: it for it in await office.services.metrics.families(caller)}
+        told = await backend.services.cluster.show(caller, ReadInput())
+        families = {it.name: it for it in await backend.services.metrics.families(caller)}
         figures = {
             name: sum(sample.value for sample in families[name].samples)
             for name in ("croncord_jobs", "croncord_open_runs")
@@ -142,20 +142,20 @@ async def test_numbers_are_of_jobs_in_reach(office):
         assert ("croncord_runs_ended_total" in families) == (caller is ADMIN)
 
 
-async def test_a_secret_for_two_teams_serves_both_and_no_third(office):
-    await office.secrets.put(
+async def test_a_secret_for_two_teams_serves_both_and_no_third(backend):
+    await backend.secrets.put(
         ADMIN, SecretDefinition(secret="DB", body={"value": "long enough", "tags": ["a", "b"]})
     )
     for team in ("a", "b"):
         caller = operator(tags=(team,))
         job = {"name": team, "script": "true\n", "tags": [team], "secrets": ["DB"]}
-        assert (await office.services.jobs.create(caller, job)).secrets == ["DB"]
-        (told,) = (await office.secrets.list_secrets(caller, Input())).items
+        assert (await backend.services.jobs.create(caller, job)).secrets == ["DB"]
+        (told,) = (await backend.secrets.list_secrets(caller, Input())).items
         assert (told.jobs, told.tags) == ([team], [team])
     third = operator(tags=("c",))
-    assert (await office.secrets.list_secrets(third, Input())).items == []
+    assert (await backend.secrets.list_secrets(third, Input())).items == []
     with pytest.raises(Invalid, match="no secret is named 'DB'"):
-        await office.services.jobs.create(third, job | {"name": "c", "tags": ["c", "a"]})
+        await backend.services.jobs.create(third, job | {"name": "c", "tags": ["c", "a"]})
 
 
 DEPLOY = operator(tags=("team-a",), run_as=("deploy", "www"))
@@ -176,9 +176,9 @@ OWN_NODES = operator(tags=("team-a",), run_on=("team=a",))
         (ADMIN, {"user": "root"}, True),
     ],
 )
-async def test_a_grant_says_as_whom_and_where_a_team_s_jobs_run(office, caller, fields, may):
+async def test_a_grant_says_as_whom_and_where_a_team_s_jobs_run(backend, caller, fields, may):
     jobs, job = (
-        office.services.jobs,
+        backend.services.jobs,
         {"name": "x", "script": "true\n", "tags": ["team-a"], **fields},
     )
     if may:
@@ -195,9 +195,9 @@ async def test_a_grant_says_as_whom_and_where_a_team_s_jobs_run(office, caller, 
     await jobs.run(caller, "x")
 
 
-async def test_a_viewer_has_no_jobs_to_limit(office):
+async def test_a_viewer_has_no_jobs_to_limit(backend):
     grants = [{"role": "viewer", "tags": ["team-a"], "run_as": ["deploy"]}]
     with pytest.raises(Invalid, match="only to operator grants"):
-        await office.services.users.create_user(
+        await backend.services.users.create_user(
             ADMIN, Creation(body={"name": "zoe", "password": PASSWORD, "grants": grants})
         )

@@ -3,7 +3,6 @@
 from datetime import UTC, datetime
 
 import pytest
-from manual_clock import ManualClock
 
 from croncord.service.auth.throttle import (
     KEYS_MAX,
@@ -12,6 +11,7 @@ from croncord.service.auth.throttle import (
     known_browser_cookie,
     sign_in_throttle_key,
 )
+from tests.support.manual_clock import ManualClock
 
 
 @pytest.fixture

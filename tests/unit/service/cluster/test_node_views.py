@@ -4,13 +4,13 @@ from datetime import timedelta
 from types import MappingProxyType
 
 import pytest
-from sample_services import ADMIN, Office, fast_directory
-from solo_replica import SoloReplica
 
 from croncord.operations import ReadInput
 from croncord.protocol.peer_status import PeerAnswer, PeerStatus
 from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.state.port import DisconnectedNode
+from tests.support.backend.services import ADMIN, Backend, fast_directory
+from tests.support.backend.solo_replica import SoloReplica
 
 
 class Group(SoloReplica):
@@ -27,17 +27,17 @@ class Group(SoloReplica):
 
 
 @pytest.fixture
-async def office():
+async def backend():
     with fast_directory() as path:
-        office = await Office.open(path, replica=Group("n1"), nodes=("n1", "n2", "n3"))
-        yield office
-        await office.close()
+        backend = await Backend.open(path, replica=Group("n1"), nodes=("n1", "n2", "n3"))
+        yield backend
+        await backend.close()
 
 
-def report(office, name, age_seconds, **fields):
+def report(backend, name, age_seconds, **fields):
     vitals = Vitals(
         name=name,
-        at=office.clock.now() - timedelta(seconds=age_seconds),
+        at=backend.clock.now() - timedelta(seconds=age_seconds),
         cpu_percent=1,
         load_1m=0,
         memory_bytes=1,
@@ -52,61 +52,64 @@ def report(office, name, age_seconds, **fields):
     return NodeReport(vitals=vitals, age_seconds=age_seconds, clock_offset_ms=0, **fields)
 
 
-async def states(office):
-    shown = await office.services.cluster.show(ADMIN, ReadInput(stale="allow"))
+async def states(backend):
+    shown = await backend.services.cluster.show(ADMIN, ReadInput(stale="allow"))
     return {node.name: (node.state, node.problem) for node in shown.nodes}
 
 
-async def test_a_voter_whose_connection_broke_is_down_at_once_until_it_reports_again(office):
-    office.replica.unreached = {"n2": DisconnectedNode("closed the connection", 0.4)}
-    office.node_reports = (report(office, "n2", 0.9), report(office, "n3", 0.5))
-    assert await states(office) == {
+async def test_a_voter_whose_connection_broke_is_down_at_once_until_it_reports_again(backend):
+    backend.replica.unreached = {"n2": DisconnectedNode("closed the connection", 0.4)}
+    backend.node_reports = (report(backend, "n2", 0.9), report(backend, "n3", 0.5))
+    assert await states(backend) == {
         "n1": ("up", None),
         "n2": ("down", "closed the connection"),
         "n3": ("up", None),
     }
-    office.node_reports = (report(office, "n2", 0.1), report(office, "n3", 0.5))
-    assert (await states(office))["n2"] == ("up", None)  # it reaches the leader, if not us
+    backend.node_reports = (report(backend, "n2", 0.1), report(backend, "n3", 0.5))
+    assert (await states(backend))["n2"] == ("up", None)  # it reaches the leader, if not us
 
 
-async def test_who_has_not_reported_for_long_is_down_though_nobody_agreed_on_it(office):
-    office.node_reports = (report(office, "n2", 7.0), report(office, "n3", 0.5))
-    assert (await states(office))["n2"] == ("down", "has not reported for 7 s")
-    office.node_reports = (report(office, "n2", 7.0), report(office, "n3", 7.5))
-    assert (await states(office))["n2"] == ("up", None)  # all reports are old: it is ours that fail
+async def test_who_has_not_reported_for_long_is_down_though_nobody_agreed_on_it(backend):
+    backend.node_reports = (report(backend, "n2", 7.0), report(backend, "n3", 0.5))
+    assert (await states(backend))["n2"] == ("down", "has not reported for 7 s")
+    backend.node_reports = (report(backend, "n2", 7.0), report(backend, "n3", 7.5))
+    assert (await states(backend))["n2"] == (
+        "up",
+        None,
+    )  # all reports are old: it is ours that fail
 
 
-async def test_without_a_leader_old_reports_count_for_nothing(office):
-    office.replica.leader = None
-    office.node_reports = (report(office, "n2", 0.1), report(office, "n3", 0.1))
-    office.replica.unreached = {"n2": DisconnectedNode("does not answer", 3.0)}
-    assert await states(office) == {
+async def test_without_a_leader_old_reports_count_for_nothing(backend):
+    backend.replica.leader = None
+    backend.node_reports = (report(backend, "n2", 0.1), report(backend, "n3", 0.1))
+    backend.replica.unreached = {"n2": DisconnectedNode("does not answer", 3.0)}
+    assert await states(backend) == {
         "n1": ("up", None),
         "n2": ("down", "does not answer"),
         "n3": ("up", None),
     }
-    assert office.services.cluster.peers()[1] == ("n2", "http://n2.example:8470", False)
+    assert backend.services.cluster.peers()[1] == ("n2", "http://n2.example:8470", False)
 
 
-async def test_what_the_others_say_tells_a_cut_off_node_from_a_lost_majority(office):
-    office.replica.leader = None
-    office.replica.unreached = {"n2": DisconnectedNode("does not answer", 3.0)}
-    office.peer_answers = {
+async def test_what_the_others_say_tells_a_cut_off_node_from_a_lost_majority(backend):
+    backend.replica.leader = None
+    backend.replica.unreached = {"n2": DisconnectedNode("does not answer", 3.0)}
+    backend.peer_answers = {
         "n2": PeerAnswer(None, "does not answer"),
         "n3": PeerAnswer(PeerStatus(name="n3", leader="n2", has_leader=True)),
     }
-    health = (await office.services.cluster.show(ADMIN, ReadInput(stale="allow"))).health
+    health = (await backend.services.cluster.show(ADMIN, ReadInput(stale="allow"))).health
     assert health.title == "n1 is cut off from the cluster"
     assert health.detail.startswith("n3 reports that n2 is the leader, but n2 (n2.example:8471)")
 
 
-async def test_a_machine_that_refuses_our_secret_is_up_and_says_why_it_does_not_help(office):
-    office.replica.leader = None
+async def test_a_machine_that_refuses_our_secret_is_up_and_says_why_it_does_not_help(backend):
+    backend.replica.leader = None
     refusal = "refuses this node: this call is not signed with the cluster secret"
-    office.peer_answers = {
+    backend.peer_answers = {
         name: PeerAnswer(PeerStatus(has_leader=True), refusal) for name in ("n2", "n3")
     }
-    assert (await states(office))["n2"] == ("up", refusal)
-    health = office.services.cluster.health()
+    assert (await states(backend))["n2"] == ("up", refusal)
+    health = backend.services.cluster.health()
     assert health.title == "n1 is cut off from the cluster"
     assert "n2 (n2.example:8471) refuses this node" in health.detail

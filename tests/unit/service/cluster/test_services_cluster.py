@@ -3,8 +3,6 @@
 from datetime import timedelta
 
 import pytest
-from sample_services import ADMIN, OPERATOR, VIEWER, Office, fast_directory
-from solo_replica import SoloReplica
 
 from croncord.domain.feature_level import LEVEL
 from croncord.errors import Conflict, Forbidden, NoLeader, NotFound, NotReady
@@ -16,12 +14,14 @@ from croncord.protocol.vitals import NodeReport, Vitals
 from croncord.service.state_client import ReadNote, read_note
 from croncord.state.cluster.nodes import SetLogLevel
 from croncord.state.state import Outcome, Refusal
+from tests.support.backend.services import ADMIN, OPERATOR, VIEWER, Backend, fast_directory
+from tests.support.backend.solo_replica import SoloReplica
 
 
-def report(office, name, **fields):
+def report(backend, name, **fields):
     vitals = Vitals(
         name=name,
-        at=office.clock.now(),
+        at=backend.clock.now(),
         cpu_percent=12.5,
         load_1m=0.5,
         memory_bytes=1,
@@ -36,9 +36,9 @@ def report(office, name, **fields):
     return NodeReport(vitals=vitals, age_seconds=2.0, clock_offset_ms=-7, **fields)
 
 
-async def test_the_cluster_says_who_leads_and_what_it_survives(office):
-    office.node_reports = (report(office, "n2"),)
-    shown = await office.services.cluster.show(ADMIN, ReadInput())
+async def test_the_cluster_says_who_leads_and_what_it_survives(backend):
+    backend.node_reports = (report(backend, "n2"),)
+    shown = await backend.services.cluster.show(ADMIN, ReadInput())
     assert (shown.leader, shown.quorum, shown.paused) == ("n1", True, False)
     assert (shown.voters, shown.majority, shown.survives) == (1, 1, 0)
     n1, n2 = shown.nodes
@@ -48,50 +48,50 @@ async def test_the_cluster_says_who_leads_and_what_it_survives(office):
     assert n2.memory == Space(used_bytes=1, total_bytes=4)
 
 
-async def test_the_digest_gives_no_secret_away(office):
-    shown = await office.services.cluster.show(ADMIN, ReadInput())
-    assert office.replica.state.session_key.hex() not in str(shown)
+async def test_the_digest_gives_no_secret_away(backend):
+    shown = await backend.services.cluster.show(ADMIN, ReadInput())
+    assert backend.replica.state.session_key.hex() not in str(shown)
 
 
-async def test_running_runs_are_counted_per_node(office):
-    await office.job()
-    run = await office.run()
-    await office.launch(run.id, node="n2")
-    assert (await office.services.cluster.node("n2")).running_runs == 1
-    assert (await office.services.cluster.node("n1")).running_runs == 0
+async def test_running_runs_are_counted_per_node(backend):
+    await backend.job()
+    run = await backend.run()
+    await backend.launch(run.id, node="n2")
+    assert (await backend.services.cluster.node("n2")).running_runs == 1
+    assert (await backend.services.cluster.node("n1")).running_runs == 0
 
 
-async def test_an_admin_drains_and_removes_machines_and_nobody_else_does(office):
+async def test_an_admin_drains_and_removes_machines_and_nobody_else_does(backend):
     for caller in (VIEWER, OPERATOR):
         for change in (
-            office.services.cluster.drain(caller, NodeRef(name="n2")),
-            office.services.cluster.undrain(caller, NodeRef(name="n2")),
-            office.services.cluster.set_log_level(
+            backend.services.cluster.drain(caller, NodeRef(name="n2")),
+            backend.services.cluster.undrain(caller, NodeRef(name="n2")),
+            backend.services.cluster.set_log_level(
                 caller, LogLevelChange(name="n2", body=WantedLogLevel(level="debug"))
             ),
-            office.services.membership.remove(caller, NodeRemoval(name="n2")),
-            office.services.cluster.pause(caller, Input()),
-            office.services.cluster.resume(caller, Input()),
-            office.services.cluster.transfer_leader(caller, Input()),
+            backend.services.membership.remove(caller, NodeRemoval(name="n2")),
+            backend.services.cluster.pause(caller, Input()),
+            backend.services.cluster.resume(caller, Input()),
+            backend.services.cluster.transfer_leader(caller, Input()),
         ):
             with pytest.raises(Forbidden, match="requires the admin role"):
                 await change
-    assert (await office.services.cluster.drain(ADMIN, NodeRef(name="n2"))).state == "draining"
-    assert (await office.services.cluster.undrain(ADMIN, NodeRef(name="n2"))).state == "up"
-    await office.services.membership.remove(ADMIN, NodeRemoval(name="n2"))
+    assert (await backend.services.cluster.drain(ADMIN, NodeRef(name="n2"))).state == "draining"
+    assert (await backend.services.cluster.undrain(ADMIN, NodeRef(name="n2"))).state == "up"
+    await backend.services.membership.remove(ADMIN, NodeRemoval(name="n2"))
     for ask in (
-        office.services.cluster.node("n2"),
-        office.services.cluster.drain(ADMIN, NodeRef(name="n2")),
+        backend.services.cluster.node("n2"),
+        backend.services.cluster.drain(ADMIN, NodeRef(name="n2")),
     ):
         with pytest.raises(NotFound):
             await ask
 
 
-async def test_a_log_level_shows_until_its_time_is_over_or_it_is_changed_back(office):
+async def test_a_log_level_shows_until_its_time_is_over_or_it_is_changed_back(backend):
     def shown(node):
         return node.log_level, node.log_level_until is not None
 
-    services = office.services.cluster
+    services = backend.services.cluster
     assert shown(await services.node("n2")) == (None, False)
     forever = WantedLogLevel(level="debug")
     assert shown(await services.set_log_level(ADMIN, LogLevelChange(name="n2", body=forever))) == (
@@ -109,27 +109,27 @@ async def test_a_log_level_shows_until_its_time_is_over_or_it_is_changed_back(of
         None,
         False,
     )
-    long_ago = office.clock.now() - timedelta(days=1)
-    await office.do(SetLogLevel(at=long_ago, name="n2", level="error", until=long_ago))
+    long_ago = backend.clock.now() - timedelta(days=1)
+    await backend.do(SetLogLevel(at=long_ago, name="n2", level="error", until=long_ago))
     assert shown(await services.node("n2")) == (None, False)
 
 
-async def test_a_busy_machine_is_not_removed(office):
-    await office.job()
-    await office.launch((await office.run()).id, node="n2")
+async def test_a_busy_machine_is_not_removed(backend):
+    await backend.job()
+    await backend.launch((await backend.run()).id, node="n2")
     with pytest.raises(Conflict, match="has active runs"):
-        await office.services.membership.remove(ADMIN, NodeRemoval(name="n2"))
+        await backend.services.membership.remove(ADMIN, NodeRemoval(name="n2"))
 
 
-async def test_pausing_the_cluster_shows(office):
-    assert await office.services.cluster.pause(ADMIN, Input()) == Paused(paused=True)
-    assert (await office.services.cluster.show(ADMIN, ReadInput())).paused
-    assert await office.services.cluster.resume(ADMIN, Input()) == Paused(paused=False)
+async def test_pausing_the_cluster_shows(backend):
+    assert await backend.services.cluster.pause(ADMIN, Input()) == Paused(paused=True)
+    assert (await backend.services.cluster.show(ADMIN, ReadInput())).paused
+    assert await backend.services.cluster.resume(ADMIN, Input()) == Paused(paused=False)
 
 
-async def test_a_cluster_of_one_has_nobody_to_hand_leadership_to(office):
+async def test_a_cluster_of_one_has_nobody_to_hand_leadership_to(backend):
     with pytest.raises(Conflict, match="no other voter"):
-        await office.services.cluster.transfer_leader(ADMIN, Input())
+        await backend.services.cluster.transfer_leader(ADMIN, Input())
 
 
 class Cut(SoloReplica):
@@ -161,56 +161,56 @@ class Cut(SoloReplica):
 
 
 @pytest.fixture
-async def cut_office():
+async def leaderless_backend():
     with fast_directory() as path:
-        office = await Office.open(path, replica=Cut("n1"))
-        yield office
-        await office.close()
+        backend = await Backend.open(path, replica=Cut("n1"))
+        yield backend
+        await backend.close()
 
 
-async def test_without_a_leader_reads_go_on_and_say_how_old_they_are(cut_office):
-    await cut_office.job()
+async def test_without_a_leader_reads_go_on_and_say_how_old_they_are(leaderless_backend):
+    await leaderless_backend.job()
     note = ReadNote()
     token = read_note.set(note)
-    await cut_office.services.jobs.get(VIEWER, "backup")
+    await leaderless_backend.services.jobs.get(VIEWER, "backup")
     assert not note.own_copy
-    cut_office.replica.cut = True
-    assert (await cut_office.services.jobs.get(VIEWER, "backup")).name == "backup"
+    leaderless_backend.replica.cut = True
+    assert (await leaderless_backend.services.jobs.get(VIEWER, "backup")).name == "backup"
     assert note.own_copy
     read_note.reset(token)
-    fresh = cut_office.services.cluster.freshness()
+    fresh = leaderless_backend.services.cluster.freshness()
     assert (fresh.has_leader, fresh.leader, fresh.stale_seconds) == (False, None, 12.3)
-    assert {peer.name for peer in cut_office.services.cluster.peers()} == {"n1", "n2"}
+    assert {peer.name for peer in leaderless_backend.services.cluster.peers()} == {"n1", "n2"}
     with pytest.raises(NoLeader):
-        await cut_office.job("other")
+        await leaderless_backend.job("other")
 
 
-async def test_the_own_copy_can_be_asked_for_on_purpose(office):
+async def test_the_own_copy_can_be_asked_for_on_purpose(backend):
     note = ReadNote()
     token = read_note.set(note)
-    await office.services.jobs.list(VIEWER, JobsQuery(stale="allow"))
+    await backend.services.jobs.list(VIEWER, JobsQuery(stale="allow"))
     assert note.own_copy
     read_note.reset(token)
 
 
-async def test_a_refusal_for_want_of_a_term_is_told_as_try_again(cut_office):
-    cut_office.replica.refusal = Refusal("stale_term", "term 1 ended")
+async def test_a_refusal_for_want_of_a_term_is_told_as_try_again(leaderless_backend):
+    leaderless_backend.replica.refusal = Refusal("stale_term", "term 1 ended")
     with pytest.raises(NotReady, match="term 1 ended"):
-        await cut_office.job()
+        await leaderless_backend.job()
 
 
-async def test_without_a_leader_nobody_can_hand_leadership_over(cut_office):
-    cut_office.replica.cut = True
+async def test_without_a_leader_nobody_can_hand_leadership_over(leaderless_backend):
+    leaderless_backend.replica.cut = True
     with pytest.raises(NoLeader, match="the cluster has no leader"):
-        await cut_office.services.cluster.transfer_leader(ADMIN, Input())
+        await leaderless_backend.services.cluster.transfer_leader(ADMIN, Input())
 
 
-async def test_an_admin_alone_holds_the_level_and_lets_it_rise(office):
+async def test_an_admin_alone_holds_the_level_and_lets_it_rise(backend):
     for caller in (VIEWER, OPERATOR):
         with pytest.raises(Forbidden):
-            await office.services.level.hold(caller, Input())
-    office.replica.state.level = 1
-    assert (await office.services.level.hold(ADMIN, Input())).held_by == ADMIN.name
-    shown = await office.services.cluster.show(VIEWER, ReadInput())
+            await backend.services.level.hold(caller, Input())
+    backend.replica.state.level = 1
+    assert (await backend.services.level.hold(ADMIN, Input())).held_by == ADMIN.name
+    shown = await backend.services.cluster.show(VIEWER, ReadInput())
     assert shown.level == LevelView(agreed=1, newest=LEVEL, held_by=ADMIN.name, nodes_below=[])
-    assert (await office.services.level.release(ADMIN, Input())).held_by == ""
+    assert (await backend.services.level.release(ADMIN, Input())).held_by == ""

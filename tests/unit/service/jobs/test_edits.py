@@ -1,14 +1,14 @@
 from datetime import timedelta
 
 import pytest
-from builders import NOON, Cluster, at
 from msgspec import to_builtins
-from sample_services import OPERATOR, VIEWER
 
 from croncord.domain.model import JobSpec
 from croncord.errors import Forbidden, NotFound, VersionChanged
 from croncord.operations.jobs import JobFields, JobRef
 from croncord.service.jobs.edits import tick_changes
+from tests.support.backend.services import OPERATOR, VIEWER
+from tests.support.builders import NOON, Cluster, at
 
 
 def spec(schedule, **fields):
@@ -47,21 +47,21 @@ def test_a_job_that_runs_every_second_is_compared_as_far_as_it_is_worth():
     assert told.until < (NOON + timedelta(days=1)).isoformat()
 
 
-async def test_validating_an_edit_tells_its_ticks(office):
-    job = await office.job(schedule="0 0 * * *")
-    told = await office.services.jobs.checks.validate(
+async def test_validating_an_edit_tells_its_ticks(backend):
+    job = await backend.job(schedule="0 0 * * *")
+    told = await backend.services.jobs.checks.validate(
         VIEWER, JobFields(body={**to_builtins(job), "schedule": "0 12 * * *"})
     )
     assert (told.ticks.added_count, told.ticks.removed_count) == (1, 1)
-    told = await office.services.jobs.checks.validate(
+    told = await backend.services.jobs.checks.validate(
         VIEWER, JobFields(body={**to_builtins(job), "schedule": "nonsense"})
     )
     assert told.ticks is None
 
 
-async def test_versions_tell_what_changed_line_by_line_and_can_be_restored(office):
-    jobs = office.services.jobs
-    await office.job(script="one\ntwo\n", description="first")
+async def test_versions_tell_what_changed_line_by_line_and_can_be_restored(backend):
+    jobs = backend.services.jobs
+    await backend.job(script="one\ntwo\n", description="first")
     await jobs.patch(OPERATOR, "backup", {"script": "one\n2\n", "description": "second"})
     await jobs.pause(OPERATOR, "backup")
     newest, oldest = (await jobs.versions(VIEWER, JobRef(job="backup"))).items
@@ -79,11 +79,11 @@ async def test_versions_tell_what_changed_line_by_line_and_can_be_restored(offic
     assert restored.paused is True
 
 
-async def test_a_version_that_is_not_kept_cannot_be_restored(office):
-    await office.job()
+async def test_a_version_that_is_not_kept_cannot_be_restored(backend):
+    await backend.job()
     with pytest.raises(NotFound):
-        await office.services.jobs.restore(OPERATOR, "backup", 7)
+        await backend.services.jobs.restore(OPERATOR, "backup", 7)
     with pytest.raises(VersionChanged):
-        await office.services.jobs.restore(OPERATOR, "backup", 1, if_match=5)
+        await backend.services.jobs.restore(OPERATOR, "backup", 1, if_match=5)
     with pytest.raises(Forbidden):
-        await office.services.jobs.restore(VIEWER, "backup", 1)
+        await backend.services.jobs.restore(VIEWER, "backup", 1)

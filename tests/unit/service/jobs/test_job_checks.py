@@ -4,7 +4,6 @@ import json
 
 import pytest
 from msgspec import to_builtins
-from sample_services import ADMIN, VIEWER
 
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.jobs.dependency_order import upstream_first
@@ -16,6 +15,7 @@ from croncord.protocol.ports import AuditFilter
 from croncord.service import Caller
 from croncord.state.cluster.nodes import DrainNode
 from croncord.state.state import ClusterState
+from tests.support.backend.services import ADMIN, VIEWER
 
 TEAM = Caller(
     "user:tina", "viewer", "", grants=(Grant(role="operator", tags=("a",), run_as=("*",)),)
@@ -26,12 +26,12 @@ def job(name, *after, **fields):
     return {"name": name, "script": "true\n", "after": [{"job": it} for it in after], **fields}
 
 
-async def check(office, *save, caller=ADMIN, **changes):
-    before = office.replica.state.digest()
-    report = await office.services.jobs.checks.changes(
+async def check(backend, *save, caller=ADMIN, **changes):
+    before = backend.replica.state.digest()
+    report = await backend.services.jobs.checks.changes(
         caller, ChangesCheck(body=JobChanges(save=save, **changes))
     )
-    assert office.replica.state.digest() == before
+    assert backend.replica.state.digest() == before
     return report.items
 
 
@@ -52,33 +52,33 @@ async def check(office, *save, caller=ADMIN, **changes):
         (TEAM, job("waiting", tags=["a"]), "already exists"),
     ],
 )
-async def test_all_checks_agree_with_saving(office, caller, fields, message):
-    await office.secrets.put(
+async def test_all_checks_agree_with_saving(backend, caller, fields, message):
+    await backend.secrets.put(
         ADMIN, SecretDefinition(secret="OF_B", body={"value": "a value", "tags": ["b"]})
     )
-    await office.job(**job("waiting", "x", tags=["b"]))
-    (checked,) = await check(office, fields, caller=caller)
-    report = await office.services.jobs.checks.validate(caller, JobFields(body=fields))
+    await backend.job(**job("waiting", "x", tags=["b"]))
+    (checked,) = await check(backend, fields, caller=caller)
+    report = await backend.services.jobs.checks.validate(caller, JobFields(body=fields))
     wish = ImportWish(text=json.dumps({"jobs": [fields]}), kind="json", dry_run=True)
-    (imported,) = (await office.imports.import_jobs(caller, JobImport(body=wish))).items
+    (imported,) = (await backend.imports.import_jobs(caller, JobImport(body=wish))).items
     with pytest.raises(CronCordError, match=message) as refused:
-        await office.services.jobs.replace(caller, fields["name"], fields)
+        await backend.services.jobs.replace(caller, fields["name"], fields)
     assert (checked.error, checked.status) == (refused.value.message, refused.value.status)
     assert imported.refused == refused.value.message
     assert message in str(report.errors)
     assert not report.valid
 
 
-async def test_a_feature_of_a_later_cluster_feature_level_is_refused(office):
-    office.replica.state.level = 1
-    (checked,) = await check(office, job("x", parameters=[{"name": "A"}]))
+async def test_a_feature_of_a_later_cluster_feature_level_is_refused(backend):
+    backend.replica.state.level = 1
+    (checked,) = await check(backend, job("x", parameters=[{"name": "A"}]))
     assert checked.status == 409
     assert "This feature needs" in checked.error
 
 
-async def test_changes_are_checked_on_top_of_each_other(office):
-    await office.job("old")
-    items = await check(office, job("a", "b"), job("b", "a"), job("c", "old"), delete=("old",))
+async def test_changes_are_checked_on_top_of_each_other(backend):
+    await backend.job("old")
+    items = await check(backend, job("a", "b"), job("b", "a"), job("c", "old"), delete=("old",))
     assert [item.error for item in items] == [
         None,
         "after: would create a dependency cycle: b after a after b",
@@ -88,10 +88,10 @@ async def test_changes_are_checked_on_top_of_each_other(office):
     assert items[0].warnings == ["Upstream job 'b' does not exist yet."]
 
 
-async def test_warnings_consider_the_other_jobs_of_the_file(office):
-    await office.job("nightly", schedule="@daily")
+async def test_warnings_consider_the_other_jobs_of_the_file(backend):
+    await backend.job("nightly", schedule="@daily")
     *others, apart, both = await check(
-        office,
+        backend,
         job("join", "left", "right", after_mode="all"),
         job("left", "nightly"),
         job("right", "nightly"),
@@ -104,10 +104,10 @@ async def test_warnings_consider_the_other_jobs_of_the_file(office):
     assert "both on its schedule and after its upstream jobs" in "".join(both.warnings)
 
 
-async def test_a_viewer_gets_the_other_checks_and_learns_nothing_about_secrets(office):
-    await office.secrets.put(ADMIN, SecretDefinition(secret="REAL", body={"value": "a value"}))
+async def test_a_viewer_gets_the_other_checks_and_learns_nothing_about_secrets(backend):
+    await backend.secrets.put(ADMIN, SecretDefinition(secret="REAL", body={"value": "a value"}))
     real, missing, calendar = await check(
-        office,
+        backend,
         job("a", secrets=["REAL"]),
         job("a", secrets=["FAKE"]),
         job("b", calendars=["none"]),
@@ -119,17 +119,17 @@ async def test_a_viewer_gets_the_other_checks_and_learns_nothing_about_secrets(o
 
 @pytest.mark.parametrize("exists", [False, True], ids=["create", "update"])
 async def test_checking_a_chain_looks_up_each_job_a_fixed_number_of_times(
-    office, monkeypatch, exists
+    backend, monkeypatch, exists
 ):
     chain = [job("j0"), job("j1", "j0")]
     chain += [job(f"j{n}", f"j{n - 1}", f"j{n - 2}", after_mode="all") for n in range(2, 200)]
     for fields in chain if exists else ():
-        await office.job(**fields)
+        await backend.job(**fields)
     lookups, job_named = [], ClusterState.job_named
     monkeypatch.setattr(
         ClusterState, "job_named", lambda self, name: lookups.append(1) or job_named(self, name)
     )
-    assert not any(item.error or item.warnings for item in await check(office, *chain))
+    assert not any(item.error or item.warnings for item in await check(backend, *chain))
     assert len(lookups) < 30 * len(chain)
 
 
@@ -138,11 +138,11 @@ def test_upstream_jobs_come_first_and_cycles_end():
     assert upstream_first("dcx", lambda name: after.get(name, ())) == [*"dabcyx"]
 
 
-async def test_a_limited_user_renames_a_job_that_has_hidden_dependents(office):
-    ours = to_builtins(await office.job("ours", tags=["a"]))
-    await office.job(**job("theirs", "ours", tags=["b"]))
-    await office.job(**job("report", "theirs", tags=["a"]))
-    jobs, state = office.services.jobs, office.replica.state
+async def test_a_limited_user_renames_a_job_that_has_hidden_dependents(backend):
+    ours = to_builtins(await backend.job("ours", tags=["a"]))
+    await backend.job(**job("theirs", "ours", tags=["b"]))
+    await backend.job(**job("report", "theirs", tags=["a"]))
+    jobs, state = backend.services.jobs, backend.replica.state
     with pytest.raises(Invalid, match="new after report after a job that you cannot access after"):
         await jobs.patch(TEAM, "ours", {"name": "new", "after": [{"job": "report"}]})
     state.level = 3
@@ -155,12 +155,12 @@ async def test_a_limited_user_renames_a_job_that_has_hidden_dependents(office):
     assert (await jobs.checks.validate(TEAM, JobFields(body=ours | {"name": "new"}))).valid
     assert "theirs" not in str(await jobs.patch(TEAM, "ours", {"name": "new"}))
     assert state.job_named("theirs").spec.after[0].job == "new"
-    assert "theirs" not in str([it async for it in office.audit_service.all(TEAM, AuditFilter())])
+    assert "theirs" not in str([it async for it in backend.audit_service.all(TEAM, AuditFilter())])
     assert (await jobs.checks.warnings(TEAM, JobQuery(job="report"))).warnings == []
 
 
-async def test_a_run_that_waits_for_a_drained_node_says_so(office):
-    await office.job(target={"nodes": ["n2"]})
-    await office.do(DrainNode(at=office.clock.now(), name="n2", draining=True))
-    run = await office.services.runs.get(ADMIN, (await office.run()).id)
+async def test_a_run_that_waits_for_a_drained_node_says_so(backend):
+    await backend.job(target={"nodes": ["n2"]})
+    await backend.do(DrainNode(at=backend.clock.now(), name="n2", draining=True))
+    run = await backend.services.runs.get(ADMIN, (await backend.run()).id)
     assert "is waiting: n2 is drained (see `croncord node undrain`)" in run.waits_for

@@ -52,8 +52,8 @@ def test_the_definition_omits_exactly_the_unset_newer_fields(fields, script):
     assert encode(job_definition(spec, script=script)) == encode(spec_json(spec, script=script))
 
 
-async def test_a_client_reads_the_jobs_of_other_releases(office):
-    job = msgspec.to_builtins(await office.job())
+async def test_a_client_reads_the_jobs_of_other_releases(backend):
+    job = msgspec.to_builtins(await backend.job())
     newer = job | {"overlap": "merge", "colour": "red", "target": job["target"] | {"zone": "a"}}
     assert Reply(newer, JobAnswer).value.overlap == "merge"
     older = {name: value for name, value in job.items() if name not in ("placement", "locks")}

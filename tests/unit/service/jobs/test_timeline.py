@@ -2,35 +2,35 @@ import asyncio
 from datetime import datetime, timedelta
 
 import pytest
-from sample_services import ADMIN, VIEWER
 
 from croncord.domain.jobs.scheduled_times import pace
 from croncord.operations.timeline import TimelineQuery
+from tests.support.backend.services import ADMIN, VIEWER
 
 
 def at(text):
     return datetime.fromisoformat(text)
 
 
-async def test_outcomes_are_counted_by_half_hours_up_to_now(office):
-    await office.job()
+async def test_outcomes_are_counted_by_half_hours_up_to_now(backend):
+    await backend.job()
     for state in ("succeeded", "succeeded", "failed"):
-        await office.ran(state=state)
-    past = await office.services.timeline.past(VIEWER, TimelineQuery())
+        await backend.ran(state=state)
+    past = await backend.services.timeline.past(VIEWER, TimelineQuery())
     assert past.steps[-1].states == {"succeeded": 2, "failed": 1}
     assert all(step.states == {} for step in past.steps[:-1])
     first, last = at(past.steps[0].at), at(past.steps[-1].at)
     assert last - first == timedelta(hours=11, minutes=30)
-    assert last <= office.clock.now() < last + timedelta(minutes=30)
+    assert last <= backend.clock.now() < last + timedelta(minutes=30)
     assert not past.is_partial
 
 
-async def test_launches_are_counted_minute_by_minute_from_the_full_hour(office):
-    await office.job("hourly", schedule="5 * * * *")
-    await office.job("often", schedule="*/5 * * * *")
-    await office.job("paused", schedule="5 * * * *", paused=True)
-    await office.job("hand", schedule="@manual")
-    ahead = await office.services.timeline.ahead(VIEWER, TimelineQuery())
+async def test_launches_are_counted_minute_by_minute_from_the_full_hour(backend):
+    await backend.job("hourly", schedule="5 * * * *")
+    await backend.job("often", schedule="*/5 * * * *")
+    await backend.job("paused", schedule="5 * * * *", paused=True)
+    await backend.job("hand", schedule="@manual")
+    ahead = await backend.services.timeline.ahead(VIEWER, TimelineQuery())
     assert at(ahead.since).minute == 0
     for hour in range(25):
         minutes = ahead.minutes[hour * 60 : hour * 60 + 60]
@@ -39,71 +39,71 @@ async def test_launches_are_counted_minute_by_minute_from_the_full_hour(office):
     assert (ahead.often, ahead.collisions) == (0, [])
 
 
-async def test_jobs_with_a_lowercase_h_are_counted_at_their_own_minutes(office):
+async def test_jobs_with_a_lowercase_h_are_counted_at_their_own_minutes(backend):
     for number in range(20):
-        await office.job(f"j{number}", schedule="h * * * *")
-    ahead = await office.services.timeline.ahead(VIEWER, TimelineQuery())
+        await backend.job(f"j{number}", schedule="h * * * *")
+    ahead = await backend.services.timeline.ahead(VIEWER, TimelineQuery())
     assert max(ahead.minutes) < 20
 
 
-async def test_what_runs_more_than_once_a_minute_is_left_out_and_said(office):
-    await office.job("breathless", schedule="@every 5s")
-    ahead = await office.services.timeline.ahead(VIEWER, TimelineQuery())
+async def test_what_runs_more_than_once_a_minute_is_left_out_and_said(backend):
+    await backend.job("breathless", schedule="@every 5s")
+    ahead = await backend.services.timeline.ahead(VIEWER, TimelineQuery())
     assert (ahead.often, sum(ahead.minutes)) == (1, 0)
 
 
-async def test_three_jobs_of_one_minute_collide_until_they_are_spread(office):
+async def test_three_jobs_of_one_minute_collide_until_they_are_spread(backend):
     for name in ("a", "b", "c"):
-        await office.job(name, schedule="0 3 * * *")
-    (collision, *rest) = (await office.services.timeline.ahead(VIEWER, TimelineQuery())).collisions
+        await backend.job(name, schedule="0 3 * * *")
+    (collision, *rest) = (await backend.services.timeline.ahead(VIEWER, TimelineQuery())).collisions
     assert rest == []
     assert at(collision.at).hour == 3
     assert [job.name for job in collision.jobs] == ["a", "b", "c"]
-    await office.services.jobs.patch(ADMIN, "a", {"schedule": "H 4 * * *"})
-    office.services.timeline.forget_plan()
-    assert (await office.services.timeline.ahead(VIEWER, TimelineQuery())).collisions == []
+    await backend.services.jobs.patch(ADMIN, "a", {"schedule": "H 4 * * *"})
+    backend.services.timeline.forget_plan()
+    assert (await backend.services.timeline.ahead(VIEWER, TimelineQuery())).collisions == []
 
 
-async def test_who_looks_at_the_same_time_waits_for_one_count(office):
-    await office.job("hourly", schedule="5 * * * *")
-    timeline = office.services.timeline
+async def test_who_looks_at_the_same_time_waits_for_one_count(backend):
+    await backend.job("hourly", schedule="5 * * * *")
+    timeline = backend.services.timeline
     answers = await asyncio.gather(*(timeline.ahead(VIEWER, TimelineQuery()) for _ in range(5)))
     assert all(answer is answers[0] for answer in answers)
 
 
-async def test_the_same_jobs_at_many_times_are_told_once_and_what_is_past_not_at_all(office):
+async def test_the_same_jobs_at_many_times_are_told_once_and_what_is_past_not_at_all(backend):
     for name in ("a", "b", "c"):
-        await office.job(name, schedule="*/15 * * * *")
-    (collision,) = (await office.services.timeline.ahead(VIEWER, TimelineQuery())).collisions
+        await backend.job(name, schedule="*/15 * * * *")
+    (collision,) = (await backend.services.timeline.ahead(VIEWER, TimelineQuery())).collisions
     assert 95 <= collision.times <= 100
-    assert at(collision.at) >= office.clock.now() - timedelta(minutes=1)
+    assert at(collision.at) >= backend.clock.now() - timedelta(minutes=1)
 
 
-async def test_what_comes_next_is_told_by_name_or_by_its_pace(office):
+async def test_what_comes_next_is_told_by_name_or_by_its_pace(backend):
     for name, schedule in (("a", "*/5 * * * *"), ("b", "1-59/5 * * * *"), ("hourly", "@hourly")):
-        await office.job(name, schedule=schedule)
-    await office.job("nightly", schedule="0 3 * * *", timezone="Europe/Berlin")
-    await office.job("paused", schedule="0 3 * * *", paused=True)
-    await office.job("hand", schedule="@manual")
-    coming = await office.services.timeline.coming(VIEWER, TimelineQuery())
+        await backend.job(name, schedule=schedule)
+    await backend.job("nightly", schedule="0 3 * * *", timezone="Europe/Berlin")
+    await backend.job("paused", schedule="0 3 * * *", paused=True)
+    await backend.job("hand", schedule="@manual")
+    coming = await backend.services.timeline.coming(VIEWER, TimelineQuery())
     assert [(job.name, job.timezone) for job in coming.seldom] == [("nightly", "Europe/Berlin")]
-    assert at(coming.seldom[0].at) > office.clock.now()
+    assert at(coming.seldom[0].at) > backend.clock.now()
     told = [(pace.every_seconds, pace.total) for pace in coming.often]
     assert told == [(300, 2), (3600, 1)]
     assert {job.name for job in coming.often[0].jobs} == {"a", "b"}
 
 
-async def test_what_starts_often_and_not_soon_is_told_by_name_while_there_is_room(office):
-    tomorrow = office.clock.now() + timedelta(days=1)
-    await office.job("now", schedule="* * * * *")
-    await office.job("from tomorrow", schedule="* * * * *", start_at=tomorrow.isoformat())
-    coming = await office.services.timeline.coming(VIEWER, TimelineQuery())
+async def test_what_starts_often_and_not_soon_is_told_by_name_while_there_is_room(backend):
+    tomorrow = backend.clock.now() + timedelta(days=1)
+    await backend.job("now", schedule="* * * * *")
+    await backend.job("from tomorrow", schedule="* * * * *", start_at=tomorrow.isoformat())
+    coming = await backend.services.timeline.coming(VIEWER, TimelineQuery())
     ((job,), (pace,)) = (coming.seldom, coming.often)
     assert (job.name, at(job.at) >= tomorrow) == ("from tomorrow", True)
     assert [job.name for job in pace.jobs] == ["now"]
     for number in range(8):
-        await office.job(f"seldom-{number}", schedule="0 3 1 1 *")
-    coming = await office.services.timeline.coming(VIEWER, TimelineQuery())
+        await backend.job(f"seldom-{number}", schedule="0 3 1 1 *")
+    coming = await backend.services.timeline.coming(VIEWER, TimelineQuery())
     assert {job.name[:6] for job in coming.seldom} == {"seldom"}
 
 

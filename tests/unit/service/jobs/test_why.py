@@ -4,8 +4,6 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
-from builders import NOON, at, node
-from why_cluster import Inquiry, launched, rules_of, text_of
 
 from croncord.domain.calendars import read_calendar
 from croncord.domain.model import Dependency, Limits, Misfire, Retries, Target
@@ -17,6 +15,8 @@ from croncord.state.cluster.settings import PauseCluster
 from croncord.state.jobs import DeleteJob, PauseJob
 from croncord.state.runs.approvals import DecideApproval
 from croncord.state.runs.kills import RequestKill
+from tests.support.builders import NOON, at, node
+from tests.support.state.why_cluster import WhyCluster, launched, rules_of, text_of
 
 # States
 
@@ -62,7 +62,7 @@ async def test_a_tick_that_is_running_names_the_node():
 
 
 async def test_a_pending_tick_says_what_it_waits_for():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     cluster.add_job(target=Target(labels={"gpu": "yes"}))
     cluster.run_until(at(60))
     told = await cluster.why(at(60))
@@ -72,7 +72,7 @@ async def test_a_pending_tick_says_what_it_waits_for():
 
 
 async def test_an_assigned_tick_waits_for_its_node():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     cluster.add_job()
     cluster.run_until(at(59.5))
     told = await cluster.why(at(60))
@@ -137,7 +137,7 @@ async def test_cluster_delay_says_what_was_late():
 
 
 async def test_paused_tells_who_paused():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     job = cluster.add_job()
     cluster.do(PauseJob(at=NOON, by="user:ada", job_id=job.id, paused=True))
     cluster.run_until(at(61))
@@ -147,7 +147,7 @@ async def test_paused_tells_who_paused():
 
 
 async def test_a_pause_after_the_decision_names_the_person_who_ended_it():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     job = cluster.add_job()
     cluster.run_until(at(59.5))
     cluster.do(PauseJob(at=at(59.6), by="user:ada", job_id=job.id, paused=True))
@@ -156,7 +156,7 @@ async def test_a_pause_after_the_decision_names_the_person_who_ended_it():
 
 
 async def test_cluster_paused():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     cluster.add_job()
     cluster.do(PauseCluster(at=NOON, paused=True))
     cluster.run_until(at(61))
@@ -188,7 +188,7 @@ async def test_replaced():
     ],
 )
 async def test_late_tells_the_misfire_policy(policy, sentence):
-    cluster = Inquiry()
+    cluster = WhyCluster()
     cluster.add_job(misfire=Misfire(policy=policy, window_seconds=100))
     cluster.now = at(300)
     cluster.decide()
@@ -197,7 +197,7 @@ async def test_late_tells_the_misfire_policy(policy, sentence):
 
 
 async def test_no_quorum():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     cluster.add_job(misfire=Misfire(policy="skip"))
     cluster.now = cluster.led_since = at(300)
     cluster.decide()
@@ -205,7 +205,7 @@ async def test_no_quorum():
 
 
 async def test_a_tick_that_was_caught_up_says_how_late_and_why():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     cluster.add_job()
     cluster.now = at(130)
     cluster.add_job("other", "@manual")
@@ -216,7 +216,7 @@ async def test_a_tick_that_was_caught_up_says_how_late_and_why():
 
 
 async def test_no_target_when_the_window_ended():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     cluster.add_job(
         schedule="1 12 * * *", target=Target(nodes=("n9",)), misfire=Misfire(window_seconds=60)
     )
@@ -227,7 +227,7 @@ async def test_no_target_when_the_window_ended():
 
 
 async def test_no_capacity():
-    cluster = Inquiry("n1", "n2")
+    cluster = WhyCluster("n1", "n2")
     for name in ("n1", "n2"):
         cluster.do(PutNode(at=NOON, node=node(name, max_runs=1)))
     hog = cluster.add_job("hog", "@manual", overlap="allow")
@@ -239,7 +239,7 @@ async def test_no_capacity():
 
 
 async def test_limit_unsupported():
-    cluster = Inquiry("n1", "n2")
+    cluster = WhyCluster("n1", "n2")
     cluster.add_job(
         schedule="1 12 * * *",
         limits=Limits(cpu_percent=50),
@@ -251,7 +251,7 @@ async def test_limit_unsupported():
 
 
 async def test_node_down_for_the_row_of_a_node_that_is_silent():
-    cluster = Inquiry("n1", "n2")
+    cluster = WhyCluster("n1", "n2")
     cluster.add_job(target=Target(every_node=True))
     cluster.silent = {"n2": 10}
     cluster.run_until(at(61))
@@ -298,7 +298,7 @@ async def test_requested_names_who_asked_for_the_end():
 
 @pytest.mark.parametrize("reason", ["expired", "refused"])
 async def test_a_run_that_nobody_approved(reason):
-    cluster = Inquiry()
+    cluster = WhyCluster()
     run = cluster.trigger(cluster.add_job("job", "@manual", approver="admin"))
     told = await cluster.why(NOON)
     assert "The run is waiting for an admin of the job other than user:ada, until" in text_of(told)
@@ -309,7 +309,7 @@ async def test_a_run_that_nobody_approved(reason):
 
 
 async def test_permission_revoked_names_the_requester():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     cluster.trigger(cluster.add_job("job", "@manual"), run_at=at(60))
     cluster.run_until(at(60))
     told = await reason_told(cluster, "permission_revoked", None)
@@ -317,7 +317,7 @@ async def test_permission_revoked_names_the_requester():
 
 
 async def test_deleted():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     job = cluster.add_job()
     cluster.run_until(at(59.5))
     kept = cluster.state.jobs[job.id]
@@ -327,7 +327,7 @@ async def test_deleted():
 
 
 async def test_calendar_names_the_calendar():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     spec = read_calendar({"name": "lunch", "times": ["12:00-12:30"]})
     cluster.do(PutCalendar(at=NOON, calendar=spec))
     cluster.add_job(calendars=("lunch",))
@@ -339,7 +339,7 @@ async def test_calendar_names_the_calendar():
 
 @pytest.mark.parametrize("overlap", ["skip", "queue_one"])
 async def test_lock_held_names_the_lock_and_its_holder(overlap):
-    cluster = Inquiry()
+    cluster = WhyCluster()
     other = cluster.add_job("other", "@manual", locks=("db",))
     held = cluster.trigger(other)
     cluster.add_job(locks=("db",), overlap=overlap)
@@ -351,7 +351,7 @@ async def test_lock_held_names_the_lock_and_its_holder(overlap):
 
 
 async def test_outside_dates_names_the_date_that_stopped_a_step():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     cluster.add_job("first", "1 12 * * *")
     cluster.add_job("job", "@manual", after=(Dependency(job="first"),), end_at=at(30))
     cluster.run_until(at(60))
@@ -362,7 +362,7 @@ async def test_outside_dates_names_the_date_that_stopped_a_step():
 
 
 async def test_dependency_failed_names_the_run_that_failed():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     cluster.add_job("first", "1 12 * * *")
     cluster.add_job("job", "@manual", after=(Dependency(job="first"),))
     cluster.run_until(at(60))

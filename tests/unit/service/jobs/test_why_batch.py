@@ -1,11 +1,11 @@
 """`job why` for exit codes, `@after-end`, waits and rollouts."""
 
 import pytest
-from builders import at
-from why_cluster import Inquiry, launched, rules_of, text_of
 
 from croncord.domain.model import Dependency, ExitCodes, ForEach, Rollout, WaitCondition
 from croncord.domain.runs.lifecycle import RunState
+from tests.support.builders import at
+from tests.support.state.why_cluster import WhyCluster, launched, rules_of, text_of
 
 
 @pytest.mark.parametrize(("kind", "reason"), [("warning", "warning"), ("nothing", "nothing_to_do")])
@@ -21,7 +21,7 @@ async def test_mapped_exit_code_names_its_list(kind, reason):
 
 
 async def test_after_end_time_is_explained_before_it_comes():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     cluster.add_job(schedule="@after-end 10m")
     cluster.decide()
     cluster.finish(*cluster.claim_all())
@@ -30,7 +30,7 @@ async def test_after_end_time_is_explained_before_it_comes():
 
 
 async def test_an_expired_wait_names_the_missing_file():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     cluster.add_job(wait_for=(WaitCondition(file="/in/{date}.csv"),), wait_until="10s")
     cluster.run_until(at(75))
     answer = await cluster.why(at(60))
@@ -39,7 +39,7 @@ async def test_an_expired_wait_names_the_missing_file():
 
 
 async def test_a_stopped_rollout_names_the_canary_and_the_next_step():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     cluster.add_job(for_each=ForEach(items=("a", "b")), rollout=Rollout(first=1))
     cluster.run_until(at(61))
     (canary,) = cluster.claim_all()

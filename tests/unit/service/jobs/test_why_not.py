@@ -3,13 +3,13 @@
 from datetime import UTC, datetime
 
 import pytest
-from builders import NOON, at, node
-from why_cluster import Inquiry, launched, rules_of, text_of
 
 from croncord.domain.model import Dependency, Retries, Target
 from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import Invalid, NotFound
 from croncord.state.cluster.nodes import DrainNode, PutNode
+from tests.support.builders import NOON, at, node
+from tests.support.state.why_cluster import WhyCluster, launched, rules_of, text_of
 
 # Ticks that the schedule never had
 
@@ -18,7 +18,7 @@ BERLIN = {"timezone": "Europe/Berlin", "schedule": "30 2 * * *"}
 
 
 async def test_a_skipped_wall_time_is_dst_gap():
-    cluster = Inquiry(now=datetime(2026, 3, 28, tzinfo=UTC))
+    cluster = WhyCluster(now=datetime(2026, 3, 28, tzinfo=UTC))
     cluster.add_job(**BERLIN, dst="skip")
     cluster.run_until(datetime(2026, 3, 28, 12, tzinfo=UTC))
     told = await cluster.why("2026-03-29T02:30")
@@ -30,7 +30,7 @@ async def test_a_skipped_wall_time_is_dst_gap():
 
 
 async def test_a_skipped_wall_time_that_ran_at_the_change_tells_its_row():
-    cluster = Inquiry(now=datetime(2026, 3, 29, tzinfo=UTC))
+    cluster = WhyCluster(now=datetime(2026, 3, 29, tzinfo=UTC))
     cluster.add_job(**BERLIN, dst="once")
     cluster.run_until(datetime(2026, 3, 29, 1, tzinfo=UTC))
     (run,) = cluster.claim_all()
@@ -42,7 +42,7 @@ async def test_a_skipped_wall_time_that_ran_at_the_change_tells_its_row():
 
 
 async def test_a_repeated_wall_time_is_dst_repeat():
-    cluster = Inquiry(now=datetime(2026, 10, 24, 12, tzinfo=UTC))
+    cluster = WhyCluster(now=datetime(2026, 10, 24, 12, tzinfo=UTC))
     cluster.add_job(**BERLIN, dst="once")
     first = await cluster.why("2026-10-25T00:30:00Z")
     second = await cluster.why("2026-10-25T01:30:00Z")
@@ -52,7 +52,7 @@ async def test_a_repeated_wall_time_is_dst_repeat():
 
 
 async def test_a_time_between_ticks_names_its_neighbours():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     cluster.add_job(schedule="*/5 * * * *")
     cluster.run_until(at(301))
     told = await cluster.why(at(390))
@@ -65,7 +65,7 @@ async def test_a_time_between_ticks_names_its_neighbours():
 
 
 async def test_a_tick_to_come_is_said_to_be_in_the_future():
-    cluster = Inquiry("n1", "n2", "n3")
+    cluster = WhyCluster("n1", "n2", "n3")
     cluster.add_job()
     cluster.do(DrainNode(at=NOON, name="n2", draining=True))
     told = await cluster.why(at(600))
@@ -78,13 +78,13 @@ async def test_a_tick_to_come_is_said_to_be_in_the_future():
 
 
 async def test_a_tick_before_the_job_existed():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     cluster.add_job()
     assert (await cluster.why(at(-600))).kind == "before_creation"
 
 
 async def test_a_tick_before_the_schedule_was_changed():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     cluster.add_job(schedule="0 13 * * *")
     cluster.now = at(600)
     cluster.add_job(schedule="* * * * *")
@@ -93,7 +93,7 @@ async def test_a_tick_before_the_schedule_was_changed():
 
 
 async def test_a_tick_that_is_due_and_undecided_is_not_called_missed():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     cluster.add_job()
     cluster.now = at(300)
     cluster.replica.quorum = False
@@ -120,7 +120,7 @@ async def test_a_tick_that_the_ledger_keeps_no_more():
 
 
 async def test_a_manual_job_says_that_it_waits_to_be_asked():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     cluster.add_job(schedule="@manual")
     told = await cluster.why()
     assert told.kind == "none"
@@ -128,7 +128,7 @@ async def test_a_manual_job_says_that_it_waits_to_be_asked():
 
 
 async def test_a_job_that_is_not_due_says_when_it_is():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     cluster.add_job(schedule="0 13 * * *")
     told = await cluster.why()
     assert told.now[0].text == (
@@ -145,7 +145,7 @@ async def test_a_retry_that_waits_is_named():
 
 
 async def test_a_run_asked_for_by_hand_names_who_asked():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     job = cluster.add_job(schedule="@manual")
     cluster.trigger(job)
     told = await cluster.why()
@@ -162,7 +162,7 @@ async def test_without_a_time_the_last_row_is_told_even_when_the_next_tick_is_ne
 
 
 async def test_a_run_after_another_tells_what_it_follows_from():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     cluster.add_job("first", "1 12 * * *")
     cluster.add_job("job", "@manual", after=(Dependency(job="first"),))
     cluster.run_until(at(60))
@@ -175,7 +175,7 @@ async def test_a_run_after_another_tells_what_it_follows_from():
 
 
 async def test_a_run_on_a_node_that_joined_says_so():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     cluster.add_job(schedule="@manual", target=Target(on_join=True))
     cluster.do(PutNode(at=at(5), node=node("n9")))
     told = await cluster.why()
@@ -183,7 +183,7 @@ async def test_a_run_on_a_node_that_joined_says_so():
 
 
 async def test_a_run_at_the_start_of_a_machine_says_so():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     cluster.add_job(schedule="@manual", target=Target(on_boot=True))
     for boot in ("one", "two"):
         cluster.do(PutNode(at=at(5), node=node("n9", boot=boot)))
@@ -192,7 +192,7 @@ async def test_a_run_at_the_start_of_a_machine_says_so():
 
 
 async def test_a_time_that_is_none_and_a_job_that_is_not_there_are_told():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     cluster.add_job()
     with pytest.raises(Invalid):
         await cluster.why("soon")

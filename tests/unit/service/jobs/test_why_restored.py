@@ -3,10 +3,9 @@
 from datetime import timedelta
 from types import MappingProxyType
 
-from builders import at, node
-from why_cluster import Inquiry, rules_of, text_of
-
 from croncord.state.restoring import RestoreParameters, Restoring
+from tests.support.builders import at, node
+from tests.support.state.why_cluster import WhyCluster, rules_of, text_of
 
 
 class NoHistory:
@@ -22,7 +21,7 @@ class NoHistory:
 
 
 async def test_a_tick_in_the_gap_says_that_a_restore_passed_over_it():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     cluster.add_job()
     cluster.run_until(at(30))
     backup_at, cluster.now = cluster.now, cluster.now + timedelta(minutes=5)

@@ -2,9 +2,8 @@
 
 import random
 
-from sample_services import ADMIN
-
 from croncord.operations.job_plans import DesiredJobs, PlanRequest
+from tests.support.backend.services import ADMIN
 
 
 def random_workflow(rng, existing):
@@ -21,13 +20,13 @@ def random_workflow(rng, existing):
         yield job
 
 
-async def test_one_change_renames_deletes_and_reverses_dependencies(office):
-    rng, stored = random.Random(1), office.replica.state.jobs
+async def test_one_change_renames_deletes_and_reverses_dependencies(backend):
+    rng, stored = random.Random(1), backend.replica.state.jobs
     for _ in range(100):
         jobs = list(random_workflow(rng, {it.name for it in stored.values()}))
         rng.shuffle(jobs)
         body = DesiredJobs(jobs=tuple(jobs), prune=True)
-        await office.services.plans.apply(ADMIN, PlanRequest(body=body, brief=True))
+        await backend.services.plans.apply(ADMIN, PlanRequest(body=body, brief=True))
         assert {it.name: it.spec.upstream_jobs for it in stored.values()} == {
             job["name"]: [it["job"] for it in job["after"] + job["wait_for"]] for job in jobs
         }

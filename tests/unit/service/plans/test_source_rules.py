@@ -4,8 +4,6 @@ import random
 from contextlib import suppress
 
 import pytest
-from managed_source import SampleSource, job
-from sample_services import ADMIN
 
 from croncord.domain.auth.credentials import Grant
 from croncord.errors import Conflict, Forbidden, Invalid, NotFound, VersionChanged
@@ -15,6 +13,8 @@ from croncord.service import Caller
 from croncord.state.sources.commands import DeleteSource
 from croncord.state.sources.managed_jobs import MANAGED_JOBS, VERSION_COMMITS
 from croncord.state.tables.job_versions import VERSIONS_KEPT
+from tests.support.backend.managed_source import SampleSource, job
+from tests.support.backend.services import ADMIN
 
 FIXER = ADMIN.overriding("incident 7")
 A, B, C = job("a"), job("b"), job("c")
@@ -26,41 +26,41 @@ PIPELINE = Caller(
 
 
 @pytest.fixture
-async def shop(office):
-    return await SampleSource.add(office)
+async def shop(backend):
+    return await SampleSource.add(backend)
 
 
 @pytest.fixture
-def jobs(office):
-    return office.services.jobs
+def jobs(backend):
+    return backend.services.jobs
 
 
-async def test_versions_name_their_commit_and_moving_a_job_is_no_version(office, shop, jobs):
+async def test_versions_name_their_commit_and_moving_a_job_is_no_version(backend, shop, jobs):
     assert await shop.sync(A) == {"a": "create"}
     assert await shop.sync(job("a", owner="x")) == {"a": "update"}
     assert await shop.sync(job("a", owner="x", nice=0), file="other.toml") == {}
     managed = (await jobs.get(ADMIN, "a")).managed_by
     assert (managed.source, managed.file, managed.commit) == ("shop", "other.toml", "c2")
-    await office.do(DeleteSource(at=office.clock.now(), name="shop"))
+    await backend.do(DeleteSource(at=backend.clock.now(), name="shop"))
     assert (await jobs.patch(ADMIN, "a", {"owner": "y"})).managed_by is None
     versions = (await jobs.versions(ADMIN, JobRef(job="a"))).items
     assert [it.commit for it in versions] == [None, "c2", "c1"]
     assert versions[1].updated_by == "source:shop"
 
 
-async def test_removed_job_is_orphaned_and_can_return_or_be_deleted(office, shop, jobs):
+async def test_removed_job_is_orphaned_and_can_return_or_be_deleted(backend, shop, jobs):
     await shop.sync(A, B, C)
     assert await shop.sync(A) == {"b": "orphan", "c": "orphan"}
     assert await shop.sync(A, B) == {}
     assert await shop.states() == {"a": "synced", "b": "synced", "c": "orphaned"}
     await jobs.delete(ADMIN, "c")
-    state = office.replica.state
+    state = backend.replica.state
     assert {*MANAGED_JOBS.of(state)} == {*VERSION_COMMITS.of(state)} == {*state.jobs}
 
 
-async def test_deletions_over_the_limit_are_held(office):
-    shop = await SampleSource.add(office, prune=True, prune_limit=1)
-    await office.job("manual")
+async def test_deletions_over_the_limit_are_held(backend):
+    shop = await SampleSource.add(backend, prune=True, prune_limit=1)
+    await backend.job("manual")
     await shop.sync(A, B_AFTER_A, C, job("d"))
     assert await shop.sync(A, B_AFTER_A, C) == {"d": "delete"}
     assert (await shop.plan(C)).held == "2 jobs would be deleted, and the prune limit is 1"
@@ -69,8 +69,8 @@ async def test_deletions_over_the_limit_are_held(office):
 
 
 @pytest.mark.parametrize("prune", [False, True])
-async def test_commit_without_jobs_is_held(office, prune):
-    shop = await SampleSource.add(office, prune=prune)
+async def test_commit_without_jobs_is_held(backend, prune):
+    shop = await SampleSource.add(backend, prune=prune)
     await shop.sync(A)
     assert (await shop.plan()).held == "no job is left in the source's path"
     assert await shop.sync(allow_deletes=True) == {"a": "delete" if prune else "orphan"}
@@ -84,22 +84,22 @@ async def test_invalid_definition_is_not_a_removal(shop, broken):
 
 
 @pytest.mark.parametrize("claim", [A, job("a", owner="x"), job("b", renamed_from="a")])
-async def test_only_a_manual_sync_takes_over_and_never_from_another_source(office, shop, claim):
-    created = await office.job(**A)
+async def test_only_a_manual_sync_takes_over_and_never_from_another_source(backend, shop, claim):
+    created = await backend.job(**A)
     assert await shop.errors(claim) == ["job 'a' already exists, and no source manages it"]
     await shop.sync(claim, manual=True)
-    assert [*MANAGED_JOBS.of(office.replica.state)] == [created.id]
-    other, name = await SampleSource.add(office, "other"), claim["name"]
+    assert [*MANAGED_JOBS.of(backend.replica.state)] == [created.id]
+    other, name = await SampleSource.add(backend, "other"), claim["name"]
     for theirs in (claim, job("z", renamed_from=name)):
         assert await other.errors(theirs, manual=True) == [
             f"job {name!r} is managed by source shop, in file jobs/shop.toml"
         ]
 
 
-async def test_applied_rename_ignores_a_new_job_with_the_old_name(office, shop):
+async def test_applied_rename_ignores_a_new_job_with_the_old_name(backend, shop):
     await shop.sync(A)
     await shop.sync(job("b", renamed_from="a"))
-    await office.job("a")
+    await backend.job("a")
     assert await shop.sync(job("b", renamed_from="a")) == {}
 
 
@@ -140,11 +140,11 @@ async def test_paused_counts_only_when_it_changes_in_the_file(shop, jobs):
     assert await is_paused_after(owner="y")
 
 
-async def test_auto_pause_is_no_drift(office, shop, jobs):
+async def test_auto_pause_is_no_drift(backend, shop, jobs):
     await shop.sync(job("a", pause_after_failures=1))
-    run = await office.run("a")
-    await office.launch(run.id)
-    await office.finish(run.id, "failed")
+    run = await backend.run("a")
+    await backend.launch(run.id)
+    await backend.finish(run.id, "failed")
     a = await jobs.get(ADMIN, "a")
     assert (a.paused, a.managed_by.state) == (True, "synced")
 
@@ -179,7 +179,7 @@ async def test_job_cannot_get_back_a_name_that_a_drifted_job_has(shop, jobs):
     ]
 
 
-async def test_overridden_deletion_lasts_until_the_job_changes(office, shop, jobs):
+async def test_overridden_deletion_lasts_until_the_job_changes(backend, shop, jobs):
     await shop.sync(A, B, C)
     for name in "abc":
         await jobs.delete(FIXER, name)
@@ -187,7 +187,7 @@ async def test_overridden_deletion_lasts_until_the_job_changes(office, shop, job
     assert (await jobs.list(ADMIN, JobsQuery(source=("shop",)))).total == 0
     assert await shop.sync(job("a", owner="x"), B) == {"a": "create"}
     assert await shop.sync(job("a", owner="x"), B, reset=True) == {"b": "create"}
-    assert {*MANAGED_JOBS.of(office.replica.state)} == {*office.replica.state.jobs}
+    assert {*MANAGED_JOBS.of(backend.replica.state)} == {*backend.replica.state.jobs}
 
 
 @pytest.mark.parametrize("meanwhile", ["override", "pause", "delete"])
@@ -204,10 +204,10 @@ async def test_sync_is_refused_if_its_job_changed_after_planning(shop, jobs, mea
     assert "b" not in await shop.states()
 
 
-async def test_source_has_only_its_grants(office, jobs):
-    shop = await SampleSource.add(office, tags=("shop",), run_as=("app",), prune=True)
+async def test_source_has_only_its_grants(backend, jobs):
+    shop = await SampleSource.add(backend, tags=("shop",), run_as=("app",), prune=True)
     as_root = job("root", **TEAM | {"user": "root"})
-    await office.job(**as_root)
+    await backend.job(**as_root)
     assert "not allowed to run a job as root" in (await shop.errors(as_root, manual=True))[0]
     assert "only for the tags shop" in (await shop.errors(A))[0]
     await shop.sync(A | TEAM, B | TEAM)
@@ -219,9 +219,9 @@ async def test_source_has_only_its_grants(office, jobs):
     assert await shop.sync(B | TEAM) == {"a": "orphan"}
 
 
-async def test_hidden_dependency_stays_as_drift_and_is_not_shown(office, jobs):
-    shop = await SampleSource.add(office, tags=("shop",))
-    await office.job("hidden")
+async def test_hidden_dependency_stays_as_drift_and_is_not_shown(backend, jobs):
+    shop = await SampleSource.add(backend, tags=("shop",))
+    await backend.job("hidden")
     await shop.sync(A | TEAM)
     await jobs.patch(FIXER, "a", {"after": [{"job": "hidden"}], "owner": "x"})
     await shop.sync(A | TEAM, reset=True)
@@ -230,15 +230,15 @@ async def test_hidden_dependency_stays_as_drift_and_is_not_shown(office, jobs):
     assert (seen.managed_by.state, "hidden" in repr(seen)) == ("drifted", False)
 
 
-async def test_plan_token_plans_only_sources_within_its_tags(office):
+async def test_plan_token_plans_only_sources_within_its_tags(backend):
     async def plan(caller, source, **more):
         body = DesiredJobs(jobs=(B | TEAM,), source=source, **more)
-        return await office.services.plans.plan(caller, PlanRequest(body=body))
+        return await backend.services.plans.plan(caller, PlanRequest(body=body))
 
-    shop = await SampleSource.add(office, tags=("shop",))
+    shop = await SampleSource.add(backend, tags=("shop",))
     await shop.sync(A | TEAM)
-    await SampleSource.add(office, "wider", tags=("shop", "bank"))
-    await SampleSource.add(office, "all")
+    await SampleSource.add(backend, "wider", tags=("shop", "bank"))
+    await SampleSource.add(backend, "all")
     items = (await plan(PIPELINE, "shop")).items
     assert [(it.job, it.change) for it in items] == [("b", "create"), ("a", "orphan")]
     assert await shop.states() == {"a": "synced"}
@@ -252,9 +252,9 @@ async def test_plan_token_plans_only_sources_within_its_tags(office):
 
 
 @pytest.mark.parametrize("seed", [0, 1, 30])
-async def test_state_is_true_after_random_commits_and_overrides(office, jobs, seed):
+async def test_state_is_true_after_random_commits_and_overrides(backend, jobs, seed):
     rng, names = random.Random(seed), "abcde"
-    shop, state = await SampleSource.add(office, prune=seed % 2 == 0), office.replica.state
+    shop, state = await SampleSource.add(backend, prune=seed % 2 == 0), backend.replica.state
     repository = {}
     for _ in range(80):
         name, other = rng.sample(names, 2)

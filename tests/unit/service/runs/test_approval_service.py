@@ -1,13 +1,13 @@
 """Who may approve a run that somebody else started."""
 
 import pytest
-from sample_services import ADMIN, OPERATOR, VIEWER
 
 from croncord.domain.auth.credentials import Grant
 from croncord.errors import Conflict, Forbidden, NotFound
 from croncord.operations.runs import RefuseBody, RunRef, RunRejection
 from croncord.protocol.ports import AuditFilter
 from croncord.service.auth.rbac import Caller
+from tests.support.backend.services import ADMIN, OPERATOR, VIEWER
 
 EVE = Caller("user:eve", "operator", "")
 TEAM = Caller("user:tim", "viewer", "", grants=(Grant(role="operator", tags=("team",)),))
@@ -28,10 +28,10 @@ PROGRAM = Caller("token:ci", "operator", "", scopes=("read",))
         ("none", ADMIN, Conflict),
     ],
 )
-async def test_it_takes_another_one_with_the_role(office, approver, caller, refused):
-    await office.job(approver=approver)
-    approvals = office.services.approvals
-    run = await office.services.jobs.run(OPERATOR, "backup")
+async def test_it_takes_another_one_with_the_role(backend, approver, caller, refused):
+    await backend.job(approver=approver)
+    approvals = backend.services.approvals
+    run = await backend.services.jobs.run(OPERATOR, "backup")
     assert approvals.may_approve(caller, run.id) == (refused is None)
     if refused:
         with pytest.raises(refused):
@@ -42,12 +42,12 @@ async def test_it_takes_another_one_with_the_role(office, approver, caller, refu
         assert not approvals.waiting(caller)
 
 
-async def test_a_run_says_whom_it_waits_for_and_a_repeated_one_waits_again(office):
-    await office.job(approver="admin")
-    run = await office.services.jobs.run(OPERATOR, "backup")
-    told = await office.services.runs.get(OPERATOR, run.id)
+async def test_a_run_says_whom_it_waits_for_and_a_repeated_one_waits_again(backend):
+    await backend.job(approver="admin")
+    run = await backend.services.jobs.run(OPERATOR, "backup")
+    told = await backend.services.runs.get(OPERATOR, run.id)
     assert "is waiting for an admin of the job other than user:bob, until" in told.waits_for
-    refused = await office.services.approvals.reject(
+    refused = await backend.services.approvals.reject(
         ADMIN, RunRejection(run=run.id, body=RefuseBody(note="not today"))
     )
     assert (refused.state, refused.reason, refused.detail) == (
@@ -55,7 +55,7 @@ async def test_a_run_says_whom_it_waits_for_and_a_repeated_one_waits_again(offic
         "refused",
         "not today",
     )
-    again = await office.services.reruns.rerun(ADMIN, run.id)
+    again = await backend.services.reruns.rerun(ADMIN, run.id)
     assert again.approval.asked_by == ADMIN.name
-    entries = (await office.audit_service.page(ADMIN, AuditFilter())).items
+    entries = (await backend.audit_service.page(ADMIN, AuditFilter())).items
     assert [entry.action for entry in entries][:2] == ["job.run", "run.refuse"]

@@ -1,9 +1,9 @@
 import msgspec
 import pytest
-from builders import Cluster, at
 
 from croncord.domain.model import Misfire
 from croncord.service.cluster.service import backlog
+from tests.support.builders import Cluster, at
 
 
 @pytest.mark.parametrize(

@@ -1,12 +1,8 @@
 """Walks every cell of the manual's table of triggers and gates: each is tried through the services."""
 
 from datetime import timedelta
-from pathlib import Path
 
 import pytest
-from builders import NOON
-from planned_office import planned_office
-from sample_services import ADMIN
 
 from croncord.domain.runs.gates import Source, source_of
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -15,8 +11,12 @@ from croncord.features.backfills.service import BackfillService
 from croncord.features.webhooks.service import WebhookService
 from croncord.operations import Input
 from croncord.state.runs.results import ConcludeRuns, Conclusion
+from tests import ROOT
+from tests.support.backend.planner import planned_office
+from tests.support.backend.services import ADMIN
+from tests.support.builders import NOON
 
-MANUAL = Path(__file__).parents[4] / "docs" / "concurrency.md"
+MANUAL = ROOT / "docs" / "concurrency.md"
 DUE = NOON + timedelta(minutes=10)
 DAILY = f"{DUE.minute} {DUE.hour} * * *"
 
@@ -37,17 +37,17 @@ class Trial:
     source = Source.MANUAL
     fields = {}  # noqa: RUF012
 
-    def __init__(self, office):
-        self.office, self.services = office, office.services
+    def __init__(self, backend):
+        self.backend, self.services = backend, backend.services
 
     async def prepare(self):
         pass
 
     async def fire(self):
-        await self.office.run("job")
+        await self.backend.run("job")
 
     async def wait_until(self, moment):
-        await self.office.clock.advance((moment - self.office.clock.now()).total_seconds())
+        await self.backend.clock.advance((moment - self.backend.clock.now()).total_seconds())
 
 
 class Schedule(Trial):
@@ -71,15 +71,15 @@ class EveryNode(Schedule):
 
 class ManualWithInputs(Trial):
     async def fire(self):
-        await self.office.run("job", environment={"CUSTOMER": "7"})
+        await self.backend.run("job", environment={"CUSTOMER": "7"})
 
 
 class Delayed(Trial):
     source = Source.DELAYED
 
     async def prepare(self):
-        await self.office.add_user("ada", "admin")
-        self.run_id = (await self.office.run("job", at=DUE.isoformat())).id
+        await self.backend.add_user("ada", "admin")
+        self.run_id = (await self.backend.run("job", at=DUE.isoformat())).id
 
     async def fire(self):
         await self.wait_until(DUE)
@@ -89,7 +89,7 @@ class Webhook(Trial):
     source, options, environment = Source.WEBHOOK, {}, {}
 
     async def fire(self):
-        await self.office.add_user("ada", "admin")
+        await self.backend.add_user("ada", "admin")
         webhooks = self.services.get(WebhookService)
         made = await webhooks.create(ADMIN, "job", {"name": "ci", **self.options}, "")
         webhook = await webhooks.webhook(*made.url.split("/")[-2:], "127.0.0.1")
@@ -109,16 +109,16 @@ class Dependency(Trial):
     source, fields = Source.DEPENDENCY, {"after": [{"job": "upstream"}]}
 
     async def fire(self):
-        await self.office.start("upstream")
-        await self.office.end("upstream")
+        await self.backend.start("upstream")
+        await self.backend.end("upstream")
 
 
 class DependencyOfSchedule(Dependency):
     async def fire(self):
         await self.services.jobs.patch(ADMIN, "upstream", {"schedule": DAILY})
         await self.wait_until(DUE)
-        await self.office.schedule()
-        await self.office.end("upstream")
+        await self.backend.schedule()
+        await self.backend.end("upstream")
 
 
 class Backfill(Trial):
@@ -137,16 +137,16 @@ class BackfillStep(Backfill):
     async def fire(self):
         await self.services.jobs.patch(ADMIN, "upstream", {"schedule": DAILY})
         await super().fire()
-        await self.office.schedule()
-        await self.office.end("upstream")
+        await self.backend.schedule()
+        await self.backend.end("upstream")
 
 
 class Rerun(Trial):
     source, ended = Source.RERUN, "succeeded"
 
     async def prepare(self):
-        self.earlier = await self.office.start("job")
-        await self.office.end("job", self.ended)
+        self.earlier = await self.backend.start("job")
+        await self.backend.end("job", self.ended)
 
     async def fire(self):
         await self.services.reruns.rerun(ADMIN, self.earlier)
@@ -177,27 +177,27 @@ TRIGGERS = {
 }
 
 
-async def trigger(office, kind, close_gate=None, *, early=None, **fields):
+async def trigger(backend, kind, close_gate=None, *, early=None, **fields):
     """Return the run that the trigger created, None if it created none, or "refused"."""
-    trial = kind(office)
-    await office.job("upstream")
-    await office.job("job", **kind.fields, **fields)
+    trial = kind(backend)
+    await backend.job("upstream")
+    await backend.job("job", **kind.fields, **fields)
     if early and kind is Delayed:  # these settings count at the time of the request
-        await office.services.jobs.patch(ADMIN, "job", early)
+        await backend.services.jobs.patch(ADMIN, "job", early)
     await trial.prepare()
-    await office.wait(1)
+    await backend.wait(1)
     if early:
-        await office.services.jobs.patch(ADMIN, "job", early)
+        await backend.services.jobs.patch(ADMIN, "job", early)
     if close_gate:
-        await close_gate(office)
-    await office.wait(1)
-    known = {run.id for run in office.runs("job") if not run.is_later}
+        await close_gate(backend)
+    await backend.wait(1)
+    known = {run.id for run in backend.runs("job") if not run.is_later}
     try:
         await trial.fire()
     except Conflict:
         return "refused"
-    await office.schedule()
-    created = [run for run in office.runs("job") if run.id not in known]
+    await backend.schedule()
+    created = [run for run in backend.runs("job") if run.id not in known]
     assert len(created) <= 1
     if created and created[0].is_open:
         assert source_of(created[0]) is kind.source
@@ -213,54 +213,54 @@ def fate(run, reason):
     return {RunState.RUNNING: "starts", RunState.PENDING: "waits"}[run.state]
 
 
-async def job_paused(office, kind):
-    run = await trigger(office, kind, lambda it: it.services.jobs.pause(ADMIN, "job"))
+async def job_paused(backend, kind):
+    run = await trigger(backend, kind, lambda it: it.services.jobs.pause(ADMIN, "job"))
     return fate(run, Reason.PAUSED)
 
 
-async def cluster_paused(office, kind):
-    run = await trigger(office, kind, lambda it: it.services.cluster.pause(ADMIN, Input()))
+async def cluster_paused(backend, kind):
+    run = await trigger(backend, kind, lambda it: it.services.cluster.pause(ADMIN, Input()))
     return fate(run, Reason.CLUSTER_PAUSED)
 
 
-async def calendar(office, kind):
-    await office.put_calendar("freeze", {"dates": ["2020-01-01/2035-12-31"]})
-    run = await trigger(office, kind, calendars=["freeze"])
+async def calendar(backend, kind):
+    await backend.put_calendar("freeze", {"dates": ["2020-01-01/2035-12-31"]})
+    run = await trigger(backend, kind, calendars=["freeze"])
     result = fate(run, Reason.CALENDAR)
     assert result != "skipped" or "freeze" in run.detail
     return result
 
 
-async def after_end(office, kind):
-    run = await trigger(office, kind, early={"end_at": NOON.isoformat()})
+async def after_end(backend, kind):
+    run = await trigger(backend, kind, early={"end_at": NOON.isoformat()})
     return fate(run, Reason.OUTSIDE_DATES)
 
 
-async def waits_and_then_starts(office, run, blocker, reason):
+async def waits_and_then_starts(backend, run, blocker, reason):
     result = fate(run, reason)
     if result == "waits":
-        await office.end(blocker)
-        assert office.state.open_runs[run.id].state is RunState.RUNNING
+        await backend.end(blocker)
+        assert backend.state.open_runs[run.id].state is RunState.RUNNING
     return result
 
 
-async def overlap(office, kind):
-    run = await trigger(office, kind, lambda it: it.start("job"))
-    return await waits_and_then_starts(office, run, "job", Reason.OVERLAP)
+async def overlap(backend, kind):
+    run = await trigger(backend, kind, lambda it: it.start("job"))
+    return await waits_and_then_starts(backend, run, "job", Reason.OVERLAP)
 
 
-async def hold_lock(office):
-    await office.job("holder", locks=["db"])
-    await office.start("holder")
+async def hold_lock(backend):
+    await backend.job("holder", locks=["db"])
+    await backend.start("holder")
 
 
-async def lock_held(office, kind):
-    run = await trigger(office, kind, hold_lock, locks=["db"])
-    return await waits_and_then_starts(office, run, "holder", Reason.LOCK_HELD)
+async def lock_held(backend, kind):
+    run = await trigger(backend, kind, hold_lock, locks=["db"])
+    return await waits_and_then_starts(backend, run, "holder", Reason.LOCK_HELD)
 
 
-async def approval(office, kind):
-    run = await trigger(office, kind, early={"approver": "operator"})
+async def approval(backend, kind):
+    run = await trigger(backend, kind, early={"approver": "operator"})
     if run == "refused":
         return run
     if kind is not Dependency:
@@ -274,42 +274,42 @@ async def approval(office, kind):
     return "conditional" if waits == [True, False, True] else waits
 
 
-async def wait_for(office, kind):
-    await office.job("load")
-    run = await trigger(office, kind, early={"wait_for": [{"job": "load"}]})
-    await office.start("load", business_date=str(run.business_date))
-    return await waits_and_then_starts(office, run, "load", Reason.WAIT_EXPIRED)
+async def wait_for(backend, kind):
+    await backend.job("load")
+    run = await trigger(backend, kind, early={"wait_for": [{"job": "load"}]})
+    await backend.start("load", business_date=str(run.business_date))
+    return await waits_and_then_starts(backend, run, "load", Reason.WAIT_EXPIRED)
 
 
-async def rollout(office, kind):
-    trial, fields = kind(office), {"target": {"every_node": True}, "rollout": {"first": 1}}
-    await office.job("upstream")
-    await office.job("job", **kind.fields | fields)
+async def rollout(backend, kind):
+    trial, fields = kind(backend), {"target": {"every_node": True}, "rollout": {"first": 1}}
+    await backend.job("upstream")
+    await backend.job("job", **kind.fields | fields)
     await trial.prepare()
-    await office.end_all()
+    await backend.end_all()
     await trial.fire()
-    await office.schedule()
-    active = sorted(run.state for run in office.runs("job") if run.is_open)
+    await backend.schedule()
+    active = sorted(run.state for run in backend.runs("job") if run.is_open)
     return {"pending pending running": "paced", "running": "one run"}[" ".join(active)]
 
 
-async def deadline(office, kind):
+async def deadline(backend, kind):
     async def report_earlier_runs(it):
         await it.clock.advance(30)
         await it.raise_alarms()
 
-    await trigger(office, kind, report_earlier_runs, must_end_by="5s")
-    before = len(office.notifications("job")) if kind in (Rerun, Resume) else 0
-    await office.wait(30)
-    await office.raise_alarms()
-    return "yes" if any(it.must_end_by for it in office.notifications("job")[before:]) else "no"
+    await trigger(backend, kind, report_earlier_runs, must_end_by="5s")
+    before = len(backend.notifications("job")) if kind in (Rerun, Resume) else 0
+    await backend.wait(30)
+    await backend.raise_alarms()
+    return "yes" if any(it.must_end_by for it in backend.notifications("job")[before:]) else "no"
 
 
-async def alert_if_dropped(office, kind):
+async def alert_if_dropped(backend, kind):
     """Drop a run that waits for a lock: first for a passing cause, then for a lasting one."""
     async with planned_office() as other:
         for place, reason, answer in (
-            (office, Reason.QUEUE_FULL, "always"),
+            (backend, Reason.QUEUE_FULL, "always"),
             (other, Reason.LOCK_HELD, "if persistent"),
         ):
             run = await trigger(place, kind, hold_lock, locks=["db"])
@@ -345,5 +345,5 @@ def test_the_manual_lists_every_trigger_and_gate():
 @pytest.mark.parametrize("gate", GATES)
 @pytest.mark.parametrize("row", TRIGGERS)
 async def test_each_cell_of_the_table_is_true(row, gate):
-    async with planned_office() as office:
-        assert await GATES[gate](office, TRIGGERS[row]) == TABLE[row][gate]
+    async with planned_office() as backend:
+        assert await GATES[gate](backend, TRIGGERS[row]) == TABLE[row][gate]

@@ -4,7 +4,6 @@ import asyncio
 from datetime import timedelta
 
 import pytest
-from sample_services import ADMIN, OPERATOR, VIEWER, Office, fast_directory
 
 from croncord.domain.node_model import Node
 from croncord.domain.runs.record import LogInfo
@@ -15,26 +14,27 @@ from croncord.operations.runs import KillBody, ResolveBody, RunKill, RunResoluti
 from croncord.protocol.ports import LogStatus
 from croncord.service.runs import service as runs
 from croncord.state.cluster.nodes import PutNode
+from tests.support.backend.services import ADMIN, OPERATOR, VIEWER, Backend, fast_directory
 
 
-async def test_open_and_final_runs_are_one_list_newest_first(office):
-    await office.job()
-    ended = await office.ran()
-    waiting = (await office.run()).id
-    going = (await office.run()).id
-    await office.launch(going)
-    items = (await office.services.runs.list(VIEWER, RunsQuery())).items
+async def test_open_and_final_runs_are_one_list_newest_first(backend):
+    await backend.job()
+    ended = await backend.ran()
+    waiting = (await backend.run()).id
+    going = (await backend.run()).id
+    await backend.launch(going)
+    items = (await backend.services.runs.list(VIEWER, RunsQuery())).items
     assert [item.id for item in items] == sorted([ended, waiting, going], reverse=True)
     states = {item.id: item.state for item in items}
     assert states == {ended: "succeeded", waiting: "pending", going: "running"}
 
 
-async def test_pages_give_every_run_once(office):
-    await office.job()
-    made = [await office.ran() for _ in range(3)] + [(await office.run()).id for _ in range(4)]
+async def test_pages_give_every_run_once(backend):
+    await backend.job()
+    made = [await backend.ran() for _ in range(3)] + [(await backend.run()).id for _ in range(4)]
     found, cursor = [], ""
     while True:
-        page = await office.services.runs.list(VIEWER, RunsQuery(limit=2, cursor=cursor))
+        page = await backend.services.runs.list(VIEWER, RunsQuery(limit=2, cursor=cursor))
         found += [item.id for item in page.items]
         cursor = page.next_cursor
         if not cursor:
@@ -42,16 +42,16 @@ async def test_pages_give_every_run_once(office):
     assert found == sorted(made, reverse=True)
 
 
-async def test_runs_are_found_by_what_is_known_of_them(office):
-    first = await office.job("a")
-    await office.job("b")
-    failed = await office.ran("a", state="failed")
-    good = await office.ran("b")
-    waiting = (await office.run("b")).id
+async def test_runs_are_found_by_what_is_known_of_them(backend):
+    first = await backend.job("a")
+    await backend.job("b")
+    failed = await backend.ran("a", state="failed")
+    good = await backend.ran("b")
+    waiting = (await backend.run("b")).id
 
     async def found(**where):
         return {
-            item.id for item in (await office.services.runs.list(VIEWER, RunsQuery(**where))).items
+            item.id for item in (await backend.services.runs.list(VIEWER, RunsQuery(**where))).items
         }
 
     assert await found(job="a") == {failed} == await found(job=first.id)
@@ -61,7 +61,7 @@ async def test_runs_are_found_by_what_is_known_of_them(office):
     assert await found(trigger="manual") == {failed, good, waiting}
     assert await found(trigger="schedule") == set()
     assert await found(job="nobody") == set()
-    now = office.clock.now()
+    now = backend.clock.now()
     assert await found(since=now - timedelta(hours=1), until=now + timedelta(seconds=1)) == {
         failed,
         good,
@@ -71,11 +71,11 @@ async def test_runs_are_found_by_what_is_known_of_them(office):
     assert await found(since=now + timedelta(hours=1)) == set()
 
 
-async def test_runs_of_a_deleted_job_are_found_by_its_id(office):
-    job = await office.job()
-    run_id = await office.ran()
-    await office.services.jobs.delete(ADMIN, "backup")
-    items = (await office.services.runs.list(VIEWER, RunsQuery(job=job.id))).items
+async def test_runs_of_a_deleted_job_are_found_by_its_id(backend):
+    job = await backend.job()
+    run_id = await backend.ran()
+    await backend.services.jobs.delete(ADMIN, "backup")
+    items = (await backend.services.runs.list(VIEWER, RunsQuery(job=job.id))).items
     assert [item.id for item in items] == [run_id]
 
 
@@ -90,16 +90,16 @@ async def test_runs_of_a_deleted_job_are_found_by_its_id(office):
         ({"cursor": "../../etc/passwd"}, "cursor"),
     ],
 )
-async def test_a_wrong_question_about_runs_names_its_field(office, where, field):
+async def test_a_wrong_question_about_runs_names_its_field(backend, where, field):
     with pytest.raises(Invalid) as caught:
-        await office.services.runs.list(VIEWER, RunsQuery(**where))
+        await backend.services.runs.list(VIEWER, RunsQuery(**where))
     assert [e.field for e in caught.value.errors] == [field]
 
 
-async def test_a_run_tells_its_times_and_who_holds_its_output(office):
-    await office.job()
-    run_id = await office.ran("backup", b"one\n", b"two\n")
-    run = await office.services.runs.get(VIEWER, run_id)
+async def test_a_run_tells_its_times_and_who_holds_its_output(backend):
+    await backend.job()
+    run_id = await backend.ran("backup", b"one\n", b"two\n")
+    run = await backend.services.runs.get(VIEWER, run_id)
     assert (run.state, run.exit_code, run.node) == ("succeeded", 0, "n1")
     assert run.lateness_ms >= 0
     assert run.duration_ms == 0
@@ -110,51 +110,51 @@ async def test_a_run_tells_its_times_and_who_holds_its_output(office):
     assert run.kill is None
 
 
-async def test_a_running_run_tells_how_much_it_has_written_so_far(office):
-    await office.job()
-    run_id = (await office.run()).id
-    await office.launch(run_id, replicas=("n1", "n2"))
-    await office.write(run_id, b"so far\n")
-    run = await office.services.runs.get(VIEWER, run_id)
+async def test_a_running_run_tells_how_much_it_has_written_so_far(backend):
+    await backend.job()
+    run_id = (await backend.run()).id
+    await backend.launch(run_id, replicas=("n1", "n2"))
+    await backend.write(run_id, b"so far\n")
+    run = await backend.services.runs.get(VIEWER, run_id)
     assert run.log.bytes == 7
     assert run.log.copies == ["n1"]
     assert run.replicas == ["n1", "n2"]
 
 
-async def test_an_unknown_run_is_not_found(office):
-    for ask in (office.services.runs.get, office.services.runs.log):
+async def test_an_unknown_run_is_not_found(backend):
+    for ask in (backend.services.runs.get, backend.services.runs.log):
         with pytest.raises(NotFound, match=r"run '.*' not found"):
             await ask(VIEWER, "0" * 24)
 
 
-async def test_killing_what_waits_ends_it_and_what_runs_is_asked_to_end(office):
-    await office.job()
-    waiting = (await office.run()).id
-    killed = await office.services.runs.kill(OPERATOR, RunKill(run=waiting))
+async def test_killing_what_waits_ends_it_and_what_runs_is_asked_to_end(backend):
+    await backend.job()
+    waiting = (await backend.run()).id
+    killed = await backend.services.runs.kill(OPERATOR, RunKill(run=waiting))
     assert (killed.state, killed.reason) == ("killed", "requested")
-    going = (await office.run()).id
-    await office.launch(going)
-    asked = await office.services.runs.kill(
+    going = (await backend.run()).id
+    await backend.launch(going)
+    asked = await backend.services.runs.kill(
         OPERATOR, RunKill(run=going, body=KillBody(grace_seconds=3))
     )
     assert asked.state == "running"
     assert (asked.kill.by, asked.kill.grace_seconds) == ("user:bob", 3)
     assert asked.kill.confirmed_at is None
-    assert (await office.services.runs.kill(ADMIN, RunKill(run=going))).kill == asked.kill
-    await office.finish(going, "killed")
-    done = await office.services.runs.get(VIEWER, going)
+    assert (await backend.services.runs.kill(ADMIN, RunKill(run=going))).kill == asked.kill
+    await backend.finish(going, "killed")
+    done = await backend.services.runs.get(VIEWER, going)
     assert done.kill.confirmed_at is not None
     with pytest.raises(Conflict, match="already finished"):
-        await office.services.runs.kill(OPERATOR, RunKill(run=going))
+        await backend.services.runs.kill(OPERATOR, RunKill(run=going))
 
 
-async def test_a_viewer_ends_and_starts_nothing(office):
-    await office.job()
-    run_id = await office.ran()
+async def test_a_viewer_ends_and_starts_nothing(backend):
+    await backend.job()
+    run_id = await backend.ran()
     for change in (
-        office.services.runs.kill(VIEWER, RunKill(run=run_id)),
-        office.services.reruns.rerun(VIEWER, run_id),
-        office.services.runs.resolve(
+        backend.services.runs.kill(VIEWER, RunKill(run=run_id)),
+        backend.services.reruns.rerun(VIEWER, run_id),
+        backend.services.runs.resolve(
             VIEWER, RunResolution(run=run_id, body=ResolveBody(state="failed"))
         ),
     ):
@@ -162,82 +162,82 @@ async def test_a_viewer_ends_and_starts_nothing(office):
             await change
 
 
-async def test_an_impossible_grace_is_refused(office):
-    await office.job()
-    run_id = (await office.run()).id
+async def test_an_impossible_grace_is_refused(backend):
+    await backend.job()
+    run_id = (await backend.run()).id
     with pytest.raises(Invalid, match="grace_seconds: must be an integer from 0 to 3600"):
-        await office.services.runs.kill(
+        await backend.services.runs.kill(
             ADMIN, RunKill(run=run_id, body=KillBody(grace_seconds=3601))
         )
 
 
-async def test_running_again_keeps_the_runs_own_environment(office):
-    await office.job()
-    first = await office.run(environment={"MONTH": "10"}, node="n1")
-    await office.launch(first.id)
-    await office.finish(first.id, "failed")
-    again = await office.services.reruns.rerun(OPERATOR, first.id)
+async def test_running_again_keeps_the_runs_own_environment(backend):
+    await backend.job()
+    first = await backend.run(environment={"MONTH": "10"}, node="n1")
+    await backend.launch(first.id)
+    await backend.finish(first.id, "failed")
+    again = await backend.services.reruns.rerun(OPERATOR, first.id)
     assert again.id != first.id
     assert (again.environment, again.target) == ({"MONTH": "10"}, "n1")
-    await office.services.jobs.delete(ADMIN, "backup")
+    await backend.services.jobs.delete(ADMIN, "backup")
     with pytest.raises(NotFound, match="was deleted"):
-        await office.services.reruns.rerun(OPERATOR, first.id)
+        await backend.services.reruns.rerun(OPERATOR, first.id)
 
 
-async def test_a_lost_run_is_closed_by_who_knows_how_it_ended(office):
-    await office.job()
-    run_id = (await office.run()).id
-    await office.launch(run_id)
-    await office.lose(run_id)
-    assert (await office.services.runs.get(VIEWER, run_id)).state == "lost"
-    closed = await office.services.runs.resolve(
+async def test_a_lost_run_is_closed_by_who_knows_how_it_ended(backend):
+    await backend.job()
+    run_id = (await backend.run()).id
+    await backend.launch(run_id)
+    await backend.lose(run_id)
+    assert (await backend.services.runs.get(VIEWER, run_id)).state == "lost"
+    closed = await backend.services.runs.resolve(
         OPERATOR,
         RunResolution(run=run_id, body=ResolveBody(state="succeeded", note="the file is there")),
     )
     assert closed.state == "succeeded"
     assert closed.detail == "Resolved by user:bob: the file is there"
-    assert (await office.services.runs.get(VIEWER, run_id)).state == "succeeded"
+    assert (await backend.services.runs.get(VIEWER, run_id)).state == "succeeded"
     with pytest.raises(Conflict, match="not lost"):
-        await office.services.runs.resolve(
+        await backend.services.runs.resolve(
             OPERATOR, RunResolution(run=run_id, body=ResolveBody(state="failed"))
         )
 
 
-async def test_the_output_of_every_attempt_can_be_found(office):
-    await office.job(retries={"count": 1, "delay_seconds": 0})
-    run_id = (await office.run()).id
-    await office.launch(run_id, replicas=("n1", "n2"))
-    await office.finish(run_id, "failed")
-    key, holders, run = await office.services.runs.log(VIEWER, run_id)
+async def test_the_output_of_every_attempt_can_be_found(backend):
+    await backend.job(retries={"count": 1, "delay_seconds": 0})
+    run_id = (await backend.run()).id
+    await backend.launch(run_id, replicas=("n1", "n2"))
+    await backend.finish(run_id, "failed")
+    key, holders, run = await backend.services.runs.log(VIEWER, run_id)
     assert (key.attempt, holders, run.attempt) == (2, [], 2)
-    key, holders, run = await office.services.runs.log(VIEWER, run_id, attempt=1)
+    key, holders, run = await backend.services.runs.log(VIEWER, run_id, attempt=1)
     assert (key.attempt, holders) == (1, ["n1", "n2"])
     assert run.log.complete
     assert run.attempts[0].state == "failed"
     with pytest.raises(NotFound, match="the run has 2 attempts"):
-        await office.services.runs.log(VIEWER, run_id, attempt=3)
+        await backend.services.runs.log(VIEWER, run_id, attempt=3)
 
 
-async def test_the_strip_of_a_job_holds_its_newest_rows(office):
-    job = await office.job()
-    ids = [await office.ran() for _ in range(4)]
-    waiting = (await office.run()).id
-    rows = await office.services.runs.recent(ADMIN, [job.id, "nobody"], n=3)
+async def test_the_strip_of_a_job_holds_its_newest_rows(backend):
+    job = await backend.job()
+    ids = [await backend.ran() for _ in range(4)]
+    waiting = (await backend.run()).id
+    rows = await backend.services.runs.recent(ADMIN, [job.id, "nobody"], n=3)
     newest = sorted([*ids, waiting], reverse=True)[:3]
     assert [row["id"] for row in rows[job.id]] == newest
     assert rows["nobody"] == []
 
 
-async def test_events_tell_what_changed_in_order(office):
+async def test_events_tell_what_changed_in_order(backend):
     seen = []
-    stop = office.services.watch(seen.append)
-    await office.job()
-    run_id = await office.ran()
-    await office.services.cluster.drain(ADMIN, NodeRef(name="n2"))
-    await office.services.cluster.pause(ADMIN, Input())
-    await office.services.jobs.delete(ADMIN, "backup")
+    stop = backend.services.watch(seen.append)
+    await backend.job()
+    run_id = await backend.ran()
+    await backend.services.cluster.drain(ADMIN, NodeRef(name="n2"))
+    await backend.services.cluster.pause(ADMIN, Input())
+    await backend.services.jobs.delete(ADMIN, "backup")
     stop()
-    await office.job("unseen")
+    await backend.job("unseen")
     told = [(e["kind"], e.get("state") or e.get("change") or e.get("name")) for e in seen]
     assert told == [
         ("job", "saved"),
@@ -271,71 +271,71 @@ class SomePeers:
 async def test_only_nodes_that_say_so_are_named_as_holders(monkeypatch):
     monkeypatch.setattr(runs, "COPIES_SECONDS", 0.01)
     with fast_directory() as path:
-        office = await Office.open(path, peers=SomePeers())
-        now = office.clock.now()
+        backend = await Backend.open(path, peers=SomePeers())
+        now = backend.clock.now()
         for name in ("n3", "n4", "n5"):
             http = f"http://{name}.example:8470"
             node = Node(name=name, http=http, raft="x:1", joined_at=now, changed_at=now)
-            await office.do(PutNode(at=now, node=node))
-        await office.job()
-        run_id = (await office.run()).id
-        await office.launch(run_id, replicas=("n1", "n2", "n3", "n4", "n5", "n9"))
-        run = await office.services.runs.get(VIEWER, run_id)
+            await backend.do(PutNode(at=now, node=node))
+        await backend.job()
+        run_id = (await backend.run()).id
+        await backend.launch(run_id, replicas=("n1", "n2", "n3", "n4", "n5", "n9"))
+        run = await backend.services.runs.get(VIEWER, run_id)
         assert run.log.copies == ["n1", "n2"]
         assert run.log.bytes == 42, "the longest copy tells how much there is"
-        await office.close()
+        await backend.close()
 
 
 async def test_who_holds_the_output_of_an_attempt_is_told_after_the_next_has_begun(monkeypatch):
     monkeypatch.setattr(runs, "COPIES_SECONDS", 0.01)
     with fast_directory() as path:
-        office = await Office.open(path, peers=SomePeers())
-        now = office.clock.now()
+        backend = await Backend.open(path, peers=SomePeers())
+        now = backend.clock.now()
         http = "http://n2.example:8470"
         node = Node(name="n2", http=http, raft="x:1", joined_at=now, changed_at=now)
-        await office.do(PutNode(at=now, node=node))
-        await office.job(retries={"count": 1, "delay_seconds": 0})
-        run_id = (await office.run()).id
-        await office.launch(run_id, replicas=("n1", "n2"))
-        await office.finish(run_id, "failed")
-        (first,) = (await office.services.runs.get(VIEWER, run_id)).attempts
+        await backend.do(PutNode(at=now, node=node))
+        await backend.job(retries={"count": 1, "delay_seconds": 0})
+        run_id = (await backend.run()).id
+        await backend.launch(run_id, replicas=("n1", "n2"))
+        await backend.finish(run_id, "failed")
+        (first,) = (await backend.services.runs.get(VIEWER, run_id)).attempts
         assert first.log.sha256
         assert first.log.copies == ["n1"], "what n2 has is another output"
-        await office.close()
+        await backend.close()
 
 
-async def test_the_runs_of_a_deleted_job_are_found_by_its_name_and_by_its_id(office):
+async def test_the_runs_of_a_deleted_job_are_found_by_its_name_and_by_its_id(backend):
     generations = []
     for _ in range(2):
-        job_id = (await office.job()).id
-        generations.append((job_id, await office.ran()))
-        await office.services.jobs.delete(ADMIN, "backup")
+        job_id = (await backend.job()).id
+        generations.append((job_id, await backend.ran()))
+        await backend.services.jobs.delete(ADMIN, "backup")
     runs = [run_id for _, run_id in generations]
-    found = await office.services.runs.list(VIEWER, RunsQuery(job="backup"))
+    found = await backend.services.runs.list(VIEWER, RunsQuery(job="backup"))
     assert [item.id for item in found.items] == sorted(runs, reverse=True)
     for job_id, run_id in generations:
-        items = (await office.services.runs.list(VIEWER, RunsQuery(job=job_id))).items
+        items = (await backend.services.runs.list(VIEWER, RunsQuery(job=job_id))).items
         assert [item.id for item in items] == [run_id]
-    page = await office.services.runs.list(VIEWER, RunsQuery(job="backup", limit=1))
-    rest = await office.services.runs.list(
+    page = await backend.services.runs.list(VIEWER, RunsQuery(job="backup", limit=1))
+    rest = await backend.services.runs.list(
         VIEWER, RunsQuery(job="backup", limit=1, cursor=page.next_cursor)
     )
     assert [item.id for item in (*page.items, *rest.items)] == sorted(runs, reverse=True)
 
 
-async def test_a_living_job_hides_the_runs_of_a_deleted_one_of_its_name(office):
-    await office.job()
-    await office.ran()
-    await office.services.jobs.delete(ADMIN, "backup")
-    await office.job()
-    mine = await office.ran()
-    items = (await office.services.runs.list(VIEWER, RunsQuery(job="backup"))).items
+async def test_a_living_job_hides_the_runs_of_a_deleted_one_of_its_name(backend):
+    await backend.job()
+    await backend.ran()
+    await backend.services.jobs.delete(ADMIN, "backup")
+    await backend.job()
+    mine = await backend.ran()
+    items = (await backend.services.runs.list(VIEWER, RunsQuery(job="backup"))).items
     assert [item.id for item in items] == [mine]
 
 
-async def test_a_pending_run_says_what_it_waits_for(office):
-    await office.job()
-    run = await office.services.runs.get(VIEWER, (await office.run()).id)
+async def test_a_pending_run_says_what_it_waits_for(backend):
+    await backend.job()
+    run = await backend.services.runs.get(VIEWER, (await backend.run()).id)
     assert "(started manually) is waiting" in run.waits_for
-    done = await office.services.runs.get(VIEWER, await office.ran())
+    done = await backend.services.runs.get(VIEWER, await backend.ran())
     assert done.waits_for == ""

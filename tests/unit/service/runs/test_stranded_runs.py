@@ -3,10 +3,9 @@
 from datetime import timedelta
 from types import SimpleNamespace
 
-from builders import Cluster
-
 from croncord.service.runs.overdue import AFTER, stranded_runs
 from croncord.state.runs.manual import TriggerRun
+from tests.support.builders import Cluster
 
 
 def overdue(cluster):

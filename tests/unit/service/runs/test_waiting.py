@@ -4,8 +4,6 @@ from functools import partial
 
 import msgspec
 import pytest
-from builders import NOON, at, node, vitals
-from why_cluster import Inquiry
 
 from croncord.domain.calendars import read_calendar
 from croncord.domain.model import Dependency, Limits, Retries, Target
@@ -17,6 +15,8 @@ from croncord.state.cluster.nodes import DrainNode, PutNode
 from croncord.state.runs.backfills import Backfill
 from croncord.state.runs.claims import Claim
 from croncord.state.runs.reconnecting import ReconnectRuns
+from tests.support.builders import NOON, at, node, vitals
+from tests.support.state.why_cluster import WhyCluster
 
 
 def told(cluster, run):
@@ -32,7 +32,7 @@ def report(name, **said):
 
 
 def test_a_run_asked_for_by_hand_waits_for_its_turn():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     job = cluster.add_job(schedule="@manual", overlap="queue_all")
     first = cluster.trigger(job, key="a")
     cluster.decide()
@@ -46,7 +46,7 @@ def test_a_run_asked_for_by_hand_waits_for_its_turn():
 
 
 def test_a_run_asked_for_by_hand_waits_for_a_lock():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     other = cluster.add_job("other", "@manual", locks=("db",))
     held = cluster.trigger(other)
     cluster.decide()
@@ -66,7 +66,7 @@ def test_a_run_asked_for_by_hand_waits_for_a_lock():
     ],
 )
 def test_a_run_asked_for_by_hand_waits_for_a_node(nodes, text, rule):
-    cluster = Inquiry("n1", "n2")
+    cluster = WhyCluster("n1", "n2")
     target = Target(nodes=("n9",)) if nodes == "none match" else Target()
     if nodes == "all full":
         for name in ("n1", "n2"):
@@ -87,7 +87,7 @@ def test_a_run_asked_for_by_hand_waits_for_a_node(nodes, text, rule):
 
 
 def test_a_run_with_limited_cpu_waits_for_a_node_that_can_hold_it():
-    cluster = Inquiry("n1", "n2")
+    cluster = WhyCluster("n1", "n2")
     job = cluster.add_job(schedule="@manual", limits=Limits(cpu_percent=50))
     run = cluster.trigger(job)
     cluster.decide()
@@ -99,7 +99,7 @@ def test_a_run_with_limited_cpu_waits_for_a_node_that_can_hold_it():
 
 
 def test_a_run_whose_nodes_are_short_of_something_says_of_what():
-    cluster = Inquiry("n1", "n2")
+    cluster = WhyCluster("n1", "n2")
     run = cluster.trigger(cluster.add_job(schedule="@manual", target=Target(nodes=("n2",))))
     short = "short of disk (0 MiB are left)"
     reports = [
@@ -111,7 +111,7 @@ def test_a_run_whose_nodes_are_short_of_something_says_of_what():
 
 
 def test_a_backfill_waits_for_its_own_runs():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     job = cluster.add_job()
     ticks = tuple(at(-60 * n) for n in (1, 2, 3))
     cluster.do(Backfill(at=NOON, job_id=job.id, backfill_id="b", ticks=ticks, max_parallel=2))
@@ -124,7 +124,7 @@ def test_a_backfill_waits_for_its_own_runs():
 
 
 def test_a_run_after_another_says_after_which_it_waits():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     cluster.add_job("first", "1 12 * * *")
     held = cluster.trigger(cluster.add_job("hog", "@manual", locks=("db",)))
     cluster.add_job("job", "@manual", after=(Dependency(job="first"),), locks=("db",))
@@ -137,7 +137,7 @@ def test_a_run_after_another_says_after_which_it_waits():
 
 
 def test_a_retry_waits_for_its_delay():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     job = cluster.add_job(schedule="@manual", retries=Retries(count=1, delay_seconds=50))
     cluster.trigger(job)
     cluster.decide()
@@ -148,7 +148,7 @@ def test_a_retry_waits_for_its_delay():
 
 
 def test_what_has_a_node_waits_for_that_node():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     run = cluster.trigger(cluster.add_job(schedule="@manual"))
     assert told(cluster, run)[0].endswith("is waiting for the leader to assign it to a node.")
     cluster.decide()
@@ -157,7 +157,7 @@ def test_what_has_a_node_waits_for_that_node():
 
 
 def test_what_has_a_node_may_wait_for_a_run_that_was_taken_for_lost():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     lost = cluster.trigger(cluster.add_job("other", "@manual", locks=("db",)))
     cluster.decide()
     (lost,) = cluster.claim_all()
@@ -174,7 +174,7 @@ def test_what_has_a_node_may_wait_for_a_run_that_was_taken_for_lost():
 
 
 async def test_calendars_do_not_hold_back_what_is_asked_for_by_hand():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     closed = read_calendar({"name": "always", "times": ["00:00-24:00"]})
     cluster.do(PutCalendar(at=NOON, calendar=closed))
     run = cluster.trigger(cluster.add_job(calendars=("always",)))
@@ -183,7 +183,7 @@ async def test_calendars_do_not_hold_back_what_is_asked_for_by_hand():
 
 
 async def test_why_tells_it_too():
-    cluster = Inquiry()
+    cluster = WhyCluster()
     job = cluster.add_job(schedule="@manual", overlap="queue_all")
     first = cluster.trigger(job, key="a")
     cluster.decide()

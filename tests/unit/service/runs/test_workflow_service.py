@@ -3,42 +3,42 @@
 from datetime import timedelta
 
 import pytest
-from sample_services import ADMIN, OPERATOR, VIEWER
 
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.runs.record import Messages
 from croncord.errors import Conflict, Forbidden, NotFound
 from croncord.operations.jobs import JobFields
 from croncord.service import Caller
+from tests.support.backend.services import ADMIN, OPERATOR, VIEWER
 
 
-async def nightly(office):
+async def nightly(backend):
     """`load` starts `left` and `right`; `join` waits for both, `alarm` for a failure of `left`."""
-    await office.job("load")
+    await backend.job("load")
     for name in ("left", "right"):
-        await office.job(name, after=[{"job": "load"}], tags=["seen"])
+        await backend.job(name, after=[{"job": "load"}], tags=["seen"])
     both = [{"job": "left"}, {"job": "right"}]
-    await office.job("join", after=both, after_mode="all", tags=["seen"])
-    await office.job("alarm", after=[{"job": "left", "on": "failure"}])
-    return await office.ran("load")
+    await backend.job("join", after=both, after_mode="all", tags=["seen"])
+    await backend.job("alarm", after=[{"job": "left", "on": "failure"}])
+    return await backend.ran("load")
 
 
-async def end(office, name, state="succeeded", **fields):
-    (run,) = [run for run in office.replica.state.open_runs.values() if run.job == name]
-    await office.launch(run.id)
-    await office.finish(run.id, state, **fields)
+async def end(backend, name, state="succeeded", **fields):
+    (run,) = [run for run in backend.replica.state.open_runs.values() if run.job == name]
+    await backend.launch(run.id)
+    await backend.finish(run.id, state, **fields)
     return run.id
 
 
-async def parts(office, run, caller=VIEWER):
-    flow = await office.services.flows.get(caller, run)
+async def parts(backend, run, caller=VIEWER):
+    flow = await backend.services.flows.get(caller, run)
     told = {part.job: (part.state, part.text) for part in flow.parts}
     return flow.state, told
 
 
-async def test_each_part_says_how_it_stands_and_what_it_waits_for(office):
-    flow = await nightly(office)
-    state, told = await parts(office, flow)
+async def test_each_part_says_how_it_stands_and_what_it_waits_for(backend):
+    flow = await nightly(backend)
+    state, told = await parts(backend, flow)
     assert state == "running"
     assert [told[name][0] for name in ("load", "left", "right")] == [
         "succeeded",
@@ -47,14 +47,14 @@ async def test_each_part_says_how_it_stands_and_what_it_waits_for(office):
     ]
     assert told["join"] == ("waiting", "waiting for left, right")
     assert told["alarm"] == ("waiting", "waiting for left")
-    right = await end(office, "right", messages=Messages(outputs={"rows": "12"}))
-    assert (await parts(office, right))[1]["join"] == ("waiting", "waiting for left")
-    left = await end(office, "left", "failed")
-    await end(office, "alarm")
-    state, told = await parts(office, left)
+    right = await end(backend, "right", messages=Messages(outputs={"rows": "12"}))
+    assert (await parts(backend, right))[1]["join"] == ("waiting", "waiting for left")
+    left = await end(backend, "left", "failed")
+    await end(backend, "alarm")
+    state, told = await parts(backend, left)
     assert state == "failed"
     assert told["join"] == ("skipped", "cannot start: left did not succeed")
-    whole = await office.services.flows.get(VIEWER, flow)
+    whole = await backend.services.flows.get(VIEWER, flow)
     assert whole.flow == flow
     assert [run.messages.outputs for part in whole.parts for run in part.runs].count(
         {"rows": "12"}
@@ -62,69 +62,69 @@ async def test_each_part_says_how_it_stands_and_what_it_waits_for(office):
     assert [part.go_on_from for part in whole.parts if part.go_on_from] == [[left]]
 
 
-async def test_it_goes_on_from_the_part_that_failed_also_from_the_ledger_alone(office):
-    flow = await nightly(office)
-    await end(office, "right")
-    failed = await end(office, "left", "failed")
-    await end(office, "alarm")
+async def test_it_goes_on_from_the_part_that_failed_also_from_the_ledger_alone(backend):
+    flow = await nightly(backend)
+    await end(backend, "right")
+    failed = await end(backend, "left", "failed")
+    await end(backend, "alarm")
     for _ in range(6):  # the agreed state forgets it meanwhile
-        await office.ran("left")
-    assert office.replica.state.run(failed) is None
-    again = await office.services.reruns.resume(OPERATOR, failed)
+        await backend.ran("left")
+    assert backend.replica.state.run(failed) is None
+    again = await backend.services.reruns.resume(OPERATOR, failed)
     assert again.flow == flow
-    assert (await office.services.reruns.resume(OPERATOR, failed)).id == again.id
-    assert (await parts(office, flow))[1]["join"] == ("waiting", "waiting for left")
+    assert (await backend.services.reruns.resume(OPERATOR, failed)).id == again.id
+    assert (await parts(backend, flow))[1]["join"] == ("waiting", "waiting for left")
     with pytest.raises(Conflict, match="its state is pending"):
-        await office.services.reruns.resume(OPERATOR, again.id)
-    await end(office, "left")
-    await end(office, "join")
-    state, told = await parts(office, failed)
+        await backend.services.reruns.resume(OPERATOR, again.id)
+    await end(backend, "left")
+    await end(backend, "join")
+    state, told = await parts(backend, failed)
     assert (state, told["join"]) == ("succeeded", ("succeeded", ""))
 
 
-async def test_only_who_may_start_the_job_goes_on_from_it(office):
-    await nightly(office)
-    failed = await end(office, "left", "failed")
+async def test_only_who_may_start_the_job_goes_on_from_it(backend):
+    await nightly(backend)
+    failed = await end(backend, "left", "failed")
     with pytest.raises(Forbidden):
-        await office.services.reruns.resume(VIEWER, failed)
+        await backend.services.reruns.resume(VIEWER, failed)
     with pytest.raises(NotFound):
-        await office.services.flows.get(VIEWER, "0" * 24)
+        await backend.services.flows.get(VIEWER, "0" * 24)
 
 
-async def test_a_limited_caller_sees_their_parts_and_no_id_of_others(office):
-    flow = await nightly(office)
-    left = await end(office, "left", "failed")
-    await end(office, "right")
+async def test_a_limited_caller_sees_their_parts_and_no_id_of_others(backend):
+    flow = await nightly(backend)
+    left = await end(backend, "left", "failed")
+    await end(backend, "right")
     team = Caller("user:tim", "viewer", "127.0.0.1", grants=(Grant(role="viewer", tags=("seen",)),))
-    told = await office.services.flows.get(team, left)
+    told = await backend.services.flows.get(team, left)
     assert [part.job for part in told.parts] == ["left", "right", "join"]
     assert flow not in str(told)
     with pytest.raises(NotFound):
-        await office.services.flows.get(team, flow)
+        await backend.services.flows.get(team, flow)
 
 
-async def test_a_run_alone_is_no_flow_worth_a_link_and_usual_times_are_known_from_three_on(office):
-    await office.job("alone")
-    run = await office.ran("alone")
-    assert not office.services.flows.is_in_workflow(ADMIN, run)
+async def test_a_run_alone_is_no_flow_worth_a_link_and_usual_times_are_known_from_three_on(backend):
+    await backend.job("alone")
+    run = await backend.ran("alone")
+    assert not backend.services.flows.is_in_workflow(ADMIN, run)
     for count in range(3):
-        flow = await office.services.flows.get(VIEWER, run)
+        flow = await backend.services.flows.get(VIEWER, run)
         assert (flow.parts[0].usual_ms is None) == (count < 2)
-        other = (await office.run("alone")).id
-        await office.launch(other)
-        await office.finish(other, took=timedelta(seconds=1))
-    await office.job("next", after=[{"job": "alone"}])
-    assert office.services.flows.is_in_workflow(ADMIN, run)
+        other = (await backend.run("alone")).id
+        await backend.launch(other)
+        await backend.finish(other, took=timedelta(seconds=1))
+    await backend.job("next", after=[{"job": "alone"}])
+    assert backend.services.flows.is_in_workflow(ADMIN, run)
 
 
-async def test_a_job_is_told_when_those_it_waits_for_are_never_in_one_flow(office):
-    await nightly(office)
-    await office.job("elsewhere", schedule="@daily")
+async def test_a_job_is_told_when_those_it_waits_for_are_never_in_one_flow(backend):
+    await nightly(backend)
+    await backend.job("elsewhere", schedule="@daily")
 
     async def warnings(mode, *names):
         fields = {"name": "new", "script": "true\n", "after_mode": mode}
         fields["after"] = [{"job": name} for name in names]
-        return (await office.services.jobs.checks.validate(ADMIN, JobFields(body=fields))).warnings
+        return (await backend.services.jobs.checks.validate(ADMIN, JobFields(body=fields))).warnings
 
     (told,) = await warnings("all", "left", "elsewhere")
     assert told.startswith("This job would never start: it waits for all of left, elsewhere")

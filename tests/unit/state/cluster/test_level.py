@@ -6,9 +6,6 @@ from typing import Annotated, get_args
 import lmdb
 import msgspec
 import pytest
-from builders import NOON, Cluster, node
-from formats_of_release import formats
-from wire_ends import SECRET, End, turn_until
 
 from croncord.domain.feature_level import LEVEL, drop_unset, needed_level, since
 from croncord.domain.model import JobSpec, Value
@@ -33,6 +30,9 @@ from croncord.state.commands import AnyCommand
 from croncord.state.jobs import PutJob
 from croncord.state.saved_views import PutView
 from croncord.state.snapshot import StateCopy, decode_state, encode_state
+from tests.recording.formats_of_release import formats
+from tests.support.builders import NOON, Cluster, node
+from tests.support.raft_endpoints import SECRET, End, turn_until
 
 OLD, NEW = "0.1.0", "0.2.0"
 

@@ -1,12 +1,12 @@
 """Machines that are let in and put out, as the cluster agrees on it."""
 
 import pytest
-from builders import NOON, Cluster, at, node
 
 from croncord.domain.node_model import JoinToken
 from croncord.state.cluster.join_tokens import AdmitNode, PutJoinToken
 from croncord.state.cluster.nodes import REMOVED_KEPT, MarkNodes, PutNode, RemoveNode, SetLogLevel
 from croncord.state.cluster.roster import roster_of
+from tests.support.builders import NOON, Cluster, at, node
 
 
 @pytest.fixture

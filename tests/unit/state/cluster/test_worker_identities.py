@@ -1,7 +1,6 @@
 """The replicated rules for workers: admission, labels, keys, processes, secrets and removal."""
 
 import pytest
-from builders import NOON, Cluster, at, node
 
 from croncord.domain.auth.credentials import Secret, Token, User
 from croncord.domain.feature_level import needed_level
@@ -25,6 +24,7 @@ from croncord.state.cluster.workers import (
     worker_policy,
 )
 from croncord.state.secrets import PutSecret, Reseal, Resealed, sealed_values
+from tests.support.builders import NOON, Cluster, at, node
 
 TEAM_A, TEAM_B = {"team": "a"}, {"team": "b"}
 

@@ -3,14 +3,14 @@
 from datetime import timedelta
 
 import pytest
-from alert_cluster import AlertCluster
-from builders import NOON, at
 
 from croncord.domain.notifications.model import JOB_KINDS
 from croncord.domain.notifications.text import text
 from croncord.domain.runs.lifecycle import Reason, Trigger
 from croncord.domain.runs.record import Inherited
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries
+from tests.support.builders import NOON, at
+from tests.support.state.alert_cluster import AlertCluster
 
 MANUAL, STEP, SCHEDULE = Trigger.MANUAL, Trigger.AFTER, Trigger.SCHEDULE
 LAST_WEEK = NOON - timedelta(days=7)

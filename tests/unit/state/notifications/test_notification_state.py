@@ -3,7 +3,6 @@
 from datetime import timedelta
 
 import pytest
-from builders import NOON, Cluster, at
 
 from croncord.domain.model import Misfire, Retries
 from croncord.domain.notifications.model import Channel, Notify, NotifySettings
@@ -16,6 +15,7 @@ from croncord.state.notifications.deliveries import DeliveryResult, RecordDelive
 from croncord.state.notifications.timed_alerts import RaiseAlarms
 from croncord.state.snapshot import decode_state, encode_state
 from croncord.state.state import ClusterState
+from tests.support.builders import NOON, Cluster, at
 
 
 def cluster_with(*channels, **settings):

@@ -7,8 +7,6 @@ from datetime import timedelta
 from unittest.mock import Mock
 
 import pytest
-from builders import NOON, Cluster, at
-from job_batches import apply_jobs, spec
 from msgspec.structs import replace
 
 from croncord.domain.model import BusinessDays, Dependency, WaitCondition
@@ -22,6 +20,8 @@ from croncord.state.plans import staging
 from croncord.state.plans.batch import ApplyJobs, JobBatch
 from croncord.state.plans.staging import STAGED, StagePart
 from croncord.state.snapshot import decode_state, encode_state
+from tests.support.builders import NOON, Cluster, at
+from tests.support.state.job_batches import apply_jobs, spec
 
 NAMES, IDS = "abcdefgh", "12345"
 EVERY_SECOND = "* * * * * *"

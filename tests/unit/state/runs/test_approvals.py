@@ -1,7 +1,6 @@
 """Runs that wait for the approval of a second person."""
 
 import pytest
-from builders import Cluster, at, node
 
 from croncord.domain.auth.credentials import JobAddress
 from croncord.domain.model import Dependency, Target
@@ -17,6 +16,7 @@ from croncord.state.runs.manual import TriggerRun
 from croncord.state.runs.scheduling import Assignment, AssignRuns
 from croncord.state.snapshot import decode_state, encode_state
 from croncord.state.webhooks import PutJobAddress
+from tests.support.builders import Cluster, at, node
 
 
 def waiting(**fields):

@@ -4,7 +4,6 @@ from datetime import timedelta
 from itertools import permutations
 
 import pytest
-from alert_cluster import AlertCluster, after
 
 from croncord.domain.auth.credentials import JobAddress
 from croncord.domain.jobs.validation import read_job
@@ -20,6 +19,7 @@ from croncord.state.heartbeats import RecordPing
 from croncord.state.runs.results import ConcludeRuns, Conclusion
 from croncord.state.runs.trials import TryJob
 from croncord.state.webhooks import PutJobAddress
+from tests.support.state.alert_cluster import AlertCluster, after
 
 CODES = ExitCodes(success=(0, 3), warning=(24,), nothing=(99,), no_retry=(64,))
 WARNED = Messages(warnings=("disk at 91%",))

@@ -5,7 +5,6 @@ from datetime import timedelta
 from random import Random
 
 import pytest
-from builders import Cluster
 
 from croncord.domain.model import Dependency, ForEach, Retries, Rollout, Target
 from croncord.domain.runs.lifecycle import RunState
@@ -15,6 +14,7 @@ from croncord.state.runs.claims import Claim
 from croncord.state.runs.kills import RequestKill
 from croncord.state.runs.reconnecting import ReconnectRuns
 from croncord.state.state import ClusterState
+from tests.support.builders import Cluster
 
 
 class Replicated(Cluster):

@@ -1,11 +1,11 @@
 """What a node says about an attempt that was taken for lost, while the next one has not begun."""
 
 import pytest
-from builders import Cluster
 
 from croncord.domain.model import Retries
 from croncord.domain.runs.lifecycle import RunState
 from croncord.state.cluster.settings import PauseCluster
+from tests.support.builders import Cluster
 
 GOOD, FAILED = RunState.SUCCEEDED, RunState.FAILED
 

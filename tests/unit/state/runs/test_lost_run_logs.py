@@ -2,7 +2,6 @@
 
 import msgspec
 import pytest
-from builders import NOON, Cluster, at
 
 from croncord.domain.model import Retries
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -12,6 +11,7 @@ from croncord.state.commands import decode_command, encode_command
 from croncord.state.runs.logs import CloseLogs, LogClosure
 from croncord.state.runs.results import ConcludeRuns, Conclusion
 from croncord.state.snapshot import decode_state, encode_state
+from tests.support.builders import NOON, Cluster, at
 
 FOUND = LogInfo(bytes=10, lines=1, sha256="a" * 64, recovered="quorum")
 MORE = LogInfo(bytes=20, lines=2, sha256="b" * 64)

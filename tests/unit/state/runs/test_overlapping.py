@@ -1,7 +1,6 @@
 """What was decided before the leader saw its last word agreed starts nothing side by side."""
 
 import pytest
-from builders import NOON, Cluster, at
 
 from croncord.domain.model import Target
 from croncord.domain.runs.lifecycle import RunState, Trigger
@@ -15,6 +14,7 @@ from croncord.state.runs.scheduling import (
     JobDecisions,
 )
 from croncord.state.snapshot import decode_state, encode_state
+from tests.support.builders import NOON, Cluster, at
 
 
 def assign(cluster, run, node):

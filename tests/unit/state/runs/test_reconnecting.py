@@ -1,7 +1,6 @@
 """A silent node comes back with a script that was taken for lost: its run is followed again."""
 
 import pytest
-from builders import Cluster
 
 from croncord.domain.model import Dependency
 from croncord.domain.runs.explanation import explain_run
@@ -10,6 +9,7 @@ from croncord.state.jobs import DeleteJob
 from croncord.state.runs.claims import Claim
 from croncord.state.runs.kills import RequestKill
 from croncord.state.runs.reconnecting import ReconnectRuns
+from tests.support.builders import Cluster
 
 
 def back(cluster, run):

@@ -5,7 +5,6 @@ import random
 import tracemalloc
 
 import pytest
-from builders import NOON, Cluster, at
 from msgspec.structs import replace
 
 from croncord.domain.feature_level import LEVEL
@@ -18,6 +17,7 @@ from croncord.state.snapshot import copy_state
 from croncord.state.state import ClusterState
 from croncord.state.tables.job_versions import VERSIONS_KEPT
 from croncord.state.tables.packed_table import Stored
+from tests.support.builders import NOON, Cluster, at
 
 
 class CountingStore:

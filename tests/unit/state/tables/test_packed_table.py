@@ -6,7 +6,6 @@ from itertools import islice
 
 import msgspec
 import pytest
-from builders import NOON, Cluster, at
 
 from croncord.domain.model import Job, JobSpec, Retries
 from croncord.state import image
@@ -14,6 +13,7 @@ from croncord.state.image import decode_image, decode_nodes, encode_image
 from croncord.state.snapshot import copy_state
 from croncord.state.tables.packed_table import PackedTable
 from croncord.state.tables.table import Table
+from tests.support.builders import NOON, Cluster, at
 
 
 def random_job(dice: random.Random) -> Job:

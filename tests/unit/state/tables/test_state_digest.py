@@ -5,10 +5,6 @@ import sys
 
 import msgspec
 import pytest
-from peer_server import free_port
-from releases import releases
-from replay import read_journals
-from scene import NOON
 
 from croncord.domain.feature_level import Rule
 from croncord.domain.model import Value
@@ -21,6 +17,10 @@ from croncord.state.snapshot import copy_state
 from croncord.state.state import ClusterState
 from croncord.state.tables.digest import Digest
 from croncord.state.tables.digest_check import check_digest_encoding
+from tests.recording.replay import read_journals
+from tests.recording.scene import NOON
+from tests.support.backend.peer_server import free_port
+from tests.support.releases import releases
 
 NEW = Rule.SORTED_DIGEST.level
 OLD = NEW - 1

@@ -3,9 +3,9 @@
 import random
 
 import pytest
-from builders import Cluster
 
 from croncord.state.jobs import DeleteJob
+from tests.support.builders import Cluster
 
 TAGS = ("a", "b", "c", "d")
 

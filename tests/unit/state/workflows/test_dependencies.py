@@ -2,7 +2,6 @@
 
 import msgspec
 import pytest
-from builders import NOON, Cluster, at, node
 
 from croncord.domain.model import Dependency, Misfire, Retries, Target
 from croncord.domain.runs.lifecycle import RunState, Trigger
@@ -11,6 +10,7 @@ from croncord.state.cluster.nodes import PutNode
 from croncord.state.cluster.settings import PauseCluster
 from croncord.state.jobs import DeleteJob, PauseJob, PutJob
 from croncord.state.runs.kills import RequestKill
+from tests.support.builders import NOON, Cluster, at, node
 
 GOOD, FAILED = RunState.SUCCEEDED, RunState.FAILED
 

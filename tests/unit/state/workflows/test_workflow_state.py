@@ -3,7 +3,6 @@
 import random
 
 import pytest
-from builders import NOON, Cluster, at, node
 
 from croncord.domain.model import Dependency, Retries, Target
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -13,6 +12,7 @@ from croncord.state.jobs import PauseJob
 from croncord.state.runs.kills import RequestKill
 from croncord.state.workflows import joins
 from croncord.state.workflows.reruns import ContinueFlow
+from tests.support.builders import NOON, Cluster, at, node
 
 GOOD, FAILED = RunState.SUCCEEDED, RunState.FAILED
 

@@ -8,8 +8,8 @@ JOB = "/api/v1/jobs/backup"
 CREATE = {"headers": {"If-None-Match": "*"}, "json": {"script": "true"}}
 
 
-def before_next_proposal(door, action):
-    replica, propose = door.office.replica, door.office.replica.propose
+def before_next_proposal(api, action):
+    replica, propose = api.backend.replica, api.backend.replica.propose
 
     async def delayed(command, **options):
         replica.propose = propose
@@ -19,11 +19,11 @@ def before_next_proposal(door, action):
     replica.propose = delayed
 
 
-async def lose_leader(door):
+async def lose_leader(api):
     async def barrier(**_options):
         raise NoLeader("no quorum")
 
-    door.office.replica.barrier = barrier
+    api.backend.replica.barrier = barrier
 
 
 @pytest.mark.parametrize(
@@ -34,36 +34,34 @@ async def lose_leader(door):
         ("POST", "/versions/1/restore", {}),
     ],
 )
-async def test_edit_of_an_older_copy_does_not_replace_the_required_version(
-    door, method, path, body
-):
-    await door.office.job()
-    before_next_proposal(door, lambda: door.ask("PATCH", JOB, json={"paused": True}))
-    answer = await door.ask(method, JOB + path, headers={"If-Match": '"2"'}, **body)
+async def test_edit_of_an_older_copy_does_not_replace_the_required_version(api, method, path, body):
+    await api.backend.job()
+    before_next_proposal(api, lambda: api.ask("PATCH", JOB, json={"paused": True}))
+    answer = await api.ask(method, JOB + path, headers={"If-Match": '"2"'}, **body)
     assert answer.status == 412
 
 
 @pytest.mark.parametrize("method", ["PUT", "PATCH", "DELETE"])
-async def test_write_without_a_leader_is_not_judged_by_the_local_copy(door, method):
-    await lose_leader(door)
-    answer = await door.ask(method, JOB, headers={"If-Match": '"1"'}, json={"script": "true"})
+async def test_write_without_a_leader_is_not_judged_by_the_local_copy(api, method):
+    await lose_leader(api)
+    answer = await api.ask(method, JOB, headers={"If-Match": '"1"'}, json={"script": "true"})
     assert answer.status == 503
 
 
-async def test_committed_write_succeeds_if_the_leader_is_lost_before_the_response(door):
-    before_next_proposal(door, lambda: lose_leader(door))
-    answer = await door.ask("PUT", "/api/v1/nodes/n1/log-level", json={"level": "debug"})
+async def test_committed_write_succeeds_if_the_leader_is_lost_before_the_response(api):
+    before_next_proposal(api, lambda: lose_leader(api))
+    answer = await api.ask("PUT", "/api/v1/nodes/n1/log-level", json={"level": "debug"})
     assert answer.status == 200
 
 
-async def test_loser_of_two_creations_gets_412(door):
-    before_next_proposal(door, door.office.job)
-    assert (await door.ask("PUT", JOB, **CREATE)).status == 412
+async def test_loser_of_two_creations_gets_412(api):
+    before_next_proposal(api, api.backend.job)
+    assert (await api.ask("PUT", JOB, **CREATE)).status == 412
 
 
-async def test_creation_does_not_reuse_the_id_of_a_job_that_was_just_deleted(door):
-    old = await door.office.job()
-    before_next_proposal(door, lambda: door.ask("DELETE", JOB))
-    answer = await door.ask("PUT", JOB, **CREATE)
+async def test_creation_does_not_reuse_the_id_of_a_job_that_was_just_deleted(api):
+    old = await api.backend.job()
+    before_next_proposal(api, lambda: api.ask("DELETE", JOB))
+    answer = await api.ask("PUT", JOB, **CREATE)
     assert answer.status == 201
     assert (await answer.json())["id"] != old.id

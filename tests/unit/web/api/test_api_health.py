@@ -1,11 +1,11 @@
 """Health, metrics, headers; and answers when nobody leads."""
 
 import pytest
-from sample_services import Office, fast_directory
-from solo_replica import SoloReplica
-from web_clients import door_to
 
 from croncord.errors import NoLeader
+from tests.support.backend.services import Backend, fast_directory
+from tests.support.backend.solo_replica import SoloReplica
+from tests.support.web.api_client import api_client
 
 
 class Cut(SoloReplica):
@@ -33,18 +33,18 @@ class Cut(SoloReplica):
 
 
 @pytest.fixture
-async def cut_door():
+async def leaderless_api():
     with fast_directory() as path:
-        office = await Office.open(path, replica=Cut("n1"))
-        async with door_to(office) as door:
-            yield door
-        await office.close()
+        backend = await Backend.open(path, replica=Cut("n1"))
+        async with api_client(backend) as api:
+            yield api
+        await backend.close()
 
 
-async def test_without_a_leader_reads_are_answered_and_say_how_old_they_are(cut_door):
-    await cut_door.office.job()
-    await cut_door.office.ran()
-    cut_door.office.replica.cut = True
+async def test_without_a_leader_reads_are_answered_and_say_how_old_they_are(leaderless_api):
+    await leaderless_api.backend.job()
+    await leaderless_api.backend.ran()
+    leaderless_api.backend.replica.cut = True
     for path in (
         "/api/v1/jobs",
         "/api/v1/jobs/backup",
@@ -53,55 +53,55 @@ async def test_without_a_leader_reads_are_answered_and_say_how_old_they_are(cut_
         "/api/v1/nodes/n1",
         "/api/v1/cluster",
     ):
-        answer = await cut_door.ask("GET", path, role="viewer")
+        answer = await leaderless_api.ask("GET", path, role="viewer")
         assert answer.status == 200, path
         assert answer.headers["Croncord-Stale"] == "12.3", path
         assert answer.headers["Croncord-Leader"] == ""
 
 
-async def test_a_token_that_others_may_know_is_not_refused_for_good(cut_door):
-    stranger = {"Authorization": "Bearer made-a-moment-ago"}
-    cut_door.office.replica.cut = True
-    answer = await cut_door.ask("GET", "/api/v1/jobs", headers=stranger)
+async def test_a_token_that_others_may_know_is_not_refused_for_good(leaderless_api):
+    outsider = {"Authorization": "Bearer made-a-moment-ago"}
+    leaderless_api.backend.replica.cut = True
+    answer = await leaderless_api.ask("GET", "/api/v1/jobs", headers=outsider)
     assert (answer.status, answer.headers["Retry-After"]) == (503, "1")
     assert "no known leader" in (await answer.json())["detail"]
-    assert (await cut_door.ask("GET", "/healthz", headers=stranger)).status == 200
-    cut_door.office.replica.cut = False
-    assert (await cut_door.ask("GET", "/api/v1/jobs", headers=stranger)).status == 401
+    assert (await leaderless_api.ask("GET", "/healthz", headers=outsider)).status == 200
+    leaderless_api.backend.replica.cut = False
+    assert (await leaderless_api.ask("GET", "/api/v1/jobs", headers=outsider)).status == 401
 
 
-async def test_without_a_leader_changes_get_503_and_when_to_come_back(cut_door):
-    cut_door.office.replica.cut = True
-    answer = await cut_door.ask("POST", "/api/v1/jobs", json={"name": "a", "script": "x"})
+async def test_without_a_leader_changes_get_503_and_when_to_come_back(leaderless_api):
+    leaderless_api.backend.replica.cut = True
+    answer = await leaderless_api.ask("POST", "/api/v1/jobs", json={"name": "a", "script": "x"})
     assert answer.status == 503
     assert answer.headers["Retry-After"] == "1"
     body = await answer.json()
     assert (body["title"], body["hint"]) == ("No leader", "Wait.")
 
 
-async def test_a_node_is_ready_when_it_has_a_leader(cut_door):
-    ready = await cut_door.ask("GET", "/readyz", role=None)
+async def test_a_node_is_ready_when_it_has_a_leader(leaderless_api):
+    ready = await leaderless_api.ask("GET", "/readyz", role=None)
     told = {"ready": True, "reason": "", "cluster": "ok"}
     assert (ready.status, await ready.json()) == (200, told)
-    cut_door.office.replica.cut = True
-    ready = await cut_door.ask("GET", "/readyz", role=None)
+    leaderless_api.backend.replica.cut = True
+    ready = await leaderless_api.ask("GET", "/readyz", role=None)
     assert ready.status == 503
     told = {"ready": False, "reason": "no known leader", "cluster": "bad"}
     assert await ready.json() == told
-    alive = await cut_door.ask("GET", "/healthz", role=None)
+    alive = await leaderless_api.ask("GET", "/healthz", role=None)
     assert (alive.status, await alive.json()) == (200, {"status": "ok"})
 
 
-async def test_the_own_copy_can_be_asked_for_on_purpose(door):
-    await door.office.job()
-    answer = await door.ask("GET", "/api/v1/jobs?stale=allow")
+async def test_the_own_copy_can_be_asked_for_on_purpose(api):
+    await api.backend.job()
+    answer = await api.ask("GET", "/api/v1/jobs?stale=allow")
     assert answer.headers["Croncord-Stale"] == "0.0"
     assert (await answer.json())["total"] == 1
 
 
-async def test_every_answer_tells_browsers_what_not_to_do(door):
+async def test_every_answer_tells_browsers_what_not_to_do(api):
     for path, role in (("/healthz", None), ("/api/v1/jobs", "viewer"), ("/api/v1/nope", None)):
-        headers = (await door.ask("GET", path, role=role)).headers
+        headers = (await api.ask("GET", path, role=role)).headers
         assert headers["Content-Security-Policy"].startswith(
             "default-src 'none'; script-src 'self'"
         )
@@ -115,14 +115,14 @@ async def test_every_answer_tells_browsers_what_not_to_do(door):
         assert "Access-Control-Allow-Origin" not in headers
 
 
-async def test_metrics_count_what_happened(door):
-    await door.office.job('a "quoted" job')
-    await door.office.job("backup")
-    await door.office.ran("backup")
-    await door.office.ran("backup", state="failed")
-    await door.office.run("backup")
-    await door.get("/api/v1/jobs")
-    answer = await door.ask("GET", "/metrics", role="viewer")
+async def test_metrics_count_what_happened(api):
+    await api.backend.job('a "quoted" job')
+    await api.backend.job("backup")
+    await api.backend.ran("backup")
+    await api.backend.ran("backup", state="failed")
+    await api.backend.run("backup")
+    await api.get("/api/v1/jobs")
+    answer = await api.ask("GET", "/metrics", role="viewer")
     assert answer.headers["Content-Type"].startswith("text/plain; version=0.0.4")
     lines = (await answer.text()).splitlines()
     for line in (
@@ -142,10 +142,10 @@ async def test_metrics_count_what_happened(door):
     assert len(samples) == len({line.rpartition(" ")[0] for line in samples})
 
 
-async def test_a_node_is_ready_once_the_cluster_has_it_among_its_nodes(door):
-    assert (await door.ask("GET", "/readyz", role=None)).status == 200
-    del door.office.replica.state.nodes["n1"]
-    ready = await door.ask("GET", "/readyz", role=None)
+async def test_a_node_is_ready_once_the_cluster_has_it_among_its_nodes(api):
+    assert (await api.ask("GET", "/readyz", role=None)).status == 200
+    del api.backend.replica.state.nodes["n1"]
+    ready = await api.ask("GET", "/readyz", role=None)
     assert (ready.status, "has not finished joining the cluster" in await ready.text()) == (
         503,
         True,

@@ -5,26 +5,27 @@ import base64
 import json
 
 import pytest
-from sample_services import STDERR
-from waiting import eventually
+
+from tests.support.backend.services import STDERR
+from tests.support.waiting import eventually
 
 BINARY = bytes(range(256)) + b"\r\n\xff\xfe\0\n"
 
 
-async def finished(door, *output, **fields):
-    await door.office.job(**fields)
-    return f"/api/v1/runs/{await door.office.ran('backup', *output)}/log"
+async def finished(api, *output, **fields):
+    await api.backend.job(**fields)
+    return f"/api/v1/runs/{await api.backend.ran('backup', *output)}/log"
 
 
-async def running(door):
-    await door.office.job()
-    run_id = (await door.office.run()).id
-    await door.office.launch(run_id)
+async def running(api):
+    await api.backend.job()
+    run_id = (await api.backend.run()).id
+    await api.backend.launch(run_id)
     return run_id, f"/api/v1/runs/{run_id}/log"
 
 
-async def read(door, path, **options):
-    answer = await door.ask("GET", path, **options)
+async def read(api, path, **options):
+    answer = await api.ask("GET", path, **options)
     assert answer.status == 200, await answer.text()
     return await answer.read()
 
@@ -39,9 +40,9 @@ def events(text):
     return found
 
 
-async def test_output_comes_back_byte_for_byte(door):
-    path = await finished(door, BINARY, b"and more", BINARY)
-    answer = await door.ask("GET", path, role="viewer")
+async def test_output_comes_back_byte_for_byte(api):
+    path = await finished(api, BINARY, b"and more", BINARY)
+    answer = await api.ask("GET", path, role="viewer")
     assert await answer.read() == BINARY + b"and more" + BINARY
     assert answer.headers["Content-Type"] == "text/plain; charset=utf-8"
     assert answer.headers["X-Content-Type-Options"] == "nosniff"
@@ -49,38 +50,38 @@ async def test_output_comes_back_byte_for_byte(door):
     assert "sandbox" in answer.headers["Content-Security-Policy"]
 
 
-async def test_streams_can_be_read_apart(door):
-    run_id, path = await running(door)
-    await door.office.write(run_id, b"out 1\n")
-    await door.office.write(run_id, b"err 1\n", stream=STDERR)
-    await door.office.write(run_id, b"out 2\n")
-    await door.office.finish(run_id)
-    assert await read(door, path) == b"out 1\nerr 1\nout 2\n"
-    assert await read(door, path + "?stream=stdout") == b"out 1\nout 2\n"
-    assert await read(door, path + "?stream=stderr") == b"err 1\n"
+async def test_streams_can_be_read_apart(api):
+    run_id, path = await running(api)
+    await api.backend.write(run_id, b"out 1\n")
+    await api.backend.write(run_id, b"err 1\n", stream=STDERR)
+    await api.backend.write(run_id, b"out 2\n")
+    await api.backend.finish(run_id)
+    assert await read(api, path) == b"out 1\nerr 1\nout 2\n"
+    assert await read(api, path + "?stream=stdout") == b"out 1\nout 2\n"
+    assert await read(api, path + "?stream=stderr") == b"err 1\n"
     sizes = {}
     for query in ("", "?stream=stdout", "?stream=stderr"):
-        answer = await door.ask("HEAD", path + query)
+        answer = await api.ask("HEAD", path + query)
         sizes[query] = int(answer.headers["Content-Length"])
     assert sizes == {"": 18, "?stream=stdout": 12, "?stream=stderr": 6}
 
 
 @pytest.mark.parametrize("offset", [0, 1, 4, 5, 9, 10, 99])
 @pytest.mark.parametrize("limit", [None, 0, 1, 5, 99])
-async def test_a_part_of_it_can_be_read(door, offset, limit):
+async def test_a_part_of_it_can_be_read(api, offset, limit):
     whole = b"0123\n5678\n"
-    path = await finished(door, b"0123\n", b"5678\n")
+    path = await finished(api, b"0123\n", b"5678\n")
     query = f"?offset={offset}" + ("" if limit is None else f"&limit={limit}")
     expected = whole[offset:] if limit is None else whole[offset : offset + limit]
-    assert await read(door, path + query) == expected
+    assert await read(api, path + query) == expected
 
 
 @pytest.mark.parametrize(
     ("lines", "tail"), [(0, b""), (1, b"three"), (2, b"two\nthree"), (9, b"one\ntwo\nthree")]
 )
-async def test_the_last_lines_can_be_read(door, lines, tail):
-    path = await finished(door, b"one\ntwo\n", b"three")
-    assert await read(door, f"{path}?tail={lines}") == tail
+async def test_the_last_lines_can_be_read(api, lines, tail):
+    path = await finished(api, b"one\ntwo\n", b"three")
+    assert await read(api, f"{path}?tail={lines}") == tail
 
 
 @pytest.mark.parametrize(
@@ -97,94 +98,94 @@ async def test_the_last_lines_can_be_read(door, lines, tail):
         ("follow=maybe", "follow"),
     ],
 )
-async def test_a_wrong_part_is_refused_with_its_field(door, query, field):
-    path = await finished(door, b"x")
-    assert await door.wrong_fields("GET", f"{path}?{query}") == [field]
+async def test_a_wrong_part_is_refused_with_its_field(api, query, field):
+    path = await finished(api, b"x")
+    assert await api.wrong_fields("GET", f"{path}?{query}") == [field]
 
 
-async def test_a_run_that_never_started_has_an_empty_output(door):
-    await door.office.job()
-    run_id = (await door.office.run()).id
+async def test_a_run_that_never_started_has_an_empty_output(api):
+    await api.backend.job()
+    run_id = (await api.backend.run()).id
     path = f"/api/v1/runs/{run_id}/log"
-    answer = await door.ask("GET", path)
+    answer = await api.ask("GET", path)
     assert (answer.status, await answer.read()) == (200, b"")
     assert answer.headers["Croncord-Log-Complete"] == "false"
-    await door.ask("POST", f"/api/v1/runs/{run_id}/kill")
-    assert await read(door, path) == b""
+    await api.ask("POST", f"/api/v1/runs/{run_id}/kill")
+    assert await read(api, path) == b""
 
 
-async def test_output_that_nobody_has_any_more_is_not_found(door):
-    await door.office.job()
-    run_id = (await door.office.run()).id
-    await door.office.launch(run_id)
-    await door.office.write(run_id, b"gone\n")
-    await door.office.finish(run_id)
-    key, _, _ = await door.office.services.runs.log(*await _caller(door, run_id))
-    await door.office.logs.delete([key])
-    status, body = await door.problem("GET", f"/api/v1/runs/{run_id}/log")
+async def test_output_that_nobody_has_any_more_is_not_found(api):
+    await api.backend.job()
+    run_id = (await api.backend.run()).id
+    await api.backend.launch(run_id)
+    await api.backend.write(run_id, b"gone\n")
+    await api.backend.finish(run_id)
+    key, _, _ = await api.backend.services.runs.log(*await _caller(api, run_id))
+    await api.backend.logs.delete([key])
+    status, body = await api.problem("GET", f"/api/v1/runs/{run_id}/log")
     assert status == 404
     assert "no node has the logs" in body["detail"]
 
 
-async def _caller(door, run_id):
-    return await door.office.services.access.authenticate_token(door.tokens["admin"], ""), run_id
+async def _caller(api, run_id):
+    return await api.backend.services.access.authenticate_token(api.tokens["admin"], ""), run_id
 
 
-async def test_an_earlier_attempt_keeps_its_output(door):
-    await door.office.job(retries={"count": 1, "delay_seconds": 0})
-    run_id = (await door.office.run()).id
+async def test_an_earlier_attempt_keeps_its_output(api):
+    await api.backend.job(retries={"count": 1, "delay_seconds": 0})
+    run_id = (await api.backend.run()).id
     for attempt, state in ((1, "failed"), (2, "succeeded")):
-        await door.office.launch(run_id)
-        await door.office.write(run_id, b"attempt %d\n" % attempt, attempt=attempt)
-        await door.office.finish(run_id, state, attempt=attempt)
+        await api.backend.launch(run_id)
+        await api.backend.write(run_id, b"attempt %d\n" % attempt, attempt=attempt)
+        await api.backend.finish(run_id, state, attempt=attempt)
     path = f"/api/v1/runs/{run_id}/log"
-    assert await read(door, path) == b"attempt 2\n"
-    assert await read(door, path + "?attempt=1") == b"attempt 1\n"
-    status, body = await door.problem("GET", path + "?attempt=3")
+    assert await read(api, path) == b"attempt 2\n"
+    assert await read(api, path + "?attempt=1") == b"attempt 1\n"
+    status, body = await api.problem("GET", path + "?attempt=3")
     assert (status, "has 2 attempts" in body["detail"]) == (404, True)
 
 
-async def test_a_reader_can_stay_until_the_end(door):
-    await door.office.job()
-    run_id = (await door.office.run()).id
-    answer = await door.ask("GET", f"/api/v1/runs/{run_id}/log?follow=true")
+async def test_a_reader_can_stay_until_the_end(api):
+    await api.backend.job()
+    run_id = (await api.backend.run()).id
+    answer = await api.ask("GET", f"/api/v1/runs/{run_id}/log?follow=true")
     assert answer.headers["Croncord-Log-Complete"] == "false"
-    await door.office.launch(run_id)
-    await door.office.write(run_id, b"first\n")
+    await api.backend.launch(run_id)
+    await api.backend.write(run_id, b"first\n")
     assert await answer.content.readexactly(6) == b"first\n"
-    await door.office.write(run_id, BINARY)
+    await api.backend.write(run_id, BINARY)
     assert await answer.content.readexactly(len(BINARY)) == BINARY
-    await door.office.finish(run_id)
+    await api.backend.finish(run_id)
     assert await answer.content.read() == b""
 
 
-async def test_a_follower_of_the_tail_gets_the_last_lines_and_all_that_comes(door):
-    run_id, path = await running(door)
-    await door.office.write(run_id, b"1\n2\n3\n")
-    answer = await door.ask("GET", path + "?follow=true&tail=1")
+async def test_a_follower_of_the_tail_gets_the_last_lines_and_all_that_comes(api):
+    run_id, path = await running(api)
+    await api.backend.write(run_id, b"1\n2\n3\n")
+    answer = await api.ask("GET", path + "?follow=true&tail=1")
     assert await answer.content.readexactly(2) == b"3\n"
-    await door.office.write(run_id, b"4\n")
-    await door.office.finish(run_id)
+    await api.backend.write(run_id, b"4\n")
+    await api.backend.finish(run_id)
     assert await answer.content.read() == b"4\n"
 
 
-async def test_following_one_attempt_ends_with_it(door):
-    await door.office.job(retries={"count": 1, "delay_seconds": 0})
-    run_id = (await door.office.run()).id
-    await door.office.launch(run_id)
-    answer = await door.ask("GET", f"/api/v1/runs/{run_id}/log?follow=true")
-    await door.office.write(run_id, b"first\n")
-    await door.office.finish(run_id, "failed")
+async def test_following_one_attempt_ends_with_it(api):
+    await api.backend.job(retries={"count": 1, "delay_seconds": 0})
+    run_id = (await api.backend.run()).id
+    await api.backend.launch(run_id)
+    answer = await api.ask("GET", f"/api/v1/runs/{run_id}/log?follow=true")
+    await api.backend.write(run_id, b"first\n")
+    await api.backend.finish(run_id, "failed")
     assert await answer.content.read() == b"first\n"
 
 
-async def test_output_comes_as_events_that_can_be_resumed(door):
-    run_id, path = await running(door)
-    await door.office.write(run_id, "é\n".encode())
-    await door.office.write(run_id, b"\xff", stream=STDERR)
-    await door.office.finish(run_id)
+async def test_output_comes_as_events_that_can_be_resumed(api):
+    run_id, path = await running(api)
+    await api.backend.write(run_id, "é\n".encode())
+    await api.backend.write(run_id, b"\xff", stream=STDERR)
+    await api.backend.finish(run_id)
     sse = {"Accept": "text/event-stream"}
-    answer = await door.ask("GET", path, headers=sse)
+    answer = await api.ask("GET", path, headers=sse)
     assert answer.content_type == "text/event-stream"
     assert answer.headers["X-Accel-Buffering"] == "no"
     first, second, end = events(await answer.text())
@@ -193,55 +194,55 @@ async def test_output_comes_as_events_that_can_be_resumed(door):
     assert base64.b64decode(second[2]["base64"]) == b"\xff"
     assert (end[0], end[2]["complete"], end[2]["state"]) == ("end", True, "succeeded")
     assert int(first[1]) < int(second[1]) <= int(end[1])
-    resumed = await door.ask("GET", path, headers={**sse, "Last-Event-ID": first[1]})
+    resumed = await api.ask("GET", path, headers={**sse, "Last-Event-ID": first[1]})
     assert events(await resumed.text()) == [second, end]
-    by_offset = await door.ask("GET", f"{path}?offset={first[1]}", headers=sse)
+    by_offset = await api.ask("GET", f"{path}?offset={first[1]}", headers=sse)
     assert events(await by_offset.text()) == [second, end]
-    done = await door.ask("GET", path, headers={**sse, "Last-Event-ID": end[1]})
+    done = await api.ask("GET", path, headers={**sse, "Last-Event-ID": end[1]})
     assert [kind for kind, _, _ in events(await done.text())] == ["end"]
 
 
 @pytest.mark.parametrize("seen", ["x", "-1", "1.5", "٣", "9" * 400])
-async def test_a_last_event_id_that_is_none_of_ours_is_refused(door, seen):
-    path = await finished(door, b"x")
+async def test_a_last_event_id_that_is_none_of_ours_is_refused(api, seen):
+    path = await finished(api, b"x")
     sse = {"Accept": "text/event-stream", "Last-Event-ID": seen}
-    status, _ = await door.problem("GET", path, headers=sse)
+    status, _ = await api.problem("GET", path, headers=sse)
     assert status in {400, 422}
 
 
-async def test_an_offset_between_two_frames_is_told_in_the_stream(door):
-    path = await finished(door, b"hello\n")
-    answer = await door.ask("GET", path + "?offset=3", headers={"Accept": "text/event-stream"})
+async def test_an_offset_between_two_frames_is_told_in_the_stream(api):
+    path = await finished(api, b"hello\n")
+    answer = await api.ask("GET", path + "?offset=3", headers={"Accept": "text/event-stream"})
     ((kind, _, problem),) = events(await answer.text())
     assert (kind, problem["status"]) == ("problem", 422)
 
 
-async def test_a_reader_that_leaves_ends_its_stream(door):
-    run_id, path = await running(door)
+async def test_a_reader_that_leaves_ends_its_stream(api):
+    run_id, path = await running(api)
     before = len(asyncio.all_tasks())
-    answer = await door.ask("GET", path + "?follow=true")
-    await door.office.write(run_id, b"first\n")
+    answer = await api.ask("GET", path + "?follow=true")
+    await api.backend.write(run_id, b"first\n")
     assert await answer.content.readexactly(6) == b"first\n"
     answer.close()
 
     async def has_ended():
-        await door.office.write(run_id, b"more\n")
+        await api.backend.write(run_id, b"more\n")
         return len(asyncio.all_tasks()) <= before
 
     await eventually(has_ended, "the stream to end")
 
 
-async def test_streams_end_when_the_application_shuts_down(door):
-    _, path = await running(door)
-    answer = await door.ask("GET", path + "?follow=true")
-    await door.client.server.close()
+async def test_streams_end_when_the_application_shuts_down(api):
+    _, path = await running(api)
+    answer = await api.ask("GET", path + "?follow=true")
+    await api.client.server.close()
     with pytest.raises(Exception, match=r"payload is not completed|Connection"):
         await answer.content.read()
 
 
-async def test_the_size_of_output_that_still_grows_is_told(door):
-    run_id, path = await running(door)
-    await door.office.write(run_id, b"12345")
-    answer = await door.ask("HEAD", path)
+async def test_the_size_of_output_that_still_grows_is_told(api):
+    run_id, path = await running(api)
+    await api.backend.write(run_id, b"12345")
+    answer = await api.ask("HEAD", path)
     assert answer.headers["Content-Length"] == "5"
     assert answer.headers["Croncord-Log-Complete"] == "false"

@@ -1,15 +1,15 @@
 import pytest
-from sample_services import ADMIN
 
 from croncord.domain.node_model import Node
 from croncord.operations.nodes import NodeRef
 from croncord.state.cluster.nodes import PutNode
+from tests.support.backend.services import ADMIN
 
 
 @pytest.fixture
-async def fleet(office):
+async def fleet(backend):
     """Four machines in two racks, besides n1 and n2."""
-    now = office.clock.now()
+    now = backend.clock.now()
     for name, version, labels in (
         ("db-1", "0.2.0", {"rack": "a", "site": "fra"}),
         ("db-2", "0.2.1", {"rack": "b", "site": "fra"}),
@@ -18,8 +18,8 @@ async def fleet(office):
     ):
         fields = {"name": name, "version": version, "labels": labels}
         node = Node(http="", raft="", joined_at=now, changed_at=now, **fields)
-        await office.do(PutNode(at=now, node=node))
-    await office.services.cluster.drain(ADMIN, NodeRef(name="db-2"))
+        await backend.do(PutNode(at=now, node=node))
+    await backend.services.cluster.drain(ADMIN, NodeRef(name="db-2"))
 
 
 @pytest.mark.usefixtures("fleet")
@@ -38,11 +38,11 @@ async def fleet(office):
         ({"label": "rack=z"}, []),
     ],
 )
-async def test_machines_are_found_by_what_they_are(door, query, names):
-    found = (await door.get("/api/v1/nodes", params=query))["items"]
+async def test_machines_are_found_by_what_they_are(api, query, names):
+    found = (await api.get("/api/v1/nodes", params=query))["items"]
     assert [node["name"] for node in found] == names
 
 
 @pytest.mark.parametrize("query", [{"state": "dead"}, {"role": "boss"}, {"label": "rack"}])
-async def test_what_no_machine_can_have_is_refused(door, query):
-    assert await door.wrong_fields("GET", "/api/v1/nodes", params=query) == [*query]
+async def test_what_no_machine_can_have_is_refused(api, query):
+    assert await api.wrong_fields("GET", "/api/v1/nodes", params=query) == [*query]

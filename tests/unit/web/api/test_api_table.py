@@ -8,11 +8,7 @@ from datetime import datetime
 
 import msgspec
 import pytest
-from git_source import GitSource
 from jsonschema import Draft202012Validator
-from left_files import leave
-from sample_services import ADMIN, OPERATOR, PASSWORD
-from sample_workers import introduce, join
 
 from croncord.client.typed import convert_leniently
 from croncord.features.backfills.service import BackfillService
@@ -28,6 +24,10 @@ from croncord.features.web import ENDPOINTS
 from croncord.features.webhooks.service import Started, WebhookService
 from croncord.protocol.ports import LogKey
 from croncord.web.api.openapi import describe
+from tests.support.backend.artifacts import leave
+from tests.support.backend.git_source import GitSource
+from tests.support.backend.services import ADMIN, OPERATOR, PASSWORD
+from tests.support.backend.workers import introduce, join
 
 DOCUMENT = describe(ENDPOINTS)
 
@@ -111,11 +111,11 @@ guarded = pytest.mark.parametrize(
 )
 
 
-async def address(door, endpoint):
+async def address(api, endpoint):
     """Make what the endpoint is about; returns its path with everything filled in."""
-    await door.office.job(schedule="@daily")
-    await door.office.add_user("zed")
-    services = door.office.services
+    await api.backend.job(schedule="@daily")
+    await api.backend.add_user("zed")
+    services = api.backend.services
     await services.get(SecretService).put(
         ADMIN, SecretDefinition(secret="DB_PASSWORD", body={"value": "long enough"})
     )
@@ -123,7 +123,7 @@ async def address(door, endpoint):
         OPERATOR, CalendarDefinition(calendar="holidays", body={"dates": ["12-25"]})
     )
     for role in ("viewer", "operator", "admin"):
-        caller = await services.access.authenticate_token(door.tokens[role], "")
+        caller = await services.access.authenticate_token(api.tokens[role], "")
         await services.get(SavedViewService).put(
             caller, ViewDefinition(listing="jobs", view="mine", body=ViewBody(query="state=failed"))
         )
@@ -132,18 +132,18 @@ async def address(door, endpoint):
         ADMIN, ChannelDefinition(channel="ops", body=mail)
     )
     if "{source}" in endpoint.path:
-        await GitSource(door.office).create()
+        await GitSource(api.backend).create()
     backfill = ""
     if "{backfill}" in endpoint.path:
         since, until = (datetime.fromisoformat(PAST[name]) for name in ("since", "until"))
         backfill = (
             await services.get(BackfillService).start(OPERATOR, "backup", since=since, until=until)
         ).id
-    token = await door.office.services.users.create_token(
-        (await door.office.services.access.authenticate_token(door.tokens["admin"], "")),
+    token = await api.backend.services.users.create_token(
+        (await api.backend.services.access.authenticate_token(api.tokens["admin"], "")),
         {"name": "old"},
     )
-    admin = await services.access.authenticate_token(door.tokens["admin"], "")
+    admin = await services.access.authenticate_token(api.tokens["admin"], "")
     purpose = "report" if "/ping/" in endpoint.path else "start"
     fields = {"name": "ci", "purpose": purpose}
     made = await services.get(WebhookService).create(admin, "backup", fields, "")
@@ -158,19 +158,19 @@ async def address(door, endpoint):
         await services.jobs.patch(ADMIN, "backup", {"approver": "operator"})
     if endpoint.path.endswith("/release"):
         await services.jobs.patch(ADMIN, "backup", {"wait_for": [{"file": "/srv/in/orders.csv"}]})
-    run = (await door.office.run()).id
+    run = (await api.backend.run()).id
     if endpoint.path.endswith(("/resolve", "/continue")):
-        await door.office.launch(run)
-        await door.office.lose(run)
+        await api.backend.launch(run)
+        await api.backend.lose(run)
     if "/files" in endpoint.path:
-        await door.office.launch(run)
-        files = await leave(door.office.logs, LogKey(run, 1), {"sub/report": b"1"})
-        await door.office.finish(run, files=files)
+        await api.backend.launch(run)
+        files = await leave(api.backend.logs, LogKey(run, 1), {"sub/report": b"1"})
+        await api.backend.finish(run, files=files)
     name = "zed" if "/users/" in endpoint.path else "n2"
     token_id = token.id
     if "/join-tokens" in endpoint.path or endpoint.path.endswith("/accept"):
-        name, token_id = "w1", await join(door.office, "w1")
-        await introduce(door.office, "w1", team="b")
+        name, token_id = "w1", await join(api.backend, "w1")
+        await introduce(api.backend, "w1", team="b")
     return endpoint.path.format(
         job="backup",
         run=run,
@@ -196,10 +196,10 @@ async def address(door, endpoint):
 
 
 @by_name
-async def test_it_works(door, endpoint):
-    path = await address(door, endpoint)
+async def test_it_works(api, endpoint):
+    path = await address(api, endpoint)
     sent, status = WORKS.get((endpoint.method, endpoint.path), ({}, endpoint.status))
-    answer = await door.ask(endpoint.method, path, role=endpoint.role and "admin", **sent)
+    answer = await api.ask(endpoint.method, path, role=endpoint.role and "admin", **sent)
     assert answer.status == status, await answer.text()
     assert answer.headers["Croncord-Node"] == "n1"
     assert answer.headers["Croncord-Leader"] == "n1"
@@ -228,37 +228,37 @@ def check_published(endpoint, answer, body):
 
 
 @guarded
-async def test_nobody_unknown_gets_in(door, endpoint):
-    path = await address(door, endpoint)
-    before = door.office.replica.state.digest()
+async def test_nobody_unknown_gets_in(api, endpoint):
+    path = await address(api, endpoint)
+    before = api.backend.replica.state.digest()
     for headers in ({}, {"Authorization": "Bearer wrong"}, {"Cookie": "croncord_d0f631ca=wrong"}):
-        status, body = await door.problem(endpoint.method, path, role=None, headers=headers)
+        status, body = await api.problem(endpoint.method, path, role=None, headers=headers)
         assert status == 401
         assert body["title"] == "Not signed in"
         assert body["hint"]
-    assert door.office.replica.state.digest() == before
+    assert api.backend.replica.state.digest() == before
 
 
 @guarded
-async def test_a_smaller_role_is_refused_and_changes_nothing(door, endpoint):
-    path = await address(door, endpoint)
-    before = door.office.replica.state.digest()
+async def test_a_smaller_role_is_refused_and_changes_nothing(api, endpoint):
+    path = await address(api, endpoint)
+    before = api.backend.replica.state.digest()
     smaller = {"viewer": (), "operator": ("viewer",), "admin": ("viewer", "operator")}
     sent, _ = WORKS.get((endpoint.method, endpoint.path), ({}, 0))
     for role in smaller[endpoint.role]:
-        status, body = await door.problem(endpoint.method, path, role=role, **sent)
+        status, body = await api.problem(endpoint.method, path, role=role, **sent)
         assert status == 403
         assert f"requires the {endpoint.role} role" in body["detail"]
-    assert door.office.replica.state.digest() == before
+    assert api.backend.replica.state.digest() == before
 
 
 @by_name
-async def test_a_wrong_method_is_told_with_the_right_ones(door, endpoint):
-    path = await address(door, endpoint)
+async def test_a_wrong_method_is_told_with_the_right_ones(api, endpoint):
+    path = await address(api, endpoint)
     allowed = {e.method for e in ENDPOINTS if e.path == endpoint.path}
     allowed |= {"HEAD"} if "GET" in allowed else set()
     for method in {"GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "TRACE"} - allowed:
-        answer = await door.ask(method, path)
+        answer = await api.ask(method, path)
         assert answer.status == 405, method
         assert set(answer.headers["Allow"].split(", ")) == allowed
         assert answer.content_type == "application/problem+json"
@@ -268,9 +268,9 @@ async def test_a_wrong_method_is_told_with_the_right_ones(door, endpoint):
 @pytest.mark.parametrize(
     "endpoint", [e for e in ENDPOINTS if not e.is_lenient], ids=lambda e: f"{e.method} {e.path}"
 )
-async def test_an_unknown_query_parameter_is_named(door, endpoint):
-    path = await address(door, endpoint)
-    fields = await door.wrong_fields(endpoint.method, path, params={"lmit": "1"})
+async def test_an_unknown_query_parameter_is_named(api, endpoint):
+    path = await address(api, endpoint)
+    fields = await api.wrong_fields(endpoint.method, path, params={"lmit": "1"})
     assert "lmit" in fields
 
 
@@ -279,17 +279,17 @@ async def test_an_unknown_query_parameter_is_named(door, endpoint):
     [e for e in ENDPOINTS if e.body not in (None, bytes)],
     ids=lambda e: f"{e.method} {e.path}",
 )
-async def test_a_body_that_is_no_json_object_is_refused(door, endpoint):
-    path = await address(door, endpoint)
+async def test_a_body_that_is_no_json_object_is_refused(api, endpoint):
+    path = await address(api, endpoint)
     json = {"Content-Type": "application/json"}
     for data in (b"{", b"[]", b"7", b'"x"', b"\xff", b"[" * 100_000, b'{"a":1}x', b"nul"):
-        status, _ = await door.problem(endpoint.method, path, data=data, headers=json)
+        status, _ = await api.problem(endpoint.method, path, data=data, headers=json)
         assert status == 400, data[:20]
-    status, body = await door.problem(endpoint.method, path, data=b"a=1", headers={})
+    status, body = await api.problem(endpoint.method, path, data=b"a=1", headers={})
     assert status == 415
     assert "application/json" in body["hint"]
     fields = (
-        await door.wrong_fields(endpoint.method, path, json={"nmae": 1})
+        await api.wrong_fields(endpoint.method, path, json={"nmae": 1})
         if (not endpoint.path.endswith(":validate"))
         else ["nmae"]
     )
@@ -297,13 +297,13 @@ async def test_a_body_that_is_no_json_object_is_refused(door, endpoint):
 
 
 @by_name
-async def test_what_does_not_exist_is_not_found(door, endpoint):
+async def test_what_does_not_exist_is_not_found(api, endpoint):
     if "{" not in endpoint.path or (endpoint.method, endpoint.path) in CREATES:
         return
     names = dict.fromkeys(endpoint.path_parameters, "nope")
     path = endpoint.path.format_map(names | {"run": "0" * 24, "flow": "0" * 24, "listing": "jobs"})
     sent, _ = WORKS.get((endpoint.method, endpoint.path), ({}, 0))
-    status, body = await door.problem(endpoint.method, path, **sent)
+    status, body = await api.problem(endpoint.method, path, **sent)
     assert status == 404
     expected = ("nope", "0" * 24, "no such", "unknown webhook or ping URL")
     assert any(text in body["detail"] for text in expected)

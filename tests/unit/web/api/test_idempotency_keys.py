@@ -6,12 +6,12 @@ from urllib.parse import urlsplit
 
 import aiohttp
 import pytest
-from sample_services import ADMIN
 
 from croncord.errors import Invalid
 from croncord.node.vault import SecretVault
 from croncord.operations.runs import RunView
 from croncord.service.runs.request import RunRequest
+from tests.support.backend.services import ADMIN
 
 RUN = "/api/v1/jobs/deploy/run"
 KEY = {"Idempotency-Key": "77-1"}
@@ -31,28 +31,28 @@ FIRST = {
 
 
 @pytest.fixture(params=[4, 3], ids=["with digests", "during an upgrade"])
-async def state(door, request):
-    await door.office.job("deploy", parameters=PARAMETERS, environment={"REGION": "eu"})
-    door.office.replica.state.level = request.param
-    return door.office.replica.state
+async def state(api, request):
+    await api.backend.job("deploy", parameters=PARAMETERS, environment={"REGION": "eu"})
+    api.backend.replica.state.level = request.param
+    return api.backend.replica.state
 
 
-async def started(door, path=RUN, **options):
-    answer = await door.ask("POST", path, headers=KEY, **options)
+async def started(api, path=RUN, **options):
+    answer = await api.ask("POST", path, headers=KEY, **options)
     assert answer.status == 202, await answer.text()
     run = await answer.json()
     return run.get("id") or run["run"]
 
 
-async def assert_rejected(door, method, path, headers=KEY, **options):
-    status, problem = await door.problem(method, path, headers=headers, **options)
+async def assert_rejected(api, method, path, headers=KEY, **options):
+    status, problem = await api.problem(method, path, headers=headers, **options)
     assert status == 422
     assert "was already used for a different request" in problem["detail"]
     assert problem["hint"].startswith("Use a new key")
 
 
-async def test_any_difference_in_a_run_request_is_rejected(door, state):
-    first = await started(door, json=FIRST)
+async def test_any_difference_in_a_run_request_is_rejected(api, state):
+    first = await started(api, json=FIRST)
     for change in (
         {"parameters": FIRST["parameters"] | {"STAGE": "prod"}},
         {"parameters": FIRST["parameters"] | {"TOKEN": "hunter3"}},
@@ -66,25 +66,25 @@ async def test_any_difference_in_a_run_request_is_rejected(door, state):
         {"at": ""},
         {"fire_dependents": False},
     ):
-        await assert_rejected(door, "POST", RUN, json=FIRST | change)
+        await assert_rejected(api, "POST", RUN, json=FIRST | change)
     reordered = {"DRY": "true", "TOKEN": "hunter2", "STAGE": "test"}
-    assert await started(door, json=FIRST | {"parameters": reordered}) == first
+    assert await started(api, json=FIRST | {"parameters": reordered}) == first
     assert list(state.open_runs) == [first]
     assert bool(state.request_digests) == (state.level >= 4)
 
 
-async def test_a_retry_survives_an_edit_of_the_job(door, state):
-    first = await started(door, json={"parameters": {"DRY": False}})
+async def test_a_retry_survives_an_edit_of_the_job(api, state):
+    first = await started(api, json={"parameters": {"DRY": False}})
     edited = [{"name": "STAGE", "default": "prod"}, {"name": "NEW", "required": True}]
-    await door.office.services.jobs.patch(ADMIN, "deploy", {"parameters": edited})
-    assert await started(door, json={"parameters": {"DRY": False}}) == first
+    await api.backend.services.jobs.patch(ADMIN, "deploy", {"parameters": edited})
+    assert await started(api, json={"parameters": {"DRY": False}}) == first
 
 
-async def test_a_retry_survives_its_start_time(door, state, monkeypatch):
-    first = await started(door, json=FIRST)
+async def test_a_retry_survives_its_start_time(api, state, monkeypatch):
+    first = await started(api, json=FIRST)
     later = state.open_runs[first].nominal_time + timedelta(seconds=1)
-    monkeypatch.setattr(door.office.clock, "now", lambda: later)
-    again = await door.office.run("deploy", idempotency_key="77-1", **FIRST)
+    monkeypatch.setattr(api.backend.clock, "now", lambda: later)
+    again = await api.backend.run("deploy", idempotency_key="77-1", **FIRST)
     assert again.id == first
 
 
@@ -95,34 +95,34 @@ def upload(**files):
     return form
 
 
-async def test_files_are_compared_by_content_and_not_by_encoding(door, state):
-    first = await started(door, data=upload(REPORT=b"1", NOTES=b"2"))
-    assert await started(door, data=upload(NOTES=b"2", REPORT=b"1")) == first
+async def test_files_are_compared_by_content_and_not_by_encoding(api, state):
+    first = await started(api, data=upload(REPORT=b"1", NOTES=b"2"))
+    assert await started(api, data=upload(NOTES=b"2", REPORT=b"1")) == first
     for files in ({"REPORT": b"2", "NOTES": b"1"}, {"REPORT": b"1"}):
-        await assert_rejected(door, "POST", RUN, data=upload(**files))
+        await assert_rejected(api, "POST", RUN, data=upload(**files))
     assert list(state.open_runs) == [first]
 
 
-async def test_a_webhook_does_not_report_the_test_deployment_for_production(door, state):
-    made = await door.ask("POST", "/api/v1/jobs/deploy/addresses", json={"name": "ci"})
+async def test_a_webhook_does_not_report_the_test_deployment_for_production(api, state):
+    made = await api.ask("POST", "/api/v1/jobs/deploy/addresses", json={"name": "ci"})
     path = urlsplit((await made.json())["url"]).path
-    first = await started(door, path, role=None, data={"STAGE": "test"})
-    await assert_rejected(door, "POST", path, role=None, data={"STAGE": "prod"})
-    assert await started(door, path, role=None, data={"STAGE": "test"}) == first
+    first = await started(api, path, role=None, data={"STAGE": "test"})
+    await assert_rejected(api, "POST", path, role=None, data={"STAGE": "prod"})
+    assert await started(api, path, role=None, data={"STAGE": "test"}) == first
     assert list(state.open_runs) == [first]
 
 
-async def test_of_two_concurrent_requests_with_one_key_one_is_rejected(office):
-    await office.job("deploy", parameters=[{"name": "STAGE", "pattern": "[a-z]+"}])
+async def test_of_two_concurrent_requests_with_one_key_one_is_rejected(backend):
+    await backend.job("deploy", parameters=[{"name": "STAGE", "pattern": "[a-z]+"}])
     results = await asyncio.gather(
         *(
-            office.run("deploy", parameters={"STAGE": stage}, idempotency_key="k")
+            backend.run("deploy", parameters={"STAGE": stage}, idempotency_key="k")
             for stage in ("test", "prod")
         ),
         return_exceptions=True,
     )
     assert {type(result) for result in results} == {RunView, Invalid}
-    assert len(office.replica.state.open_runs) == 1
+    assert len(backend.replica.state.open_runs) == 1
 
 
 def test_digests_depend_on_the_cluster_secret_and_survive_its_rotation():
@@ -146,38 +146,38 @@ def test_digests_depend_on_the_cluster_secret_and_survive_its_rotation():
         ),
     ],
 )
-async def test_other_writes_compare_their_bodies(door, method, path, first, other):
-    await door.office.job(schedule="@daily")
-    state, path = door.office.replica.state, f"/api/v1/{path}"
-    answer = await door.ask(method, path, headers=KEY, json=first)
+async def test_other_writes_compare_their_bodies(api, method, path, first, other):
+    await api.backend.job(schedule="@daily")
+    state, path = api.backend.replica.state, f"/api/v1/{path}"
+    answer = await api.ask(method, path, headers=KEY, json=first)
     applied = state.digest()
-    await assert_rejected(door, method, path, json=other)
-    again = await door.ask(method, path, headers=KEY, json=dict(reversed(first.items())))
+    await assert_rejected(api, method, path, json=other)
+    again = await api.ask(method, path, headers=KEY, json=dict(reversed(first.items())))
     assert answer.status < 300
     assert again.status < 300
     assert state.digest() == applied
 
 
-async def test_raw_bodies_and_preconditions_are_compared(door):
-    await door.office.job()
+async def test_raw_bodies_and_preconditions_are_compared(api):
+    await api.backend.job()
     path = "/api/v1/jobs/backup/script"
-    assert (await door.ask("PUT", path, headers=KEY, data=b"one\n")).status == 200
-    await assert_rejected(door, "PUT", path, data=b"two\n")
-    await assert_rejected(door, "PUT", path, headers=KEY | {"If-Match": '"2"'}, data=b"one\n")
+    assert (await api.ask("PUT", path, headers=KEY, data=b"one\n")).status == 200
+    await assert_rejected(api, "PUT", path, data=b"two\n")
+    await assert_rejected(api, "PUT", path, headers=KEY | {"If-Match": '"2"'}, data=b"one\n")
 
 
-async def test_a_key_from_before_the_upgrade_still_prevents_a_second_write(door):
-    await door.office.job()
-    state = door.office.replica.state
+async def test_a_key_from_before_the_upgrade_still_prevents_a_second_write(api):
+    await api.backend.job()
+    state = api.backend.replica.state
     for state.level in (3, 4):
-        answer = await door.ask("PATCH", "/api/v1/jobs/backup", headers=KEY, json={"owner": "a"})
+        answer = await api.ask("PATCH", "/api/v1/jobs/backup", headers=KEY, json={"owner": "a"})
         assert (await answer.json())["version"] == 2
     assert state.job_named("backup").version == 2
 
 
-async def test_a_repeated_bulk_edit_saves_the_jobs_that_the_first_request_did_not(office, door):
+async def test_a_repeated_bulk_edit_saves_the_jobs_that_the_first_request_did_not(backend, api):
     body = {"jobs": [{"job": "a"}, {"job": "b"}], "changes": {"owner": "ops"}}
     for name in "ab":
-        await office.services.jobs.create(ADMIN, {"name": name, "script": "true"})
-        assert (await door.ask("POST", "/api/v1/jobs:edit", json=body, headers=KEY)).status == 200
-        assert office.replica.state.job_named(name).spec.owner == "ops"
+        await backend.services.jobs.create(ADMIN, {"name": name, "script": "true"})
+        assert (await api.ask("POST", "/api/v1/jobs:edit", json=body, headers=KEY)).status == 200
+        assert backend.replica.state.job_named(name).spec.owner == "ops"

@@ -4,18 +4,18 @@ import re
 from urllib.parse import unquote
 
 import pytest
-from sample_services import PASSWORD
 
 from croncord.domain.auth.credentials import Grant
+from tests.support.backend.services import PASSWORD
 
 TYPO = "Upstream job &#39;etl-strat&#39; does not exist yet."
 FORM = {"name": "load", "script": "true", "schedule": "@manual", "after": "etl-strat"}
 
 
 @pytest.fixture
-async def admin(visitor):
-    await visitor.sign_in()
-    return visitor
+async def admin(page_client):
+    await page_client.sign_in()
+    return page_client
 
 
 def value_of_preset(page):
@@ -27,7 +27,7 @@ async def test_a_mistyped_upstream_job_is_shown_until_it_exists(admin):
     assert (await admin.post("/jobs/new", FORM)).headers["Location"] == "/jobs/load"
     pages = ("/jobs/load", "/jobs/load/why", "/jobs/load/edit")
     assert all([TYPO in await admin.text(page) for page in pages])
-    await admin.office.job("etl-strat")
+    await admin.backend.job("etl-strat")
     assert not any([TYPO in await admin.text(page) for page in pages])
 
 
@@ -41,28 +41,28 @@ async def test_a_job_with_dependencies_keeps_the_default_schedule_only_on_purpos
     preset = value_of_preset(await admin.text("/jobs/new"))
     answer = await admin.post("/jobs/new", FORM | {"schedule": preset, "preset": preset})
     page = await answer.text()
-    assert (answer.status, dict(admin.office.replica.state.jobs)) == (422, {})
+    assert (answer.status, dict(admin.backend.replica.state.jobs)) == (422, {})
     assert ">@manual</textarea>" in page
     await admin.post("/jobs/new", FORM | {"schedule": schedule, "preset": value_of_preset(page)})
-    assert admin.office.replica.state.job_named("load").spec.schedule == (schedule,)
+    assert admin.backend.replica.state.job_named("load").spec.schedule == (schedule,)
 
 
 async def test_the_form_renames_a_job_that_has_dependents(admin):
-    await admin.office.job("extract")
-    await admin.office.job("load", after=[{"job": "extract"}])
+    await admin.backend.job("extract")
+    await admin.backend.job("load", after=[{"job": "extract"}])
     form = {"name": "fetch", "script": "true", "schedule": "@manual", "version": "1"}
     assert (await admin.post("/jobs/extract/edit/review", form)).status == 200
     assert (await admin.post("/jobs/extract/edit", form)).headers["Location"] == "/jobs/fetch"
     assert "After fetch succeeds" in await admin.text("/jobs/load")
 
 
-async def test_a_job_with_a_hidden_upstream_job_is_not_described_as_manual(visitor):
-    await visitor.office.job("theirs", tags=["b"])
-    await visitor.office.job("ours", tags=["a"], after=[{"job": "theirs"}])
-    await visitor.office.add_user("tina", "viewer", grants=(Grant(tags=("a",)),))
-    await visitor.post("/login", name="tina", password=PASSWORD)
+async def test_a_job_with_a_hidden_upstream_job_is_not_described_as_manual(page_client):
+    await page_client.backend.job("theirs", tags=["b"])
+    await page_client.backend.job("ours", tags=["a"], after=[{"job": "theirs"}])
+    await page_client.backend.add_user("tina", "viewer", grants=(Grant(tags=("a",)),))
+    await page_client.post("/login", name="tina", password=PASSWORD)
     for path in ("/jobs", "/jobs/ours"):
-        page = await visitor.text(path)
+        page = await page_client.text(path)
         assert "After a job that you cannot access" in page
         assert "theirs" not in page
 

@@ -2,14 +2,14 @@
 
 import json
 import re
-from pathlib import Path
 
 import promql_parser
 import pytest
 import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
-ROOT = Path(__file__).parents[4]
+from tests import ROOT
+
 RULES = yaml.safe_load((ROOT / "docs" / "prometheus" / "alerts.yml").read_text())
 DASHBOARD = json.loads((ROOT / "docs" / "prometheus" / "dashboard.json").read_text())
 ALERTS = [rule for group in RULES["groups"] for rule in group["rules"]]
@@ -19,17 +19,17 @@ EXPRESSIONS = [rule["expr"] for rule in ALERTS] + [
 OURS = re.compile(r"\b(?:croncord|process)_\w+")
 
 
-async def read(door):
-    answer = await door.ask("GET", "/metrics", role="viewer")
+async def read(api):
+    answer = await api.ask("GET", "/metrics", role="viewer")
     text = await answer.text()
     return text, list(text_string_to_metric_families(text))
 
 
-async def test_prometheus_client_reads_the_whole_page(door):
-    await door.office.job('a "quoted" job')
-    await door.office.job("backup")
-    await door.office.ran("backup")
-    text, families = await read(door)
+async def test_prometheus_client_reads_the_whole_page(api):
+    await api.backend.job('a "quoted" job')
+    await api.backend.job("backup")
+    await api.backend.ran("backup")
+    text, families = await read(api)
     assert sum(len(family.samples) for family in families) == sum(
         not line.startswith("#") for line in text.splitlines()
     )
@@ -38,8 +38,8 @@ async def test_prometheus_client_reads_the_whole_page(door):
     assert len(names) == len(set(names))
 
 
-async def test_names_and_units_are_as_prometheus_wants_them(door):
-    text, _ = await read(door)
+async def test_names_and_units_are_as_prometheus_wants_them(api):
+    text, _ = await read(api)
     kinds = dict(re.findall(r"^# TYPE (\S+) (\S+)$", text, re.MULTILINE))
     assert {name for name, kind in kinds.items() if name.endswith("_total")} == {
         name for name, kind in kinds.items() if kind == "counter"
@@ -47,12 +47,12 @@ async def test_names_and_units_are_as_prometheus_wants_them(door):
     assert [name for name in kinds if re.search(r"_(ms|minutes|percent|kb|mb)\b", name)] == []
 
 
-async def test_requests_are_counted_by_what_was_asked_for(door):
-    await door.ask("GET", "/healthz")
-    await door.ask("GET", "/api/v1/jobs")
-    await door.ask("GET", "/api/v1/nothing")
-    await door.ask("GET", "/static/nothing.css")
-    text, _ = await read(door)
+async def test_requests_are_counted_by_what_was_asked_for(api):
+    await api.ask("GET", "/healthz")
+    await api.ask("GET", "/api/v1/jobs")
+    await api.ask("GET", "/api/v1/nothing")
+    await api.ask("GET", "/static/nothing.css")
+    text, _ = await read(api)
     counted = re.findall(r'http_requests_total\{route="(\w+)",method="GET",status="(\d+)"\}', text)
     assert set(counted) == {("health", "200"), ("api", "200"), ("api", "404"), ("static", "404")}
 

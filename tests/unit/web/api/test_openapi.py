@@ -24,8 +24,8 @@ def refs(value):
             yield from refs(item)
 
 
-async def test_it_is_served(door):
-    served = await door.get("/api/v1/openapi.json", role="viewer")
+async def test_it_is_served(api):
+    served = await api.get("/api/v1/openapi.json", role="viewer")
     assert served == msgspec.json.decode(msgspec.json.encode(DOCUMENT))
 
 
@@ -67,10 +67,10 @@ def test_writes_describe_the_idempotency_key():
     assert headers_of(jobs["get"]) == []
 
 
-async def test_the_described_bodies_carry_values_and_files(door):
+async def test_the_described_bodies_carry_values_and_files(api):
     parameters = [{"name": "VERSION", "default": "1"}, {"name": "REPORT", "kind": "file"}]
-    await door.office.job(parameters=parameters, overlap="allow")
-    created = await door.ask("POST", "/api/v1/jobs/backup/addresses", json={"name": "ci"})
+    await api.backend.job(parameters=parameters, overlap="allow")
+    created = await api.ask("POST", "/api/v1/jobs/backup/addresses", json={"name": "ci"})
     webhook = "/api/" + (await created.json())["url"].partition("/api/")[2]
     encoding = RUN["requestBody"]["content"]["multipart/form-data"]["encoding"]
     ((json_part, about),) = encoding.items()
@@ -86,9 +86,9 @@ async def test_the_described_bodies_carry_values_and_files(door):
         form = aiohttp.FormData()
         form.add_field(name, value, content_type=media)
         form.add_field("REPORT", b"a,b\n", filename="report.csv")
-        assert (await door.ask("POST", path, data=form)).status == 202
-    assert (await door.ask("POST", webhook, data=b"a,b\n")).status == 202
-    runs = door.office.replica.state.open_runs.values()
+        assert (await api.ask("POST", path, data=form)).status == 202
+    assert (await api.ask("POST", webhook, data=b"a,b\n")).status == 202
+    runs = api.backend.replica.state.open_runs.values()
     assert sorted(run.environment["VERSION"] for run in runs) == ["1", "2", "2"]
     assert all("REPORT" in run.given.names for run in runs)
     assert START["requestBody"]["content"].keys() == {
@@ -135,13 +135,13 @@ def test_a_schedule_is_one_expression_or_a_list():
 
 
 @pytest.mark.parametrize("name", ["JobAnswer", "RunWithOutcome", "NodeView"])
-async def test_answers_have_exactly_the_fields_that_are_published(door, name):
-    await door.office.job()
-    run_id = await door.office.ran()
-    job = await door.get("/api/v1/jobs/backup")
+async def test_answers_have_exactly_the_fields_that_are_published(api, name):
+    await api.backend.job()
+    run_id = await api.backend.ran()
+    job = await api.get("/api/v1/jobs/backup")
     fields = {
-        "RunWithOutcome": await door.get(f"/api/v1/runs/{run_id}"),
-        "NodeView": await door.get("/api/v1/nodes/n1"),
+        "RunWithOutcome": await api.get(f"/api/v1/runs/{run_id}"),
+        "NodeView": await api.get("/api/v1/nodes/n1"),
         "JobAnswer": job,
     }[name]
     schema = DOCUMENT["components"]["schemas"][name]
@@ -153,12 +153,12 @@ async def test_answers_have_exactly_the_fields_that_are_published(door, name):
     assert unset.isdisjoint(schema["required"])
 
 
-async def test_a_job_without_newer_settings_is_told_as_the_first_release_tells_it(door):
+async def test_a_job_without_newer_settings_is_told_as_the_first_release_tells_it(api):
     """Its command line, still in use on other machines, refuses a field that it does not know."""
-    await door.office.job()
-    job = await door.get("/api/v1/jobs/backup")
+    await api.backend.job()
+    job = await api.get("/api/v1/jobs/backup")
     assert "origin" not in job
     assert "on_boot" not in job["target"]
     assert "failures" not in job["retention"]
-    await door.office.job(name="boots", target={"on_boot": True})
-    assert (await door.get("/api/v1/jobs/boots"))["target"]["on_boot"] is True
+    await api.backend.job(name="boots", target={"on_boot": True})
+    assert (await api.get("/api/v1/jobs/boots"))["target"]["on_boot"] is True

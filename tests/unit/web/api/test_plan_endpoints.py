@@ -3,37 +3,37 @@
 import json
 
 import pytest
-from access_table import answer
-from test_api_table import WORKS, address
 
 from croncord.features.web import ENDPOINTS
 from croncord.operations.job_plans import JOBS_MAX, PLAN_JOBS
+from tests.support.web.access_table import answer
+from tests.unit.web.api.test_api_table import WORKS, address
 
 JOB = {"name": "report", "script": "true\n"}
 NOT_GET = [it for it in ENDPOINTS if it.role and it.method != "GET"]
 
 
 @pytest.mark.parametrize("operation", NOT_GET, ids=lambda it: it.route)
-async def test_admin_with_plan_scope_changes_nothing(door, operation):
+async def test_admin_with_plan_scope_changes_nothing(api, operation):
     fields = {"name": "review", "role": "admin", "scopes": ["plan"]}
-    created = await door.ask("POST", "/api/v1/tokens", json=fields)
-    door.tokens["plan"] = (await created.json())["token"]
-    path = await address(door, operation)
+    created = await api.ask("POST", "/api/v1/tokens", json=fields)
+    api.tokens["plan"] = (await created.json())["token"]
+    path = await address(api, operation)
     sent, status = WORKS.get((operation.method, operation.path), ({}, operation.status))
-    before = door.office.replica.state.digest()
-    response = await door.ask(operation.method, path, role="plan", **sent)
+    before = api.backend.replica.state.digest()
+    response = await api.ask(operation.method, path, role="plan", **sent)
     is_allowed = operation is PLAN_JOBS or answer("operator, scope read", operation.route) == "done"
     is_allowed &= "/views/" not in operation.path
     assert response.status == (status if is_allowed else 403)
-    assert door.office.replica.state.digest() == before
+    assert api.backend.replica.state.digest() == before
 
 
-async def test_body_over_4_mib_is_applied(door):
+async def test_body_over_4_mib_is_applied(api):
     jobs = [{"name": f"job-{n}", "script": "#" * 500_000} for n in range(12)]
     data, headers = json.dumps({"jobs": jobs}).encode(), {"Content-Type": "application/json"}
-    response = await door.ask("POST", "/api/v1/jobs:apply", data=data, headers=headers)
+    response = await api.ask("POST", "/api/v1/jobs:apply", data=data, headers=headers)
     assert response.status == 200
-    assert len(door.office.replica.state.jobs) == 12
+    assert len(api.backend.replica.state.jobs) == 12
 
 
 @pytest.mark.parametrize(
@@ -45,19 +45,19 @@ async def test_body_over_4_mib_is_applied(door):
         {"locations": [{"file": "a.toml"}]},
     ],
 )
-async def test_malformed_list_is_refused(door, body):
-    assert await door.wrong_fields("POST", PLAN_JOBS.path, json=body) == [*body]
+async def test_malformed_list_is_refused(api, body):
+    assert await api.wrong_fields("POST", PLAN_JOBS.path, json=body) == [*body]
 
 
-async def test_plan_as_markdown(door):
+async def test_plan_as_markdown(api):
     headers = {"Accept": "text/markdown"}
-    response = await door.ask("POST", PLAN_JOBS.path, json={"jobs": [JOB]}, headers=headers)
+    response = await api.ask("POST", PLAN_JOBS.path, json={"jobs": [JOB]}, headers=headers)
     assert response.content_type == "text/markdown"
     assert "\n+true\n" in await response.text()
 
 
-async def test_token_can_be_requested_with_all_scopes(door):
+async def test_token_can_be_requested_with_all_scopes(api):
     scopes = ["read", "plan", "run", "approve", "edit", "admin"]
     fields = {"name": "all", "role": "admin", "scopes": scopes}
-    response = await door.ask("POST", "/api/v1/tokens", json=fields)
+    response = await api.ask("POST", "/api/v1/tokens", json=fields)
     assert (await response.json())["scopes"] == ["run", "approve", "edit", "admin"]

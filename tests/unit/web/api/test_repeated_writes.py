@@ -3,13 +3,13 @@
 from urllib.parse import urlsplit
 
 import pytest
-from sample_services import PASSWORD
-from test_api_table import WORKS, address
 
 from croncord.features.web import ENDPOINTS
 from croncord.service.jobs.test_runs import TRIALS_AT_ONCE
 from croncord.state.jobs import DeleteJob
 from croncord.state.state import refuse
+from tests.support.backend.services import PASSWORD
+from tests.unit.web.api.test_api_table import WORKS, address
 
 KEY = {"Idempotency-Key": "k1"}
 JOB = "/api/v1/jobs/backup"
@@ -20,23 +20,23 @@ CURRENT_REPORT = {"jobs:edit", "jobs:import", "sources/{source}/sync"}
 """These compare the request with the current state."""
 
 
-async def send(door, method, path, headers=KEY, **options):
-    response = await door.ask(method, path, headers=headers, **options)
+async def send(api, method, path, headers=KEY, **options):
+    response = await api.ask(method, path, headers=headers, **options)
     return response.status, await response.json() if "json" in response.content_type else None
 
 
 @pytest.mark.parametrize("endpoint", WRITES, ids=lambda it: f"{it.method} {it.path}")
-async def test_every_write_can_be_repeated(door, endpoint, monkeypatch):
-    path = await address(door, endpoint)
-    now = door.office.clock.now()
-    monkeypatch.setattr(door.office.clock, "now", lambda: now)  # responses contain ages
+async def test_every_write_can_be_repeated(api, endpoint, monkeypatch):
+    path = await address(api, endpoint)
+    now = api.backend.clock.now()
+    monkeypatch.setattr(api.backend.clock, "now", lambda: now)  # responses contain ages
     options, status = WORKS.get((endpoint.method, endpoint.path), ({}, endpoint.status))
-    first = await send(door, endpoint.method, path, **options)
-    digest = door.office.replica.state.digest()
-    second = await send(door, endpoint.method, path, **options)
+    first = await send(api, endpoint.method, path, **options)
+    digest = api.backend.replica.state.digest()
+    second = await send(api, endpoint.method, path, **options)
     assert (first[0], second[0]) == (status, status), second
     name = endpoint.path.removeprefix("/api/v1/")
-    assert (door.office.replica.state.digest() != digest) == (name in NEW_CREDENTIAL)
+    assert (api.backend.replica.state.digest() != digest) == (name in NEW_CREDENTIAL)
     if name not in NEW_CREDENTIAL | CURRENT_REPORT:
         assert second == first
 
@@ -50,47 +50,47 @@ async def test_every_write_can_be_repeated(door, endpoint, monkeypatch):
         ("DELETE", {"If-Match": "*"}, None),
     ],
 )
-async def test_change_that_invalidates_its_own_url_or_precondition(door, method, conditions, body):
-    await door.office.job()
-    first = await send(door, method, JOB, KEY | conditions, json=body)
+async def test_change_that_invalidates_its_own_url_or_precondition(api, method, conditions, body):
+    await api.backend.job()
+    first = await send(api, method, JOB, KEY | conditions, json=body)
     assert first[0] < 300
-    assert await send(door, method, JOB, KEY | conditions, json=body) == first
+    assert await send(api, method, JOB, KEY | conditions, json=body) == first
 
 
-async def test_repeated_deletion_spares_a_new_job_with_that_name(door):
+async def test_repeated_deletion_spares_a_new_job_with_that_name(api):
     for _ in range(2):
-        await door.office.job()
-        assert await send(door, "DELETE", JOB) == (204, None)
-    assert door.office.replica.state.job_named("backup")
+        await api.backend.job()
+        assert await send(api, "DELETE", JOB) == (204, None)
+    assert api.backend.replica.state.job_named("backup")
 
 
-async def test_deletion_that_waited_for_the_scheduler_can_be_repeated(door, monkeypatch):
+async def test_deletion_that_waited_for_the_scheduler_can_be_repeated(api, monkeypatch):
     def refuse_once(_command, _state):
         monkeypatch.undo()
         return refuse("behind", "due runs are still being scheduled")
 
-    await door.office.job()
+    await api.backend.job()
     monkeypatch.setattr(DeleteJob, "apply", refuse_once)
-    assert [await send(door, "DELETE", JOB) for _ in range(2)] == [(204, None)] * 2
+    assert [await send(api, "DELETE", JOB) for _ in range(2)] == [(204, None)] * 2
 
 
-async def test_conditional_pause_can_be_repeated_after_an_edit(door):
-    await door.office.job()
+async def test_conditional_pause_can_be_repeated_after_an_edit(api):
+    await api.backend.job()
     for owner in "ab":
-        assert (await send(door, "POST", f"{JOB}/pause", KEY | {"If-Match": '"1"'}))[0] == 200
-        await send(door, "PATCH", JOB, {}, json={"owner": owner})
+        assert (await send(api, "POST", f"{JOB}/pause", KEY | {"If-Match": '"1"'}))[0] == 200
+        await send(api, "PATCH", JOB, {}, json={"owner": owner})
 
 
-async def test_rejected_deletion_stays_rejected(door):
-    await door.office.job()
+async def test_rejected_deletion_stays_rejected(api):
+    await api.backend.job()
     for _ in range(2):
-        assert (await send(door, "DELETE", JOB, KEY | {"If-Match": '"7"'}))[0] == 412
+        assert (await send(api, "DELETE", JOB, KEY | {"If-Match": '"7"'}))[0] == 412
 
 
-async def test_key_of_another_caller_returns_nothing(door):
-    await door.office.job()
-    await send(door, "DELETE", JOB)
-    assert (await send(door, "DELETE", JOB, role="operator"))[0] == 404
+async def test_key_of_another_caller_returns_nothing(api):
+    await api.backend.job()
+    await send(api, "DELETE", JOB)
+    assert (await send(api, "DELETE", JOB, role="operator"))[0] == 404
 
 
 @pytest.mark.parametrize(
@@ -101,36 +101,36 @@ async def test_key_of_another_caller_returns_nothing(door):
         ("POST", f"{JOB}/addresses", {"name": "ci"}, 404),
     ],
 )
-async def test_repetition_needs_the_permission_again(door, method, path, body, status):
-    await door.office.job(tags=["a"])
-    await door.office.add_user("zed", "operator")
+async def test_repetition_needs_the_permission_again(api, method, path, body, status):
+    await api.backend.job(tags=["a"])
+    await api.backend.add_user("zed", "operator")
     statuses = []
     for tag in "aab":
         grants = [{"role": "operator", "tags": [tag], "run_as": ["*"]}]
-        await send(door, "PATCH", "/api/v1/users/zed", {}, json={"grants": grants})
-        caller, cookie = await door.office.services.access.sign_in("zed", PASSWORD, "127.0.0.1")
-        session = {"Cookie": f"croncord_{door.cookie_suffix}={cookie}", "X-CSRF-Token": caller.csrf}
-        statuses.append((await send(door, method, path, KEY | session, role=None, json=body))[0])
+        await send(api, "PATCH", "/api/v1/users/zed", {}, json={"grants": grants})
+        caller, cookie = await api.backend.services.access.sign_in("zed", PASSWORD, "127.0.0.1")
+        session = {"Cookie": f"croncord_{api.cookie_suffix}={cookie}", "X-CSRF-Token": caller.csrf}
+        statuses.append((await send(api, method, path, KEY | session, role=None, json=body))[0])
     assert statuses[0] == statuses[1] < 300
     assert statuses[2] == status
 
 
-async def test_known_key_does_not_confirm_a_different_password(door):
-    await door.office.add_user("zed")
+async def test_known_key_does_not_confirm_a_different_password(api):
+    await api.backend.add_user("zed")
     for password, status in (("first password", 204), ("other password", 422)):
         body = {"current_password": PASSWORD, "password": password}
-        assert (await send(door, "PUT", "/api/v1/users/zed/password", json=body))[0] == status
+        assert (await send(api, "PUT", "/api/v1/users/zed/password", json=body))[0] == status
 
 
-async def test_repeated_webhook_creation_returns_a_working_url(door):
-    await door.office.job()
+async def test_repeated_webhook_creation_returns_a_working_url(api):
+    await api.backend.job()
     for _ in range(2):
-        _, webhook = await send(door, "POST", f"{JOB}/addresses", json={"name": "ci"})
-    assert (await door.ask("POST", urlsplit(webhook["url"]).path, role=None)).status == 202
+        _, webhook = await send(api, "POST", f"{JOB}/addresses", json={"name": "ci"})
+    assert (await api.ask("POST", urlsplit(webhook["url"]).path, role=None)).status == 202
 
 
-async def test_test_run_that_reached_the_limit_can_be_repeated(door):
+async def test_test_run_that_reached_the_limit_can_be_repeated(api):
     for number in (*range(TRIALS_AT_ONCE), 0):
         key = {"Idempotency-Key": str(number)}
-        assert (await send(door, "POST", "/api/v1/jobs:try", key, json={"script": "x"}))[0] == 202
-    assert len(door.office.replica.state.open_runs) == TRIALS_AT_ONCE
+        assert (await send(api, "POST", "/api/v1/jobs:try", key, json={"script": "x"}))[0] == 202
+    assert len(api.backend.replica.state.open_runs) == TRIALS_AT_ONCE

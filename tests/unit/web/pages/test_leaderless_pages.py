@@ -1,20 +1,21 @@
 import pytest
-from cut_replica import NO_LEADER, Cut
-from page_states import PAGES
-from page_visitor import check_html, visiting
-from sample_services import Office
+
+from tests.support.backend.leaderless_replica import NO_LEADER, Cut
+from tests.support.backend.services import Backend
+from tests.support.web.page_client import check_html, open_pages
+from tests.support.web.page_states import PAGES
 
 
 @pytest.fixture
 async def leaderless(tmp_path):
-    office = await Office.open(tmp_path, replica=Cut("n1"))
-    async with visiting(office) as visitor:
-        await office.job()
-        await office.job("nightly backup")
-        await visitor.sign_in()
-        office.replica.state_of_things = NO_LEADER
-        yield visitor
-    await office.close()
+    backend = await Backend.open(tmp_path, replica=Cut("n1"))
+    async with open_pages(backend) as page_client:
+        await backend.job()
+        await backend.job("nightly backup")
+        await page_client.sign_in()
+        backend.replica.state_of_things = NO_LEADER
+        yield page_client
+    await backend.close()
 
 
 @pytest.mark.parametrize("path", PAGES)
@@ -34,15 +35,15 @@ async def test_without_a_leader_a_form_keeps_everything_and_can_be_sent_again(le
     assert "echo kept" in page
     assert ">also kept</textarea>" in page
     assert ">Try again</button>" in page
-    leaderless.office.replica.state_of_things = ""
+    leaderless.backend.replica.state_of_things = ""
     assert (await leaderless.post("/jobs/new", form)).status == 303
 
 
 async def test_without_a_leader_no_page_keeps_a_secret(leaderless):
-    leaderless.office.replica.state_of_things = ""
+    leaderless.backend.replica.state_of_things = ""
     asked = [{"name": "KEY", "kind": "secret"}]
-    await leaderless.office.job("restore", schedule="@manual", parameters=asked)
-    leaderless.office.replica.state_of_things = NO_LEADER
+    await leaderless.backend.job("restore", schedule="@manual", parameters=asked)
+    leaderless.backend.replica.state_of_things = NO_LEADER
     answer = await leaderless.post("/jobs/restore/run", {"secret.KEY": "hush-hush"})
     page = await answer.text()
     assert (answer.status, "hush-hush" in page) == (503, False)

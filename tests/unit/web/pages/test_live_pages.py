@@ -7,8 +7,6 @@ from collections import Counter
 
 import pytest
 from aiohttp.test_utils import TestClient
-from page_visitor import Visitor, pages_of
-from sample_services import ADMIN, PASSWORD
 
 from croncord.domain.auth.credentials import Grant
 from croncord.features.saved_views.operations import ViewBody, ViewDefinition
@@ -17,11 +15,13 @@ from croncord.operations.nodes import NodeRef
 from croncord.service import live_pages
 from croncord.web.pages import live
 from croncord.web.pages.frame import Frame
+from tests.support.backend.services import ADMIN, PASSWORD
+from tests.support.web.page_client import PageClient, pages_of
 
 REFRESH = {"X-Croncord-Live": "1"}
 
 
-class Browser(Visitor):
+class Browser(PageClient):
     async def refresh(self, path="/", index=None, cookies=None, status=200):
         headers = REFRESH if index is None else REFRESH | {live.INDEX_HEADER: str(index)}
         answer = await self.get(path, headers=headers, cookies=cookies)
@@ -30,23 +30,23 @@ class Browser(Visitor):
 
 
 @pytest.fixture
-async def sign_in(office, monkeypatch):
+async def sign_in(backend, monkeypatch):
     """Return a function that creates a user and signs it in, in a browser of its own."""
     monkeypatch.setattr(live, "SHARED_SECONDS", 3600)
     monkeypatch.setattr(live_pages, "INTERVAL_SECONDS", 0)
     clients = []
-    async with pages_of(office) as server:
+    async with pages_of(backend) as server:
 
         async def sign_in(name, role="operator", team=None):
             grants = (Grant(role=role, tags=(team,)),) if team else ()
-            await office.add_user(name, "viewer" if team else role, grants=grants)
+            await backend.add_user(name, "viewer" if team else role, grants=grants)
             clients.append(TestClient(server))
-            browser = Browser(office, clients[-1])
+            browser = Browser(backend, clients[-1])
             await browser.post("/login", name=name, password=PASSWORD)
             browser.csrf = re.search('"csrf-token" content="(.+?)"', await browser.text("/pulse"))[
                 1
             ]
-            browser.caller = (await office.services.access.sign_in(name, PASSWORD, "::1"))[0]
+            browser.caller = (await backend.services.access.sign_in(name, PASSWORD, "::1"))[0]
             return browser
 
         yield sign_in
@@ -74,9 +74,9 @@ async def next_change(stream):
 
 
 @pytest.mark.parametrize("path", ["/", "/jobs", "/runs", "/nodes", "/cluster", "/jobs/backup"])
-async def test_users_with_equal_rights_share_one_rendering(office, sign_in, rendered, path):
-    await office.job()
-    await office.launch((await office.run()).id)
+async def test_users_with_equal_rights_share_one_rendering(backend, sign_in, rendered, path):
+    await backend.job()
+    await backend.launch((await backend.run()).id)
     browsers = [await sign_in(f"person-{number}") for number in range(5)]
     pages = await asyncio.gather(*(browser.refresh(path) for browser in browsers * 4))
     assert rendered.total() == 1
@@ -85,9 +85,9 @@ async def test_users_with_equal_rights_share_one_rendering(office, sign_in, rend
         assert "person-" not in page
 
 
-async def test_a_shared_page_has_the_live_regions_of_the_users_own_page(office, sign_in):
-    await office.job()
-    await office.ran()
+async def test_a_shared_page_has_the_live_regions_of_the_users_own_page(backend, sign_in):
+    await backend.job()
+    await backend.ran()
     browser = await sign_in("ada")
     pages = [await browser.refresh("/runs"), await (await browser.get("/runs")).text()]
     shared, own = (page[page.index("<main") : page.index("</main>")] for page in pages)
@@ -95,10 +95,10 @@ async def test_a_shared_page_has_the_live_regions_of_the_users_own_page(office, 
     assert re.sub("<time.*?</time>", "", shared) == re.sub("<time.*?</time>", "", own)
 
 
-async def test_teams_roles_and_preferences_get_their_own_renderings(office, sign_in):
+async def test_teams_roles_and_preferences_get_their_own_renderings(backend, sign_in):
     for team in ("red", "blue"):
-        await office.job(f"job-of-{team}", tags=[team])
-        await office.launch((await office.run(f"job-of-{team}")).id)
+        await backend.job(f"job-of-{team}", tags=[team])
+        await backend.launch((await backend.run(f"job-of-{team}")).id)
     admin, red = await sign_in("ada", "admin"), await sign_in("bo", team="red")
     blue, viewer = await sign_in("cy", team="blue"), await sign_in("di", "viewer", team="red")
     pages = [await browser.refresh("/runs") for browser in (admin, red, blue, viewer)]
@@ -111,9 +111,9 @@ async def test_teams_roles_and_preferences_get_their_own_renderings(office, sign
     await blue.refresh("/jobs/job-of-red", status=404)
 
 
-async def test_a_users_note_and_saved_views_are_not_shared(office, sign_in):
+async def test_a_users_note_and_saved_views_are_not_shared(backend, sign_in):
     ada, bo = await sign_in("ada"), await sign_in("bo")
-    await office.views.put(
+    await backend.views.put(
         ada.caller,
         ViewDefinition(listing="runs", view="private view", body=ViewBody(query="state=failed")),
     )
@@ -122,21 +122,21 @@ async def test_a_users_note_and_saved_views_are_not_shared(office, sign_in):
     assert "private" not in await bo.refresh("/runs", 1)
 
 
-async def test_the_requester_of_a_run_does_not_get_the_approvers_page(office, sign_in):
-    await office.job(approver="operator")
+async def test_the_requester_of_a_run_does_not_get_the_approvers_page(backend, sign_in):
+    await backend.job(approver="operator")
     ada, bo = await sign_in("ada"), await sign_in("bo")
-    await office.services.jobs.run(ada.caller, "backup")
+    await backend.services.jobs.run(ada.caller, "backup")
     assert "Waiting for your approval" in await bo.refresh()
     assert "Waiting for approval" in await ada.refresh()
 
 
-async def test_a_refresh_shows_the_change_that_caused_it(office, sign_in, rendered):
+async def test_a_refresh_shows_the_change_that_caused_it(backend, sign_in, rendered):
     browser = await sign_in("ada")
     await browser.refresh("/jobs")
-    await office.job("first")
-    index = office.replica.status().applied_index
+    await backend.job("first")
+    index = backend.replica.status().applied_index
     assert "first" in await browser.refresh("/jobs", index)
-    await office.job("second")
+    await backend.job("second")
     await browser.refresh("/jobs", index)
     assert rendered["jobs.html"] == 2
     for header in (None, "", "x", "-1", "9" * 5000):
@@ -153,44 +153,44 @@ async def test_an_old_rendering_and_a_plain_load_are_not_shared(sign_in, rendere
     assert rendered["overview.html"] == 3
 
 
-async def test_a_removed_user_gets_no_shared_page(office, sign_in):
+async def test_a_removed_user_gets_no_shared_page(backend, sign_in):
     ada, bo = await sign_in("ada"), await sign_in("bo")
     await ada.refresh()
-    await office.services.users.remove_user(ADMIN, UserRef(name="bo"))
+    await backend.services.users.remove_user(ADMIN, UserRef(name="bo"))
     await bo.refresh(index=1, status=303)
 
 
-async def test_the_stream_names_only_the_changed_jobs_of_the_users_team(office, sign_in):
-    red = await office.job("red", tags=["red"])
-    await office.job("blue", tags=["blue"])
+async def test_the_stream_names_only_the_changed_jobs_of_the_users_team(backend, sign_in):
+    red = await backend.job("red", tags=["red"])
+    await backend.job("blue", tags=["blue"])
     stream = await (await sign_in("ada", team="red")).get("/live")
     assert (await next_change(stream))["jobs"] is None
-    await office.run("blue")
-    await office.run("red")
-    index = office.replica.status().applied_index
+    await backend.run("blue")
+    await backend.run("red")
+    index = backend.replica.status().applied_index
     assert await next_change(stream) == {"index": index, "jobs": [red.id]}
-    await office.services.cluster.drain(ADMIN, NodeRef(name="n2"))
+    await backend.services.cluster.drain(ADMIN, NodeRef(name="n2"))
     assert (await next_change(stream))["jobs"] is None
     stream.close()
 
 
 async def test_many_changes_become_one_batch_and_a_slow_follower_misses_nothing(
-    office, monkeypatch
+    backend, monkeypatch
 ):
-    service = office.services.live
+    service = backend.services.live
     monkeypatch.setattr(live_pages, "GATHER_SECONDS", 3600)
     quick, slow = service.follow(ADMIN), service.follow(ADMIN)
     await anext(quick), await anext(slow)
     for names in ("abc", "de"):
-        jobs = [(await office.job(name)).id for name in names]
+        jobs = [(await backend.job(name)).id for name in names]
         service._publish()
         assert (await anext(quick)).jobs == jobs
-    assert await anext(slow) == (office.replica.status().applied_index, None)
+    assert await anext(slow) == (backend.replica.status().applied_index, None)
     await quick.aclose(), await slow.aclose()
 
 
-async def test_pages_of_one_job_name_it_for_the_script(office, sign_in):
-    job, run = await office.job(), await office.run()
+async def test_pages_of_one_job_name_it_for_the_script(backend, sign_in):
+    job, run = await backend.job(), await backend.run()
     browser = await sign_in("ada")
     for path in ("/jobs/backup", f"/runs/{run.id}", f"/flows/{run.id}"):
         assert f'data-live-jobs="{job.id}"' in await browser.text(path)

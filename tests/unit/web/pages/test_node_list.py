@@ -1,85 +1,87 @@
 import re
 
-from many_nodes import crowd_of_nodes
-from page_visitor import check_html
+from tests.support.backend.many_nodes import crowd_of_nodes
+from tests.support.web.page_client import check_html
 
 
 def rows(page):
     return re.findall(r'<tr id="node-([^"]+)"', page)
 
 
-def draining(office):
-    return [node.name for node in office.replica.state.nodes.values() if node.draining]
+def draining(backend):
+    return [node.name for node in backend.replica.state.nodes.values() if node.draining]
 
 
-async def test_a_few_nodes_are_listed_without_a_form(visitor):
-    await visitor.sign_in()
-    page = await visitor.text("/nodes")
+async def test_a_few_nodes_are_listed_without_a_form(page_client):
+    await page_client.sign_in()
+    page = await page_client.text("/nodes")
     assert rows(page) == ["n1", "n2"]
     assert 'role="search"' not in page
     assert 'aria-label="Pages"' not in page
 
 
-async def test_five_hundred_nodes_are_found_filtered_and_paged_by_links(visitor, office):
-    crowd_of_nodes(office, 500)
-    await visitor.sign_in()
-    page = await visitor.text("/nodes")
+async def test_five_hundred_nodes_are_found_filtered_and_paged_by_links(page_client, backend):
+    crowd_of_nodes(backend, 500)
+    await page_client.sign_in()
+    page = await page_client.text("/nodes")
     check_html(page)
     assert len(rows(page)) == 40
     following = re.search(r'rel="next" href="([^"]+)"', page)[1].replace("&amp;", "&")
-    second = await visitor.text(following)
+    second = await page_client.text(following)
     assert rows(second)[0] == "web-038.fra.shop.example"
     third = re.search(r'rel="next" href="([^"]+)"', second)[1].replace("&amp;", "&")
-    back = re.search(r'rel="prev" href="([^"]+)"', await visitor.text(third))[1]
-    assert rows(await visitor.text(back.replace("&amp;", "&"))) == rows(second)
-    page = await visitor.text("/nodes?label=rack%3Dr03&state=down")
+    back = re.search(r'rel="prev" href="([^"]+)"', await page_client.text(third))[1]
+    assert rows(await page_client.text(back.replace("&amp;", "&"))) == rows(second)
+    page = await page_client.text("/nodes?label=rack%3Dr03&state=down")
     assert rows(page) == ["web-123.fra.shop.example"]
     assert "Down <span>1</span>" in page
     assert "Up <span>39</span>" in page
-    assert rows(await visitor.text("/nodes?q=WEB-49+0.1.0")) == [
+    assert rows(await page_client.text("/nodes?q=WEB-49+0.1.0")) == [
         f"web-{number}.fra.shop.example" for number in (492, 495, 498)
     ]
-    assert "No nodes match." in await visitor.text("/nodes?role=worker")
-    assert "&#39;rack&#39; is not in KEY=VALUE format" in await visitor.text("/nodes?label=rack")
+    assert "No nodes match." in await page_client.text("/nodes?role=worker")
+    assert "&#39;rack&#39; is not in KEY=VALUE format" in await page_client.text(
+        "/nodes?label=rack"
+    )
 
 
-async def test_nodes_are_counted_by_label_role_and_version(visitor, office):
-    crowd_of_nodes(office, 100)
-    await visitor.sign_in()
-    page = await visitor.text("/nodes?group=label%3Arack&label=site%3Dfra")
+async def test_nodes_are_counted_by_label_role_and_version(page_client, backend):
+    crowd_of_nodes(backend, 100)
+    await page_client.sign_in()
+    page = await page_client.text("/nodes?group=label%3Arack&label=site%3Dfra")
     check_html(page)
     href = re.search(r'href="([^"]+)">r02</a>', page)[1].replace("&amp;", "&")
-    assert len(rows(await visitor.text(href))) == 20
-    page = await visitor.text("/nodes?group=label%3Arack")
+    assert len(rows(await page_client.text(href))) == 20
+    page = await page_client.text("/nodes?group=label%3Arack")
     without = re.search(r'href="([^"]+)">none</a>', page)[1]
-    assert rows(await visitor.text(without)) == ["n1", "n2"]
-    page = await visitor.text("/nodes?group=version")
-    assert len(rows(await visitor.text(re.search(r'href="([^"]+)">0.1.0</a>', page)[1]))) == 34
-    assert 'href="/nodes?role=leader"' in await visitor.text("/nodes?group=role")
-    assert 'href="/nodes?state=down"' in await visitor.text("/nodes?group=state")
+    assert rows(await page_client.text(without)) == ["n1", "n2"]
+    page = await page_client.text("/nodes?group=version")
+    assert len(rows(await page_client.text(re.search(r'href="([^"]+)">0.1.0</a>', page)[1]))) == 34
+    assert 'href="/nodes?role=leader"' in await page_client.text("/nodes?group=role")
+    assert 'href="/nodes?state=down"' in await page_client.text("/nodes?group=state")
 
 
-async def test_all_nodes_that_match_are_drained_and_given_back(visitor, office):
-    crowd_of_nodes(office, 100)
-    before = draining(office)
-    await visitor.sign_in()
-    page = await visitor.text("/nodes?label=rack%3Dr00")
+async def test_all_nodes_that_match_are_drained_and_given_back(page_client, backend):
+    crowd_of_nodes(backend, 100)
+    before = draining(backend)
+    await page_client.sign_in()
+    page = await page_client.text("/nodes?label=rack%3Dr00")
     assert "Drain 40 nodes?" in page
-    answer = await visitor.post("/nodes/drain", label="rack=r00")
+    answer = await page_client.post("/nodes/drain", label="rack=r00")
     assert answer.headers["Location"] == "/nodes?label=rack%3Dr00"
-    assert len(draining(office)) == 40 + len(before)
-    await visitor.post("/nodes/undrain", label="rack=r00")
-    assert draining(office) == before
+    assert len(draining(backend)) == 40 + len(before)
+    await page_client.post("/nodes/undrain", label="rack=r00")
+    assert draining(backend) == before
 
 
-async def test_a_drain_that_names_no_nodes_is_refused(visitor, office):
-    await visitor.sign_in()
-    assert (await visitor.post("/nodes/drain")).status == 422
-    assert draining(office) == []
+async def test_a_drain_that_names_no_nodes_is_refused(page_client, backend):
+    await page_client.sign_in()
+    assert (await page_client.post("/nodes/drain")).status == 422
+    assert draining(backend) == []
 
 
-async def test_who_is_no_admin_drains_nothing(visitor, office):
-    await visitor.sign_in("operator")
-    assert "Drain all" not in await visitor.text("/nodes?q=n2")
-    assert (await visitor.post("/nodes/drain", q="n2")).status == 403
-    assert draining(office) == []
+async def test_who_is_no_admin_drains_nothing(page_client, backend):
+    await page_client.sign_in("operator")
+    assert "Drain all" not in await page_client.text("/nodes?q=n2")
+    assert (await page_client.post("/nodes/drain", q="n2")).status == 403
+    assert draining(backend) == []

@@ -2,9 +2,6 @@ import re
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from manual_clock import ManualClock
-from page_visitor import check_html, visiting
-from sample_services import ADMIN, Office, fast_directory
 
 from croncord.features.notifications.operations import ChannelDefinition
 from croncord.operations.timeline import AheadAnswer, PastAnswer, TimelineStep
@@ -12,6 +9,9 @@ from croncord.state.notifications.alerts import UnusualRun
 from croncord.state.notifications.timed_alerts import RaiseAlarms
 from croncord.web.format import last_line
 from croncord.web.pages.overview import half_hours, hour_marks
+from tests.support.backend.services import ADMIN, Backend, fast_directory
+from tests.support.manual_clock import ManualClock
+from tests.support.web.page_client import check_html, open_pages
 
 NOON = datetime(2026, 12, 17, 12, tzinfo=UTC)
 
@@ -22,87 +22,87 @@ def card(page, title):
     return " ".join(re.sub(r"<[^>]+>", " ", html).split())
 
 
-async def test_a_job_that_failed_needs_attention_until_it_succeeds(visitor):
-    await visitor.office.job("crm")
-    await visitor.office.ran("crm", b"disk full on /data\n", state="failed")
-    await visitor.sign_in()
-    page = await visitor.text("/")
+async def test_a_job_that_failed_needs_attention_until_it_succeeds(page_client):
+    await page_client.backend.job("crm")
+    await page_client.backend.ran("crm", b"disk full on /data\n", state="failed")
+    await page_client.sign_in()
+    page = await page_client.text("/")
     check_html(page)
     assert "1 job needs attention" in page
     assert "Failed exit 1 – general error" in card(page, "Needs attention")
-    await visitor.office.ran("crm")
-    page = await visitor.text("/")
+    await page_client.backend.ran("crm")
+    page = await page_client.text("/")
     assert "Healthy" in page
     assert "Recovered: crm (1 failed)" in card(page, "Needs attention")
 
 
 async def test_what_runs_longer_than_usual_is_marked():
     with fast_directory() as path:
-        office = await Office.open(path, clock=ManualClock(NOON))
-        await office.job("etl")
+        backend = await Backend.open(path, clock=ManualClock(NOON))
+        await backend.job("etl")
         for _ in range(3):
-            await office.ran("etl")
-        run = await office.run("etl")
-        await office.launch(run.id)
-        async with visiting(office) as visitor:
-            await visitor.sign_in()
-            assert "slow" not in card(await visitor.text("/"), "Running now")
-            await office.clock.advance(90)
+            await backend.ran("etl")
+        run = await backend.run("etl")
+        await backend.launch(run.id)
+        async with open_pages(backend) as page_client:
+            await page_client.sign_in()
+            assert "slow" not in card(await page_client.text("/"), "Running now")
+            await backend.clock.advance(90)
             words = "went on for over 90 s; 10 of the last 12 took 1 s"
             found = UnusualRun(run_id=run.id, text=words)
-            at, term = office.clock.now(), office.replica.state.term
-            await office.do(RaiseAlarms(at=at, by="node:n1", term=term, unusual=(found,)))
-            shown = card(await visitor.text("/"), "Running now")
+            at, term = backend.clock.now(), backend.replica.state.term
+            await backend.do(RaiseAlarms(at=at, by="node:n1", term=term, unusual=(found,)))
+            shown = card(await page_client.text("/"), "Running now")
             assert words in shown
             assert "slow 1 min 30 s" in shown
-            assert f"unusual: {words}" in await visitor.text("/runs")
-            assert "typically 0 ms" in await visitor.text(f"/runs/{run.id}")
-        await office.close()
+            assert f"unusual: {words}" in await page_client.text("/runs")
+            assert "typically 0 ms" in await page_client.text(f"/runs/{run.id}")
+        await backend.close()
 
 
-async def test_jobs_that_start_all_the_time_share_a_line(visitor):
+async def test_jobs_that_start_all_the_time_share_a_line(page_client):
     for number in range(5):
-        await visitor.office.job(f"check-{number}", schedule="*/5 * * * *")
-    await visitor.office.job("distant", schedule="@at 2099-01-01T03:00:00Z")
-    await visitor.sign_in()
-    coming = card(await visitor.text("/"), "Upcoming runs")
+        await page_client.backend.job(f"check-{number}", schedule="*/5 * * * *")
+    await page_client.backend.job("distant", schedule="@at 2099-01-01T03:00:00Z")
+    await page_client.sign_in()
+    coming = card(await page_client.text("/"), "Upcoming runs")
     assert "check-0 , check-1 , check-2 and 2 more Every 5 minutes" in coming
     assert coming.index("check-0") < coming.index("distant")
 
 
-async def test_upcoming_runs_name_each_time_zone_but_the_viewers(visitor):
-    await visitor.office.job("utc", schedule="30 2 * * *")
-    await visitor.office.job("local", schedule="30 2 * * *", timezone="Europe/Berlin")
-    await visitor.sign_in()
-    answer = await visitor.get("/", cookies={"croncord_zone": "Europe%2FBerlin"})
+async def test_upcoming_runs_name_each_time_zone_but_the_viewers(page_client):
+    await page_client.backend.job("utc", schedule="30 2 * * *")
+    await page_client.backend.job("local", schedule="30 2 * * *", timezone="Europe/Berlin")
+    await page_client.sign_in()
+    answer = await page_client.get("/", cookies={"croncord_zone": "Europe%2FBerlin"})
     coming = card(await answer.text(), "Upcoming runs")
     assert "utc At 02:30 every day, UTC" in coming
     assert "Berlin" not in coming
 
 
-async def test_the_first_steps_tick_themselves_and_lead_to_a_first_run(visitor):
-    await visitor.sign_in()
-    page = await visitor.text("/")
+async def test_the_first_steps_tick_themselves_and_lead_to_a_first_run(page_client):
+    await page_client.sign_in()
+    page = await page_client.text("/")
     check_html(page)
     form = re.search(r'<form method="post" action="/jobs/new">(.*?)</form>', page, re.DOTALL)[1]
     fields = dict(re.findall(r'name="(name|schedule|then)" value="([^"]*)"', form))
-    answer = await visitor.post("/jobs/new", fields, script="echo hello\n")
+    answer = await page_client.post("/jobs/new", fields, script="echo hello\n")
     run = answer.headers["Location"].removeprefix("/runs/")
-    await visitor.office.launch(run)
-    await visitor.office.finish(run)
-    page = await visitor.text("/")
+    await page_client.backend.launch(run)
+    await page_client.backend.finish(run)
+    page = await page_client.text("/")
     assert "View the runs" in page
     assert "Getting started" in page
     channel = {"kind": "email", "to": ["ops@example.com"]}
-    await visitor.office.notification_service.put_channel(
+    await page_client.backend.notification_service.put_channel(
         ADMIN, ChannelDefinition(channel="ops", body=channel)
     )
-    assert "No channel receives job failures yet." in await visitor.text("/")
+    assert "No channel receives job failures yet." in await page_client.text("/")
     channel |= {"make_default": True}
-    await visitor.office.notification_service.put_channel(
+    await page_client.backend.notification_service.put_channel(
         ADMIN, ChannelDefinition(channel="ops", body=channel)
     )
-    assert "Getting started" not in await visitor.text("/")
+    assert "Getting started" not in await page_client.text("/")
 
 
 def test_the_half_hour_of_now_has_what_ended_and_what_is_still_planned():
@@ -138,48 +138,50 @@ def test_the_last_line_leaves_out_the_path_that_a_shell_calls_the_script_by():
         ({"role": "viewer"}, False),
     ],
 )
-async def test_who_may_start_a_job_that_failed_is_offered_to(office, reach, may):
-    await office.job(tags=["team-a"])
-    await office.ran(state="failed")
-    made = await office.services.users.create_token(ADMIN, {"name": "t", **reach})
-    async with visiting(office) as visitor:
-        answer = await visitor.get("/", headers={"Authorization": f"Bearer {made.token}"})
+async def test_who_may_start_a_job_that_failed_is_offered_to(backend, reach, may):
+    await backend.job(tags=["team-a"])
+    await backend.ran(state="failed")
+    made = await backend.services.users.create_token(ADMIN, {"name": "t", **reach})
+    async with open_pages(backend) as page_client:
+        answer = await page_client.get("/", headers={"Authorization": f"Bearer {made.token}"})
         page = await answer.text()
         assert "Needs attention" in page
         assert ("Run again" in page) == may
 
 
-async def test_failures_come_before_the_checklist_and_the_totals(visitor):
-    await visitor.office.job()
-    await visitor.office.ran(state="failed")
-    await visitor.sign_in()
-    page = await visitor.text("/")
+async def test_failures_come_before_the_checklist_and_the_totals(page_client):
+    await page_client.backend.job()
+    await page_client.backend.ran(state="failed")
+    await page_client.sign_in()
+    page = await page_client.text("/")
     assert page.index("Needs attention") < page.index("Getting started") < page.index("Next run")
 
 
-async def end_next_member(office, state):
-    run = min(office.replica.state.open_runs.values(), key=lambda it: it.shard_index)
-    await office.launch(run.id)
-    await office.finish(run.id, state)
+async def end_next_member(backend, state):
+    run = min(backend.replica.state.open_runs.values(), key=lambda it: it.shard_index)
+    await backend.launch(run.id)
+    await backend.finish(run.id, state)
     return run.id
 
 
-async def test_a_failure_in_an_active_or_tolerated_group_is_not_called_recovered(visitor):
-    await visitor.office.job("crm", for_each={"items": ["a", "b"]}, rollout={"max_failures": 1})
-    await visitor.office.run("crm")
-    await visitor.sign_in()
+async def test_a_failure_in_an_active_or_tolerated_group_is_not_called_recovered(page_client):
+    await page_client.backend.job(
+        "crm", for_each={"items": ["a", "b"]}, rollout={"max_failures": 1}
+    )
+    await page_client.backend.run("crm")
+    await page_client.sign_in()
     for state in ("failed", "succeeded"):
-        await end_next_member(visitor.office, state)
-        text = card(await visitor.text("/"), "Needs attention")
+        await end_next_member(page_client.backend, state)
+        text = card(await page_client.text("/"), "Needs attention")
         assert "Failures in run groups: crm (1 failed)" in text
         assert "recovered" not in text.lower()
 
 
-async def test_a_stopped_rollout_is_continued_as_a_whole(visitor):
-    await visitor.office.job("crm", for_each={"items": ["a", "b"]}, rollout={"first": 1})
-    await visitor.office.run("crm")
-    canary = await end_next_member(visitor.office, "failed")
-    await visitor.sign_in()
-    page = await visitor.text("/")
+async def test_a_stopped_rollout_is_continued_as_a_whole(page_client):
+    await page_client.backend.job("crm", for_each={"items": ["a", "b"]}, rollout={"first": 1})
+    await page_client.backend.run("crm")
+    canary = await end_next_member(page_client.backend, "failed")
+    await page_client.sign_in()
+    page = await page_client.text("/")
     assert "Continue group" in card(page, "Needs attention")
     assert f"/runs/{canary}/continue" in page

@@ -3,9 +3,9 @@
 import re
 
 import pytest
-from page_visitor import on_one_line
 
 from croncord.web.charts import Quorum
+from tests.support.web.page_client import on_one_line
 
 
 def badges(html):
@@ -14,12 +14,12 @@ def badges(html):
 
 
 @pytest.mark.parametrize("path", ["/jobs", "/jobs/backup", "/find?q=backup"])
-async def test_a_job_that_never_ran_is_not_shown_as_queued(visitor, path):
-    await visitor.office.job()
-    await visitor.sign_in()
-    assert badges(await visitor.text(path))[0] == "Not run yet"
-    await visitor.office.run()
-    assert badges(await visitor.text(path))[0] == "Queued"
+async def test_a_job_that_never_ran_is_not_shown_as_queued(page_client, path):
+    await page_client.backend.job()
+    await page_client.sign_in()
+    assert badges(await page_client.text(path))[0] == "Not run yet"
+    await page_client.backend.run()
+    assert badges(await page_client.text(path))[0] == "Queued"
 
 
 @pytest.mark.parametrize(
@@ -37,20 +37,20 @@ async def test_a_job_that_never_ran_is_not_shown_as_queued(visitor, path):
         ),
     ],
 )
-async def test_a_job_without_a_schedule_names_its_upstream_jobs(visitor, fields, expected):
+async def test_a_job_without_a_schedule_names_its_upstream_jobs(page_client, fields, expected):
     for name in "abcde":
-        await visitor.office.job(name, schedule="@daily")
-    await visitor.office.job("load", schedule="@manual", **fields)
-    await visitor.sign_in()
+        await page_client.backend.job(name, schedule="@daily")
+    await page_client.backend.job("load", schedule="@manual", **fields)
+    await page_client.sign_in()
     for path in ("/jobs", "/jobs/load"):
-        assert f">{expected}<" in await visitor.text(path)
+        assert f">{expected}<" in await page_client.text(path)
 
 
-async def test_the_run_page_collapses_scheduler_details(visitor):
-    await visitor.office.job()
-    run = await visitor.office.ran("backup", b"done\n")
-    await visitor.sign_in()
-    page = on_one_line(await visitor.text(f"/runs/{run}"))
+async def test_the_run_page_collapses_scheduler_details(page_client):
+    await page_client.backend.job()
+    run = await page_client.backend.ran("backup", b"done\n")
+    await page_client.sign_in()
+    page = on_one_line(await page_client.text(f"/runs/{run}"))
     (details,) = re.findall(r"<details>\s*<summary[^>]*>Scheduler details.*?</details>", page)
     visible = page.replace(details, "")
     for label in (">Created<", ">Assigned<", ">Claimed<", ">Logs stored on<"):
@@ -60,27 +60,27 @@ async def test_the_run_page_collapses_scheduler_details(visitor):
         assert label in visible
 
 
-async def test_the_summary_of_a_running_run_shows_when_it_started(visitor):
-    await visitor.office.job()
-    run = await visitor.office.run()
-    await visitor.office.launch(run.id)
-    await visitor.sign_in()
-    summary = (await visitor.text(f"/runs/{run.id}")).partition("Scheduler details")[0]
+async def test_the_summary_of_a_running_run_shows_when_it_started(page_client):
+    await page_client.backend.job()
+    run = await page_client.backend.run()
+    await page_client.backend.launch(run.id)
+    await page_client.sign_in()
+    summary = (await page_client.text(f"/runs/{run.id}")).partition("Scheduler details")[0]
     assert re.findall("<b>(.*?)</b>", summary) == ["Scheduled", "Started", "Running"]
 
 
-async def test_a_queued_run_is_cancelled_and_a_running_one_is_killed(visitor):
-    await visitor.office.job()
-    run = await visitor.office.run()
-    await visitor.sign_in()
-    assert "Cancel this run?" in await visitor.text(f"/runs/{run.id}")
-    await visitor.office.launch(run.id)
-    assert "Kill this run?" in await visitor.text(f"/runs/{run.id}")
+async def test_a_queued_run_is_cancelled_and_a_running_one_is_killed(page_client):
+    await page_client.backend.job()
+    run = await page_client.backend.run()
+    await page_client.sign_in()
+    assert "Cancel this run?" in await page_client.text(f"/runs/{run.id}")
+    await page_client.backend.launch(run.id)
+    assert "Kill this run?" in await page_client.text(f"/runs/{run.id}")
 
 
-async def test_the_overview_states_the_fault_tolerance_once(visitor):
-    await visitor.sign_in()
-    page = await visitor.text("/")
+async def test_the_overview_states_the_fault_tolerance_once(page_client):
+    await page_client.sign_in()
+    page = await page_client.text("/")
     assert page.count("tolerate") == 1
     for voters in (1, 2):
         assert Quorum(voters, voters).sentence not in page

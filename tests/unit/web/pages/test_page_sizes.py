@@ -1,8 +1,8 @@
 """Pages of lists stay small however much there is: `benchmarks/web/pages.py` has the large figures."""
 
-from many_jobs import LONG, crowd
-from many_nodes import crowd_of_nodes
-from page_visitor import check_html, visiting
+from tests.support.backend.many_jobs import LONG, crowd
+from tests.support.backend.many_nodes import crowd_of_nodes
+from tests.support.web.page_client import check_html, open_pages
 
 LARGEST = 150_000
 PATHS = [
@@ -22,26 +22,26 @@ PATHS = [
 ]
 
 
-async def test_no_page_of_a_list_is_over_150_kb_with_long_names_and_uneven_strips(office):
-    assert await crowd(office, 1000, strips=90) == 1000
-    async with visiting(office) as visitor:
-        await visitor.sign_in()
+async def test_no_page_of_a_list_is_over_150_kb_with_long_names_and_uneven_strips(backend):
+    assert await crowd(backend, 1000, strips=90) == 1000
+    async with open_pages(backend) as page_client:
+        await page_client.sign_in()
         for path in PATHS:
-            page = await visitor.text(path)
+            page = await page_client.text(path)
             check_html(page)
             assert len(page.encode()) < LARGEST, path
             assert path != "/jobs" or page.count('class="strip"') == 60
 
 
-async def test_no_page_is_over_150_kb_with_500_nodes(office):
-    await office.job()
-    crowd_of_nodes(office, 500)
-    async with visiting(office) as visitor:
-        await visitor.sign_in()
+async def test_no_page_is_over_150_kb_with_500_nodes(backend):
+    await backend.job()
+    crowd_of_nodes(backend, 500)
+    async with open_pages(backend) as page_client:
+        await page_client.sign_in()
         for path in (
             *("/", "/jobs", "/jobs/new", "/jobs/backup/run", "/runs", "/logs", "/find?q=web"),
             *("/nodes", "/nodes?group=label%3Arack", "/nodes?label=rack%3Dr03", "/cluster"),
         ):
-            page = await visitor.text(path)
+            page = await page_client.text(path)
             check_html(page)
             assert len(page.encode()) < LARGEST, path

@@ -76,7 +76,7 @@ def test_what_a_person_added_to_an_imported_job_stays(croncord, node, cron_d):
 
 
 def test_a_job_that_was_not_imported_is_never_replaced(croncord, node, cron_d):
-    node.do(node.office.job("sysstat-debian-sa1", script="mine\n"))
+    node.do(node.backend.job("sysstat-debian-sa1", script="mine\n"))
     status, out, _ = run_import(croncord, cron_d)
     assert status == 1
     assert (

@@ -177,7 +177,7 @@ def test_jobs_that_release_0_1_0_imported_are_recognised(node, imported, tmp_pat
             "script": f"#!/bin/sh\n/{command}\n",
             "overlap": "allow",
         }
-        node.do(node.office.job(name, **{**fields, **more}))
+        node.do(node.backend.job(name, **{**fields, **more}))
     _, out, _ = imported(AFTER, "--yes")
     assert "2 jobs (2 updated), 0 lines rejected." in out
     assert "kept          app-report: this crontab has no line for the job" in out

@@ -6,7 +6,6 @@ from textwrap import dedent
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from linear_cost import assert_linear
 
 from croncord.features.imports.crontab import (
     CRONS,
@@ -17,6 +16,7 @@ from croncord.features.imports.crontab import (
     job_fields,
     read_crontab,
 )
+from tests.support.linear_cost import assert_linear
 
 
 def entries(text, *, system=False):

@@ -3,12 +3,12 @@
 from datetime import datetime
 
 import pytest
-from builders import Cluster
 
 from croncord.domain.calendar_model import CalendarSpec
 from croncord.features.notifications.alerts import missed_runs
 from croncord.features.notifications.alerts.missed_runs import Expectations
 from croncord.state.calendars import PutCalendar
+from tests.support.builders import Cluster
 
 HOUR = 3600
 OFFICE = "*/5 9-17 * * MON-FRI"

@@ -5,7 +5,6 @@ from contextlib import asynccontextmanager
 from itertools import pairwise
 
 import pytest
-from notifier_cluster import DOWN, Seat, Sink, open_stage
 
 from croncord.domain.notifications.model import Heartbeat as HeartbeatRule
 from croncord.domain.notifications.model import NotifySettings
@@ -13,108 +12,109 @@ from croncord.features.notifications.alerts.quorum import QuorumAlarm
 from croncord.features.notifications.cluster_heartbeat import Heartbeat
 from croncord.service.supervisor import Supervisor
 from croncord.state.notifications.channels import SetNotifySettings
+from tests.support.state.notifier_cluster import DOWN, Seat, Sink, open_harness
 
 
 @asynccontextmanager
-async def watched(stage, name="n2"):
-    seat, sink = Seat(stage.replica, name), Sink()
-    alarm = QuorumAlarm(name=name, replica=seat, clock=stage.clock, send=sink.send)
+async def watched(harness, name="n2"):
+    seat, sink = Seat(harness.replica, name), Sink()
+    alarm = QuorumAlarm(name=name, replica=seat, clock=harness.clock, send=sink.send)
     task = asyncio.create_task(alarm.run())
-    await stage.settle()
+    await harness.settle()
     yield seat, sink
     task.cancel()
     await asyncio.gather(task, return_exceptions=True)
 
 
-async def test_a_loss_is_told_once_and_its_end(stage):
-    async with watched(stage) as (seat, sink):
+async def test_a_loss_is_told_once_and_its_end(harness):
+    async with watched(harness) as (seat, sink):
         seat.has_quorum = False
-        await stage.passes(19)
+        await harness.passes(19)
         assert sink.kinds() == []
-        await stage.passes(300, step=5)
+        await harness.passes(300, step=5)
         assert sink.kinds() == ["no_quorum"]
         seat.has_quorum = True
-        await stage.passes(5)
+        await harness.passes(5)
         assert sink.kinds() == ["no_quorum", "quorum"]
         seat.has_quorum = False
-        await stage.passes(30)
+        await harness.passes(30)
         assert sink.kinds() == ["no_quorum", "quorum", "no_quorum"]
 
 
-async def test_an_election_is_no_loss(stage):
-    async with watched(stage) as (seat, sink):
+async def test_an_election_is_no_loss(harness):
+    async with watched(harness) as (seat, sink):
         for _ in range(5):
             seat.has_quorum = False
-            await stage.passes(10)
+            await harness.passes(10)
             seat.has_quorum = True
-            await stage.passes(2)
+            await harness.passes(2)
         assert sink.calls == 0
 
 
-async def test_what_nobody_took_comes_later_and_in_order(stage):
-    async with watched(stage) as (seat, sink):
+async def test_what_nobody_took_comes_later_and_in_order(harness):
+    async with watched(harness) as (seat, sink):
         sink.fault = DOWN
         seat.has_quorum = False
-        await stage.passes(40)
+        await harness.passes(40)
         seat.has_quorum = True
-        await stage.passes(600, step=10)
+        await harness.passes(600, step=10)
         sink.fault = None
-        await stage.passes(130, step=5)
+        await harness.passes(130, step=5)
         assert sink.kinds() == ["no_quorum", "quorum"]
 
 
 @pytest.mark.parametrize("why", ["an observer", "nobody wants to know", "no channel"])
-async def test_who_has_nothing_to_tell_is_silent(stage, why):
+async def test_who_has_nothing_to_tell_is_silent(harness, why):
     if why != "an observer":
         channels = () if why == "no channel" else ("ops",)
         rule = NotifySettings(channels=channels, no_quorum=why == "no channel")
-        await stage.do(SetNotifySettings(at=stage.clock.now(), settings=rule))
-    async with watched(stage, "n9" if why == "an observer" else "n2") as (seat, sink):
+        await harness.do(SetNotifySettings(at=harness.clock.now(), settings=rule))
+    async with watched(harness, "n9" if why == "an observer" else "n2") as (seat, sink):
         seat.has_quorum = False
-        await stage.passes(60)
+        await harness.passes(60)
         seat.has_quorum = True
-        await stage.passes(10)
+        await harness.passes(10)
         assert sink.calls == 0
 
 
 async def test_only_a_leader_with_a_majority_gives_signs_of_life(caplog):
-    async with open_stage() as stage:
+    async with open_harness() as harness:
         beats = []
 
         async def beat(_state):
-            beats.append(stage.clock.monotonic())
+            beats.append(harness.clock.monotonic())
             if len(beats) == 2:
                 raise DOWN
 
-        seat = Seat(stage.replica, "n1")
-        heartbeat = Heartbeat(replica=seat, clock=stage.clock, beat=beat)
+        seat = Seat(harness.replica, "n1")
+        heartbeat = Heartbeat(replica=seat, clock=harness.clock, beat=beat)
         task = asyncio.create_task(heartbeat.run())
         seat.leads = True
-        await stage.passes(20)
+        await harness.passes(20)
         assert beats == []
         rule = NotifySettings(heartbeat=HeartbeatRule(shown="https://x/…", every_seconds=10))
-        await stage.do(SetNotifySettings(at=stage.clock.now(), settings=rule))
-        await stage.passes(35)
+        await harness.do(SetNotifySettings(at=harness.clock.now(), settings=rule))
+        await harness.passes(35)
         assert [later - first for first, later in pairwise(beats)] == [10] * 3
         assert caplog.text.count("the cluster heartbeat") == 2
         seat.has_quorum = False
-        await stage.passes(30)
+        await harness.passes(30)
         seat.has_quorum, seat.leads = True, False
-        await stage.passes(30)
+        await harness.passes(30)
         assert len(beats) == 4
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
 
 
-async def test_restarted_alarm_sends_the_notification_on_which_it_failed(stage):
-    seat, sink = Seat(stage.replica, "n2"), Sink()
+async def test_restarted_alarm_sends_the_notification_on_which_it_failed(harness):
+    seat, sink = Seat(harness.replica, "n2"), Sink()
     seat.has_quorum, sink.fault = False, KeyError()
-    alarm = QuorumAlarm(name="n2", replica=seat, clock=stage.clock, send=sink.send)
+    alarm = QuorumAlarm(name="n2", replica=seat, clock=harness.clock, send=sink.send)
     async with asyncio.TaskGroup() as group:
-        task = group.create_task(Supervisor(stage.clock).run("quorum-alarm", alarm.run))
-        await stage.passes(30)
+        task = group.create_task(Supervisor(harness.clock).run("quorum-alarm", alarm.run))
+        await harness.passes(30)
         assert sink.calls > 1
         sink.fault = None
-        await stage.passes(30)
+        await harness.passes(30)
         assert sink.kinds() == ["no_quorum"]
         task.cancel()

@@ -3,11 +3,11 @@
 from datetime import timedelta
 
 import pytest
-from alert_cluster import AlertCluster
 
 from croncord.domain.notifications.model import Notify
 from croncord.domain.notifications.text import headline, text
 from croncord.domain.runs.lifecycle import RunState
+from tests.support.state.alert_cluster import AlertCluster
 
 
 def with_history(must_end_by, minutes=30):

@@ -3,8 +3,6 @@
 from datetime import timedelta
 
 import pytest
-from alert_cluster import AlertCluster, after
-from builders import NOON, at
 
 from croncord.domain.calendar_model import CalendarSpec
 from croncord.domain.model import Target
@@ -14,6 +12,8 @@ from croncord.state.calendars import PutCalendar
 from croncord.state.jobs import PauseJob
 from croncord.state.notifications.deadlines import UNMET_MAX
 from croncord.state.runs.backfills import Backfill
+from tests.support.builders import NOON, at
+from tests.support.state.alert_cluster import AlertCluster, after
 
 
 def workflow(**fields):

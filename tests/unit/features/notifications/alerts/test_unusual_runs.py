@@ -1,13 +1,13 @@
 """A run that is unlike the last ones of its job is told of once, and its row says how."""
 
 import pytest
-from notifier_cluster import Seat, open_stage
-from why_cluster import RowsInMemory
 
 from croncord.domain.notifications.model import Notify
 from croncord.domain.notifications.text import headline
 from croncord.errors import NoLeader
 from croncord.features.notifications.alerts.anomalies import UnusualRuns
+from tests.support.state.notifier_cluster import Seat, open_harness
+from tests.support.state.why_cluster import RowsInMemory
 
 DAY = 86400
 
@@ -15,39 +15,39 @@ DAY = 86400
 class Nights:
     """A job that runs each day, and the leader that looks at it."""
 
-    def __init__(self, stage):
-        self.stage = stage
-        self.seat = Seat(stage.replica, "n1")
+    def __init__(self, harness):
+        self.harness = harness
+        self.seat = Seat(harness.replica, "n1")
         self.seat.leads = True
         self.ledger = RowsInMemory([])
-        stage.replica.subscribe(lambda _index, _command, outcome: self.ledger.put(outcome.rows))
+        harness.replica.subscribe(lambda _index, _command, outcome: self.ledger.put(outcome.rows))
         self.unusual = self.watch()
 
     def watch(self):
         """Return what looks for unusual runs on a node that begins to."""
-        clock = self.stage.clock
+        clock = self.harness.clock
         return UnusualRuns(name="n1", replica=self.seat, clock=clock, ledger=self.ledger)
 
     async def pass_days(self, *minutes, name="job"):
         """Run once a day for so long; return what the last run's row says."""
         for each in minutes:
-            run = await self.stage.starts(name)
-            await self.stage.clock.advance(each * 60)
-            await self.stage.ends(run, "succeeded")
+            run = await self.harness.starts(name)
+            await self.harness.clock.advance(each * 60)
+            await self.harness.ends(run, "succeeded")
             await self.unusual.run_once()
-            await self.stage.clock.advance(DAY - each * 60)
-        return self.stage.state.run(run).unusual
+            await self.harness.clock.advance(DAY - each * 60)
+        return self.harness.state.run(run).unusual
 
     def told(self):
-        state = self.stage.state
+        state = self.harness.state
         found = (*state.delivered.values(), *state.deliveries.values())
         return [headline(it.notice) for it in found if it.notice.kind == "unusual"]
 
 
 @pytest.fixture
 async def nights():
-    async with open_stage() as stage:
-        yield Nights(stage)
+    async with open_harness() as harness:
+        yield Nights(harness)
 
 
 async def test_a_run_that_ends_far_sooner_is_told_once_until_one_is_as_usual(nights):
@@ -57,21 +57,21 @@ async def test_a_run_that_ends_far_sooner_is_told_once_until_one_is_as_usual(nig
     assert await nights.pass_days(1) == said
     assert not await nights.pass_days(1)
     assert nights.told() == [f"unusual run of job: {said}"]
-    row = nights.stage.state.recent["id-job"][-2]
+    row = nights.harness.state.recent["id-job"][-2]
     assert nights.ledger.get(row.id).unusual == said
 
 
 async def test_a_run_that_goes_on_is_told_while_it_does(nights):
     await nights.pass_days(*[10] * 12)
-    run = await nights.stage.starts("job")
+    run = await nights.harness.starts("job")
     for _ in range(60):
-        await nights.stage.clock.advance(60)
+        await nights.harness.clock.advance(60)
         await nights.unusual.run_once()
-    said = nights.stage.state.open_runs[run].unusual
+    said = nights.harness.state.open_runs[run].unusual
     assert said == "ran for over 21 min; 10 of the last 12 took 10 min"
-    await nights.stage.ends(run, "succeeded")
+    await nights.harness.ends(run, "succeeded")
     await nights.unusual.run_once()
-    assert nights.stage.state.run(run).unusual == said
+    assert nights.harness.state.run(run).unusual == said
     assert len(nights.told()) == 1
 
 
@@ -82,11 +82,11 @@ async def test_what_is_so_each_week_is_usual(nights):
 
 
 async def test_a_job_may_wish_not_to_be_looked_at(nights):
-    await nights.stage.job("wild", notify=Notify(ignore_unusual=True))
-    await nights.stage.job("quiet", notify=Notify(muted=True))
+    await nights.harness.job("wild", notify=Notify(ignore_unusual=True))
+    await nights.harness.job("quiet", notify=Notify(muted=True))
     for name in ("wild", "quiet"):
         await nights.pass_days(*[10] * 12, 1, name=name)
-    rows = nights.stage.state.recent
+    rows = nights.harness.state.recent
     assert [rows[f"id-{name}"][-1].unusual != "" for name in ("wild", "quiet")] == [False, True]
     assert nights.told() == []
 

@@ -5,9 +5,6 @@ from datetime import datetime
 
 import msgspec
 import pytest
-from builders import NOON
-from notice_servers import http_sink
-from notifier_cluster import Seat
 
 from croncord.domain.calendar_model import Calendar, CalendarSource, CalendarSpec
 from croncord.domain.notifications.delay_alert import Delays
@@ -25,6 +22,9 @@ from croncord.state.notifications.timed_alerts import RaiseAlarms
 from croncord.state.runs.approvals import DecideApproval
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.tables.notify_tables import NOTIFY_KEY
+from tests.support.builders import NOON
+from tests.support.servers.notification_sinks import http_sink
+from tests.support.state.notifier_cluster import Seat
 
 FAILED, LATE = "CronCordJobFailed", "CronCordJobLate"
 
@@ -32,8 +32,8 @@ FAILED, LATE = "CronCordJobFailed", "CronCordJobLate"
 class Cluster:
     """Two nodes and a mock Alertmanager that keeps the newest version of each alert."""
 
-    def __init__(self, stage, sink):
-        self.stage, self.sink = stage, sink
+    def __init__(self, harness, sink):
+        self.harness, self.sink = harness, sink
         self.alerts = {}
         self.address = Address(sink.url)
         self.seats, self.nodes = {}, {}
@@ -45,9 +45,9 @@ class Cluster:
         self.seats["n1"].leads = True
 
     def start(self, name):
-        seat = self.seats.setdefault(name, Seat(self.stage.replica, name))
+        seat = self.seats.setdefault(name, Seat(self.harness.replica, name))
         self.nodes[name] = Alertmanagers(
-            replica=seat, clock=self.stage.clock, address_of=lambda _: self.address
+            replica=seat, clock=self.harness.clock, address_of=lambda _: self.address
         )
 
     def fail_over(self):
@@ -63,21 +63,21 @@ class Cluster:
         return 200, {}, b""
 
     def firing(self):
-        now = self.stage.clock.now()
+        now = self.harness.clock.now()
         return [it for it in self.alerts.values() if datetime.fromisoformat(it["endsAt"]) > now]
 
     def names(self):
         return sorted(it["labels"]["alertname"] for it in self.firing())
 
     async def send(self, kind, *, by=None, key="id", **fields):
-        at, state = self.stage.clock.now(), self.stage.state
+        at, state = self.harness.clock.now(), self.harness.state
         notice = Notice(kind=kind, at=at, **fields)
         delivery = Delivery(id=key, channel="ops", notice=notice, created_at=at, next_at=at)
         return await self.nodes[by or self.leader].send(state, state.channels["ops"], delivery)
 
     async def deliver(self):
         """Send the new notifications, and return the names of the firing alerts."""
-        state = self.stage.state
+        state = self.harness.state
         for delivery in state.deliveries.values():
             if delivery.id not in self._sent:
                 self._sent.add(delivery.id)
@@ -87,41 +87,41 @@ class Cluster:
         return self.names()
 
     async def resend(self, seconds=RESEND_SECONDS):
-        await self.stage.clock.advance(seconds)
+        await self.harness.clock.advance(seconds)
         for node in self.nodes.values():
             await node.resend()
         return self.names()
 
     async def succeeds(self):
-        await self.stage.ends(await self.stage.starts("job"), "succeeded")
+        await self.harness.ends(await self.harness.starts("job"), "succeeded")
 
     async def default_channels(self, *names):
-        await self.stage.do(SetNotifySettings(at=NOON, settings=NotifySettings(channels=names)))
+        await self.harness.do(SetNotifySettings(at=NOON, settings=NotifySettings(channels=names)))
 
 
 @pytest.fixture
-async def cluster(stage):
-    await stage.channel("ops", "alertmanager")
+async def cluster(harness):
+    await harness.channel("ops", "alertmanager")
     with http_sink() as sink:
-        yield Cluster(stage, sink)
+        yield Cluster(harness, sink)
 
 
 @pytest.fixture
-async def failing(cluster, stage):
-    await stage.fails()
+async def failing(cluster, harness):
+    await harness.fails()
     assert await cluster.deliver() == [FAILED]
     await cluster.resend()
     return cluster
 
 
-async def test_a_recovery_resolves_the_alert_that_the_failures_fired(failing, stage):
-    await stage.fails()
+async def test_a_recovery_resolves_the_alert_that_the_failures_fired(failing, harness):
+    await harness.fails()
     assert await failing.deliver() == [FAILED]
     assert "2 times in a row" in failing.firing()[0]["annotations"]["summary"]
     await failing.succeeds()
     assert await failing.deliver() == []
     assert len(failing.alerts) == 1
-    await stage.fails()
+    await harness.fails()
     assert await failing.deliver() == [FAILED]
 
 
@@ -134,9 +134,11 @@ async def test_good_news_and_unusual_runs_send_nothing(cluster):
     assert cluster.sink.requests == []
 
 
-async def test_a_broken_job_stays_firing_after_failover_and_an_alertmanager_restart(failing, stage):
+async def test_a_broken_job_stays_firing_after_failover_and_an_alertmanager_restart(
+    failing, harness
+):
     (before,) = failing.firing()
-    stage.state.deliveries.clear()  # the delivery history is limited
+    harness.state.deliveries.clear()  # the delivery history is limited
     failing.fail_over()
     failing.alerts.clear()
     assert await failing.resend(LIFETIME.total_seconds() * 2) == [FAILED]
@@ -144,8 +146,8 @@ async def test_a_broken_job_stays_firing_after_failover_and_an_alertmanager_rest
     assert after | {"endsAt": ""} == before | {"endsAt": ""}
 
 
-async def test_a_restarted_node_fires_from_the_state_alone(failing, stage):
-    stage.state.deliveries.clear()
+async def test_a_restarted_node_fires_from_the_state_alone(failing, harness):
+    harness.state.deliveries.clear()
     failing.start("n1")
     failing.alerts.clear()
     assert await failing.resend() == [FAILED]
@@ -160,20 +162,22 @@ async def test_a_restarted_node_resolves_an_alert_that_it_does_not_remember(fail
 
 @pytest.mark.parametrize("fails_over", [False, True])
 @pytest.mark.parametrize("change", ["deleted", "muted", "rerouted", "no-channel", "no-recovery"])
-async def test_an_alert_is_resolved_when_no_recovery_will_come(failing, stage, change, fails_over):
+async def test_an_alert_is_resolved_when_no_recovery_will_come(
+    failing, harness, change, fails_over
+):
     match change:
         case "deleted":
-            await stage.do(DeleteJob(at=NOON, job_id="id-job"))
+            await harness.do(DeleteJob(at=NOON, job_id="id-job"))
         case "muted":
-            await stage.job("job", notify=Notify(muted=True))
+            await harness.job("job", notify=Notify(muted=True))
         case "rerouted":
-            await stage.channel("chat")
-            await stage.job("job", notify=Notify(channels=("chat",)))
+            await harness.channel("chat")
+            await harness.job("job", notify=Notify(channels=("chat",)))
         case "no-channel":
             await failing.default_channels()
-            await stage.do(DeleteChannel(at=NOON, name="ops"))
+            await harness.do(DeleteChannel(at=NOON, name="ops"))
         case "no-recovery":
-            await stage.job("job", notify=Notify(on=("failure",)))
+            await harness.job("job", notify=Notify(on=("failure",)))
             await failing.succeeds()
     if fails_over:
         failing.fail_over()
@@ -184,48 +188,48 @@ async def test_an_alert_is_resolved_when_no_recovery_will_come(failing, stage, c
     assert failing.sink.requests == []
 
 
-async def test_moving_to_another_channel_of_the_same_host_does_not_resolve(failing, stage):
-    await stage.channel("new", "alertmanager")
+async def test_moving_to_another_channel_of_the_same_host_does_not_resolve(failing, harness):
+    await harness.channel("new", "alertmanager")
     await failing.default_channels("new")
     failing.sink.requests.clear()
     assert await failing.resend() == [FAILED]
     assert len(failing.sink.requests) == 1
 
 
-async def test_new_tags_replace_the_alert(failing, stage):
-    await stage.job("job", tags=("prod", "db"))
+async def test_new_tags_replace_the_alert(failing, harness):
+    await harness.job("job", tags=("prod", "db"))
     assert await failing.resend() == [FAILED]
     assert failing.firing()[0]["labels"]["tags"] == ",db,prod,"
 
 
-async def test_a_missed_run_does_not_resolve_a_failure(failing, stage):
-    watch = stage.state.watches["id-job"]
-    stage.state.watches["id-job"] = msgspec.structs.replace(watch, trouble={"": "missed"})
+async def test_a_missed_run_does_not_resolve_a_failure(failing, harness):
+    watch = harness.state.watches["id-job"]
+    harness.state.watches["id-job"] = msgspec.structs.replace(watch, trouble={"": "missed"})
     assert await failing.resend() == [FAILED, LATE]
 
 
-async def test_a_late_job_and_a_long_run_fire_one_warning(cluster, stage):
-    await stage.job("job", expect_within_seconds=60, notify=Notify(too_long_seconds=60))
-    run = await stage.starts("job")
-    await stage.clock.advance(90)
-    at, term = stage.clock.now(), stage.state.term
-    await stage.do(RaiseAlarms(at=at, term=term, late=("id-job",), too_long=(run,)))
+async def test_a_late_job_and_a_long_run_fire_one_warning(cluster, harness):
+    await harness.job("job", expect_within_seconds=60, notify=Notify(too_long_seconds=60))
+    run = await harness.starts("job")
+    await harness.clock.advance(90)
+    at, term = harness.clock.now(), harness.state.term
+    await harness.do(RaiseAlarms(at=at, term=term, late=("id-job",), too_long=(run,)))
     assert await cluster.deliver() == await cluster.resend() == [LATE]
     assert cluster.firing()[0]["labels"]["severity"] == "warning"
-    await stage.ends(run, "succeeded")
+    await harness.ends(run, "succeeded")
     assert await cluster.deliver() == []
 
 
-async def test_an_approval_fires_until_it_is_decided(cluster, stage):
-    await stage.job("job", approver="operator")
-    await stage.do(TriggerRun(at=NOON, by="user:ada", job_id="id-job", run_id="r1"))
+async def test_an_approval_fires_until_it_is_decided(cluster, harness):
+    await harness.job("job", approver="operator")
+    await harness.do(TriggerRun(at=NOON, by="user:ada", job_id="id-job", run_id="r1"))
     assert await cluster.deliver() == await cluster.resend() == ["CronCordApprovalPending"]
-    await stage.do(DecideApproval(at=NOON, by="token:admin", run_id="r1", is_approved=False))
+    await harness.do(DecideApproval(at=NOON, by="token:admin", run_id="r1", is_approved=False))
     assert await cluster.resend() == []
 
 
-async def test_cluster_alerts_follow_the_state(cluster, stage):
-    state = stage.state
+async def test_cluster_alerts_follow_the_state(cluster, harness):
+    state = harness.state
     state.delays[NOTIFY_KEY] = Delays(alerted_at=NOON)
     source = CalendarSource(
         shown="", sealed=b"", key_id="", read_at=NOON, next_at=NOON, failures=2, error="404"

@@ -4,11 +4,6 @@ import asyncio
 from collections import Counter
 
 import pytest
-from builders import NOON
-from notice_servers import smtp_sink
-from notifier_cluster import Seat
-from sample_services import CLUSTER_SECRET
-from waiting import eventually
 
 from croncord.domain.notifications.model import Channel, NotifySettings, Smtp
 from croncord.features.notifications.alerts.quorum import QuorumAlarm
@@ -17,6 +12,11 @@ from croncord.features.notifications.channels.dispatch import Senders
 from croncord.node.vault import SecretVault
 from croncord.state.notifications.channels import PutChannel, SetNotifySettings
 from croncord.state.notifications.deliveries import SendTest
+from tests.support.backend.services import CLUSTER_SECRET
+from tests.support.builders import NOON
+from tests.support.servers.notification_sinks import smtp_sink
+from tests.support.state.notifier_cluster import Seat
+from tests.support.waiting import eventually
 
 A, B, C = EVERYONE = ("a@example.com", "b@example.com", "c@example.com")
 BUSY = "421 4.7.0 Try again later"
@@ -24,39 +24,39 @@ UNKNOWN = "550 user unknown"
 
 
 @pytest.fixture
-async def server(stage):
+async def server(harness):
     """An SMTP server behind the default channel `ops`, and the real senders."""
     with smtp_sink() as sink:
-        stage.sink.send = Senders(node="n1", vault=SecretVault(CLUSTER_SECRET), commands={}).send
-        await put_channel(stage, "ops", EVERYONE)
+        harness.sink.send = Senders(node="n1", vault=SecretVault(CLUSTER_SECRET), commands={}).send
+        await put_channel(harness, "ops", EVERYONE)
         relay = Smtp(host="127.0.0.1", port=sink.port, security="none", sender="cron@example.com")
         settings = NotifySettings(channels=("ops",), smtp=relay)
-        await stage.do(SetNotifySettings(at=NOON, settings=settings))
+        await harness.do(SetNotifySettings(at=NOON, settings=settings))
         yield sink
 
 
-async def put_channel(stage, name, to):
+async def put_channel(harness, name, to):
     channel = Channel(name=name, kind="email", shown="", to=to, updated_at=NOON, updated_by="")
-    await stage.do(PutChannel(at=NOON, channel=channel))
+    await harness.do(PutChannel(at=NOON, channel=channel))
 
 
-async def post(stage, channel="ops"):
-    await stage.do(SendTest(at=NOON, delivery_id=channel, channel=channel))
+async def post(harness, channel="ops"):
+    await harness.do(SendTest(at=NOON, delivery_id=channel, channel=channel))
 
 
-async def advance_until(stage, check):
+async def advance_until(harness, check):
     async def advanced():
-        await stage.clock.advance(60)
+        await harness.clock.advance(60)
         return check()
 
     return await eventually(advanced)
 
 
-async def deliver(stage):
+async def deliver(harness):
     """Return the finished delivery of one notification."""
-    stage.join("n1", leads=True)
-    await post(stage)
-    return await advance_until(stage, lambda: stage.state.delivered.get("ops"))
+    harness.join("n1", leads=True)
+    await post(harness)
+    return await advance_until(harness, lambda: harness.state.delivered.get("ops"))
 
 
 def copies(server):
@@ -74,9 +74,9 @@ def copies(server):
         (".", BUSY),
     ],
 )
-async def test_interrupted_session_is_retried_for_every_recipient(stage, server, step, response):
+async def test_interrupted_session_is_retried_for_every_recipient(harness, server, step, response):
     server.faults = {step: [response]}
-    delivery = await deliver(stage)
+    delivery = await deliver(harness)
     assert copies(server) == Counter(EVERYONE)
     assert (delivery.state, delivery.detail, delivery.unconfirmed) == ("delivered", "", 0)
     failed, succeeded = delivery.attempts
@@ -85,136 +85,136 @@ async def test_interrupted_session_is_retried_for_every_recipient(stage, server,
 
 
 @pytest.mark.parametrize("response", [BUSY, ""])
-async def test_failed_quit_does_not_repeat_the_email(stage, server, response):
+async def test_failed_quit_does_not_repeat_the_email(harness, server, response):
     server.faults = {"QUIT": [response]}
-    assert (await deliver(stage)).tries == 1
+    assert (await deliver(harness)).tries == 1
     assert copies(server) == Counter(EVERYONE)
 
 
-async def test_server_that_disconnects_after_an_unknown_recipient(stage, server):
+async def test_server_that_disconnects_after_an_unknown_recipient(harness, server):
     server.faults = {B: [UNKNOWN] * 100}
-    delivery = await deliver(stage)
+    delivery = await deliver(harness)
     assert copies(server) == {A: 1, C: 1}
     assert (delivery.state, delivery.detail) == ("delivered", f"rejected for {B}: {UNKNOWN}")
 
 
-async def test_email_that_no_recipient_got_is_not_shown_as_delivered(stage, server):
+async def test_email_that_no_recipient_got_is_not_shown_as_delivered(harness, server):
     server.faults = {B: [BUSY]}
     server.refuse = UNKNOWN
-    stage.join("n1", leads=True)
-    await post(stage)
-    await advance_until(stage, lambda: stage.state.deliveries["ops"].tries >= 2)
-    assert not stage.state.delivered
+    harness.join("n1", leads=True)
+    await post(harness)
+    await advance_until(harness, lambda: harness.state.deliveries["ops"].tries >= 2)
+    assert not harness.state.delivered
 
 
-async def test_lines_that_start_with_a_dot_arrive_unchanged(stage, server):
-    stage.join("n1", leads=True)
-    await stage.do(SendTest(at=NOON, by="a\n.\n..b", delivery_id="dots", channel="ops"))
-    await eventually(lambda: stage.state.delivered)
+async def test_lines_that_start_with_a_dot_arrive_unchanged(harness, server):
+    harness.join("n1", leads=True)
+    await harness.do(SendTest(at=NOON, by="a\n.\n..b", delivery_id="dots", channel="ops"))
+    await eventually(lambda: harness.state.delivered)
     assert "a\r\n.\r\n..b" in server.mails[0][2].get_content()
 
 
-async def test_confirmation_may_take_longer_than_other_steps(stage, server, monkeypatch):
+async def test_confirmation_may_take_longer_than_other_steps(harness, server, monkeypatch):
     timeouts = []
     timeout = asyncio.timeout
     monkeypatch.setattr(asyncio, "timeout", lambda it: timeouts.append(it) or timeout(it))
     server.may_confirm.clear()
-    stage.join("n1", leads=True)
-    await post(stage)
-    await eventually(lambda: stage.state.deliveries["ops"].sent_by == "node:n1")
+    harness.join("n1", leads=True)
+    await post(harness)
+    await eventually(lambda: harness.state.deliveries["ops"].sent_by == "node:n1")
     assert 600 in timeouts
-    await stage.passes(540, step=60)
+    await harness.passes(540, step=60)
     server.may_confirm.set()
-    delivery = await eventually(lambda: stage.state.delivered.get("ops"))
+    delivery = await eventually(lambda: harness.state.delivered.get("ops"))
     assert (delivery.state, delivery.tries, delivery.sent_by) == ("delivered", 1, "")
     assert copies(server) == Counter(EVERYONE)
 
 
 @pytest.mark.parametrize("cause", ["timed out after", "closed the connection"])
-async def test_unconfirmed_email_is_sent_three_times_at_most(stage, server, monkeypatch, cause):
+async def test_unconfirmed_email_is_sent_three_times_at_most(harness, server, monkeypatch, cause):
     if cause == "timed out after":
         monkeypatch.setattr(smtp, "CONFIRMATION_SECONDS", 0.01)
         server.may_confirm.clear()
     else:
         server.faults = {".": [""] * 100}
-    delivery = await deliver(stage)
+    delivery = await deliver(harness)
     await eventually(lambda: copies(server) == Counter(EVERYONE * 3))
     assert (delivery.state, delivery.tries) == ("dropped", 3)
     assert "sent 3 times without a confirmation" in delivery.detail
     assert all(cause in attempt.error for attempt in delivery.attempts)
 
 
-async def test_deferred_recipient_outlasts_the_unconfirmed_copies_of_others(stage, server):
+async def test_deferred_recipient_outlasts_the_unconfirmed_copies_of_others(harness, server):
     server.faults = {".": [""] * 3}
     server.refuse_one = {C: "450 greylisted"}
-    stage.join("n1", leads=True)
-    await post(stage)
-    await advance_until(stage, lambda: stage.state.deliveries["ops"].left)
+    harness.join("n1", leads=True)
+    await post(harness)
+    await advance_until(harness, lambda: harness.state.deliveries["ops"].left)
     server.refuse_one = {}
-    delivery = await advance_until(stage, lambda: stage.state.delivered.get("ops"))
+    delivery = await advance_until(harness, lambda: harness.state.delivered.get("ops"))
     assert copies(server) == {A: 3, B: 3, C: 1}
     assert delivery.detail == f"not confirmed for {A}, {B}"
 
 
-async def test_leader_changes_during_the_wait_count_as_unconfirmed_copies(stage, server):
+async def test_leader_changes_during_the_wait_count_as_unconfirmed_copies(harness, server):
     server.may_confirm.clear()
-    await post(stage)
+    await post(harness)
     for name in ("n1", "n2", "n3"):
-        stage.join(name, leads=True)
+        harness.join(name, leads=True)
         await advance_until(
-            stage, lambda name=name: stage.state.deliveries["ops"].sent_by == f"node:{name}"
+            harness, lambda name=name: harness.state.deliveries["ops"].sent_by == f"node:{name}"
         )
-        await stage.kill(name)  # returns although the server has not responded
-    stage.join("n4", leads=True)
-    delivery = await eventually(lambda: stage.state.delivered.get("ops"))
+        await harness.kill(name)  # returns although the server has not responded
+    harness.join("n4", leads=True)
+    delivery = await eventually(lambda: harness.state.delivered.get("ops"))
     await eventually(lambda: copies(server) == Counter(EVERYONE * 3))
     assert delivery.state == "dropped"
     assert "the leader changed while n3 waited" in delivery.attempts[-1].error
 
 
-async def test_below_feature_level_4_unconfirmed_copies_are_not_counted(stage, server):
-    stage.state.level = 3
+async def test_below_feature_level_4_unconfirmed_copies_are_not_counted(harness, server):
+    harness.state.level = 3
     server.faults = {".": [""] * 3}
-    delivery = await deliver(stage)
+    delivery = await deliver(harness)
     assert (delivery.state, delivery.tries, delivery.unconfirmed) == ("delivered", 4, 0)
 
 
-async def test_slow_server_does_not_make_channels_wait_for_each_other(stage, server):
+async def test_slow_server_does_not_make_channels_wait_for_each_other(harness, server):
     server.may_confirm.clear()
-    stage.join("n1", leads=True)
+    harness.join("n1", leads=True)
     for number in range(5):
-        await put_channel(stage, f"team{number}", (A,))
-        await post(stage, f"team{number}")
+        await put_channel(harness, f"team{number}", (A,))
+        await post(harness, f"team{number}")
     await eventually(lambda: copies(server) == {A: 5})
-    assert not any(delivery.tries for delivery in stage.state.deliveries.values())
+    assert not any(delivery.tries for delivery in harness.state.deliveries.values())
 
 
 @pytest.fixture
-async def quorum_lost(stage, server):
-    seat = Seat(stage.replica, "n2")
+async def quorum_lost(harness, server):
+    seat = Seat(harness.replica, "n2")
     seat.has_quorum = False
-    alarm = QuorumAlarm(name="n2", replica=seat, clock=stage.clock, send=stage.sink.send)
+    alarm = QuorumAlarm(name="n2", replica=seat, clock=harness.clock, send=harness.sink.send)
     task = asyncio.create_task(alarm.run())
     yield seat
     task.cancel()
     await asyncio.gather(task, return_exceptions=True)
 
 
-async def test_slow_server_does_not_delay_other_quorum_alerts(stage, server, quorum_lost):
+async def test_slow_server_does_not_delay_other_quorum_alerts(harness, server, quorum_lost):
     server.may_confirm.clear()
-    await put_channel(stage, "team", ("team@example.com",))
-    settings = NotifySettings(channels=("ops", "team"), smtp=stage.state.notify_rule.smtp)
-    await stage.do(SetNotifySettings(at=NOON, settings=settings))
-    await advance_until(stage, lambda: len(server.mails) == 2)
+    await put_channel(harness, "team", ("team@example.com",))
+    settings = NotifySettings(channels=("ops", "team"), smtp=harness.state.notify_rule.smtp)
+    await harness.do(SetNotifySettings(at=NOON, settings=settings))
+    await advance_until(harness, lambda: len(server.mails) == 2)
     assert copies(server) == Counter((*EVERYONE, "team@example.com"))
 
 
-async def test_unconfirmed_quorum_alert_is_sent_three_times_at_most(stage, server, quorum_lost):
+async def test_unconfirmed_quorum_alert_is_sent_three_times_at_most(harness, server, quorum_lost):
     def events():
         return [message["X-CronCord-Event"] for _, _, message in server.mails]
 
     server.faults = {".": [""] * 3}
-    await advance_until(stage, events)
+    await advance_until(harness, events)
     quorum_lost.has_quorum = True
-    await advance_until(stage, lambda: "quorum" in events())
+    await advance_until(harness, lambda: "quorum" in events())
     assert events() == ["no_quorum"] * 3 + ["quorum"]

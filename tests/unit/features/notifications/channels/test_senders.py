@@ -6,10 +6,6 @@ from datetime import timedelta
 
 import msgspec
 import pytest
-from builders import NOON
-from certificates import write_files
-from notice_servers import http_sink, server_tls, smtp_sink
-from sample_services import CLUSTER_SECRET
 
 from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.notifications.model import (
@@ -30,6 +26,10 @@ from croncord.features.notifications.channels.webhook import DeliveryError
 from croncord.node.vault import SecretVault
 from croncord.state.state import ClusterState
 from croncord.state.tables.notify_tables import NOTIFY_KEY
+from tests.support.backend.services import CLUSTER_SECRET
+from tests.support.builders import NOON
+from tests.support.certificates import write_files
+from tests.support.servers.notification_sinks import http_sink, server_tls, smtp_sink
 
 VAULT = SecretVault(CLUSTER_SECRET)
 KINDS = (*JOB_KINDS, "no_quorum", "quorum", "test")

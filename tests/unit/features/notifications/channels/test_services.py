@@ -4,10 +4,6 @@ import json
 from datetime import timedelta
 
 import pytest
-from builders import NOON
-from notice_servers import http_sink
-from sample_services import CLUSTER_SECRET
-from service_mocks import CHAT, KEY, RULES, odd_output, service
 
 from croncord.domain.notifications.channel_kinds import KINDS, service_at
 from croncord.domain.notifications.model import (
@@ -23,6 +19,10 @@ from croncord.features.notifications.channels.webhook import DeliveryError
 from croncord.node.vault import SecretVault
 from croncord.state.state import ClusterState
 from croncord.state.tables.notify_tables import NOTIFY_KEY
+from tests.support.backend.services import CLUSTER_SECRET
+from tests.support.builders import NOON
+from tests.support.servers.notification_sinks import http_sink
+from tests.support.servers.service_mocks import CHAT, KEY, RULES, odd_output, service
 
 VAULT = SecretVault(CLUSTER_SECRET)
 TROUBLE = ("failure", "missed", "lost", "late", "too_long", "no_quorum", "clock", "delayed")

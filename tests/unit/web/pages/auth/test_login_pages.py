@@ -2,13 +2,13 @@ import re
 from urllib.parse import quote
 
 import pytest
-from page_states import PAGES
-from page_visitor import check_html
-from sample_services import ADMIN, ADMIN_TOKEN, PASSWORD
 from yarl import URL
 
 from croncord.operations.auth import PageQuery, TokenRef
 from croncord.operations.runs import RunsQuery
+from tests.support.backend.services import ADMIN, ADMIN_TOKEN, PASSWORD
+from tests.support.web.page_client import check_html
+from tests.support.web.page_states import PAGES
 
 FRAME_BUTTONS = {
     *("System", "Light", "Dark", "Job", "Local", "UTC", "On", "Off", "Sign out", "Search"),
@@ -17,16 +17,16 @@ FRAME_BUTTONS = {
 
 
 @pytest.mark.parametrize("path", PAGES)
-async def test_who_is_not_signed_in_is_asked_to_and_comes_back(visitor, path):
-    answer = await visitor.get(path)
+async def test_who_is_not_signed_in_is_asked_to_and_comes_back(page_client, path):
+    answer = await page_client.get(path)
     assert answer.status == 303
     assert answer.headers["Location"].startswith("/login")
     if path != "/":
         assert answer.headers["Location"] == f"/login?next={quote(path)}"
-    page = await visitor.text(answer.headers["Location"])
+    page = await page_client.text(answer.headers["Location"])
     check_html(page)
-    await visitor.office.add_user("ada")
-    answer = await visitor.post("/login", name="ada", password=PASSWORD, next=path)
+    await page_client.backend.add_user("ada")
+    answer = await page_client.post("/login", name="ada", password=PASSWORD, next=path)
     assert answer.headers["Location"] == path
 
 
@@ -43,10 +43,12 @@ BY_BROWSER = {"Accept": "text/html,application/xhtml+xml,*/*;q=0.8"}
         ({}, False),
     ],
 )
-async def test_a_link_of_another_site_opens_its_page_for_who_is_signed_in(visitor, headers, led_on):
+async def test_a_link_of_another_site_opens_its_page_for_who_is_signed_in(
+    page_client, headers, led_on
+):
     """Browsers hold the session back on the way from there, but not from a page of ours."""
     link = "/jobs?q=a%26b"
-    answer = await visitor.client.get(link, headers=headers, allow_redirects=False)
+    answer = await page_client.client.get(link, headers=headers, allow_redirects=False)
     assert answer.status == (200 if led_on else 303)
     if led_on:
         page = await answer.text()
@@ -55,102 +57,102 @@ async def test_a_link_of_another_site_opens_its_page_for_who_is_signed_in(visito
     else:
         path = answer.headers["Location"]
     assert path == "/login?next=/jobs%3Fq%3Da%2526b"
-    await visitor.sign_in()
-    answer = await visitor.client.get(URL(path, encoded=True), allow_redirects=False)
+    await page_client.sign_in()
+    answer = await page_client.client.get(URL(path, encoded=True), allow_redirects=False)
     assert (answer.status, answer.headers["Location"]) == (303, link)
 
 
-async def test_a_wrong_password_says_so_and_keeps_the_name(visitor):
-    await visitor.office.add_user("ada")
-    answer = await visitor.post("/login", name="ada", password="wrong")
+async def test_a_wrong_password_says_so_and_keeps_the_name(page_client):
+    await page_client.backend.add_user("ada")
+    answer = await page_client.post("/login", name="ada", password="wrong")
     assert (answer.status, "WWW-Authenticate" in answer.headers) == (401, True)
     page = await answer.text()
     assert "Incorrect username or password." in page
     assert 'value="ada"' in page
 
 
-async def test_after_signing_in_nobody_is_sent_to_another_site(visitor):
-    await visitor.office.add_user("ada")
-    answer = await visitor.post("/login", name="ada", password=PASSWORD, next="//evil.example/")
+async def test_after_signing_in_nobody_is_sent_to_another_site(page_client):
+    await page_client.backend.add_user("ada")
+    answer = await page_client.post("/login", name="ada", password=PASSWORD, next="//evil.example/")
     assert answer.headers["Location"] == "/"
 
 
-async def test_an_admins_token_signs_in_and_an_unknown_one_does_not(visitor):
-    answer = await visitor.post("/login", token=ADMIN_TOKEN)
+async def test_an_admins_token_signs_in_and_an_unknown_one_does_not(page_client):
+    answer = await page_client.post("/login", token=ADMIN_TOKEN)
     assert answer.status == 303
-    assert "Overview" in await visitor.text("/")
-    answer = await visitor.post("/login", token="croncord_wrong")
+    assert "Overview" in await page_client.text("/")
+    answer = await page_client.post("/login", token="croncord_wrong")
     assert answer.status == 401
 
 
 @pytest.mark.parametrize("role", ["viewer", "operator", "admin"])
-async def test_any_token_signs_in_with_its_role_until_it_is_revoked(visitor, role):
-    secret = await visitor.office.add_token(role)
-    assert (await visitor.post("/login", token=secret)).status == 303
-    page = await visitor.text("/cluster")
+async def test_any_token_signs_in_with_its_role_until_it_is_revoked(page_client, role):
+    secret = await page_client.backend.add_token(role)
+    assert (await page_client.post("/login", token=secret)).status == 303
+    page = await page_client.text("/cluster")
     assert f'token a {role}</strong><span class="soft small">{role}<' in page
     assert ("Pause the whole cluster?" in page) == (role == "admin")
-    assert (await visitor.get("/jobs/new")).status == (403 if role == "viewer" else 200)
-    tokens = (await visitor.office.services.users.list_tokens(ADMIN, PageQuery())).items
-    await visitor.office.services.users.revoke_token(ADMIN, TokenRef(id=tokens[0].id))
-    assert (await visitor.get("/cluster")).status == 303
+    assert (await page_client.get("/jobs/new")).status == (403 if role == "viewer" else 200)
+    tokens = (await page_client.backend.services.users.list_tokens(ADMIN, PageQuery())).items
+    await page_client.backend.services.users.revoke_token(ADMIN, TokenRef(id=tokens[0].id))
+    assert (await page_client.get("/cluster")).status == 303
 
 
-async def test_wrong_tokens_keep_nobody_out(visitor):
+async def test_wrong_tokens_keep_nobody_out(page_client):
     for _ in range(30):
-        assert (await visitor.post("/login", token="croncord_wrong")).status == 401
-    assert (await visitor.post("/login", token=ADMIN_TOKEN)).status == 303
+        assert (await page_client.post("/login", token="croncord_wrong")).status == 401
+    assert (await page_client.post("/login", token=ADMIN_TOKEN)).status == 303
 
 
-async def test_the_set_up_link_makes_the_first_admin_once(visitor):
-    link = await visitor.office.services.access.make_link(None, "setup")
-    page = await visitor.text(f"/setup?token={link}")
+async def test_the_set_up_link_makes_the_first_admin_once(page_client):
+    link = await page_client.backend.services.access.make_link(None, "setup")
+    page = await page_client.text(f"/setup?token={link}")
     check_html(page)
     assert "Create account" in page
-    answer = await visitor.post("/setup", token=link, name="ada", password="short")
+    answer = await page_client.post("/setup", token=link, name="ada", password="short")
     assert answer.status == 422
     assert 'value="ada"' in await answer.text()
-    answer = await visitor.post("/setup", token=link, name="ada", password=PASSWORD)
+    answer = await page_client.post("/setup", token=link, name="ada", password=PASSWORD)
     assert (answer.status, answer.headers["Location"]) == (303, "/")
-    assert "Welcome, ada" in await visitor.text("/")
-    assert "already used" in await visitor.text(f"/setup?token={link}", status=404)
+    assert "Welcome, ada" in await page_client.text("/")
+    assert "already used" in await page_client.text(f"/setup?token={link}", status=404)
 
 
-async def test_a_sign_in_link_is_used_up_by_its_button_not_by_being_looked_at(visitor):
-    access = visitor.office.services.access
+async def test_a_sign_in_link_is_used_up_by_its_button_not_by_being_looked_at(page_client):
+    access = page_client.backend.services.access
     admin = await access.authenticate_token(ADMIN_TOKEN, "127.0.0.1")
     link = await access.make_link(admin, "signin")
     for path in ("/login", "/setup"):
-        assert "Sign in with the link" in await visitor.text(f"{path}?token={link}")
-    assert (await visitor.post("/login", link=link)).status == 303
-    assert (await visitor.post("/login", link=link)).status == 404
+        assert "Sign in with the link" in await page_client.text(f"{path}?token={link}")
+    assert (await page_client.post("/login", link=link)).status == 303
+    assert (await page_client.post("/login", link=link)).status == 404
 
 
-async def test_signing_out_ends_the_session_in_this_browser(visitor):
-    await visitor.sign_in()
-    assert (await visitor.post("/logout")).status == 303
-    assert (await visitor.get("/jobs")).status == 303
+async def test_signing_out_ends_the_session_in_this_browser(page_client):
+    await page_client.sign_in()
+    assert (await page_client.post("/logout")).status == 303
+    assert (await page_client.get("/jobs")).status == 303
 
 
-async def test_a_change_without_the_csrf_token_is_refused(visitor):
-    await visitor.office.job()
-    await visitor.sign_in()
-    visitor.csrf = "stolen"
-    answer = await visitor.post("/jobs/backup/run")
+async def test_a_change_without_the_csrf_token_is_refused(page_client):
+    await page_client.backend.job()
+    await page_client.sign_in()
+    page_client.csrf = "stolen"
+    answer = await page_client.post("/jobs/backup/run")
     assert answer.status == 403
     check_html(await answer.text())
-    assert (await visitor.office.services.runs.list(ADMIN, RunsQuery())).items == []
+    assert (await page_client.backend.services.runs.list(ADMIN, RunsQuery())).items == []
 
 
-async def test_a_viewer_sees_no_button_that_would_be_refused(visitor):
-    await visitor.office.job()
-    run = await visitor.office.run()
-    await visitor.office.launch(run.id)
-    await visitor.sign_in("viewer")
+async def test_a_viewer_sees_no_button_that_would_be_refused(page_client):
+    await page_client.backend.job()
+    run = await page_client.backend.run()
+    await page_client.backend.launch(run.id)
+    await page_client.sign_in("viewer")
     for path in ("/", "/jobs", "/jobs/backup", f"/runs/{run.id}", "/nodes", "/cluster"):
-        html = await visitor.text(path)
+        html = await page_client.text(path)
         buttons = set(re.findall(r"<button[^>]*>(?:<svg.*?</svg>)?([A-Za-z ]+)</button>", html))
         assert buttons <= {*FRAME_BUTTONS, "Export"}, path
-    answer = await visitor.get("/jobs/new")
+    answer = await page_client.get("/jobs/new")
     assert answer.status == 403
     assert "requires the operator role" in await answer.text()

@@ -4,10 +4,7 @@ import html
 import re
 
 import pytest
-from cut_replica import NO_LEADER, Cut
 from msgspec.structs import replace
-from page_visitor import check_html, on_one_line, visiting
-from sample_services import ADMIN, Office
 
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.notifications.model import Channel
@@ -15,45 +12,50 @@ from croncord.errors import OutcomeUnknown
 from croncord.operations import bulk_edit as ops
 from croncord.service import Caller
 from croncord.state.notifications.channels import PutChannel
+from tests.support.backend.leaderless_replica import NO_LEADER, Cut
+from tests.support.backend.services import ADMIN, Backend
+from tests.support.web.page_client import check_html, on_one_line, open_pages
 
 
 @pytest.fixture
-async def office(tmp_path):
-    office = await Office.open(tmp_path, replica=Cut("n1"))
+async def backend(tmp_path):
+    backend = await Backend.open(tmp_path, replica=Cut("n1"))
     retries = {"count": 1, "delay_seconds": 7}
-    await office.job("a", tags=["prod", "old"], owner="ann", retries=retries, schedule="0 3 * * *")
-    await office.job("b", tags=["prod"], timeout_seconds=60, target={"every_node": True})
-    await office.job("c", tags=["prod"], timeout_seconds=600, after=[{"job": "a"}])
-    await office.job("d", tags=["test"])
-    yield office
-    await office.close()
+    await backend.job("a", tags=["prod", "old"], owner="ann", retries=retries, schedule="0 3 * * *")
+    await backend.job("b", tags=["prod"], timeout_seconds=60, target={"every_node": True})
+    await backend.job("c", tags=["prod"], timeout_seconds=600, after=[{"job": "a"}])
+    await backend.job("d", tags=["test"])
+    yield backend
+    await backend.close()
 
 
 @pytest.fixture
-async def visitor(office):
-    async with visiting(office) as visitor:
-        await visitor.sign_in()
-        yield visitor
+async def page_client(backend):
+    async with open_pages(backend) as page_client:
+        await page_client.sign_in()
+        yield page_client
 
 
-async def post(visitor, fields, status):
-    response = await visitor.post("/jobs/bulk/edit", fields)
+async def post(page_client, fields, status):
+    response = await page_client.post("/jobs/bulk/edit", fields)
     page = await response.text()
     assert response.status == status
     check_html(page)
     return on_one_line(page)
 
 
-async def preview(visitor, status=200, **fields):
+async def preview(page_client, status=200, **fields):
     return await post(
-        visitor, {"all": "1", "filter.q": "tag:prod", "step": "preview", **fields}, status
+        page_client, {"all": "1", "filter.q": "tag:prod", "step": "preview", **fields}, status
     )
 
 
-async def press(visitor, page, step, status=200):
+async def press(page_client, page, step, status=200):
     form = page[page.index('action="/jobs/bulk/edit"') :]
     hidden = re.findall(r'<input type="hidden" name="([^"]+)" value="([^"]*)"', form)
-    return await post(visitor, {k: html.unescape(v) for k, v in hidden} | {"step": step}, status)
+    return await post(
+        page_client, {k: html.unescape(v) for k, v in hidden} | {"step": step}, status
+    )
 
 
 def rows(page):
@@ -64,41 +66,41 @@ def rows(page):
     }
 
 
-def spec(office, name):
-    return office.replica.state.job_named(name).spec
+def spec(backend, name):
+    return backend.replica.state.job_named(name).spec
 
 
-def timeouts(office):
-    return {job.name: job.spec.timeout_seconds for job in office.replica.state.jobs.values()}
+def timeouts(backend):
+    return {job.name: job.spec.timeout_seconds for job in backend.replica.state.jobs.values()}
 
 
 @pytest.mark.parametrize("level", [3, 4])
-async def test_applying_changes_exactly_the_previewed_jobs_once(visitor, office, level):
-    office.replica.state.level = level
-    page = await preview(visitor, timeout_seconds="10m")
+async def test_applying_changes_exactly_the_previewed_jobs_once(page_client, backend, level):
+    backend.replica.state.level = level
+    page = await preview(page_client, timeout_seconds="10m")
     assert rows(page) == {
         "a": "Timeout: none → 10 min",
         "b": "Timeout: 1 min → 10 min",
         "c": "Already has these values",
     }
-    assert timeouts(office) == {"a": None, "b": 60, "c": 600, "d": None}
-    assert 'value="10m"' in await press(visitor, page, "")
-    await office.job("late", tags=["prod"])
-    assert "2 jobs were changed</h1>" in await press(visitor, page, "apply")
-    assert timeouts(office) == {"a": 600, "b": 600, "c": 600, "d": None, "late": None}
-    assert "0 jobs were changed</h1>" in await press(visitor, page, "apply")
-    job = office.replica.state.job_named("a")
+    assert timeouts(backend) == {"a": None, "b": 60, "c": 600, "d": None}
+    assert 'value="10m"' in await press(page_client, page, "")
+    await backend.job("late", tags=["prod"])
+    assert "2 jobs were changed</h1>" in await press(page_client, page, "apply")
+    assert timeouts(backend) == {"a": 600, "b": 600, "c": 600, "d": None, "late": None}
+    assert "0 jobs were changed</h1>" in await press(page_client, page, "apply")
+    job = backend.replica.state.job_named("a")
     assert (job.version, job.updated_by) == (2, "user:the-admin")
 
 
-async def test_only_the_given_fields_change(visitor, office):
-    await office.put_calendar("holidays", {"dates": ["12-25"]})
-    now = office.clock.now()
+async def test_only_the_given_fields_change(page_client, backend):
+    await backend.put_calendar("holidays", {"dates": ["12-25"]})
+    now = backend.clock.now()
     channel = Channel(name="ops", kind="webhook", shown="", updated_at=now, updated_by="")
-    await office.do(PutChannel(at=now, channel=channel))
-    old = spec(office, "a")
+    await backend.do(PutChannel(at=now, channel=channel))
+    old = spec(backend, "a")
     page = await preview(
-        visitor,
+        page_client,
         add_tags='<b>, "x,y"',
         remove_tags="old",
         owner="ops",
@@ -109,9 +111,9 @@ async def test_only_the_given_fields_change(visitor, office):
     )
     assert 'Tags: prod, old → prod, <b>, "x,y"' in rows(page)["a"]
     assert "default channels → ops" in rows(page)["a"]
-    await press(visitor, page, "apply")
+    await press(page_client, page, "apply")
     new = replace(old, tags=("prod", "<b>", "x,y"), timezone="Asia/Tokyo")
-    assert spec(office, "a") == replace(
+    assert spec(backend, "a") == replace(
         new,
         owner="ops",
         calendars=("holidays",),
@@ -119,38 +121,38 @@ async def test_only_the_given_fields_change(visitor, office):
         notify=replace(old.notify, channels=("ops",)),
     )
     page = await preview(
-        visitor,
+        page_client,
         remove_owner="true",
         retries="0",
         timeout_seconds="none",
         remove_calendars="holidays",
         remove_channels="ops",
     )
-    await press(visitor, page, "apply")
-    assert spec(office, "a") == replace(new, owner="", retries=replace(old.retries, count=0))
-    assert set(timeouts(office).values()) == {None}
+    await press(page_client, page, "apply")
+    assert spec(backend, "a") == replace(new, owner="", retries=replace(old.retries, count=0))
+    assert set(timeouts(backend).values()) == {None}
 
 
-async def test_jobs_edited_or_deleted_after_the_preview_are_reported(visitor, office):
-    page = await preview(visitor, timeout_seconds="5")
-    await office.services.jobs.patch(ADMIN, "a", {"timeout_seconds": 99})
-    await office.services.jobs.delete(ADMIN, "b")
-    page = await press(visitor, page, "apply")
+async def test_jobs_edited_or_deleted_after_the_preview_are_reported(page_client, backend):
+    page = await preview(page_client, timeout_seconds="5")
+    await backend.services.jobs.patch(ADMIN, "a", {"timeout_seconds": 99})
+    await backend.services.jobs.delete(ADMIN, "b")
+    page = await press(page_client, page, "apply")
     assert "1 job was changed, 2 failed" in page
     assert rows(page)["a"] == "The job was edited after the preview."
-    assert timeouts(office) == {"a": 99, "c": 5, "d": None}
-    assert rows(await press(visitor, page, "preview"))["a"] == "Timeout: 1 min 39 s → 5 s"
+    assert timeouts(backend) == {"a": 99, "c": 5, "d": None}
+    assert rows(await press(page_client, page, "preview"))["a"] == "Timeout: 1 min 39 s → 5 s"
 
 
-async def test_preview_gives_reasons_and_new_warnings(visitor, office):
-    page = await preview(visitor, add_calendars="past")
+async def test_preview_gives_reasons_and_new_warnings(page_client, backend):
+    page = await preview(page_client, add_calendars="past")
     assert "No jobs would change" in page
     assert "'past'" in rows(page)["a"]
-    await office.put_calendar("past", {"dates": ["2020-01-01"], "kind": "allowed"})
-    page = await preview(visitor, add_calendars="past")
+    await backend.put_calendar("past", {"dates": ["2020-01-01"], "kind": "allowed"})
+    page = await preview(page_client, add_calendars="past")
     assert page.count('class="note t-warn"') == 1
-    await press(visitor, page, "apply")
-    assert rows(await preview(visitor, owner="ops"))["a"] == "Owner: ann → ops"
+    await press(page_client, page, "apply")
+    assert rows(await preview(page_client, owner="ops"))["a"] == "Owner: ann → ops"
 
 
 @pytest.mark.parametrize(
@@ -166,41 +168,41 @@ async def test_preview_gives_reasons_and_new_warnings(visitor, office):
         ({"owner": "x", "remove_owner": "true"}, "not both"),
     ],
 )
-async def test_invalid_input_returns_the_form(visitor, fields, message):
-    page = await preview(visitor, 422, **fields)
+async def test_invalid_input_returns_the_form(page_client, fields, message):
+    page = await preview(page_client, 422, **fields)
     assert message in page
     assert all(f'name="{name}" value="{value}"' in page for name, value in fields.items())
 
 
-async def test_too_many_jobs_are_not_edited_in_part(visitor, monkeypatch):
+async def test_too_many_jobs_are_not_edited_in_part(page_client, monkeypatch):
     monkeypatch.setattr(ops, "JOBS_MAX", 2)
-    assert "selected 3 jobs, but you can edit at most 2" in await preview(visitor, owner="x")
+    assert "selected 3 jobs, but you can edit at most 2" in await preview(page_client, owner="x")
 
 
-async def test_input_is_preserved_without_a_leader(visitor, office):
-    page = await preview(visitor, owner="ops")
-    office.replica.state_of_things = NO_LEADER
-    assert 'name="owner" value="ops"' in await press(visitor, page, "apply", 503)
+async def test_input_is_preserved_without_a_leader(page_client, backend):
+    page = await preview(page_client, owner="ops")
+    backend.replica.state_of_things = NO_LEADER
+    assert 'name="owner" value="ops"' in await press(page_client, page, "apply", 503)
 
 
-async def test_edit_stops_when_the_cluster_fails(visitor, office, monkeypatch):
-    patch = office.services.jobs.patch
+async def test_edit_stops_when_the_cluster_fails(page_client, backend, monkeypatch):
+    patch = backend.services.jobs.patch
 
     async def first_only(*args, **options):
-        if spec(office, "a").owner == "ops":
+        if spec(backend, "a").owner == "ops":
             raise OutcomeUnknown("the outcome is unknown")
         await patch(*args, **options)
 
-    monkeypatch.setattr(office.services.jobs, "patch", first_only)
-    assert rows(await press(visitor, await preview(visitor, owner="ops"), "apply")) == {
+    monkeypatch.setattr(backend.services.jobs, "patch", first_only)
+    assert rows(await press(page_client, await preview(page_client, owner="ops"), "apply")) == {
         "a": "Owner: ann → ops",
         "b": "The outcome is unknown.",
         "c": "Not attempted, because the edit stopped at job 'b'.",
     }
 
 
-async def test_limited_user_edits_only_own_jobs_and_keeps_hidden_dependencies(office):
-    await office.job("mine", tags=["team"], after=[{"job": "a"}], user="app")
+async def test_limited_user_edits_only_own_jobs_and_keeps_hidden_dependencies(backend):
+    await backend.job("mine", tags=["team"], after=[{"job": "a"}], user="app")
     grants = (Grant(role="operator", tags=("team",)), Grant(tags=("test",)))
     caller = Caller("user:tina", "operator", "", grants=grants)
     targets = tuple(ops.BulkTarget(job=it) for it in ("mine", "d", "b"))
@@ -208,10 +210,10 @@ async def test_limited_user_edits_only_own_jobs_and_keeps_hidden_dependencies(of
         body = ops.BulkEditBody(
             jobs=targets, changes=ops.BulkChanges(timeout_seconds=5), dry_run=dry_run
         )
-        report = await office.services.bulk_edit.edit(caller, ops.BulkEdit(body=body))
+        report = await backend.services.bulk_edit.edit(caller, ops.BulkEdit(body=body))
         mine, readable, hidden = report.items
         assert (mine.error, mine.warnings) == (None, [])
         assert readable.error
         assert (hidden.id, hidden.diff, hidden.error) == (None, [], "job 'b' not found")
-    assert timeouts(office) == {"a": None, "b": 60, "c": 600, "d": None, "mine": 5}
-    assert [it.job for it in spec(office, "mine").after] == ["a"]
+    assert timeouts(backend) == {"a": None, "b": 60, "c": 600, "d": None, "mine": 5}
+    assert [it.job for it in spec(backend, "mine").after] == ["a"]

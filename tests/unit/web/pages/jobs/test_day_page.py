@@ -2,44 +2,43 @@
 
 import re
 
-from page_visitor import check_html
-
 from croncord.web.charts import minute_strip, stacks
+from tests.support.web.page_client import check_html
 
 
-async def test_the_day_shows_collisions_and_spreads_them(visitor):
+async def test_the_day_shows_collisions_and_spreads_them(page_client):
     for name in ("a", "b", "c"):
-        await visitor.office.job(name, schedule="0 3 * * *")
-    await visitor.sign_in("operator")
-    page = await visitor.text("/day")
+        await page_client.backend.job(name, schedule="0 3 * * *")
+    await page_client.sign_in("operator")
+    page = await page_client.text("/day")
     check_html(page)
     assert page.count('<th scope="row"') == 24
     assert "Spread 3…" in page
     ids = re.findall(r'name="job" value="([^"]+)"', page)
-    answer = await visitor.post("/jobs/bulk/spread", {"job": ids[0], "next": "/day"})
+    answer = await page_client.post("/jobs/bulk/spread", {"job": ids[0], "next": "/day"})
     assert "Spread 1 job?" in await answer.text()
 
 
-async def test_a_viewer_sees_collisions_without_the_button(visitor):
+async def test_a_viewer_sees_collisions_without_the_button(page_client):
     for name in ("a", "b", "c"):
-        await visitor.office.job(name, schedule="0 3 * * *")
-    await visitor.sign_in("viewer")
-    page = await visitor.text("/day")
+        await page_client.backend.job(name, schedule="0 3 * * *")
+    await page_client.sign_in("viewer")
+    page = await page_client.text("/day")
     assert "Busiest minutes" in page
     assert "Spread" not in page
 
 
-async def test_the_overview_shows_what_was_and_what_is_planned(visitor):
-    await visitor.office.job("often", schedule="*/5 * * * *")
-    await visitor.office.ran("often", state="failed")
-    await visitor.sign_in()
-    page = await visitor.text("/")
+async def test_the_overview_shows_what_was_and_what_is_planned(page_client):
+    await page_client.backend.job("often", schedule="*/5 * * * *")
+    await page_client.backend.ran("often", state="failed")
+    await page_client.sign_in()
+    page = await page_client.text("/")
     check_html(page)
     assert page.count('<a href="/schedule" tabindex="-1">') == 24
     assert page.count('<rect class="s-failed"') == 1
     assert '<td class="grow">1 failed' in page
     link = re.search(r'<a href="(/runs\?since=[^"]+)" tabindex="-1"><title>[^<]*1 failed', page)[1]
-    assert "often" in await visitor.text(link.replace("&amp;", "&"))
+    assert "often" in await page_client.text(link.replace("&amp;", "&"))
 
 
 def test_a_failure_is_seen_beside_a_thousand_that_succeeded():

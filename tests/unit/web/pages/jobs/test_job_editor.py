@@ -4,13 +4,13 @@ import re
 from html.parser import HTMLParser
 
 import pytest
-from page_visitor import check_html, refused
-from sample_services import ADMIN, PASSWORD
 
 from croncord.domain.auth.credentials import Grant
 from croncord.features.secrets.operations import SecretDefinition
 from croncord.features.secrets.service import SecretService
 from croncord.state.tables.job_versions import VERSIONS_KEPT
+from tests.support.backend.services import ADMIN, PASSWORD
+from tests.support.web.page_client import check_html, refused
 
 EDIT = "/jobs/backup/edit"
 
@@ -48,17 +48,17 @@ class FormFields(HTMLParser):
 
 
 @pytest.fixture
-async def admin(visitor):
-    await visitor.sign_in()
-    return visitor
+async def admin(page_client):
+    await page_client.sign_in()
+    return page_client
 
 
-async def form_at(visitor, path):
-    return FormFields(await visitor.text(path)).values
+async def form_at(page_client, path):
+    return FormFields(await page_client.text(path)).values
 
 
-def saved(visitor, name="backup"):
-    return visitor.office.replica.state.job_named(name).spec
+def saved(page_client, name="backup"):
+    return page_client.backend.replica.state.job_named(name).spec
 
 
 @pytest.mark.parametrize(
@@ -66,8 +66,8 @@ def saved(visitor, name="backup"):
     [("/workflows/{job}", "/workflows/a%20join"), ("//example.invalid/", "/jobs/a%20join")],
 )
 async def test_a_workflow_step_is_prefilled_and_saved_at_once(admin, next_path, location):
-    await admin.office.job("a", tags=["etl"], timezone="Asia/Tokyo")
-    await admin.office.job("b on failure")
+    await admin.backend.job("a", tags=["etl"], timezone="Asia/Tokyo")
+    await admin.backend.job("b on failure")
     query = f"after=a&after=b on failure&after_mode=all&next={next_path}"
     form = await form_at(admin, f"/jobs/new?{query}")
     assert (await admin.post("/jobs/new", form | {"name": "a join"})).headers[
@@ -92,7 +92,7 @@ async def test_an_english_schedule_is_stored_as_cron_in_the_viewers_time_zone(ad
 
 
 async def test_a_closed_section_has_a_summary_and_opens_on_errors(admin):
-    await admin.office.job(timeout_seconds=90, retries={"count": 3})
+    await admin.backend.job(timeout_seconds=90, retries={"count": 3})
     page = await admin.text(EDIT)
     assert "Timeout: 90 s · Retries: 3" in page
     assert re.findall(r'id="section-(\w+)" open', page) == ["what"]
@@ -100,33 +100,35 @@ async def test_a_closed_section_has_a_summary_and_opens_on_errors(admin):
     assert re.findall(r'id="section-(\w+)" open', page) == ["what", "limits"]
 
 
-async def test_pickers_offer_only_what_the_user_may_see(visitor):
-    office = visitor.office
+async def test_pickers_offer_only_what_the_user_may_see(page_client):
+    backend = page_client.backend
     for team in ("ours", "theirs"):
         secret = SecretDefinition(secret=team.upper(), body={"value": "hush-hush", "tags": [team]})
-        await office.services.get(SecretService).put(ADMIN, secret)
+        await backend.services.get(SecretService).put(ADMIN, secret)
         for number in range(12):
-            await office.job(f"{team}-{number}", tags=[team])
-    await office.add_user("pat", grants=(Grant(role="operator", tags=("ours",)),))
-    await visitor.post("/login", name="pat", password=PASSWORD)
+            await backend.job(f"{team}-{number}", tags=[team])
+    await backend.add_user("pat", grants=(Grant(role="operator", tags=("ours",)),))
+    await page_client.post("/login", name="pat", password=PASSWORD)
     for query, names in (
         ("field=after&q=RS-1", ["ours-1", "ours-10", "ours-11"]),
         ("field=tags", ["ours"]),
         ("field=secrets", ["OURS"]),
     ):
-        assert re.findall(r'value="(.*?)"', await visitor.text(f"/suggestions?{query}")) == names
-    assert "and 2 more" in await visitor.text("/suggestions?field=after")
-    await visitor.text("/suggestions?field=users", status=422)
-    await visitor.text("/jobs/new?after=theirs-1", status=404)
+        assert (
+            re.findall(r'value="(.*?)"', await page_client.text(f"/suggestions?{query}")) == names
+        )
+    assert "and 2 more" in await page_client.text("/suggestions?field=after")
+    await page_client.text("/suggestions?field=users", status=422)
+    await page_client.text("/jobs/new?after=theirs-1", status=404)
 
 
-async def others_save(visitor, **fields):
-    await visitor.office.services.jobs.patch(ADMIN, "backup", fields)
+async def others_save(page_client, **fields):
+    await page_client.backend.services.jobs.patch(ADMIN, "backup", fields)
 
 
 @pytest.mark.parametrize("is_reviewed", [False, True])
 async def test_changes_to_different_fields_are_merged(admin, is_reviewed):
-    await admin.office.job(description="two\nlines", parameters=[{"name": "OLD"}])
+    await admin.backend.job(description="two\nlines", parameters=[{"name": "OLD"}])
     form = await form_at(admin, EDIT)
     form |= {"script": "mine\r\n", "retries.count": "2", "timeout_seconds": "2h"}
     await others_save(
@@ -140,13 +142,13 @@ async def test_changes_to_different_fields_are_merged(admin, is_reviewed):
     assert (job.retries.count, job.retries.backoff, job.description) == (2, 3, "two\nlines")
 
 
-async def conflicts_of(visitor, form):
-    page = await refused(await visitor.post(EDIT, form), 412)
+async def conflicts_of(page_client, form):
+    page = await refused(await page_client.post(EDIT, form), 412)
     return set(re.findall(r'name="keep\.(.*?)"', page)), FormFields(page).values
 
 
 async def test_a_field_that_both_changed_needs_a_choice_for_the_current_version(admin):
-    await admin.office.job()
+    await admin.backend.job()
     form = await form_at(admin, EDIT) | {"script": "mine", "owner": "me", "nice": "5"}
     await others_save(admin, script="theirs", owner="them", schedule="@weekly")
     for _ in range(2):
@@ -160,7 +162,7 @@ async def test_a_field_that_both_changed_needs_a_choice_for_the_current_version(
 
 
 async def test_without_the_opened_version_every_difference_needs_a_choice(admin):
-    await admin.office.job()
+    await admin.backend.job()
     form = await form_at(admin, EDIT) | {"script": "mine"}
     for number in range(VERSIONS_KEPT):
         await others_save(admin, owner=str(number))
@@ -168,9 +170,9 @@ async def test_without_the_opened_version_every_difference_needs_a_choice(admin)
 
 
 async def test_saving_keeps_a_pause_that_began_after_the_form_was_opened(admin):
-    await admin.office.job()
+    await admin.backend.job()
     form = await form_at(admin, EDIT)
-    await admin.office.services.jobs.pause(ADMIN, "backup")
+    await admin.backend.services.jobs.pause(ADMIN, "backup")
     await admin.post(EDIT, form | {"owner": "me"})
     assert (saved(admin).owner, saved(admin).paused) == ("me", True)
     await admin.post(EDIT, await form_at(admin, EDIT) | {"paused": ""})
@@ -178,16 +180,16 @@ async def test_saving_keeps_a_pause_that_began_after_the_form_was_opened(admin):
 
 
 async def test_an_unchanged_field_follows_a_renamed_upstream_job(admin):
-    await admin.office.job("extract")
-    await admin.office.job(after=["extract"])
+    await admin.backend.job("extract")
+    await admin.backend.job(after=["extract"])
     form = await form_at(admin, EDIT)
-    await admin.office.services.jobs.patch(ADMIN, "extract", {"name": "fetch"})
+    await admin.backend.services.jobs.patch(ADMIN, "extract", {"name": "fetch"})
     await admin.post(EDIT, form | {"owner": "me"})
     assert (saved(admin).owner, saved(admin).after[0].job) == ("me", "fetch")
 
 
 async def test_the_form_of_a_renamed_job_is_still_saved(admin):
-    await admin.office.job()
+    await admin.backend.job()
     form = await form_at(admin, EDIT)
     await others_save(admin, name="archive")
     assert (await admin.post(EDIT, form | {"owner": "me"})).headers["Location"] == "/jobs/archive"
@@ -195,7 +197,7 @@ async def test_the_form_of_a_renamed_job_is_still_saved(admin):
 
 
 async def test_untouched_fields_keep_their_exact_values(admin):
-    await admin.office.job(
+    await admin.backend.job(
         "app-1.0",
         working_directory="/opt/app-2.0",
         description="From a job file.\n",

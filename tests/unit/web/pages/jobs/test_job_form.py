@@ -1,8 +1,6 @@
 import re
 
 import pytest
-from page_visitor import visiting
-from sample_services import ADMIN
 
 from croncord.domain.jobs.field_table import FIELDS, value_of
 from croncord.domain.jobs.validation import read_job
@@ -19,6 +17,8 @@ from croncord.web.pages.jobs.form import (
     typed_from_job,
     typed_from_post,
 )
+from tests.support.backend.services import ADMIN
+from tests.support.web.page_client import open_pages
 
 FULL = {
     "name": "all of it",
@@ -142,15 +142,15 @@ VARIANTS = [
 """Some fields exclude each other."""
 
 
-async def test_every_field_of_a_job_is_in_the_form(office):
-    async with visiting(office) as visitor:
-        await visitor.sign_in()
-        await visitor.office.put_calendar("holidays", {"dates": ["12-25"]})
+async def test_every_field_of_a_job_is_in_the_form(backend):
+    async with open_pages(backend) as page_client:
+        await page_client.sign_in()
+        await page_client.backend.put_calendar("holidays", {"dates": ["12-25"]})
         mail = {"kind": "email", "to": ["ops@example.com"]}
-        await visitor.office.notification_service.put_channel(
+        await page_client.backend.notification_service.put_channel(
             ADMIN, ChannelDefinition(channel="chat", body=mail)
         )
-        page = await visitor.text("/jobs/new")
+        page = await page_client.text("/jobs/new")
     shown = set(re.findall(r'<(?:input|select|textarea)[^>]* name="([^"]+?)(?:\.0\.\w+)?"', page))
     assert {it.name for it in FIELDS} <= shown & NAMES
 
@@ -340,12 +340,12 @@ def test_errors_go_to_their_fields_in_the_order_of_the_form():
 @pytest.mark.parametrize(
     ("tags", "field"), [("team-a", "target-labels"), ("team-b", "tags"), ("", "tags")]
 )
-async def test_a_refusal_stands_at_the_field_that_leads_out_of_reach(office, tags, field):
+async def test_a_refusal_stands_at_the_field_that_leads_out_of_reach(backend, tags, field):
     grants = [{"role": "operator", "tags": ["team-a"], "run_as": ["*"], "run_on": ["team=a"]}]
-    made = await office.services.users.create_token(ADMIN, {"name": "t", "grants": grants})
+    made = await backend.services.users.create_token(ADMIN, {"name": "t", "grants": grants})
     sent = {"name": "x", "script": "true", "schedule": "@daily", "tags": tags}
-    async with visiting(office) as visitor:
+    async with open_pages(backend) as page_client:
         headers = {"Authorization": f"Bearer {made.token}"}
-        answer = await visitor.client.post("/jobs/new", data=sent, headers=headers)
+        answer = await page_client.client.post("/jobs/new", data=sent, headers=headers)
         assert answer.status == 403
         assert re.findall(r'id="f-([a-z-]+)-error"', await answer.text()) == [field]

@@ -5,61 +5,65 @@ from io import BytesIO
 
 import pytest
 from aiohttp import FormData
-from page_visitor import check_html, refused
-from sample_services import ADMIN
 
 from croncord.operations.jobs import JobsQuery
+from tests.support.backend.services import ADMIN
+from tests.support.web.page_client import check_html, refused
 
 
 @pytest.mark.parametrize("path", ["/", "/jobs"])
-async def test_no_single_click_in_a_list_starts_a_job(visitor, path):
-    await visitor.office.job()
-    await visitor.office.ran(state="failed")
-    await visitor.sign_in("operator")
-    page = await visitor.text(path)
+async def test_no_single_click_in_a_list_starts_a_job(page_client, path):
+    await page_client.backend.job()
+    await page_client.backend.ran(state="failed")
+    await page_client.sign_in("operator")
+    page = await page_client.text(path)
     behind_no_question = re.sub(r"<dialog.*?</dialog>", "", page, flags=re.DOTALL)
     starting = re.findall(r'action="([^"]*run)"', behind_no_question)
     assert set(starting) <= {"/jobs/bulk/run"}, "which asks"
     assert "Run now…" in page or "Run again" in page
 
 
-async def test_a_job_is_created_started_paused_resumed_killed_and_deleted_without_scripts(visitor):
-    await visitor.sign_in("operator")
-    answer = await visitor.post("/jobs/new", name="a b", schedule="*/5 * * * *", script="echo\r\n")
+async def test_a_job_is_created_started_paused_resumed_killed_and_deleted_without_scripts(
+    page_client,
+):
+    await page_client.sign_in("operator")
+    answer = await page_client.post(
+        "/jobs/new", name="a b", schedule="*/5 * * * *", script="echo\r\n"
+    )
     assert (answer.status, answer.headers["Location"]) == (303, "/jobs/a%20b")
-    page = await visitor.text("/jobs/a%20b")
+    page = await page_client.text("/jobs/a%20b")
     assert "Saved as version 1." in page
-    by_id = await visitor.get(f"/jobs/{visitor.office.replica.state.job_named('a b').id}")
-    assert (by_id.status, 'status="500"' in await visitor.text("/metrics")) == (303, False)
+    by_id = await page_client.get(f"/jobs/{page_client.backend.replica.state.job_named('a b').id}")
+    assert (by_id.status, 'status="500"' in await page_client.text("/metrics")) == (303, False)
     assert "Every 5 minutes" in page
-    assert "Saved as version 1." not in await visitor.text("/jobs/a%20b")
+    assert "Saved as version 1." not in await page_client.text("/jobs/a%20b")
 
-    answer = await visitor.post("/jobs/a%20b/run")
+    answer = await page_client.post("/jobs/a%20b/run")
     run = answer.headers["Location"]
-    await visitor.office.launch(run.removeprefix("/runs/"))
-    assert "Running" in await visitor.text(run)
-    assert (await visitor.post(f"{run}/kill")).headers["Location"] == run
-    page = await visitor.text(run)
+    await page_client.backend.launch(run.removeprefix("/runs/"))
+    assert "Running" in await page_client.text(run)
+    assert (await page_client.post(f"{run}/kill")).headers["Location"] == run
+    page = await page_client.text(run)
     assert "Kill requested" in page
     assert "waiting for the node to confirm" in page
-    await visitor.office.finish(run.removeprefix("/runs/"), "killed", signal=15)
-    page = await visitor.text(run)
+    await page_client.backend.finish(run.removeprefix("/runs/"), "killed", signal=15)
+    page = await page_client.text(run)
     assert "no processes remain" in page
     assert "terminated by SIGTERM" in page
 
-    assert (await visitor.post("/jobs/a%20b/pause", next="/jobs?q=a")).headers[
+    assert (await page_client.post("/jobs/a%20b/pause", next="/jobs?q=a")).headers[
         "Location"
     ] == "/jobs?q=a"
-    assert "Job a b paused." in await visitor.text("/jobs?q=a")
-    await visitor.post("/jobs/a%20b/resume")
-    assert (await visitor.post("/jobs/a%20b/delete")).headers["Location"] == "/jobs"
-    assert "No jobs yet" in await visitor.text("/jobs")
-    assert "a b" in await visitor.text(run)
+    assert "Job a b paused." in await page_client.text("/jobs?q=a")
+    await page_client.post("/jobs/a%20b/resume")
+    assert (await page_client.post("/jobs/a%20b/delete")).headers["Location"] == "/jobs"
+    assert "No jobs yet" in await page_client.text("/jobs")
+    assert "a b" in await page_client.text(run)
 
 
-async def test_wrong_fields_are_named_together_and_everything_typed_is_kept(visitor):
-    await visitor.office.job("taken")
-    await visitor.sign_in()
+async def test_wrong_fields_are_named_together_and_everything_typed_is_kept(page_client):
+    await page_client.backend.job("taken")
+    await page_client.sign_in()
     typed = {
         "name": "taken",
         "schedule": "0 25 * * *",
@@ -72,7 +76,7 @@ async def test_wrong_fields_are_named_together_and_everything_typed_is_kept(visi
         "target.nodes": "n2",
         "paused": "true",
     }
-    answer = await visitor.post("/jobs/new", typed)
+    answer = await page_client.post("/jobs/new", typed)
     assert answer.status == 422
     page = await answer.text()
     check_html(page)
@@ -87,30 +91,34 @@ async def test_wrong_fields_are_named_together_and_everything_typed_is_kept(visi
     assert "hour: 25 is not between 0 and 23" in page
 
 
-async def test_an_uploaded_file_wins_over_the_text_box(visitor):
-    await visitor.sign_in()
+async def test_an_uploaded_file_wins_over_the_text_box(page_client):
+    await page_client.sign_in()
     form = FormData()
     body = b"#!/usr/bin/env python3\r\nprint('file')\r\n"
-    for name, value in {"csrf_token": visitor.csrf, "name": "up", "schedule": "@manual"}.items():
+    for name, value in {
+        "csrf_token": page_client.csrf,
+        "name": "up",
+        "schedule": "@manual",
+    }.items():
         form.add_field(name, value)
     form.add_field("script", "echo text\r\n")
     form.add_field("script_file", body, filename="job.py", content_type="text/x-python")
-    answer = await visitor.client.post("/jobs/new", data=form, allow_redirects=False)
+    answer = await page_client.client.post("/jobs/new", data=form, allow_redirects=False)
     assert answer.status == 303, await answer.text()
-    job = await visitor.office.services.jobs.get(ADMIN, "up")
+    job = await page_client.backend.services.jobs.get(ADMIN, "up")
     assert job.script == "#!/usr/bin/env python3\nprint('file')\n"
-    page = await visitor.text("/jobs/up")
+    page = await page_client.text("/jobs/up")
     assert "2 Windows line endings (CRLF) in job.py were converted to LF." in page
 
 
-async def test_a_file_that_is_not_text_is_refused_and_the_form_kept(visitor):
-    await visitor.sign_in()
+async def test_a_file_that_is_not_text_is_refused_and_the_form_kept(page_client):
+    await page_client.sign_in()
     form = FormData()
-    fields = {"csrf_token": visitor.csrf, "name": "up", "schedule": "@manual", "script": "true"}
+    fields = {"csrf_token": page_client.csrf, "name": "up", "schedule": "@manual", "script": "true"}
     for name, value in fields.items():
         form.add_field(name, value)
     form.add_field("script_file", b"ok\n\xff\n", filename="job.sh")
-    answer = await visitor.client.post("/jobs/new", data=form, allow_redirects=False)
+    answer = await page_client.client.post("/jobs/new", data=form, allow_redirects=False)
     page = await answer.text()
     assert answer.status == 422
     assert "job.sh: line 2 is not valid UTF-8" in page
@@ -118,209 +126,221 @@ async def test_a_file_that_is_not_text_is_refused_and_the_form_kept(visitor):
 
 
 @pytest.mark.parametrize("mebibytes", [1, 2, 5])
-async def test_a_file_that_is_too_large_is_told_at_its_field_and_the_form_kept(visitor, mebibytes):
-    await visitor.sign_in()
-    form = FormData({"csrf_token": visitor.csrf, "name": "up", "script": "#" * 2**20})
+async def test_a_file_that_is_too_large_is_told_at_its_field_and_the_form_kept(
+    page_client, mebibytes
+):
+    await page_client.sign_in()
+    form = FormData({"csrf_token": page_client.csrf, "name": "up", "script": "#" * 2**20})
     form.add_field("script_file", BytesIO(b"#" * (mebibytes * 2**20 + 1)), filename="job.log")
     form.add_field("owner", "ops")
-    page = await refused(await visitor.client.post("/jobs/new", data=form))
+    page = await refused(await page_client.client.post("/jobs/new", data=form))
     assert '<a href="#f-script-file">' in page
     assert "job.log is larger than 1 MiB" in page
     assert 'value="ops"' in page
     assert "#" * 2**20 in page
 
 
-async def test_editing_keeps_what_the_form_shows_and_bumps_the_version(visitor):
-    await visitor.office.job("backup", environment={"A": "1"}, tags=["prod"], retries={"count": 3})
-    await visitor.sign_in()
-    page = await visitor.text("/jobs/backup/edit")
+async def test_editing_keeps_what_the_form_shows_and_bumps_the_version(page_client):
+    await page_client.backend.job(
+        "backup", environment={"A": "1"}, tags=["prod"], retries={"count": 3}
+    )
+    await page_client.sign_in()
+    page = await page_client.text("/jobs/backup/edit")
     fields = dict(re.findall(r'<input[^>]* name="([^"]+)" value="([^"]*)"', page))
     assert fields["retries.count"] == "3"
     assert fields["tags"] == "prod"
     fields |= {"schedule": "@daily", "script": "true\n", "environment": "A=1", "name": "renamed"}
     for name in ("target.nodes", "target.every_node", "retries.other_node", "paused"):
         fields.pop(name, None)
-    answer = await visitor.post("/jobs/backup/edit", fields)
+    answer = await page_client.post("/jobs/backup/edit", fields)
     assert (answer.status, answer.headers["Location"]) == (303, "/jobs/renamed")
-    job = await visitor.office.services.jobs.get(ADMIN, "renamed")
+    job = await page_client.backend.services.jobs.get(ADMIN, "renamed")
     assert (job.version, job.retries.count, job.tags) == (2, 3, ["prod"])
     assert job.environment == {"A": "1"}
 
 
-async def test_a_job_named_like_a_page_of_ours_is_reachable(visitor):
-    made = await visitor.office.job("new")
-    await visitor.sign_in()
-    assert f'href="/jobs/{made.id}"' in await visitor.text("/jobs")
-    assert "Edit" in await visitor.text(f"/jobs/{made.id}")
-    assert f"/jobs/{made.id}/edit" in await visitor.text(f"/jobs/{made.id}")
+async def test_a_job_named_like_a_page_of_ours_is_reachable(page_client):
+    made = await page_client.backend.job("new")
+    await page_client.sign_in()
+    assert f'href="/jobs/{made.id}"' in await page_client.text("/jobs")
+    assert "Edit" in await page_client.text(f"/jobs/{made.id}")
+    assert f"/jobs/{made.id}/edit" in await page_client.text(f"/jobs/{made.id}")
 
 
-async def test_an_id_leads_to_the_address_with_the_name(visitor):
-    made = await visitor.office.job("a ü")
-    await visitor.sign_in()
-    answer = await visitor.get(f"/jobs/{made.id}")
+async def test_an_id_leads_to_the_address_with_the_name(page_client):
+    made = await page_client.backend.job("a ü")
+    await page_client.sign_in()
+    answer = await page_client.get(f"/jobs/{made.id}")
     assert answer.headers["Location"] == "/jobs/a%20%C3%BC"
-    assert "a ü" in await visitor.text("/jobs/a%20%C3%BC")
+    assert "a ü" in await page_client.text("/jobs/a%20%C3%BC")
 
 
-async def test_the_preview_tells_times_words_and_what_is_wrong(visitor):
-    await visitor.sign_in()
-    page = await visitor.text("/jobs/preview?schedule=30+2+*+*+*&timezone=Europe/Berlin")
+async def test_the_preview_tells_times_words_and_what_is_wrong(page_client):
+    await page_client.sign_in()
+    page = await page_client.text("/jobs/preview?schedule=30+2+*+*+*&timezone=Europe/Berlin")
     assert "At 02:30 every day." in page
     assert len(re.findall(r"<li><time", page)) == 10
     assert "CET" in page
-    page = await visitor.text("/jobs/preview?schedule=0+25+*+*+*&timezone=UTC")
+    page = await page_client.text("/jobs/preview?schedule=0+25+*+*+*&timezone=UTC")
     assert "hour: 25 is not between 0 and 23" in page
-    page = await visitor.text("/jobs/preview?schedule=@daily%0A0+99+*+*+*&timezone=UTC")
+    page = await page_client.text("/jobs/preview?schedule=@daily%0A0+99+*+*+*&timezone=UTC")
     assert "At 00:00 every day." in page
     assert 'data-problem="schedule"' in page
-    assert "Enter a valid schedule" in await visitor.text("/jobs/preview")
+    assert "Enter a valid schedule" in await page_client.text("/jobs/preview")
 
 
-async def test_the_preview_and_the_next_run_keep_to_calendars(visitor):
-    office = visitor.office
-    days = [(office.clock.now() + timedelta(days=n)).date().isoformat() for n in range(4)]
-    await office.put_calendar("freeze", {"dates": [f"{days[0]}/{days[2]}"]})
-    job = await office.job("nightly", schedule="59 23 * * *", calendars=["freeze"])
+async def test_the_preview_and_the_next_run_keep_to_calendars(page_client):
+    backend = page_client.backend
+    days = [(backend.clock.now() + timedelta(days=n)).date().isoformat() for n in range(4)]
+    await backend.put_calendar("freeze", {"dates": [f"{days[0]}/{days[2]}"]})
+    job = await backend.job("nightly", schedule="59 23 * * *", calendars=["freeze"])
     assert job.next_run == f"{days[3]}T23:59:00.000Z"
-    await office.job("sooner", schedule="0 0 * * *")
-    await visitor.sign_in()
-    overview = await visitor.text("/")
+    await backend.job("sooner", schedule="0 0 * * *")
+    await page_client.sign_in()
+    overview = await page_client.text("/")
     assert '<span class="sub">sooner</span>' in overview
-    preview = await visitor.text("/jobs/preview?schedule=59+23+*+*+*&calendars=freeze")
+    preview = await page_client.text("/jobs/preview?schedule=59+23+*+*+*&calendars=freeze")
     assert preview.count("skipped: freeze") == 3
 
 
-async def test_a_check_saves_nothing(visitor):
-    await visitor.sign_in()
-    answer = await visitor.post(
+async def test_a_check_saves_nothing(page_client):
+    await page_client.sign_in()
+    answer = await page_client.post(
         "/jobs/check", name="x", schedule="@daily", script="true", timezone="UTC"
     )
     assert "The job is valid." in await answer.text()
-    answer = await visitor.post("/jobs/check", name="", schedule="nope", script="true")
+    answer = await page_client.post("/jobs/check", name="", schedule="nope", script="true")
     page = await answer.text()
     assert 'id="f-name-error"' in page
     assert 'id="f-schedule-error"' in page
-    assert (await visitor.office.services.jobs.list(ADMIN, JobsQuery())).total == 0
+    assert (await page_client.backend.services.jobs.list(ADMIN, JobsQuery())).total == 0
 
 
-async def test_a_script_is_tried_from_the_form_and_nothing_typed_is_lost(visitor):
-    office = visitor.office
-    await visitor.sign_in()
-    await office.job("sweep", environment={"DAYS": "7"})
+async def test_a_script_is_tried_from_the_form_and_nothing_typed_is_lost(page_client):
+    backend = page_client.backend
+    await page_client.sign_in()
+    await backend.job("sweep", environment={"DAYS": "7"})
     typed = {"name": "sweep", "schedule": "0 25", "script": "echo '<new>'", "owner": "ops"}
-    page = await (await visitor.post("/jobs/try?job=sweep", typed)).text()
+    page = await (await page_client.post("/jobs/try?job=sweep", typed)).text()
     check_html(page)
     assert "The test run has started. The job is not saved yet." in page
     assert "echo &#39;&lt;new&gt;&#39;" in page
     assert 'value="ops"' in page
-    (run,) = office.replica.state.open_runs.values()
+    (run,) = backend.replica.state.open_runs.values()
     assert f'href="/runs/{run.id}" target="_blank"' in page
-    tried = office.replica.state.job_version(run.job_id, 1).spec
+    tried = backend.replica.state.job_version(run.job_id, 1).spec
     assert (tried.script, tried.environment) == ("echo '<new>'", {"DAYS": "7"})
-    assert (await office.services.jobs.get(ADMIN, "sweep")).version == 1
-    await office.launch(run.id)
-    assert '<span class="soft">test run</span>' in await visitor.text("/runs")
-    await office.finish(run.id)
-    assert "as a test run" in await visitor.text(f"/runs/{run.id}")
+    assert (await backend.services.jobs.get(ADMIN, "sweep")).version == 1
+    await backend.launch(run.id)
+    assert '<span class="soft">test run</span>' in await page_client.text("/runs")
+    await backend.finish(run.id)
+    assert "as a test run" in await page_client.text(f"/runs/{run.id}")
 
-    page = await refused(await visitor.post("/jobs/try", script="", timeout_seconds="soon"))
+    page = await refused(await page_client.post("/jobs/try", script="", timeout_seconds="soon"))
     assert "Test run not started" in page
     assert 'id="f-timeout-seconds-error"' in page
 
 
-async def test_sixty_jobs_a_page_and_the_way_there_and_back(visitor):
+async def test_sixty_jobs_a_page_and_the_way_there_and_back(page_client):
     for number in range(125):
-        await visitor.office.job(f"job-{number:03d}")
-    await visitor.sign_in()
-    page = await visitor.text("/jobs")
+        await page_client.backend.job(f"job-{number:03d}")
+    await page_client.sign_in()
+    page = await page_client.text("/jobs")
     assert "1–60 of 125 jobs" in page
     following = re.search(r'rel="next" href="([^"]+)"', page)[1].replace("&amp;", "&")
-    page = await visitor.text(following)
+    page = await page_client.text(following)
     assert "61–120 of 125 jobs" in page
     last = re.search(r'rel="next" href="([^"]+)"', page)[1].replace("&amp;", "&")
-    page = await visitor.text(last)
+    page = await page_client.text(last)
     assert "121–125 of 125 jobs" in page
     assert 'rel="next"' not in page
     before = re.search(r'rel="prev" href="([^"]+)"', page)[1].replace("&amp;", "&")
-    page = await visitor.text(before)
+    page = await page_client.text(before)
     assert "61–120 of 125 jobs" in page
     first = re.search(r'rel="prev" href="([^"]+)"', page)[1].replace("&amp;", "&")
-    assert "1–60 of 125 jobs" in await visitor.text(first)
+    assert "1–60 of 125 jobs" in await page_client.text(first)
 
 
-async def test_a_filter_that_finds_nothing_tells_which_term_shuts_jobs_out(visitor):
-    await visitor.office.job("backup", tags=["prod"])
-    await visitor.sign_in()
-    page = await visitor.text("/jobs?q=backup+tag:dev")
+async def test_a_filter_that_finds_nothing_tells_which_term_shuts_jobs_out(page_client):
+    await page_client.backend.job("backup", tags=["prod"])
+    await page_client.sign_in()
+    page = await page_client.text("/jobs?q=backup+tag:dev")
     assert "No jobs match" in page
     assert 'href="/jobs?q=backup">without tag:dev: 1 job<' in page
     assert "without backup" not in page
-    assert "is not one of" in await visitor.text("/jobs?state=odd")
-    assert "is not one of" in await visitor.text("/runs?state=odd")
-    assert "is not a time" in await visitor.text("/runs?since=soon")
+    assert "is not one of" in await page_client.text("/jobs?state=odd")
+    assert "is not one of" in await page_client.text("/runs?state=odd")
+    assert "is not a time" in await page_client.text("/runs?since=soon")
 
 
-async def test_the_preview_advises_to_spread_what_begins_together_with_many_others(visitor):
+async def test_the_preview_advises_to_spread_what_begins_together_with_many_others(page_client):
     for number in range(30):
-        await visitor.office.job(f"job-{number}", schedule="0 0 * * *")
-    await visitor.sign_in()
-    page = await visitor.text("/jobs/preview?schedule=0+0+*+*+*&timezone=UTC")
+        await page_client.backend.job(f"job-{number}", schedule="0 0 * * *")
+    await page_client.sign_in()
+    page = await page_client.text("/jobs/preview?schedule=0+0+*+*+*&timezone=UTC")
     assert "30 other runs are already scheduled for that minute." in page
     assert "To spread the load, use <code>H 0 * * *</code>" in page
     for schedule in ("7+0+*+*+*", "@daily"):
-        page = await visitor.text(f"/jobs/preview?schedule={schedule}&timezone=UTC")
+        page = await page_client.text(f"/jobs/preview?schedule={schedule}&timezone=UTC")
         assert "already scheduled" not in page, schedule
 
 
-async def test_a_job_is_copied_saved_and_run_with_one_button(visitor):
-    await visitor.office.job("backup", schedule="17 4 * * *", tags=["prod"])
-    await visitor.sign_in("operator")
-    copy = re.search(r'href="(/jobs/new[^"]+)">Duplicate', await visitor.text("/jobs/backup"))[1]
-    form = await visitor.text(copy)
+async def test_a_job_is_copied_saved_and_run_with_one_button(page_client):
+    await page_client.backend.job("backup", schedule="17 4 * * *", tags=["prod"])
+    await page_client.sign_in("operator")
+    copy = re.search(r'href="(/jobs/new[^"]+)">Duplicate', await page_client.text("/jobs/backup"))[
+        1
+    ]
+    form = await page_client.text(copy)
     assert 'name="name" value=""' in form
     assert "17 4 * * *</textarea>" in form
-    answer = await visitor.post(
+    answer = await page_client.post(
         "/jobs/new", name="again", schedule="@daily", script="x", then="run"
     )
-    run = await visitor.text(answer.headers["Location"])
+    run = await page_client.text(answer.headers["Location"])
     assert "Job again saved. This page shows its first run." in run
 
 
-async def test_the_preview_tells_which_nodes_match_now(visitor):
-    await visitor.sign_in("operator")
+async def test_the_preview_tells_which_nodes_match_now(page_client):
+    await page_client.sign_in("operator")
     path = "/jobs/preview?schedule=@daily&timezone=UTC"
-    assert "2 of 2 nodes match: n1, n2." in await visitor.text(path)
-    assert "1 of 2 nodes matches: n2." in await visitor.text(f"{path}&target.nodes=n2")
-    assert "the job's runs would be missed" in await visitor.text(f"{path}&target.labels=gpu%3Dyes")
+    assert "2 of 2 nodes match: n1, n2." in await page_client.text(path)
+    assert "1 of 2 nodes matches: n2." in await page_client.text(f"{path}&target.nodes=n2")
+    assert "the job's runs would be missed" in await page_client.text(
+        f"{path}&target.labels=gpu%3Dyes"
+    )
 
 
-async def test_the_states_above_the_list_count_jobs_whichever_is_chosen(visitor):
+async def test_the_states_above_the_list_count_jobs_whichever_is_chosen(page_client):
     for name in ("a", "b", "c"):
-        await visitor.office.job(name)
-    await visitor.office.ran("a", state="failed")
-    await visitor.sign_in()
+        await page_client.backend.job(name)
+    await page_client.backend.ran("a", state="failed")
+    await page_client.sign_in()
     for path in ("/jobs", "/jobs?state=failed"):
-        chips = re.search(r'aria-label="State">(.*?)</nav>', await visitor.text(path), re.DOTALL)[1]
+        chips = re.search(
+            r'aria-label="State">(.*?)</nav>', await page_client.text(path), re.DOTALL
+        )[1]
         words = [re.sub(r"<[^>]+>", "", chip) for chip in chips.split("</a>")]
         assert [word for word in words if word] == ["All 3", "Queued or not run yet 2", "Failed 1"]
 
 
-async def test_the_form_of_a_job_declares_what_it_asks_for(visitor):
-    await visitor.sign_in("operator")
+async def test_the_form_of_a_job_declares_what_it_asks_for(page_client):
+    await page_client.sign_in("operator")
     typed = {"name": "restore", "script": "true", "schedule": "0 4 * * *"}
     row = {"parameters.0.name": "CUSTOMER", "parameters.0.required": "true"}
-    answer = await visitor.post("/jobs/new", **typed, **row)
+    answer = await page_client.post("/jobs/new", **typed, **row)
     page = await answer.text()
     check_html(page)
     assert answer.status == 422
     assert "the job could never start on its schedule" in page
     assert 'value="CUSTOMER"' in page
-    answer = await visitor.post("/jobs/new", **typed | {"schedule": "@manual"}, **row, then="run")
+    answer = await page_client.post(
+        "/jobs/new", **typed | {"schedule": "@manual"}, **row, then="run"
+    )
     assert answer.headers["Location"] == "/jobs/restore/run"
 
     row |= {"parameters.0.title": "Who", "parameters.1.name": "DAY", "parameters.1.kind": "date"}
-    answer = await visitor.post(
+    answer = await page_client.post(
         "/jobs/restore/edit/review", **typed | {"schedule": "@manual"}, **row
     )
     page = await answer.text()
@@ -329,48 +349,48 @@ async def test_the_form_of_a_job_declares_what_it_asks_for(visitor):
     assert "name=DAY, kind=date" in page
 
 
-async def test_a_job_after_another_without_newer_fields_has_its_page(visitor):
-    await visitor.sign_in("viewer")
-    await visitor.office.job("load", after=[{"job": "extract"}])
-    assert "Depends on" in await visitor.text("/jobs/load")
+async def test_a_job_after_another_without_newer_fields_has_its_page(page_client):
+    await page_client.sign_in("viewer")
+    await page_client.backend.job("load", after=[{"job": "extract"}])
+    assert "Depends on" in await page_client.text("/jobs/load")
 
 
-async def test_the_approval_card_shows_every_value_in_full_and_quoted(visitor):
-    await visitor.office.job("pay", approver="operator")
+async def test_the_approval_card_shows_every_value_in_full_and_quoted(page_client):
+    await page_client.backend.job("pay", approver="operator")
     values = {"NOTE": f'rent"\nAMOUNT="10{" " * 600}\u202e', "AMOUNT": "99999"}
-    run = await visitor.office.run("pay", environment=values)
-    await visitor.sign_in("operator")
-    card = (await visitor.text(f"/runs/{run.id}")).split('id="approval-title"')[1]
+    run = await page_client.backend.run("pay", environment=values)
+    await page_client.sign_in("operator")
+    card = (await page_client.text(f"/runs/{run.id}")).split('id="approval-title"')[1]
     card = html.unescape(card.partition("</section>")[0])
     assert f'>NOTE="rent\\"\\nAMOUNT=\\"10{" " * 600}\\u202e"<' in card
     assert '>AMOUNT="99999"<' in card
 
 
-async def test_a_second_person_approves_a_run_on_its_page(visitor):
-    await visitor.office.job("load", approver="operator")
-    runs = [(await visitor.office.run("load")).id for _ in range(2)]
-    await visitor.sign_in("operator")
-    assert (await visitor.text("/")).count("Waiting for your approval") == 2
-    page = await visitor.text(f"/runs/{runs[0]}")
+async def test_a_second_person_approves_a_run_on_its_page(page_client):
+    await page_client.backend.job("load", approver="operator")
+    runs = [(await page_client.backend.run("load")).id for _ in range(2)]
+    await page_client.sign_in("operator")
+    assert (await page_client.text("/")).count("Waiting for your approval") == 2
+    page = await page_client.text(f"/runs/{runs[0]}")
     check_html(page)
     assert "A rejected run never starts." in page
-    await visitor.post(f"/runs/{runs[0]}/approve")
-    await visitor.post(f"/runs/{runs[1]}/refuse", note="not today")
-    assert "Waiting for" not in await visitor.text("/")
-    assert "not today" in await visitor.text(f"/runs/{runs[1]}")
-    own = await visitor.post("/jobs/load/run")
-    page = await visitor.text(own.headers["Location"])
+    await page_client.post(f"/runs/{runs[0]}/approve")
+    await page_client.post(f"/runs/{runs[1]}/refuse", note="not today")
+    assert "Waiting for" not in await page_client.text("/")
+    assert "not today" in await page_client.text(f"/runs/{runs[1]}")
+    own = await page_client.post("/jobs/load/run")
+    page = await page_client.text(own.headers["Location"])
     assert "Another operator with access to this job must approve the run." in page
 
 
-async def test_a_group_is_killed_and_continued_from_a_run_page(visitor):
-    office = visitor.office
-    await office.job(for_each={"items": ["eu", "us"]})
-    run = f"/runs/{(await office.run()).id}"
-    await visitor.sign_in("operator")
-    assert "Kill group" in await visitor.text(run)
-    await visitor.post(f"{run}/kill", group="true")
-    assert not office.replica.state.open_runs
-    assert "Continue group" in await visitor.text(run)
-    await visitor.post(f"{run}/continue")
-    assert len(office.replica.state.open_runs) == 2
+async def test_a_group_is_killed_and_continued_from_a_run_page(page_client):
+    backend = page_client.backend
+    await backend.job(for_each={"items": ["eu", "us"]})
+    run = f"/runs/{(await backend.run()).id}"
+    await page_client.sign_in("operator")
+    assert "Kill group" in await page_client.text(run)
+    await page_client.post(f"{run}/kill", group="true")
+    assert not backend.replica.state.open_runs
+    assert "Continue group" in await page_client.text(run)
+    await page_client.post(f"{run}/continue")
+    assert len(backend.replica.state.open_runs) == 2

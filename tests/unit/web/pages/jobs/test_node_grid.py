@@ -4,18 +4,18 @@ import re
 from datetime import UTC, datetime
 
 import pytest
-from many_jobs import row
 from msgspec.structs import replace
-from page_visitor import check_html, visiting
-from sample_services import ADMIN, Office, fast_directory
 
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import run_id
+from tests.support.backend.many_jobs import row
+from tests.support.backend.services import ADMIN, Backend, fast_directory
+from tests.support.web.page_client import check_html, open_pages
 
 
-async def store(office, nodes, hours, failures):
-    await office.job(target={"every_node": True})
-    job, runs = office.replica.state.job_named("backup"), {}
+async def store(backend, nodes, hours, failures):
+    await backend.job(target={"every_node": True})
+    job, runs = backend.replica.state.job_named("backup"), {}
     for hour in range(hours):
         at = datetime(2026, 1, 1, hour, tzinfo=UTC)
         for node in nodes:
@@ -27,16 +27,16 @@ async def store(office, nodes, hours, failures):
                 target=node,
                 shard_count=len(nodes),
             )
-    office.ledger.put(list(runs.values()))
-    await office.ledger.flush()
+    backend.ledger.put(list(runs.values()))
+    await backend.ledger.flush()
     return {key: run.id for key, run in runs.items()}
 
 
-async def grid(office):
+async def grid(backend):
     """Return the page, and the linked runs by node."""
-    async with visiting(office) as visitor:
-        await visitor.sign_in("viewer")
-        page = await visitor.text("/jobs/backup")
+    async with open_pages(backend) as page_client:
+        await page_client.sign_in("viewer")
+        page = await page_client.text("/jobs/backup")
     check_html(page)
     rows = re.findall(r'<th scope="row"><a[^>]+>(\w+)</a>(.*?)</tr>', page)
     return page, {node: re.findall(r'href="/runs/(\w+)"', cells) for node, cells in rows}
@@ -46,12 +46,12 @@ async def grid(office):
 async def test_failing_nodes_come_first(count, times):
     nodes = [f"n{number}" for number in range(1, count + 1)]
     with fast_directory() as path:
-        office = await Office.open(path, nodes=nodes)
+        backend = await Backend.open(path, nodes=nodes)
         try:
-            runs = await store(office, nodes, 13, {("n9", 12), ("n8", 11)})
-            page, rows = await grid(office)
+            runs = await store(backend, nodes, 13, {("n9", 12), ("n8", 11)})
+            page, rows = await grid(backend)
         finally:
-            await office.close()
+            await backend.close()
     assert list(rows)[:3] == ["n9", "n8", "n1"]
     assert rows["n9"] == [runs["n9", 12 - age] for age in range(times)]
     assert f"1 of {count} nodes failing" in page
@@ -59,8 +59,8 @@ async def test_failing_nodes_come_first(count, times):
     assert len(page) < 150_000
 
 
-async def test_a_rerun_replaces_the_failure_on_its_node(office):
-    runs = await store(office, ["n1", "n2"], 1, {("n2", 0)})
-    rerun = await office.services.reruns.rerun(ADMIN, runs["n2", 0])
-    _, rows = await grid(office)
+async def test_a_rerun_replaces_the_failure_on_its_node(backend):
+    runs = await store(backend, ["n1", "n2"], 1, {("n2", 0)})
+    rerun = await backend.services.reruns.rerun(ADMIN, runs["n2", 0])
+    _, rows = await grid(backend)
     assert rows == {"n1": [runs["n1", 0]], "n2": [rerun.id]}

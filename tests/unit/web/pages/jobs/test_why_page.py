@@ -1,22 +1,23 @@
 import re
 
 import pytest
-from page_visitor import check_html, visiting
+
+from tests.support.web.page_client import check_html, open_pages
 
 
 @pytest.fixture
-async def visitor(office):
-    async with visiting(office) as visitor:
-        await office.job("backup", schedule="0 3 * * *", timezone="Europe/Berlin")
-        await visitor.sign_in("viewer")
-        yield visitor
+async def page_client(backend):
+    async with open_pages(backend) as page_client:
+        await backend.job("backup", schedule="0 3 * * *", timezone="Europe/Berlin")
+        await page_client.sign_in("viewer")
+        yield page_client
 
 
-async def test_a_runs_page_leads_to_its_story(visitor):
-    run = await visitor.office.ran("backup")
-    page = await visitor.text(f"/runs/{run}")
+async def test_a_runs_page_leads_to_its_story(page_client):
+    run = await page_client.backend.ran("backup")
+    page = await page_client.text(f"/runs/{run}")
     link = re.search(r'href="(/jobs/backup/why\?at=[^"]+)"', page)[1]
-    page = await visitor.text(link)
+    page = await page_client.text(link)
     check_html(page)
     assert page.count("<h1") == 1
     assert f'href="/runs/{run}"' in page
@@ -26,22 +27,22 @@ async def test_a_runs_page_leads_to_its_story(visitor):
     assert "assigned" not in answer
 
 
-async def test_a_time_on_the_jobs_clock_that_never_was_is_explained(visitor):
-    page = await visitor.text("/jobs/backup/why?at=2027-03-28T02:30")
+async def test_a_time_on_the_jobs_clock_that_never_was_is_explained(page_client):
+    page = await page_client.text("/jobs/backup/why?at=2027-03-28T02:30")
     check_html(page)
     assert "Europe/Berlin" in page
     assert 'value="2027-03-28T' in page
 
 
-async def test_without_a_time_it_tells_what_holds_it_now(visitor):
-    page = await visitor.text("/jobs/backup/why")
+async def test_without_a_time_it_tells_what_holds_it_now(page_client):
+    page = await page_client.text("/jobs/backup/why")
     check_html(page)
     assert "Scheduling status of backup" in page
     assert re.search(r"The next run is scheduled for [^;]+ 03:00:00 CES?T", page)
 
 
-async def test_what_is_no_time_is_said_next_to_the_field(visitor):
-    page = await visitor.text("/jobs/backup/why?at=<soon>", status=422)
+async def test_what_is_no_time_is_said_next_to_the_field(page_client):
+    page = await page_client.text("/jobs/backup/why?at=<soon>", status=422)
     check_html(page)
     assert 'id="at-error"' in page
     assert "&lt;soon&gt;" in page

@@ -3,22 +3,23 @@
 import re
 
 import pytest
-from page_visitor import check_html, visiting
+
+from tests.support.web.page_client import check_html, open_pages
 
 LINES = 6000
 
 
 @pytest.fixture
-async def visitor(office):
-    async with visiting(office) as visitor:
-        await office.job()
+async def page_client(backend):
+    async with open_pages(backend) as page_client:
+        await backend.job()
         text = b"".join(
             b"line %d%s\n" % (n, b" \x1b[31mNee\x1b[0mdle" if n % 1000 == 500 else b"")
             for n in range(1, LINES + 1)
         )
-        visitor.run = await office.ran("backup", text)
-        await visitor.sign_in()
-        yield visitor
+        page_client.run = await backend.ran("backup", text)
+        await page_client.sign_in()
+        yield page_client
 
 
 def shown(page):
@@ -29,33 +30,33 @@ def link(page, word):
     return re.search(rf'href="([^"]+)"[^>]*>{word}<', page)[1].replace("&amp;", "&").split("#")[0]
 
 
-async def test_lines_are_numbered_from_the_first_and_lead_to_what_is_before_and_after(visitor):
-    page = await visitor.text(f"/runs/{visitor.run}")
+async def test_lines_are_numbered_from_the_first_and_lead_to_what_is_before_and_after(page_client):
+    page = await page_client.text(f"/runs/{page_client.run}")
     check_html(page)
     assert (shown(page)[0], shown(page)[-1]) == (4001, 6000)
-    page = await visitor.text(link(page, "Load earlier lines"))
+    page = await page_client.text(link(page, "Load earlier lines"))
     assert (shown(page)[0], shown(page)[-1]) == (2001, 4000)
-    page = await visitor.text(link(page, "Load later lines"))
+    page = await page_client.text(link(page, "Load later lines"))
     assert (shown(page)[0], shown(page)[-1]) == (4001, 6000)
-    page = await visitor.text(link(page, "Go to start"))
+    page = await page_client.text(link(page, "Go to start"))
     assert (shown(page)[0], shown(page)[-1]) == (1, 2000)
     assert "Load earlier lines" not in page
 
 
-async def test_finding_goes_through_all_lines_without_minding_case_or_colours(visitor):
-    page = await visitor.text(f"/runs/{visitor.run}?find=needle")
+async def test_finding_goes_through_all_lines_without_minding_case_or_colours(page_client):
+    page = await page_client.text(f"/runs/{page_client.run}?find=needle")
     check_html(page)
     assert 'Match 1 of 6 for <strong class="wrap">needle</strong> (line 500)' in page
     assert shown(page)[0] == 497
     assert page.count('class="hit"') == 2, "the marked lines of this window: 500, 1500"
-    page = await visitor.text(link(page, "Next"))
+    page = await page_client.text(link(page, "Next"))
     assert 'Match 2 of 6 for <strong class="wrap">needle</strong> (line 1,500)' in page
-    page = await visitor.text(link(page, "Previous"))
+    page = await page_client.text(link(page, "Previous"))
     assert 'Match 1 of 6 for <strong class="wrap">needle</strong> (line 500)' in page
 
 
-async def test_what_is_not_there_is_said_and_the_end_is_shown(visitor):
-    page = await visitor.text(f"/runs/{visitor.run}?find=<none>")
+async def test_what_is_not_there_is_said_and_the_end_is_shown(page_client):
+    page = await page_client.text(f"/runs/{page_client.run}?find=<none>")
     check_html(page)
     assert "No matches for <strong" in page
     assert "&lt;none&gt;" in page
@@ -65,34 +66,36 @@ async def test_what_is_not_there_is_said_and_the_end_is_shown(visitor):
 @pytest.mark.parametrize(
     "query", ["first=99999", "first=-1", "first=x", "hit=0", "find=", "first="]
 )
-async def test_an_odd_address_shows_the_end(visitor, query):
-    assert shown(await visitor.text(f"/runs/{visitor.run}?{query}"))[-1] == LINES
+async def test_an_odd_address_shows_the_end(page_client, query):
+    assert shown(await page_client.text(f"/runs/{page_client.run}?{query}"))[-1] == LINES
 
 
-async def test_a_live_run_shows_its_progress_and_its_stream_goes_on_with_the_next_number(visitor):
-    run = (await visitor.office.run()).id
-    await visitor.office.launch(run)
-    await visitor.office.write(run, b"start\n::progress 40\nworking\n")
-    page = await visitor.text(f"/runs/{run}")
+async def test_a_live_run_shows_its_progress_and_its_stream_goes_on_with_the_next_number(
+    page_client,
+):
+    run = (await page_client.backend.run()).id
+    await page_client.backend.launch(run)
+    await page_client.backend.write(run, b"start\n::progress 40\nworking\n")
+    page = await page_client.text(f"/runs/{run}")
     check_html(page)
     assert '<progress max="100" value="40"' in page
     place = re.search(r'data-place="([^"]+)"', page)[1]
-    await visitor.office.write(run, b"70%\nlast\n")
-    answer = await visitor.get(f"/runs/{run}/output?from={place}&once=1")
+    await page_client.backend.write(run, b"70%\nlast\n")
+    answer = await page_client.get(f"/runs/{run}/output?from={place}&once=1")
     text = await answer.text()
     assert "id=L4 href=#L4" in text
     assert '"progress":70' in text
-    await visitor.office.finish(run)
-    assert re.search(r"data-log-progress hidden", await visitor.text(f"/runs/{run}"))
+    await page_client.backend.finish(run)
+    assert re.search(r"data-log-progress hidden", await page_client.text(f"/runs/{run}"))
 
 
-async def test_a_part_in_the_middle_is_not_mixed_with_what_comes_live(visitor):
-    run = (await visitor.office.run()).id
-    await visitor.office.launch(run)
-    await visitor.office.write(run, b"x\n" * 5000)
-    page = await visitor.text(f"/runs/{run}?first=1")
+async def test_a_part_in_the_middle_is_not_mixed_with_what_comes_live(page_client):
+    run = (await page_client.backend.run()).id
+    await page_client.backend.launch(run)
+    await page_client.backend.write(run, b"x\n" * 5000)
+    page = await page_client.text(f"/runs/{run}?first=1")
     assert shown(page)[-1] == 2000
     assert "data-place" not in page
-    page = await visitor.text(f"/runs/{run}?first=4000")
+    page = await page_client.text(f"/runs/{run}?first=4000")
     assert shown(page)[-1] == 5000
     assert "data-place" in page

@@ -6,10 +6,7 @@ from datetime import UTC, datetime, timedelta
 from unittest import mock
 
 import pytest
-from many_jobs import row
 from msgspec.structs import replace
-from page_visitor import check_html, visiting
-from sample_services import ADMIN, OPERATOR, STDERR, VIEWER
 
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.runs.lifecycle import Reason, RunState
@@ -18,6 +15,9 @@ from croncord.errors import Unreachable
 from croncord.operations.runs import RunRead
 from croncord.service import Caller
 from croncord.service.runs.context import RunContextService
+from tests.support.backend.many_jobs import row
+from tests.support.backend.services import ADMIN, OPERATOR, STDERR, VIEWER
+from tests.support.web.page_client import check_html, open_pages
 
 START = datetime(2026, 1, 1, tzinfo=UTC)
 STATES = {
@@ -29,30 +29,30 @@ STATES = {
 
 
 @pytest.fixture
-async def visitor(office):
-    async with visiting(office) as visitor:
-        await office.job()
-        await visitor.sign_in()
-        yield visitor
+async def page_client(backend):
+    async with open_pages(backend) as page_client:
+        await backend.job()
+        await page_client.sign_in()
+        yield page_client
 
 
-async def cause(visitor, path):
+async def cause(page_client, path):
     """Return the text of the failure card."""
-    page = await visitor.text(path)
+    page = await page_client.text(path)
     check_html(page)
     card = re.search(r'<section class="card failure.*?</section>', page, re.DOTALL)
     return " ".join(html.unescape(re.sub(r"<[^>]+>", " ", card[0])).split()) if card else ""
 
 
-async def launched(office, name="backup"):
-    run = await office.run(name)
-    await office.launch(run.id)
+async def launched(backend, name="backup"):
+    run = await backend.run(name)
+    await backend.launch(run.id)
     return run.id
 
 
-async def history(office, results, node="", start=START, **fields):
+async def history(backend, results, node="", start=START, **fields):
     """Store one run per hour, with a result for each letter."""
-    job, runs = office.replica.state.job_named("backup"), []
+    job, runs = backend.replica.state.job_named("backup"), []
     for hour, letter in enumerate(results):
         at = start + timedelta(hours=hour)
         run = replace(row(job, at, STATES[letter], None), **fields)
@@ -61,26 +61,26 @@ async def history(office, results, node="", start=START, **fields):
                 run, id=run_id(job.id, at, target=node), node=node, target=node, shard_count=2
             )
         runs.append(run)
-    office.ledger.put(runs)
-    await office.ledger.flush()
+    backend.ledger.put(runs)
+    await backend.ledger.flush()
     return runs
 
 
-async def context(office, run, caller=VIEWER):
-    return await office.services.get(RunContextService).get(caller, RunRead(run=run.id))
+async def context(backend, run, caller=VIEWER):
+    return await backend.services.get(RunContextService).get(caller, RunRead(run=run.id))
 
 
-async def test_stderr_is_preferred_and_linked_to_its_line(visitor, office):
-    run = await launched(office)
-    await office.write(run, b"batch\n" * 3000)
-    await office.write(run, b"\x1b[31m<b>no route</b>\x1b[0m\n\n", stream=STDERR)
-    await office.write(run, b"cleanup\n" * 100 + b"bye")
-    await office.finish(run, "failed")
-    assert (await cause(visitor, f"/runs/{run}")).startswith(
+async def test_stderr_is_preferred_and_linked_to_its_line(page_client, backend):
+    run = await launched(backend)
+    await backend.write(run, b"batch\n" * 3000)
+    await backend.write(run, b"\x1b[31m<b>no route</b>\x1b[0m\n\n", stream=STDERR)
+    await backend.write(run, b"cleanup\n" * 100 + b"bye")
+    await backend.finish(run, "failed")
+    assert (await cause(page_client, f"/runs/{run}")).startswith(
         "Exit code 1 – general error Show in logs Last lines of stderr <b>no route</b> "
         "Last line of stdout: bye"
     )
-    page = await visitor.text(f"/runs/{run}?error=1")
+    page = await page_client.text(f"/runs/{run}?error=1")
     assert re.findall(r'hit"><a id=L(\d+)', page) == ["3001"]
 
 
@@ -104,134 +104,134 @@ async def test_stderr_is_preferred_and_linked_to_its_line(visitor, office):
     ],
     ids=["timeout", "memory", "start", "long line"],
 )
-async def test_causes(visitor, state, fields, log, expected):
-    run = await launched(visitor.office)
+async def test_causes(page_client, state, fields, log, expected):
+    run = await launched(page_client.backend)
     if log:
-        await visitor.office.write(run, log)
-    await visitor.office.finish(run, state, **fields)
-    assert expected in await cause(visitor, f"/runs/{run}")
+        await page_client.backend.write(run, log)
+    await page_client.backend.finish(run, state, **fields)
+    assert expected in await cause(page_client, f"/runs/{run}")
 
 
-async def test_unreachable_logs_fall_back_to_the_run_record(visitor, office):
-    (run,) = await history(office, "F")
-    with mock.patch.object(office.logs, "read", side_effect=Unreachable("n2 is down")):
-        text = await cause(visitor, f"/runs/{run.id}")
+async def test_unreachable_logs_fall_back_to_the_run_record(page_client, backend):
+    (run,) = await history(backend, "F")
+    with mock.patch.object(backend.logs, "read", side_effect=Unreachable("n2 is down")):
+        text = await cause(page_client, f"/runs/{run.id}")
     assert (
         "run record error: the disk of the vault is full Cannot read the logs: n2 is down" in text
     )
 
 
-async def test_a_failed_attempt_is_shown_until_the_retry_ends(visitor, office):
-    await office.job("flaky", retries={"count": 1})
-    run = await office.ran("flaky", b"no route\n", state="failed")
+async def test_a_failed_attempt_is_shown_until_the_retry_ends(page_client, backend):
+    await backend.job("flaky", retries={"count": 1})
+    run = await backend.ran("flaky", b"no route\n", state="failed")
     first = "Attempt 1: Exit code 1 – general error Show in logs Last log lines no route"
-    assert await cause(visitor, f"/runs/{run}") == first
-    await office.launch(run)
-    await office.finish(run, attempt=2)
-    assert await cause(visitor, f"/runs/{run}") == ""
-    assert await cause(visitor, f"/runs/{run}?attempt=1") == first
+    assert await cause(page_client, f"/runs/{run}") == first
+    await backend.launch(run)
+    await backend.finish(run, attempt=2)
+    assert await cause(page_client, f"/runs/{run}") == ""
+    assert await cause(page_client, f"/runs/{run}?attempt=1") == first
 
 
-async def test_the_first_failure_and_the_last_success(visitor, office):
-    runs = await history(office, "F.sTFF")
-    assert (await cause(visitor, f"/runs/{runs[4].id}")).endswith(
+async def test_the_first_failure_and_the_last_success(page_client, backend):
+    runs = await history(backend, "F.sTFF")
+    assert (await cause(page_client, f"/runs/{runs[4].id}")).endswith(
         "Failing since Thu 1 Jan 03:00 UTC Last success Thu 1 Jan 01:00 UTC "
         "Job changes between that run and this one not changed"
     )
-    page = await visitor.text(f"/runs/{runs[3].id}")
+    page = await page_client.text(f"/runs/{runs[3].id}")
     links = re.findall(r'rel="(prev|next)" href="/runs/(\w+)"', page)
     assert links == [("prev", runs[1].id), ("next", runs[4].id)]
-    assert (await cause(visitor, f"/runs/{runs[0].id}")).endswith(
+    assert (await cause(page_client, f"/runs/{runs[0].id}")).endswith(
         "full Previous success none in the retained history Later success Thu 1 Jan 01:00 UTC"
     )
 
 
-async def test_changes_end_at_the_version_of_the_run(visitor, office):
-    await history(office, ".")
-    await office.services.jobs.patch(OPERATOR, "backup", {"script": "false\n"})
-    await office.services.jobs.patch(ADMIN, "backup", {"owner": "ops"})
-    (run,) = await history(office, "F", start=START + timedelta(days=1), job_version=2)
-    text = await cause(visitor, f"/runs/{run.id}")
+async def test_changes_end_at_the_version_of_the_run(page_client, backend):
+    await history(backend, ".")
+    await backend.services.jobs.patch(OPERATOR, "backup", {"script": "false\n"})
+    await backend.services.jobs.patch(ADMIN, "backup", {"owner": "ops"})
+    (run,) = await history(backend, "F", start=START + timedelta(days=1), job_version=2)
+    text = await cause(page_client, f"/runs/{run.id}")
     assert text.endswith("Script by bob Job edited after this run version 3 by ada")
     link = "/jobs/backup/versions/2?from=1"
-    assert link in await visitor.text(f"/runs/{run.id}")
-    diff = re.findall(r'"d-(?:add|del)">(.*)', await visitor.text(link))
+    assert link in await page_client.text(f"/runs/{run.id}")
+    diff = re.findall(r'"d-(?:add|del)">(.*)', await page_client.text(link))
     assert diff == ["− true", "+ false"]
     for number in range(20):
-        await office.services.jobs.patch(ADMIN, "backup", {"owner": str(number)})
-    assert "version 1 to 2 (no longer retained)" in await cause(visitor, f"/runs/{run.id}")
-    await office.services.jobs.delete(ADMIN, "backup")
-    assert "Failing since this run" in await cause(visitor, f"/runs/{run.id}")
+        await backend.services.jobs.patch(ADMIN, "backup", {"owner": str(number)})
+    assert "version 1 to 2 (no longer retained)" in await cause(page_client, f"/runs/{run.id}")
+    await backend.services.jobs.delete(ADMIN, "backup")
+    assert "Failing since this run" in await cause(page_client, f"/runs/{run.id}")
 
 
-async def test_changes_do_not_reveal_a_hidden_upstream_job(office):
-    await office.job("hidden")
-    await office.job(tags=["mine"])
-    await history(office, ".")
-    await office.services.jobs.patch(ADMIN, "backup", {"after": [{"job": "hidden"}]})
-    (run,) = await history(office, "F", start=START + timedelta(days=1), job_version=2)
+async def test_changes_do_not_reveal_a_hidden_upstream_job(backend):
+    await backend.job("hidden")
+    await backend.job(tags=["mine"])
+    await history(backend, ".")
+    await backend.services.jobs.patch(ADMIN, "backup", {"after": [{"job": "hidden"}]})
+    (run,) = await history(backend, "F", start=START + timedelta(days=1), job_version=2)
     limited = Caller("user:bob", "viewer", "", grants=(Grant(role="viewer", tags=("mine",)),))
-    assert (await context(office, run)).changes.fields == ["after"]
-    assert (await context(office, run, limited)).changes.fields == []
+    assert (await context(backend, run)).changes.fields == ["after"]
+    assert (await context(backend, run, limited)).changes.fields == []
 
 
-async def test_successes_on_other_nodes_do_not_count(visitor, office):
-    await history(office, "....", "n1")
-    runs = await history(office, ".FFF", "n2")
-    text = await cause(visitor, f"/runs/{runs[2].id}")
+async def test_successes_on_other_nodes_do_not_count(page_client, backend):
+    await history(backend, "....", "n1")
+    runs = await history(backend, ".FFF", "n2")
+    text = await cause(page_client, f"/runs/{runs[2].id}")
     assert "Failing on n2 since Thu 1 Jan 01:00 UTC Last success on n2 Thu 1 Jan 00:00" in text
-    found = await context(office, runs[2])
+    found = await context(backend, runs[2])
     assert (found.previous.id, found.next.id, found.next_success) == (runs[1].id, runs[3].id, None)
 
 
-async def test_failures_before_a_pruned_success_do_not_count(visitor, office):
-    old = await history(office, "FF")
-    await office.ledger.delete([await office.ran()])
-    runs = await history(office, "FF", start=datetime(2100, 1, 1, tzinfo=UTC))
-    text = await cause(visitor, f"/runs/{runs[1].id}")
+async def test_failures_before_a_pruned_success_do_not_count(page_client, backend):
+    old = await history(backend, "FF")
+    await backend.ledger.delete([await backend.ran()])
+    runs = await history(backend, "FF", start=datetime(2100, 1, 1, tzinfo=UTC))
+    text = await cause(page_client, f"/runs/{runs[1].id}")
     assert "Failing since Fri 1 Jan 00:00 UTC or earlier" in text
     assert "(run no longer retained)" in text
-    assert "since" not in await cause(visitor, f"/runs/{old[1].id}")
+    assert "since" not in await cause(page_client, f"/runs/{old[1].id}")
 
 
-async def test_a_successful_rerun_follows_the_failure(visitor, office):
-    _, failed = await history(office, ".F")
-    rerun = await office.services.reruns.rerun(ADMIN, failed.id)
-    assert (await context(office, failed)).next.id == rerun.id
-    await office.launch(rerun.id)
-    await office.finish(rerun.id)
-    assert (await context(office, failed)).next_success.id == rerun.id
-    assert "Was failing since this run" in await cause(visitor, f"/runs/{failed.id}")
+async def test_a_successful_rerun_follows_the_failure(page_client, backend):
+    _, failed = await history(backend, ".F")
+    rerun = await backend.services.reruns.rerun(ADMIN, failed.id)
+    assert (await context(backend, failed)).next.id == rerun.id
+    await backend.launch(rerun.id)
+    await backend.finish(rerun.id)
+    assert (await context(backend, failed)).next_success.id == rerun.id
+    assert "Was failing since this run" in await cause(page_client, f"/runs/{failed.id}")
 
 
-async def test_a_year_of_history_is_not_scanned(office):
-    await office.job()
-    runs = await history(office, "." * 1000 + "F" * 6760 + "." * 1000)
-    ledger = office.ledger
+async def test_a_year_of_history_is_not_scanned(backend):
+    await backend.job()
+    runs = await history(backend, "." * 1000 + "F" * 6760 + "." * 1000)
+    ledger = backend.ledger
     with mock.patch.object(ledger, "_decode_or_none", wraps=ledger._decode_or_none) as decode:
-        found = await context(office, runs[5000])
+        found = await context(backend, runs[5000])
     related = (found.last_success, found.first_failure, found.next, found.next_success)
     assert [it.id for it in related] == [runs[it].id for it in (999, 1000, 5001, 7760)]
     assert decode.call_count < 100
 
 
-async def test_closing_a_lost_run(visitor, office):
-    run = await launched(office)
-    await office.lose(run)
+async def test_closing_a_lost_run(page_client, backend):
+    run = await launched(backend)
+    await backend.lose(run)
     path = f"/runs/{run}"
-    assert "unreachable The result is unknown" in await cause(visitor, path)
-    assert "Close run" in await visitor.text(path)
-    assert not office.services.runs.may_resolve(VIEWER, run)
-    assert (await visitor.post(f"{path}/resolve", state="killed")).status == 422
-    assert (await visitor.post(f"{path}/resolve", state="failed", note="no dump")).status == 303
-    assert "Failed Resolved by user:the-admin: no dump" in await cause(visitor, path)
-    assert "Close run" not in await visitor.text(path)
-    assert (await visitor.post(f"{path}/resolve", state="succeeded")).status == 409
+    assert "unreachable The result is unknown" in await cause(page_client, path)
+    assert "Close run" in await page_client.text(path)
+    assert not backend.services.runs.may_resolve(VIEWER, run)
+    assert (await page_client.post(f"{path}/resolve", state="killed")).status == 422
+    assert (await page_client.post(f"{path}/resolve", state="failed", note="no dump")).status == 303
+    assert "Failed Resolved by user:the-admin: no dump" in await cause(page_client, path)
+    assert "Close run" not in await page_client.text(path)
+    assert (await page_client.post(f"{path}/resolve", state="succeeded")).status == 409
 
 
-async def test_the_job_page_shows_a_failure_until_the_job_recovers(visitor, office):
-    run = await launched(office)
-    await office.finish(run, "failed", excerpt="\x1b[31mdisk full\n")
-    assert (await cause(visitor, "/jobs/backup")).endswith("on n1 disk full")
-    await office.ran()
-    assert await cause(visitor, "/jobs/backup") == ""
+async def test_the_job_page_shows_a_failure_until_the_job_recovers(page_client, backend):
+    run = await launched(backend)
+    await backend.finish(run, "failed", excerpt="\x1b[31mdisk full\n")
+    assert (await cause(page_client, "/jobs/backup")).endswith("on n1 disk full")
+    await backend.ran()
+    assert await cause(page_client, "/jobs/backup") == ""

@@ -5,49 +5,53 @@ from io import BytesIO
 
 import pytest
 from aiohttp import FormData
-from page_visitor import check_html
-from sample_services import ADMIN
 
 from croncord.operations.auth import UserUpdate
+from tests.support.backend.services import ADMIN
+from tests.support.web.page_client import check_html
 
 
-async def test_a_job_is_started_with_other_values(visitor):
-    await visitor.sign_in("operator")
+async def test_a_job_is_started_with_other_values(page_client):
+    await page_client.sign_in("operator")
     own = {"REGION": "eu", "NOTE": "one\ntwo"}
-    await visitor.office.job("report", environment=own, target={"nodes": ["n1"]})
+    await page_client.backend.job("report", environment=own, target={"nodes": ["n1"]})
     form = "/jobs/report/run"
-    assert f'href="{form}"' in await visitor.text("/jobs/report")
-    page = await visitor.text(f"{form}?REGION=%3Cb%3E&PATH=x")
+    assert f'href="{form}"' in await page_client.text("/jobs/report")
+    page = await page_client.text(f"{form}?REGION=%3Cb%3E&PATH=x")
     check_html(page)
     assert "&lt;b&gt;</textarea>" in page  # a link may fill in what the job names, and nothing else
     assert "one\ntwo</textarea>" in page
     assert "environment.PATH" not in page
 
     typed = {"environment.REGION": "us", "environment.NOTE": "one\r\ntwo"}
-    answer = await visitor.post(form, **typed, node="n1")
+    answer = await page_client.post(form, **typed, node="n1")
     run = (answer.headers["Location"]).removeprefix("/runs/")
-    assert (await visitor.office.services.runs.get(ADMIN, run)).environment == {"REGION": "us"}
+    assert (await page_client.backend.services.runs.get(ADMIN, run)).environment == {"REGION": "us"}
     again = f"{form}?run={run}"
-    assert again in await visitor.text(f"/runs/{run}")
-    assert "us</textarea>" in await visitor.text(again)
+    assert again in await page_client.text(f"/runs/{run}")
+    assert "us</textarea>" in await page_client.text(again)
 
-    answer = await visitor.post(form, **typed, node="n9")
+    answer = await page_client.post(form, **typed, node="n9")
     assert answer.status == 422
     page = await answer.text()
     assert "node &#39;n9&#39; not found" in page
     assert "us</textarea>" in page
 
 
-async def test_form_offers_only_the_variables_that_the_user_may_set(visitor):
+async def test_form_offers_only_the_variables_that_the_user_may_set(page_client):
     grants = [{"role": "operator", "tags": ["web"]}]
-    await visitor.sign_in("viewer")
-    await visitor.office.services.users.change_user(
+    await page_client.sign_in("viewer")
+    await page_client.backend.services.users.change_user(
         ADMIN, UserUpdate(name="the-viewer", body={"grants": grants})
     )
-    await visitor.office.job("report", environment={"REGION": "eu", "PATH": "/bin"}, tags=["web"])
-    page = await visitor.text("/jobs/report/run")
+    await page_client.backend.job(
+        "report", environment={"REGION": "eu", "PATH": "/bin"}, tags=["web"]
+    )
+    page = await page_client.text("/jobs/report/run")
     assert ("environment.REGION" in page, "environment.PATH" in page) == (True, False)
-    assert (await visitor.post("/jobs/report/run", **{"environment.PATH": "/srv"})).status == 403
+    assert (
+        await page_client.post("/jobs/report/run", **{"environment.PATH": "/srv"})
+    ).status == 403
 
 
 ASKED = [
@@ -59,18 +63,18 @@ ASKED = [
 ]
 
 
-async def test_a_job_asks_for_values_before_it_starts(visitor):
-    await visitor.sign_in("operator")
-    await visitor.office.job("restore", schedule="@manual", parameters=ASKED)
+async def test_a_job_asks_for_values_before_it_starts(page_client):
+    await page_client.sign_in("operator")
+    await page_client.backend.job("restore", schedule="@manual", parameters=ASKED)
     form = "/jobs/restore/run"
-    page = await visitor.text("/jobs/restore")
+    page = await page_client.text("/jobs/restore")
     check_html(page)
     assert "Run now…" in page
     assert "Run with…" not in page
-    answer = await visitor.post(form)
+    answer = await page_client.post(form)
     assert (answer.status, answer.headers["Location"]) == (303, form)
 
-    page = await visitor.text(f"{form}?CUSTOMER=12&DAY=2027-01-31&KEY=hush-hush")
+    page = await page_client.text(f"{form}?CUSTOMER=12&DAY=2027-01-31&KEY=hush-hush")
     check_html(page)
     assert re.search(r'type="date"[^>]* value="2027-01-31"', page)
     assert "12</textarea>" in page
@@ -78,7 +82,7 @@ async def test_a_job_asks_for_values_before_it_starts(visitor):
     assert "hush-hush</textarea>" not in page
 
     typed = {"parameters.CUSTOMER": "12", "parameters.DRY": "false", "parameters.KEY": "hush-hush"}
-    answer = await visitor.post(form, **typed)
+    answer = await page_client.post(form, **typed)
     page = await answer.text()
     check_html(page)
     assert answer.status == 422
@@ -86,18 +90,18 @@ async def test_a_job_asks_for_values_before_it_starts(visitor):
     assert "The value that you entered was cleared. Enter it again." in page
     assert "hush-hush" not in page
 
-    answer = await visitor.post(form, **typed | {"parameters.CUSTOMER": "4711"})
+    answer = await page_client.post(form, **typed | {"parameters.CUSTOMER": "4711"})
     run = answer.headers["Location"]
-    page = await visitor.text(run)
+    page = await page_client.text(run)
     check_html(page)
     assert "CUSTOMER=4711" in page
     assert "DRY=false" in page
     assert "hush-hush" not in page
-    assert "4711</textarea>" in await visitor.text(f"{form}?run={run.removeprefix('/runs/')}")
+    assert "4711</textarea>" in await page_client.text(f"{form}?run={run.removeprefix('/runs/')}")
 
     more = [*ASKED, {"name": "WHY", "required": True}]
-    await visitor.office.services.jobs.patch(ADMIN, "restore", {"parameters": more})
-    answer = await visitor.post(f"{run}/rerun")
+    await page_client.backend.services.jobs.patch(ADMIN, "restore", {"parameters": more})
+    answer = await page_client.post(f"{run}/rerun")
     assert answer.headers["Location"].startswith(f"{form}?run=")
 
 
@@ -115,116 +119,118 @@ async def test_a_job_asks_for_values_before_it_starts(visitor):
         ("at=tomorrow", 'name="at" type="text" value="tomorrow"'),
     ],
 )
-async def test_a_value_in_a_link_is_never_replaced_by_another(visitor, query, shown):
-    await visitor.sign_in("operator")
-    await visitor.office.job("restore", parameters=ASKED)
-    page = await visitor.text(f"/jobs/restore/run?{query}")
+async def test_a_value_in_a_link_is_never_replaced_by_another(page_client, query, shown):
+    await page_client.sign_in("operator")
+    await page_client.backend.job("restore", parameters=ASKED)
+    page = await page_client.text(f"/jobs/restore/run?{query}")
     check_html(page)
     assert shown in page
 
 
-async def test_running_again_with_other_values_reuses_secrets_of_the_same_job_only(visitor):
-    await visitor.sign_in("operator")
-    office = visitor.office
+async def test_running_again_with_other_values_reuses_secrets_of_the_same_job_only(page_client):
+    await page_client.sign_in("operator")
+    backend = page_client.backend
     for name in ("restore", "other"):
-        await office.job(name, parameters=[{"name": "KEY", "kind": "secret", "required": True}])
-    first = (await office.run("restore", parameters={"KEY": "hush-hush"})).id
+        await backend.job(name, parameters=[{"name": "KEY", "kind": "secret", "required": True}])
+    first = (await backend.run("restore", parameters={"KEY": "hush-hush"})).id
     hint = "Leave empty to reuse the previous value."
-    assert hint in await visitor.text(f"/jobs/restore/run?run={first}")
-    answer = await visitor.post("/jobs/restore/run", {"run": first, "secret.KEY": ""})
-    again = office.replica.state.run(answer.headers["Location"].removeprefix("/runs/"))
-    assert again.secrets == office.replica.state.run(first).secrets != ()
+    assert hint in await page_client.text(f"/jobs/restore/run?run={first}")
+    answer = await page_client.post("/jobs/restore/run", {"run": first, "secret.KEY": ""})
+    again = backend.replica.state.run(answer.headers["Location"].removeprefix("/runs/"))
+    assert again.secrets == backend.replica.state.run(first).secrets != ()
 
-    assert hint not in await visitor.text(f"/jobs/other/run?run={first}")
-    answer = await visitor.post("/jobs/other/run", {"run": first, "secret.KEY": ""})
+    assert hint not in await page_client.text(f"/jobs/other/run?run={first}")
+    answer = await page_client.post("/jobs/other/run", {"run": first, "secret.KEY": ""})
     assert answer.status == 422
 
 
-async def test_a_job_is_run_once_later(visitor):
-    await visitor.sign_in("operator")
-    await visitor.office.job("restore", schedule="@manual", timezone="Europe/Berlin")
+async def test_a_job_is_run_once_later(page_client):
+    await page_client.sign_in("operator")
+    await page_client.backend.job("restore", schedule="@manual", timezone="Europe/Berlin")
     form = "/jobs/restore/run"
-    assert 'value="2198-01-31T22:00"' in await visitor.text(f"{form}?at=2198-01-31T22:00")
-    answer = await visitor.post(form, at="2020-01-31T22:00")
+    assert 'value="2198-01-31T22:00"' in await page_client.text(f"{form}?at=2198-01-31T22:00")
+    answer = await page_client.post(form, at="2020-01-31T22:00")
     page = await answer.text()
     check_html(page)
     assert (answer.status, "is in the past; omit the time to run the job now" in page) == (
         422,
         True,
     )
-    answer = await visitor.post(form, at="2198-01-31T22:00")
+    answer = await page_client.post(form, at="2198-01-31T22:00")
     started = answer.headers["Location"]
-    assert "is queued until 31 Jan 2198 22:00:00 CET" in await visitor.text(started)
+    assert "is queued until 31 Jan 2198 22:00:00 CET" in await page_client.text(started)
     for path in (started, "/jobs/restore", "/runs", "/"):
-        page = await visitor.text(path)
+        page = await page_client.text(path)
         check_html(page)
         assert "2198-01-31T21:00:00.000Z" in page
         assert path == "/" or "Cancel run" in page
     assert "Once, on Wed 31 Jan 2198 at 21:00:00 UTC" in page  # not that it is started by hand only
 
 
-async def test_a_part_of_a_flow_runs_again_with_other_values(visitor):
-    await visitor.sign_in("operator")
-    await visitor.office.job("restore", schedule="@manual", parameters=ASKED)
+async def test_a_part_of_a_flow_runs_again_with_other_values(page_client):
+    await page_client.sign_in("operator")
+    await page_client.backend.job("restore", schedule="@manual", parameters=ASKED)
     form, typed = "/jobs/restore/run", {"parameters.CUSTOMER": "4711", "parameters.DRY": "false"}
-    answer = await visitor.post(form, **typed, **{"parameters.KEY": "hush-hush"})
+    answer = await page_client.post(form, **typed, **{"parameters.KEY": "hush-hush"})
     part = answer.headers["Location"].removeprefix("/runs/")
-    await visitor.office.launch(part)
-    await visitor.office.finish(part, "failed")
-    page = await visitor.text(f"{form}?continue={part}")
+    await page_client.backend.launch(part)
+    await page_client.backend.finish(part, "failed")
+    page = await page_client.text(f"{form}?continue={part}")
     check_html(page)
     assert "4711</textarea>" in page
 
-    answer = await visitor.post(form, **typed | {"parameters.CUSTOMER": "12"}, **{"continue": part})
+    answer = await page_client.post(
+        form, **typed | {"parameters.CUSTOMER": "12"}, **{"continue": part}
+    )
     page = await answer.text()
     assert answer.status == 422
     assert f'name="continue" value="{part}"' in page
     again = typed | {"parameters.CUSTOMER": "4712", "parameters.KEY": "", "continue": part}
-    answer = await visitor.post(form, **again)
-    run = visitor.office.replica.state.run(answer.headers["Location"].removeprefix("/flows/"))
+    answer = await page_client.post(form, **again)
+    run = page_client.backend.replica.state.run(answer.headers["Location"].removeprefix("/flows/"))
     assert run.flow_id == part
     assert (run.environment["CUSTOMER"], [it.name for it in run.secrets]) == ("4712", ["KEY"])
 
 
-async def test_the_form_takes_a_file_and_offers_that_of_an_earlier_run(visitor):
-    await visitor.sign_in("operator")
+async def test_the_form_takes_a_file_and_offers_that_of_an_earlier_run(page_client):
+    await page_client.sign_in("operator")
     asked = [{"name": "REPORT", "kind": "file", "required": True}]
-    await visitor.office.job("load", schedule="@manual", parameters=asked)
+    await page_client.backend.job("load", schedule="@manual", parameters=asked)
     form = "/jobs/load/run"
-    page = await visitor.text(form)
+    page = await page_client.text(form)
     check_html(page)
     assert 'enctype="multipart/form-data"' in page
     assert "At most 256 MiB." in page
 
-    sent = FormData({"csrf_token": visitor.csrf})
+    sent = FormData({"csrf_token": page_client.csrf})
     sent.add_field("parameters.REPORT", BytesIO(b"a,b\n" * 1_000_000), filename="report.csv")
-    answer = await visitor.client.post(form, data=sent, allow_redirects=False)
+    answer = await page_client.client.post(form, data=sent, allow_redirects=False)
     run = answer.headers["Location"]
-    page = await visitor.text(run)
+    page = await page_client.text(run)
     check_html(page)
     link = re.search(r'href="([^"]+/files/REPORT/report.csv\?attempt=0)"', page)[1]
-    assert await (await visitor.get(link)).read() == b"a,b\n" * 1_000_000
+    assert await (await page_client.get(link)).read() == b"a,b\n" * 1_000_000
 
     like = run.removeprefix("/runs/")
-    assert "Leave empty to reuse report.csv." in await visitor.text(f"{form}?run={like}")
-    sent = FormData({"csrf_token": visitor.csrf, "run": like})
+    assert "Leave empty to reuse report.csv." in await page_client.text(f"{form}?run={like}")
+    sent = FormData({"csrf_token": page_client.csrf, "run": like})
     sent.add_field("parameters.REPORT", b"", filename="")
-    answer = await visitor.client.post(form, data=sent, allow_redirects=False)
-    again = await visitor.text(answer.headers["Location"])
+    answer = await page_client.client.post(form, data=sent, allow_redirects=False)
+    again = await page_client.text(answer.headers["Location"])
     assert "/files/REPORT/report.csv?attempt=0" in again
 
 
-async def test_a_job_runs_without_its_downstream_jobs(visitor):
-    office, form = visitor.office, "/jobs/backup/run"
-    await visitor.sign_in("operator")
-    await office.job()
-    assert "no_dependents" not in await visitor.text(form)
-    await office.job("verify", after=[{"job": "backup"}])
-    rejected = await visitor.post(form, no_dependents="true", node="n9")
+async def test_a_job_runs_without_its_downstream_jobs(page_client):
+    backend, form = page_client.backend, "/jobs/backup/run"
+    await page_client.sign_in("operator")
+    await backend.job()
+    assert "no_dependents" not in await page_client.text(form)
+    await backend.job("verify", after=[{"job": "backup"}])
+    rejected = await page_client.post(form, no_dependents="true", node="n9")
     assert 'name="no_dependents" value="true" checked' in await rejected.text()
-    await visitor.post(form, no_dependents="true")
-    (run,) = office.replica.state.open_runs
-    await office.launch(run)
-    await office.finish(run)
-    assert not office.replica.state.open_runs
-    assert "without downstream jobs" in await visitor.text(f"/runs/{run}")
+    await page_client.post(form, no_dependents="true")
+    (run,) = backend.replica.state.open_runs
+    await backend.launch(run)
+    await backend.finish(run)
+    assert not backend.replica.state.open_runs
+    assert "without downstream jobs" in await page_client.text(f"/runs/{run}")

@@ -7,32 +7,32 @@ from html import unescape
 
 import msgspec
 import pytest
-from page_visitor import check_html, visiting
-from sample_services import ADMIN
 
 from croncord.cli.runs.commands import find_runs, print_runs
 from croncord.client.typed import Reply
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run, run_id
 from croncord.operations.runs import RunKill, RunPage, RunsQuery
+from tests.support.backend.services import ADMIN
+from tests.support.web.page_client import check_html, open_pages
 
 
 @pytest.fixture
-async def visitor(office):
-    async with visiting(office) as visitor:
-        await visitor.sign_in()
-        yield visitor
+async def page_client(backend):
+    async with open_pages(backend) as page_client:
+        await page_client.sign_in()
+        yield page_client
 
 
 REASONS = {"r": None, "s": Reason.PAUSED, "o": Reason.OVERLAP}
 
 
-async def history(office, letters):
+async def history(backend, letters):
     """Give a job one row a minute, the newest first: `r` ran, the others were skipped."""
-    job = await office.job("nightly")
+    job = await backend.job("nightly")
     rows = []
     for minutes, letter in enumerate(letters, 1):
-        at = office.clock.now() - timedelta(minutes=minutes)
+        at = backend.clock.now() - timedelta(minutes=minutes)
         ran = letter == "r"
         row = Run(
             id=run_id(job.id, at),
@@ -48,7 +48,7 @@ async def history(office, letters):
             decided_at=at,
         )
         rows.append(row)
-    office.ledger.put(rows)
+    backend.ledger.put(rows)
     return rows
 
 
@@ -56,38 +56,38 @@ def listed(html):
     return re.findall(r'id="run-(\w+)"', html)
 
 
-async def test_a_page_tells_a_long_series_in_a_line_that_opens(visitor):
-    rows = await history(visitor.office, "s" * 200 + "rr" + "sss" + "r")
+async def test_a_page_tells_a_long_series_in_a_line_that_opens(page_client):
+    rows = await history(page_client.backend, "s" * 200 + "rr" + "sss" + "r")
     ran = [row.id for row in rows[200:]]
     for path in ("/runs?skipped=series", "/runs?job=nightly", "/jobs/nightly"):
-        html = await visitor.text(path)
+        html = await page_client.text(path)
         check_html(html)
         assert listed(html) == ran[: len(listed(html))]
         (link,) = re.findall(r'href="([^"]+)">200 skipped runs', html)
-        opened = await visitor.text(unescape(link))
+        opened = await page_client.text(unescape(link))
         assert listed(opened) == [row.id for row in rows[:60]]
-    assert listed(await visitor.text("/runs?skipped=none")) == [*ran[:2], ran[-1]]
+    assert listed(await page_client.text("/runs?skipped=none")) == [*ran[:2], ran[-1]]
 
 
-async def test_ticks_of_paused_jobs_are_listed_to_who_asks_for_them(visitor):
-    rows = await history(visitor.office, "sorsroosssssssr")
+async def test_ticks_of_paused_jobs_are_listed_to_who_asks_for_them(page_client):
+    rows = await history(page_client.backend, "sorsroosssssssr")
     brief = [row.id for row in rows if row.reason is not Reason.PAUSED]
-    html = await visitor.text("/runs")
+    html = await page_client.text("/runs")
     check_html(html)
     assert listed(html) == brief
     assert "skipped runs" not in html
     paused = [row.id for row in rows if row.reason is Reason.PAUSED]
-    assert listed(await visitor.text("/runs?reason=paused&state=skipped")) == paused
-    assert "9 skipped runs" in await visitor.text("/runs?skipped=series")
+    assert listed(await page_client.text("/runs?reason=paused&state=skipped")) == paused
+    assert "9 skipped runs" in await page_client.text("/runs?skipped=series")
 
 
 @pytest.mark.parametrize(
     ("how", "items", "series"),
     [("all", 9, []), ("none", 2, []), ("series", 2, [7]), ("unpaused", 2, [])],
 )
-async def test_the_api_lists_them_as_it_is_asked_to(office, how, items, series):
-    await history(office, "rsssssssr")
-    answer = await office.services.runs.list(ADMIN, RunsQuery(skipped=how))
+async def test_the_api_lists_them_as_it_is_asked_to(backend, how, items, series):
+    await history(backend, "rsssssssr")
+    answer = await backend.services.runs.list(ADMIN, RunsQuery(skipped=how))
     assert len(answer.items) == items
     assert [each.count for each in answer.skipped] == series
 
@@ -95,21 +95,21 @@ async def test_the_api_lists_them_as_it_is_asked_to(office, how, items, series):
 class Node:
     """What the command line asks, answered by the service itself."""
 
-    def __init__(self, office):
-        self._office = office
+    def __init__(self, backend):
+        self._backend = backend
 
     async def call_pages(self, _operation, query, *, at_most):
-        page = await self._office.services.runs.list(
+        page = await self._backend.services.runs.list(
             ADMIN, msgspec.structs.replace(query, limit=at_most)
         )
         yield Reply(msgspec.to_builtins(page), RunPage)
 
 
-async def test_the_command_line_prints_a_series_as_a_line(office, capsys):
-    await history(office, "rsssssssr")
+async def test_the_command_line_prints_a_series_as_a_line(backend, capsys):
+    await history(backend, "rsssssssr")
     names = ("job", "state", "reason", "node", "trigger", "since", "until", "skipped")
     arguments = Namespace(**dict.fromkeys(names), json=False, limit=30)
-    print_runs(await find_runs(Node(office), arguments), as_json=False)
+    print_runs(await find_runs(Node(backend), arguments), as_json=False)
     lines = capsys.readouterr().out.splitlines()
     assert len(lines) == 4
     assert lines[2].split()[:5] == ["7", "runs", "nightly", "skipped", "paused"]
@@ -119,19 +119,19 @@ async def test_the_command_line_prints_a_series_as_a_line(office, capsys):
     "path",
     ["/", "/runs", "/jobs", "/jobs/long", "/jobs/long/why?at={at}", "/nodes", "/flows/{run}"],
 )
-async def test_what_runs_can_be_killed_wherever_it_is_shown(visitor, path):
-    office = visitor.office
-    await office.job("long", schedule="@manual")
-    run = await office.run("long")
-    await office.launch(run.id)
+async def test_what_runs_can_be_killed_wherever_it_is_shown(page_client, path):
+    backend = page_client.backend
+    await backend.job("long", schedule="@manual")
+    run = await backend.run("long")
+    await backend.launch(run.id)
     path = path.format(at=run.nominal_time, run=run.id)
-    html = await visitor.text(path)
+    html = await page_client.text(path)
     check_html(html)
     assert f'popovertarget="kill-{run.id}" aria-haspopup="dialog" aria-label="Kill: long"' in html
     assert f'action="/runs/{run.id}/kill"' in html.partition(f'id="kill-{run.id}"')[2]
-    made = await office.services.users.create_token(ADMIN, {"name": "t", "role": "viewer"})
+    made = await backend.services.users.create_token(ADMIN, {"name": "t", "role": "viewer"})
     looking = {"Authorization": f"Bearer {made.token}"}
-    assert "kill-" not in await (await visitor.get(path, headers=looking)).text()
+    assert "kill-" not in await (await page_client.get(path, headers=looking)).text()
     if path != "/jobs":  # its short rows do not say whether somebody asked
-        await office.services.runs.kill(ADMIN, RunKill(run=run.id))
-        assert "kill-" not in await visitor.text(path)
+        await backend.services.runs.kill(ADMIN, RunKill(run=run.id))
+        assert "kill-" not in await page_client.text(path)

@@ -1,0 +1,6 @@
+"""CronCord's tests. CONTRIBUTING.md describes the tiers and the fixtures."""
+
+from pathlib import Path
+
+ROOT = Path(__file__).parents[1]
+"""The checkout. A program of this package starts there, with `python -m`."""

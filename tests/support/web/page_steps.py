@@ -1,0 +1,163 @@
+"""Plays the lines of `page_states`: goes to an address and does what a person would do there."""
+
+import re
+from contextlib import asynccontextmanager
+
+from croncord.operations.auth import UserRef
+from croncord.state.notifications.channels import SetPublicUrl
+from croncord.state.sources.table import SOURCES
+from tests.support.backend.git_source import GitSource
+from tests.support.backend.leaderless_replica import Cut
+from tests.support.backend.services import ADMIN, PASSWORD, Backend, fast_directory
+from tests.support.backend.workers import introduce, join
+from tests.support.waiting import eventually
+from tests.support.web.browser_window import expect, window
+from tests.support.web.page_client import serving
+
+_HAS_DRAFT = "Object.keys(sessionStorage).some((key) => key.startsWith('croncord-draft:'))"
+
+
+@asynccontextmanager
+async def player(browser, *fillings, below="", **options):
+    """Give somebody at a window on a backend of their own, which the functions have filled.
+
+    `below` is the path of its public address.
+    """
+    with fast_directory() as path:
+        backend = await Backend.open(path, replica=Cut("n1"), nodes=("n1", "n2", "n3"))
+        await backend.add_user("ada", "admin")
+        for fill in fillings:
+            await fill(backend)
+        async with serving(backend):
+            if below:
+                backend.base += below
+                await backend.do(SetPublicUrl(at=backend.clock.now(), url=backend.base))
+            async with window(browser, backend.base, **options) as watched:
+                yield Player(watched, backend)
+
+
+class Player:
+    """Somebody at a window on the pages of a backend, as ada whenever a line begins."""
+
+    def __init__(self, watched, backend):
+        self.watched = watched
+        self.page = watched.page
+        self.backend = backend
+        self.is_ada = False
+
+    async def play(self, line):
+        """Go through the steps of a line."""
+        if not self.is_ada:
+            await self._as("ada")
+        self.is_ada = True
+        links = {}
+        if "{setup}" in line:
+            links["setup"] = await self.backend.services.access.make_link(None, "setup")
+        path, *steps = line.format(**self.backend.run_ids, **links).split(" | ")
+        await self.watched.go(path)
+        for step in steps:
+            verb, _, what = step.partition(" ")
+            await getattr(self, f"_{verb}")(what)
+
+    async def _go(self, path):
+        await self.watched.go(path)
+
+    async def _press(self, name):
+        """Press the button or link; in a dialog, which comes last in the page, there may be another."""
+        pattern = re.compile(f"^{re.escape(name)}$".replace(r"\*", ".*"))
+        found = self.page.get_by_role("button", name=pattern)
+        found = found.or_(self.page.get_by_role("link", name=pattern))
+        await found.filter(visible=True).last.click()
+        await self.page.wait_for_load_state()
+
+    async def _open(self, summary):
+        await self.page.get_by_text(summary, exact=True).click()
+
+    async def _tick(self, label):
+        await self._labelled(label).check()
+
+    async def _untick(self, label):
+        await self._labelled(label).uncheck()
+
+    async def _fill(self, what):
+        label, _, text = what.partition(": ")
+        await self._labelled(label).fill(text)
+
+    async def _choose(self, what):
+        label, _, option = what.partition(": ")
+        await self._labelled(label).select_option(option)
+
+    async def _upload(self, what):
+        """Choose a file for the field; it is written as on Windows."""
+        label, _, text = what.partition(": ")
+        body = text.replace(" / ", "\r\n").encode() + b"\r\n"
+        file = {"name": "plain.sh", "mimeType": "text/plain", "buffer": body}
+        await self._labelled(label).set_input_files(file)
+
+    async def _key(self, key):
+        await expect(self.page.locator("html[data-ready]")).to_be_attached()
+        await self.page.keyboard.press(key)
+
+    async def _type(self, text):
+        await self.page.keyboard.type(text)
+
+    async def _see(self, text):
+        await expect(self.page.get_by_text(text).filter(visible=True).first).to_be_visible()
+
+    async def _rest(self, _):
+        """Stop typing until the browser has stored a draft."""
+        await eventually(lambda: self.page.evaluate(_HAS_DRAFT), "a draft")
+
+    async def _as(self, name):
+        await self.watched.sign_in(name=name, password=PASSWORD)
+        self.is_ada = False
+
+    async def _session(self, _ends):
+        await self.backend.services.users.end_sessions(ADMIN, UserRef(name="ada"))
+        self.is_ada = False
+
+    async def _others(self, what):
+        """Somebody else saves the job meanwhile."""
+        name = what.removeprefix("save ")
+        await self.backend.services.jobs.patch(ADMIN, name, {"description": "theirs"})
+
+    async def _fail(self, names):
+        """Create jobs that have failed with the same error, unless they exist."""
+        for name in names.split():
+            if not self.backend.replica.state.job_named(name):
+                await self.backend.job(name)
+                run = await self.backend.run(name)
+                await self.backend.launch(run.id)
+                await self.backend.finish(run.id, "failed", excerpt="no route to db")
+
+    async def _worker(self, name):
+        """Have a worker with a reusable join token, whose changed labels wait for acceptance."""
+        if name not in self.backend.replica.state.nodes:
+            terms = {"labels": {"team": "a"}, "only_for": ["team-a"], "ephemeral_seconds": 300}
+            await join(self.backend, name, reusable=True, **terms)
+        await introduce(self.backend, name, team="b")
+
+    async def _source(self, state):
+        """Add a source with a drifted job, named after its state: held or failed."""
+        if state in SOURCES.of(self.backend.replica.state):
+            return
+        job, old, drifted = (f"{state}-{it}" for it in ("job", "old", "drifted"))
+        source = GitSource(self.backend, state)
+        source.push(**dict.fromkeys((job, old, drifted), ""))
+        await source.set(prune=True, prune_limit=0)
+        await source.sync()
+        await self.backend.services.jobs.patch(
+            ADMIN.overriding("outage"), drifted, {"owner": "ops"}
+        )
+        schedule = "soon" if state == "failed" else "@daily"
+        source.push(**{job: f'schedule = "{schedule}"', old: None})
+        await source.poll()
+
+    async def _level(self, level):
+        """Have the cluster in the middle of an upgrade, or behind it."""
+        self.backend.replica.state.level = int(level)
+
+    def _labelled(self, label):
+        """Return the field whose label begins like that, be it on a line of its own in the page."""
+        found = self.page.get_by_label(re.compile(rf"^\s*{re.escape(label)}"))
+        return found.filter(visible=True).first
