@@ -1,8 +1,6 @@
-"""Serialization of the whole replicated state.
+"""A copy of the whole replicated state, which `croncord.state.image` encodes as a snapshot.
 
-The format is one version byte, then msgpack. Tables are written in insertion order, which is the
-same on every node and identifies the oldest entry. Restoring replaces everything; nothing is
-merged.
+Tables keep their insertion order, which is the same on every node and identifies the oldest entry.
 """
 
 from collections.abc import Mapping
@@ -12,10 +10,7 @@ from typing import Any
 import msgspec
 
 from croncord.domain.audit.hash_chain import ChainHead
-from croncord.state.interning import SharedParts
 from croncord.state.state import ClusterState
-
-_VERSION = b"\x01"
 
 
 class StateFields(
@@ -54,9 +49,6 @@ StateCopy = msgspec.defstruct(
 )
 """A shallow copy of the state, safe to encode on another thread: its values are immutable."""
 
-_encoder = msgspec.msgpack.Encoder(enc_hook=dict)
-"""The hook decodes the entries of packed tables."""
-_decoder = msgspec.msgpack.Decoder(StateCopy)
 _SCALARS = StateFields.__struct_fields__
 
 
@@ -67,25 +59,3 @@ def copy_state(state: ClusterState) -> StateFields:
     copy = StateCopy(**fields)
     assert isinstance(copy, StateFields)
     return copy
-
-
-def encode_state(state: ClusterState) -> bytes:
-    return _VERSION + _encoder.encode(copy_state(state))
-
-
-def decode_state(data: bytes) -> ClusterState:
-    """Build a state from a snapshot. Raises ValueError if the bytes are not a snapshot."""
-    if data[:1] != _VERSION:
-        raise ValueError(
-            f"snapshot version {data[:1].hex() or 'missing'} is not supported; upgrade this node"
-        )
-    copy = _decoder.decode(memoryview(data)[1:])
-    state = ClusterState()
-    for name in _SCALARS:
-        setattr(state, name, getattr(copy, name))
-    shared = SharedParts()
-    for name, table in state.tables().items():
-        for key, value in getattr(copy, name).items():
-            table[shared.string(key)] = shared.entry(state.jobs, name, key, value)
-    state.rebuild_indexes()
-    return state

@@ -29,8 +29,8 @@ from croncord.state.apply import apply
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.jobs import PutJob
 from croncord.state.requests import REQUESTS_KEPT, AppliedRequests
-from croncord.state.snapshot import decode_state, encode_state
 from tests.support.nodes.fleet import Fleet, wait_for
+from tests.support.state.snapshots import load_snapshot, snapshot_of
 
 pytestmark = pytest.mark.guard
 
@@ -132,15 +132,15 @@ def test_a_snapshot_costs_the_same_per_job_in_a_large_table(states):
     per_job = MANY_JOBS / FEW_JOBS
     assert_at_most(
         3.0,
-        lambda: (
-            least(lambda: encode_state(many), 3) / least(lambda: encode_state(few), 9) / per_job
-        ),
+        lambda: least(lambda: snapshot_of(many), 3) / least(lambda: snapshot_of(few), 9) / per_job,
     )
-    large, small = encode_state(many), encode_state(few)
+    large, small = snapshot_of(many), snapshot_of(few)
     assert_at_most(
         3.0,
         lambda: (
-            least(lambda: decode_state(large), 2) / least(lambda: decode_state(small), 9) / per_job
+            least(lambda: load_snapshot(large), 2)
+            / least(lambda: load_snapshot(small), 9)
+            / per_job
         ),
     )
 

@@ -50,12 +50,12 @@ with _instrumented:
     from croncord.state.image import decode_image
     from croncord.state.jobs import PauseJob, PutJob
     from croncord.state.runs.manual import TriggerRun
-    from croncord.state.snapshot import decode_state, encode_state
     from croncord.state.state import ClusterState
     from croncord.text.ansi import line_html
     from croncord.text.files import decode_text
     from croncord.text.parsing import parse_list, parse_pair, parse_pairs, parse_seconds
     from croncord.web.query import parse_search
+    from tests.support.state.snapshots import load_snapshot, snapshot_of, through_snapshot
 
 NOW = datetime(2026, 11, 24, 12, tzinfo=UTC)
 
@@ -71,11 +71,11 @@ class Target(NamedTuple):
 def command(data: bytes) -> None:
     """Read a command and apply it to a state that holds a little of everything."""
     read = decode_command(data)
-    state = decode_state(POPULATED)
+    state = load_snapshot(POPULATED)
     outcome = apply(state, read)
     if outcome.refusal is not None:
-        assert encode_state(state) == POPULATED, "a refused command changed the state"
-    decode_state(encode_state(state))
+        assert snapshot_of(state) == POPULATED, "a refused command changed the state"
+    through_snapshot(state)
 
 
 def entry(data: bytes) -> None:
@@ -185,7 +185,7 @@ def _populated() -> bytes:
     for raw in SEED_COMMANDS:
         outcome = apply(state, decode_command(raw))
         assert outcome.refusal is None, outcome.refusal
-    return encode_state(state)
+    return snapshot_of(state)
 
 
 def _seed_commands() -> tuple[bytes, ...]:
@@ -210,8 +210,7 @@ ICAL = (
 TARGETS = {
     "command": Target(command, BAD, SEED_COMMANDS),
     "entry": Target(entry, BAD, (seal(b"r" * 16, SEED_COMMANDS[1]),)),
-    "state": Target(decode_state, BAD, (POPULATED,)),
-    "image": Target(image, BAD),
+    "image": Target(image, BAD, (POPULATED,)),
     "hello": Target(handshake_hello, (handshake.HandshakeError,), (HELLO,)),
     "message": Target(
         messages.decode,

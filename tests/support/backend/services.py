@@ -1,4 +1,4 @@
-"""`Backend`: the real services over a one-node cluster in memory, with run history and logs on disk."""
+"""`Backend`: the real services over a one-node cluster in memory, with run history and logs on disk.
 
 Nothing plans or runs here: tests move runs on with `launch`, `write` and `finish`, as nodes do.
 """

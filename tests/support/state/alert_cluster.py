@@ -15,8 +15,8 @@ from croncord.state.jobs import PauseJob
 from croncord.state.notifications.channels import PutChannel, SetNotifySettings
 from croncord.state.runs.endings import end_run
 from croncord.state.runs.starting import new_run
-from croncord.state.snapshot import decode_state, encode_state
 from tests.support.builders import NOON, Cluster
+from tests.support.state.snapshots import through_snapshot
 
 
 def after(*names, on="success"):
@@ -82,7 +82,7 @@ class AlertCluster(Cluster):
 
     def restart(self):
         """Continue from a snapshot, under a new leader."""
-        self.state = decode_state(encode_state(self.state))
+        self.state = through_snapshot(self.state)
         self.deadlines = Deadlines()
         self.term += 1
 

@@ -18,8 +18,8 @@ from croncord.state.envelope import request_id_of, seal, unseal
 from croncord.state.image import decode_image
 from croncord.state.jobs import DeleteJob, PutJob
 from croncord.state.requests import REQUESTS_KEPT, AppliedRequests
-from croncord.state.snapshot import decode_state, encode_state
 from croncord.state.state import Outcome
+from tests.support.state.snapshots import through_snapshot
 
 AT = datetime(2026, 1, 1, tzinfo=UTC)
 
@@ -233,7 +233,7 @@ async def test_a_snapshot_replaces_and_never_merges():
     other.apply(2, entry(9))
     other.restore(2, decode_image(applier.capture()()))
     assert set(other.state.jobs) == {"j1"}
-    assert decode_state(encode_state(other.state)).digest() == applier.state.digest()
+    assert through_snapshot(other.state).digest() == applier.state.digest()
 
 
 async def test_a_snapshot_is_of_the_moment_it_was_captured():

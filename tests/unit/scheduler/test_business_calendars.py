@@ -13,8 +13,8 @@ from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import BusinessDays, Misfire
 from croncord.features.calendars.moves import CalendarChange
 from croncord.state.calendars import PutCalendar
-from croncord.state.snapshot import decode_state, encode_state
 from tests.support.builders import Cluster
+from tests.support.state.snapshots import snapshot_of, through_snapshot
 
 HOLIDAYS = BusinessDays(calendars=("holidays",))
 
@@ -75,7 +75,7 @@ def test_month_that_ran_is_not_repeated_after_more_changes_and_a_snapshot():
     bank.close("03-01", "03-02")
     bank.edit(description="unrelated")
     bank.edit(end_at=day("12-31"))
-    bank.state = decode_state(encode_state(bank.state))
+    bank.state = through_snapshot(bank.state)
     bank.close("03-01", "03-02", "03-05")
     bank.go(day("04-30"))
     assert bank.days() == ["03-03", "03-04", "04-04", "04-05"]
@@ -144,9 +144,9 @@ def test_outdated_command_changes_nothing(command, meanwhile):
     bank = Bank("0 9 3B * *")
     late = bank.closing("03-01") if command == "calendar" else bank.saving(dst="once")
     meanwhile(bank)
-    before = encode_state(bank.state)
+    before = snapshot_of(bank.state)
     assert bank.do(late).refusal.code == "behind"
-    assert encode_state(bank.state) == before
+    assert snapshot_of(bank.state) == before
 
 
 @pytest.mark.parametrize("order", [1, -1])

@@ -4,8 +4,8 @@ from croncord.domain.calendars import read_calendar
 from croncord.domain.model import JobSpec, Misfire
 from croncord.state.calendars import DeleteCalendar, PutCalendar
 from croncord.state.jobs import PutJob
-from croncord.state.snapshot import decode_state, encode_state
 from tests.support.builders import NOON, Cluster, at
+from tests.support.state.snapshots import load_snapshot, snapshot_of, through_snapshot
 
 
 def with_calendar(**fields):
@@ -73,12 +73,12 @@ def test_a_job_cannot_name_a_calendar_that_is_not_there():
 
 def test_calendars_survive_a_snapshot():
     cluster = with_calendar()
-    restored = decode_state(encode_state(cluster.state))
+    restored = through_snapshot(cluster.state)
     assert restored.calendars["lunch"] == cluster.state.calendars["lunch"]
     assert restored.digest() == cluster.state.digest()
 
 
 def test_a_snapshot_of_a_version_without_calendars_can_be_read():
-    data = encode_state(Cluster().state)
+    data = snapshot_of(Cluster().state)
     assert b"calendars" not in data
-    assert decode_state(data).calendars == {}
+    assert load_snapshot(data).calendars == {}

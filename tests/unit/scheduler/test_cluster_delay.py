@@ -9,8 +9,8 @@ from croncord.protocol.vitals import RunningScripts
 from croncord.scheduler.deferral import DEFERRED_MAX
 from croncord.scheduler.planner import early_claims
 from croncord.state.runs.results import FinishRuns, RunResult
-from croncord.state.snapshot import decode_state, encode_state
 from tests.support.builders import Cluster, at
+from tests.support.state.snapshots import through_snapshot
 
 EVERY_SECOND = "* * * * * *"
 
@@ -55,7 +55,7 @@ def test_the_result_decides_a_deferred_run(started, finished, reason):
     cluster, first = with_first_run()
     cluster.run_until(at(22))
     assert (skips(cluster), active(cluster)) == ([], [10])
-    cluster.state = decode_state(encode_state(cluster.state))
+    cluster.state = through_snapshot(cluster.state)
     finish(cluster, first, started, finished)
     assert (skips(cluster), active(cluster)) == (([(20, reason)], []) if reason else ([], [20]))
 

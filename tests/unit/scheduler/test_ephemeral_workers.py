@@ -11,8 +11,8 @@ from croncord.state import state as state_module
 from croncord.state.cluster import nodes
 from croncord.state.cluster.nodes import DrainNode, PutNode, RemoveNode
 from croncord.state.failing_jobs import failure_of
-from croncord.state.snapshot import encode_state
 from tests.support.builders import NOON, Cluster, at, node
+from tests.support.state.snapshots import snapshot_of
 
 POOL = Target(every_node=True, labels={"pool": "a"})
 TIMEOUT = 300
@@ -231,5 +231,5 @@ def test_the_state_stops_growing_while_workers_fail_and_vanish(monkeypatch):
         pool.finish(pool.claim_all()[number % 2], RunState.FAILED)
         pool.kill(name)
         pool.shut_down(name)
-        sizes.append(len(encode_state(pool.state)))
+        sizes.append(len(snapshot_of(pool.state)))
     assert sizes[-1] - sizes[19] < 40  # one more digit here and there

@@ -23,8 +23,8 @@ from croncord.state.runs.approvals import DecideApproval
 from croncord.state.runs.backfills import Backfill
 from croncord.state.runs.kills import RequestKill
 from croncord.state.secrets import PutSecret
-from croncord.state.snapshot import decode_state, encode_state
 from tests.support.builders import NOON, Cluster, node, secret
+from tests.support.state.snapshots import through_snapshot
 
 NODES = ("n1", "n2", "n3", "n4")
 JOBS = "abcdef"
@@ -219,7 +219,7 @@ class History(Cluster):
         """A new leader starts from a snapshot, after an outage."""
         self.now += timedelta(seconds=self.pick(1, 70))
         self.since, self.node_waits = {}, NodeWaits()
-        self.state = decode_state(encode_state(self.state))
+        self.state = through_snapshot(self.state)
 
     def play(self):
         actions = (

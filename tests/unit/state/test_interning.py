@@ -3,8 +3,8 @@
 from croncord.domain.model import JobSpec, Limits, Retries
 from croncord.state.commands import decode_command, encode_command
 from croncord.state.jobs import PutJob
-from croncord.state.snapshot import decode_state, encode_state
 from tests.support.builders import Cluster
+from tests.support.state.snapshots import through_snapshot
 
 
 def put(cluster, number, **fields):
@@ -26,7 +26,7 @@ def test_a_restored_job_and_its_newest_version_are_one_and_nothing_else_changes(
     cluster = Cluster()
     put(cluster, 1)
     put(cluster, 1, limits=Limits(processes=9))
-    restored = decode_state(encode_state(cluster.state))
+    restored = through_snapshot(cluster.state)
     assert restored.digest() == cluster.state.digest()
     assert restored.versions["id-1"] == cluster.state.versions["id-1"]
     old, new = restored.versions["id-1"]

@@ -17,8 +17,8 @@ from croncord.features.notifications.weekly_report import not_recovered
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.failing_jobs import failure_of
 from croncord.state.runs.kills import RequestKill
-from croncord.state.snapshot import decode_state, encode_state
 from tests.support.builders import NOON, Cluster, at, node
+from tests.support.state.snapshots import through_snapshot
 
 EVERY_NODE = Target(every_node=True)
 FAILED, SUCCEEDED = RunState.FAILED, RunState.SUCCEEDED
@@ -67,7 +67,7 @@ def test_one_failure_among_500_nodes_decides_also_after_a_restart():
     failed = msgspec.structs.replace(runs[0], state=FAILED)
     for run in (failed, *runs[1:]):
         state.close_run(run)
-    cluster.state = decode_state(encode_state(state))
+    cluster.state = through_snapshot(state)
     assert cluster.state.digest() == state.digest()
     assert failed not in cluster.state.recent["id-job"]
     assert cluster.state.result_of("id-job").worst.id == failed.id
@@ -170,7 +170,7 @@ def test_a_failure_outlasts_any_number_of_skipped_runs():
     finish_all(cluster, ["n1", "n2", "n3"])
     cluster.add_job(paused=True)
     cluster.run_until(at(600))
-    cluster.state = decode_state(encode_state(cluster.state))
+    cluster.state = through_snapshot(cluster.state)
     assert (cluster.state.last_state("id-job"), attention(cluster)) == ("skipped", "failed")
     cluster.now += timedelta(days=1)
     assert attention(cluster) is None

@@ -9,8 +9,8 @@ from croncord.domain.model import Dependency, ForEach, Misfire, Retention, Retri
 from croncord.domain.runs.lifecycle import RunState
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.restoring import FENCE_STEP, RestoreParameters, Restoring
-from croncord.state.snapshot import decode_state, encode_state
 from tests.support.builders import NOON, Cluster, at, node
+from tests.support.state.snapshots import through_snapshot
 
 
 class Disk:
@@ -29,7 +29,7 @@ class Disk:
 
 def restored(cluster, *, minutes=5, history=None, **fields):
     """Return the state after the restore, and the rows that became final."""
-    state = decode_state(encode_state(cluster.state))
+    state = through_snapshot(cluster.state)
     beginning = RestoreParameters(
         at=cluster.now + timedelta(minutes=minutes, seconds=-1),
         backup_at=cluster.now,

@@ -30,8 +30,8 @@ from croncord.state.cluster.settings import SetLabelLimits
 from croncord.state.command import Command, LeaderCommand
 from croncord.state.commands import COMMAND_TYPES, decode_command, encode_command
 from croncord.state.runs.backfills import Backfill
-from croncord.state.snapshot import decode_state, encode_state
 from tests.support.builders import NOON, Cluster, at, node
+from tests.support.state.snapshots import load_snapshot, snapshot_of, through_snapshot
 
 FIRST, LAST = datetime(1, 1, 2, tzinfo=UTC), datetime(9999, 12, 30, tzinfo=UTC)
 INSTANTS = [NOON, at(-60), at(0.001), at(59), at(60), at(61), at(120), at(1e6), FIRST, LAST]
@@ -110,7 +110,7 @@ def lived_in():
 
 
 CLUSTER = lived_in()
-START = encode_state(CLUSTER.state)
+START = snapshot_of(CLUSTER.state)
 RUNS = [run.id for run in (*CLUSTER.open_runs(), *CLUSTER.rows)]
 FUTURE = [run_id(f"id-{name}", at(120)) for name in "abc"]
 COMMANDS = st.one_of(*(struct_of(kind, [*NAMES, *RUNS, *FUTURE], {}) for kind in COMMAND_TYPES))
@@ -166,12 +166,12 @@ BATCH_COMMANDS = st.one_of(
 )
 @given(commands=st.lists(BATCH_COMMANDS, min_size=4, max_size=12))
 def test_no_command_breaks_run_groups_or_waits(commands):
-    apply_all(encode_state(BATCH.state), commands)
+    apply_all(snapshot_of(BATCH.state), commands)
 
 
 def apply_all(start, commands):
     """Apply commands to two replicas, one of which restarts from a snapshot after each."""
-    state, copy = decode_state(start), decode_state(start)
+    state, copy = load_snapshot(start), load_snapshot(start)
     for command in commands:
         try:
             data = encode_command(command)
@@ -184,7 +184,7 @@ def apply_all(start, commands):
             assert not outcome.rows
         state.check()
         assert state.digest() == copy.digest()
-        copy = decode_state(encode_state(copy))
+        copy = through_snapshot(copy)
     assert copy.digest() == state.digest()
 
 

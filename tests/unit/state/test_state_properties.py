@@ -19,9 +19,9 @@ from croncord.state.commands import decode_command, encode_command
 from croncord.state.jobs import DeleteJob, PauseJob
 from croncord.state.runs.backfills import Backfill, CancelBackfill
 from croncord.state.runs.kills import RequestKill
-from croncord.state.snapshot import decode_state, encode_state
 from croncord.state.state import ClusterState
 from tests.support.builders import NOON, Cluster
+from tests.support.state.snapshots import snapshot_of, through_snapshot
 
 NAMES = st.sampled_from(["a", "b", "c"])
 NODES = ["n1", "n2", "n3"]
@@ -179,10 +179,10 @@ class History(RuleBasedStateMachine):
     def every_copy_has_the_same_digest(self):
         digest = self.cluster.state.digest()
         assert self.cluster.copy.digest() == digest
-        restored = decode_state(encode_state(self.cluster.state))
+        restored = through_snapshot(self.cluster.state)
         restored.check()
         assert restored.digest() == digest
-        assert encode_state(restored) == encode_state(self.cluster.state)
+        assert snapshot_of(restored) == snapshot_of(self.cluster.state)
 
     @invariant()
     def an_attempt_is_claimed_at_most_once(self):
@@ -230,7 +230,7 @@ def test_a_copy_from_a_snapshot_goes_on_like_the_original():
     cluster = Replicated()
     cluster.add_job("a", "* * * * *", overlap="allow")
     cluster.run_until(NOON + timedelta(minutes=3))
-    cluster.copy = decode_state(encode_state(cluster.state))
+    cluster.copy = through_snapshot(cluster.state)
     cluster.claim_all()
     cluster.run_until(NOON + timedelta(minutes=6))
     assert cluster.copy.digest() == cluster.state.digest()

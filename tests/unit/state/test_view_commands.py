@@ -4,8 +4,8 @@ from croncord.domain.auth.credentials import User
 from croncord.domain.model import SavedView
 from croncord.state.auth.users import PutUser, RemoveUser
 from croncord.state.saved_views import VIEWS_OF_ONE_MAX, DeleteView, PutView
-from croncord.state.snapshot import decode_state, encode_state
 from tests.support.builders import NOON, Cluster
+from tests.support.state.snapshots import through_snapshot
 
 ADA, BOB = "user:ada", "user:bob"
 
@@ -48,7 +48,7 @@ def test_views_are_in_snapshots_and_go_with_their_owner():
     empty = cluster.state.digest()
     cluster.do(put("a"))
     assert cluster.state.digest() != empty
-    copy = decode_state(encode_state(cluster.state))
+    copy = through_snapshot(cluster.state)
     assert copy.views[ADA] == cluster.state.views[ADA]
     assert copy.digest() == cluster.state.digest()
     cluster.do(RemoveUser(at=NOON, name="ada"))

@@ -7,11 +7,11 @@ from croncord.features.secrets.key_rotation import reseal
 from croncord.features.sources.credentials import stored_remote
 from croncord.features.sources.git import GitError
 from croncord.node.vault import SecretVault
-from croncord.state.snapshot import encode_state
 from croncord.state.sources.commands import PutSource
 from croncord.state.sources.table import SOURCES
 from tests.support.backend.git_source import GitSource
 from tests.support.backend.services import ADMIN
+from tests.support.state.snapshots import snapshot_of
 
 URL = "https://127.0.0.1:1/shop.git"
 PASSWORD = "token-81f3a"
@@ -32,7 +32,7 @@ async def test_credential_is_encrypted_and_kept(backend, shop):
     shown = await shop.set(repository=URL.replace("shop", "moved"), branch="next")
     assert shown.credential == "password"
     assert stored_remote(backend.services.vault, stored(backend)).password == PASSWORD
-    assert PASSWORD not in repr((shown, stored(backend), encode_state(backend.replica.state)))
+    assert PASSWORD not in repr((shown, stored(backend), snapshot_of(backend.replica.state)))
 
 
 @pytest.mark.parametrize("url", ["https://localhost:1/shop.git", "https://127.0.0.1:2/shop.git"])

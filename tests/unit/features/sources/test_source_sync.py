@@ -17,10 +17,10 @@ from croncord.features.sources.sync import SourceSync
 from croncord.service import Caller
 from croncord.service.source_status import source_statuses
 from croncord.state.notifications.channels import SetNotifySettings
-from croncord.state.snapshot import decode_state, encode_state
 from croncord.state.sources.managed_jobs import VERSION_COMMITS
 from tests.support.backend.git_source import GitSource
 from tests.support.backend.services import ADMIN, OPERATOR
+from tests.support.state.snapshots import through_snapshot
 
 BROKEN = 'schedule = "61 * * * *"'
 DAILY = 'schedule = "@daily"'
@@ -37,7 +37,7 @@ async def shop(backend):
     assert (await source.poll()).state == "synced"
     yield source
     state = backend.replica.state
-    assert decode_state(encode_state(state)).digest() == state.digest()
+    assert through_snapshot(state).digest() == state.digest()
 
 
 def names(backend):

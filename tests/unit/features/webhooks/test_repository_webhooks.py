@@ -9,8 +9,8 @@ from urllib.parse import urlencode, urlsplit
 
 import pytest
 
-from croncord.state.snapshot import encode_state
 from tests.support.backend.services import ADMIN
+from tests.support.state.snapshots import snapshot_of
 from tests.support.web.page_client import check_html
 
 ADDRESSES = "/api/v1/jobs/deploy/addresses"
@@ -209,7 +209,7 @@ async def test_secret_is_shown_once_and_not_stored_or_logged(api, sender, caplog
     ((address,),) = state.addresses.values()
     assert repository.secret not in visible
     assert address.repository.salt not in visible
-    assert repository.secret.encode() not in encode_state(state)
+    assert repository.secret.encode() not in snapshot_of(state)
 
 
 @pytest.mark.parametrize("sender", SENDERS)

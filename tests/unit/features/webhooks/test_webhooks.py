@@ -9,8 +9,8 @@ import pytest
 
 from croncord.operations.auth import UserRef, UserUpdate
 from croncord.service.auth.throttle import SHARED_FREE_FAILURES
-from croncord.state.snapshot import encode_state
 from tests.support.backend.services import ADMIN
+from tests.support.state.snapshots import snapshot_of
 from tests.support.waiting import eventually
 
 ADDRESSES = "/api/v1/jobs/deploy/addresses"
@@ -170,7 +170,7 @@ async def test_the_secret_is_in_no_log_and_not_in_the_state(api, caplog):
     assert "/api/v1/start/…" in caplog.text
     assert key not in caplog.text
     assert told["again"].rpartition("/")[2] not in caplog.text
-    assert key.encode() not in encode_state(api.backend.replica.state)
+    assert key.encode() not in snapshot_of(api.backend.replica.state)
 
 
 async def test_the_audit_trail_has_it(api):

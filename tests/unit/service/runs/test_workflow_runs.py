@@ -16,11 +16,11 @@ from croncord.state.cluster.nodes import RemoveNode
 from croncord.state.jobs import PauseJob
 from croncord.state.runs import starting
 from croncord.state.runs.scheduling import Assignment, AssignRuns
-from croncord.state.snapshot import decode_state, encode_state
 from croncord.state.workflows import joins
 from tests.support.backend.planner import planned_office
 from tests.support.backend.services import ADMIN, OPERATOR
 from tests.support.builders import NOON
+from tests.support.state.snapshots import through_snapshot
 
 EVERY_NODE = {"every_node": True}
 DRY_RUN = [{"name": "DRY_RUN", "kind": "boolean", "default": False}]
@@ -149,7 +149,7 @@ async def test_a_node_that_restored_a_snapshot_skips_queued_steps_in_the_same_or
     await backend.finish(first.id, node=first.node)
     now, assignment = backend.clock.now(), Assignment(run_id=second.id, attempt=1, node="n2")
     await backend.do(AssignRuns(at=now, term=backend.state.term, assignments=(assignment,)))
-    restored = decode_state(encode_state(backend.state))
+    restored = through_snapshot(backend.state)
     pause = PauseJob(at=now, job_id=first.job_id, paused=True)
     await backend.do(pause)
     apply(restored, pause)

@@ -29,10 +29,11 @@ from croncord.state.command import Command
 from croncord.state.commands import AnyCommand
 from croncord.state.jobs import PutJob
 from croncord.state.saved_views import PutView
-from croncord.state.snapshot import StateCopy, decode_state, encode_state
+from croncord.state.snapshot import StateCopy
 from tests.recording.formats_of_release import formats
 from tests.support.builders import NOON, Cluster, node
 from tests.support.raft_endpoints import SECRET, End, turn_until
+from tests.support.state.snapshots import through_snapshot
 
 OLD, NEW = "0.1.0", "0.2.0"
 
@@ -188,7 +189,7 @@ def test_holding_the_level_is_agreed_on_with_commands_that_every_release_knows()
     hold = hold_level(NOON, "user:ada")
     assert isinstance(hold, PutView)
     cluster.do(hold)
-    assert held_by(decode_state(encode_state(cluster.state))) == "user:ada"
+    assert held_by(through_snapshot(cluster.state)) == "user:ada"
     assert next_level(cluster.state) == 1
     assert raise_to(cluster, 2).refusal.code == "conflict"
     release = release_level(NOON, "user:ada")
@@ -225,7 +226,7 @@ def test_what_is_as_usual_is_left_out_however_it_came_so_that_digests_agree():
     for spec in (written_out, JobSpec(name="a", script="x")):
         cluster = Cluster()
         cluster.do(PutJob(at=NOON, job_id="j", spec=spec, next_due=None))
-        digests |= {cluster.state.digest(), decode_state(encode_state(cluster.state)).digest()}
+        digests |= {cluster.state.digest(), through_snapshot(cluster.state).digest()}
     assert len(digests) == 1
 
 

@@ -13,9 +13,9 @@ from croncord.state.notifications import alerts
 from croncord.state.notifications.channels import DeleteChannel, PutChannel, SetNotifySettings
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries, SendTest
 from croncord.state.notifications.timed_alerts import RaiseAlarms
-from croncord.state.snapshot import decode_state, encode_state
 from croncord.state.state import ClusterState
 from tests.support.builders import NOON, Cluster, at
+from tests.support.state.snapshots import load_snapshot, snapshot_of, through_snapshot
 
 
 def cluster_with(*channels, **settings):
@@ -278,7 +278,7 @@ def test_all_of_it_is_in_the_digest_and_survives_a_snapshot():
     record(cluster, waiting(cluster)[0])
     digests.add(cluster.state.digest())
     assert len(digests) == 4
-    restored = decode_state(encode_state(cluster.state))
+    restored = through_snapshot(cluster.state)
     restored.check()
     assert restored.digest() == cluster.state.digest()
     assert restored.notify_rule.channels == ("ops",)
@@ -287,10 +287,10 @@ def test_all_of_it_is_in_the_digest_and_survives_a_snapshot():
 
 
 def test_a_snapshot_from_before_notifications_loads():
-    data = encode_state(ClusterState())
+    data = snapshot_of(ClusterState())
     for name in (b"channels", b"notify_settings", b"watches", b"deliveries", b"delivered"):
         assert name not in data
-    assert decode_state(data).notify_rule == NotifySettings()
+    assert load_snapshot(data).notify_rule == NotifySettings()
 
 
 def test_a_cluster_that_begins_with_a_backup_tells_no_old_news_and_silence_counts_anew():

@@ -19,9 +19,9 @@ from croncord.state.outcomes import decode_outcome, encode_outcome
 from croncord.state.plans import staging
 from croncord.state.plans.batch import ApplyJobs, JobBatch
 from croncord.state.plans.staging import STAGED, StagePart
-from croncord.state.snapshot import decode_state, encode_state
 from tests.support.builders import NOON, Cluster, at
 from tests.support.state.job_batches import apply_jobs, spec
+from tests.support.state.snapshots import through_snapshot
 
 NAMES, IDS = "abcdefgh", "12345"
 EVERY_SECOND = "* * * * * *"
@@ -53,7 +53,7 @@ def compare_with_sequence(seed):
         if rng.random() < 0.9:
             cluster.decide()
         steps = [random_step(rng, cluster, it) for it in rng.sample(IDS, rng.randint(1, 4))]
-        before, expected = cluster.state.digest(), decode_state(encode_state(cluster.state))
+        before, expected = cluster.state.digest(), through_snapshot(cluster.state)
         singles = [apply(expected, it) for it in steps]
         outcome = cluster.do(apply_jobs(cluster.state, cluster.now, steps))
         assert bool(outcome.refusal) == any(it.refusal for it in singles), seed
@@ -122,7 +122,7 @@ def test_staged_parts_survive_a_snapshot_and_take_effect_with_the_last():
     last = replace(whole, batch=replace(whole.batch, part_ids=("p",), data=data[-9:]))
     assert cluster.do(last).refusal.code == "busy"
     cluster.do(StagePart(at=NOON, part_id="p", data=data[:-9]))
-    cluster.state = decode_state(encode_state(cluster.state))
+    cluster.state = through_snapshot(cluster.state)
     assert not cluster.state.jobs
     stored = decode_outcome(encode_outcome(cluster.do(last)), type(last))
     assert stored.value == {"created": 2, "updated": 0, "deleted": 0}

@@ -14,9 +14,9 @@ from croncord.state.runs.backfills import Backfill
 from croncord.state.runs.kills import RequestKill
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.runs.scheduling import Assignment, AssignRuns
-from croncord.state.snapshot import decode_state, encode_state
 from croncord.state.webhooks import PutJobAddress
 from tests.support.builders import Cluster, at, node
+from tests.support.state.snapshots import through_snapshot
 
 
 def waiting(**fields):
@@ -194,6 +194,6 @@ def test_a_padded_value_cannot_hide_or_imitate_another_in_the_notification():
 
 def test_it_waits_on_in_a_snapshot():
     cluster, run = waiting()
-    restored = decode_state(encode_state(cluster.state))
+    restored = through_snapshot(cluster.state)
     assert restored.open_runs[run.id].awaits_approval
     assert restored.digest() == cluster.state.digest()

@@ -10,8 +10,8 @@ from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.commands import decode_command, encode_command
 from croncord.state.runs.logs import CloseLogs, LogClosure
 from croncord.state.runs.results import ConcludeRuns, Conclusion
-from croncord.state.snapshot import decode_state, encode_state
 from tests.support.builders import NOON, Cluster, at
+from tests.support.state.snapshots import load_snapshot, snapshot_of, through_snapshot
 
 FOUND = LogInfo(bytes=10, lines=1, sha256="a" * 64, recovered="quorum")
 MORE = LogInfo(bytes=20, lines=2, sha256="b" * 64)
@@ -107,12 +107,12 @@ def test_what_waits_to_be_closed_survives_a_snapshot_and_old_snapshots_still_loa
     cluster, run = lost(delivery="at_least_once")
     cluster.decide()
     cluster.finish(cluster.claim_all()[0])
-    restored = decode_state(encode_state(cluster.state))
+    restored = through_snapshot(cluster.state)
     assert restored.digest() == cluster.state.digest()
     assert [found.id for found, _, _ in restored.unclosed_outputs()] == [run.id]
-    without = encode_state(Cluster(now=NOON).state)
+    without = snapshot_of(Cluster(now=NOON).state)
     assert b"unclosed" not in without
-    assert not decode_state(without).unclosed
+    assert not load_snapshot(without).unclosed
 
 
 def test_a_lost_attempt_does_not_have_the_output_and_files_of_the_one_before():

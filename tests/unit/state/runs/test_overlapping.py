@@ -13,8 +13,8 @@ from croncord.state.runs.scheduling import (
     Decision,
     JobDecisions,
 )
-from croncord.state.snapshot import decode_state, encode_state
 from tests.support.builders import NOON, Cluster, at
+from tests.support.state.snapshots import through_snapshot
 
 
 def assign(cluster, run, node):
@@ -77,7 +77,7 @@ def test_a_node_that_began_with_a_snapshot_names_the_same_run_as_the_others():
     assert assign(cluster, second, "n2")
     assert assign(cluster, first, "n3")
     job = cluster.add_job(overlap="skip")
-    copy = decode_state(encode_state(cluster.state))
+    copy = through_snapshot(cluster.state)
     decided = decided_for(job, "n1")
     for state in (cluster.state, copy):
         apply(state, decided)

@@ -15,9 +15,9 @@ from croncord.operations import failures as ops
 from croncord.operations.runs import RunKill
 from croncord.service import Caller
 from croncord.state.runs.results import ConcludeRuns, Conclusion
-from croncord.state.snapshot import decode_state, encode_state
 from tests.support.backend.services import ADMIN, Backend, fast_directory
 from tests.support.manual_clock import ManualClock
+from tests.support.state.snapshots import through_snapshot
 from tests.support.web.page_client import check_html
 from tests.unit.web.pages.test_overview_page import card
 
@@ -232,7 +232,7 @@ async def test_an_acknowledgment_does_not_hide_later_dropped_runs(backend):
 async def test_a_snapshot_keeps_acknowledgments(backend):
     await fail(backend, "crm")
     await acknowledge(backend, "crm")
-    restored = decode_state(encode_state(backend.replica.state))
+    restored = through_snapshot(backend.replica.state)
     assert len(restored.acknowledgments) == 1
     assert restored.digest() == backend.replica.state.digest()
 

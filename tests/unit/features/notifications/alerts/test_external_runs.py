@@ -12,10 +12,10 @@ from croncord.domain.runs.external import DEFAULT_TIMEOUT_SECONDS, RUNS_MAX
 from croncord.features.notifications.alerts.external_runs import ping_url_checks
 from croncord.state.heartbeats import CheckExternalRuns, RecordPing, ReportRun
 from croncord.state.jobs import DeleteJob
-from croncord.state.snapshot import decode_state, encode_state
 from croncord.state.webhooks import PutJobAddress, WithdrawJobAddress
 from tests.support.builders import NOON
 from tests.support.state.notifier_cluster import open_harness
+from tests.support.state.snapshots import through_snapshot
 
 JOB, URL = "id-dump", "url-1"
 
@@ -85,7 +85,7 @@ async def test_a_repeated_check_changes_nothing(harness):
     command = await check_after(harness, 6)
     digest = harness.state.digest()
     await harness.do(command)
-    assert harness.state.digest() == digest == decode_state(encode_state(harness.state)).digest()
+    assert harness.state.digest() == digest == through_snapshot(harness.state).digest()
     assert [it.must_end_by for it in notices(harness)] == [None, NOON + timedelta(seconds=5)]
 
 
