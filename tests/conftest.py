@@ -8,7 +8,9 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
-LONG_KINDS = {"cluster", "browser", "hostile"}
+from tests.support.nodes import fork_server
+
+pytest_plugins = ["tests.scheduling"]
 
 # Container images often tell Python to write no bytecode. The tests start hundreds of processes, and
 # each would compile the whole package: bytecode is kept then, but in the virtual environment.
@@ -55,12 +57,8 @@ def pytest_cmdline_main(config):
         config.option.numprocesses = "logical"
 
 
-def pytest_collection_modifyitems(items):
-    """Put the files with real nodes and browsers first, so that no core ends the run alone with one."""
-    long_files = {
-        item.path for item in items if LONG_KINDS & {it.name for it in item.iter_markers()}
-    }
-    items.sort(key=lambda item: item.path not in long_files)
+def pytest_sessionstart():
+    fork_server.enable()
 
 
 @pytest.hookimpl(wrapper=True)

@@ -2,14 +2,12 @@
 
 import os
 import shutil
-import subprocess
-import sys
 from datetime import UTC, datetime, timedelta
 
 import pytest
 
 from tests.support.nodes.fake_clocks import ClockFleet, needs_faketime
-from tests.support.nodes.fleet import TOKEN, wait_for
+from tests.support.nodes.fleet import TOKEN, run_cli, wait_for
 
 pytestmark = pytest.mark.cluster
 
@@ -19,8 +17,7 @@ DAYS = 25
 
 def croncord(node, *words):
     environment = os.environ | {"CRONCORD_URL": node.url, "CRONCORD_TOKEN": TOKEN}
-    command = [sys.executable, "-m", "croncord", *words]
-    return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+    return run_cli(*words, env=environment)
 
 
 def failing_checks(node, name):

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from tests.support.nodes.fleet import TOKEN, Fleet
+from tests.support.nodes.fleet import TOKEN, Fleet, run_cli
 from tests.support.releases import releases
 
 pytestmark = pytest.mark.cluster
@@ -42,8 +42,7 @@ def test_the_current_cli_works_with_a_node_of_release_0_3(tmp_path):
     jobs.write_text('[[jobs]]\nname = "backup"\nscript = "echo done"\ntimeout = "10m"\n')
 
     def croncord(*words):
-        command = [sys.executable, "-m", "croncord", "--url", node.url, "--token", TOKEN, *words]
-        return subprocess.run(command, capture_output=True, text=True, check=False)
+        return run_cli("--url", node.url, "--token", TOKEN, *words)
 
     with fleet:
         assert "not atomic" in croncord("job", "apply", "-f", jobs).stderr

@@ -2,12 +2,10 @@
 
 import re
 import signal
-import subprocess
-import sys
 
 import pytest
 
-from tests.support.nodes.fleet import HANG_SECONDS, TOKEN, Fleet, free_ports, wait_for
+from tests.support.nodes.fleet import TOKEN, Fleet, free_ports, run_cli, wait_for
 from tests.support.nodes.raft_links import Links
 from tests.support.nodes.tuned_nodes import STEADY, tuned
 
@@ -16,10 +14,7 @@ pytestmark = pytest.mark.cluster
 
 def croncord(node, *words):
     """Ask one node; returns the exit status and what was printed."""
-    command = [sys.executable, "-m", "croncord", "--url", node.url, "--token", TOKEN, *words]
-    done = subprocess.run(
-        command, capture_output=True, text=True, timeout=HANG_SECONDS, check=False
-    )
+    done = run_cli("--url", node.url, "--token", TOKEN, *words)
     return done.returncode, done.stdout
 
 

@@ -2,13 +2,11 @@
 
 import json
 import os
-import subprocess
-import sys
 from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from tests.support.nodes.fleet import Fleet, wait_for
+from tests.support.nodes.fleet import Fleet, run_cli, wait_for
 from tests.support.script_probes import Gate
 from tests.support.servers.notification_sinks import http_sink
 
@@ -26,10 +24,7 @@ class User:
     def cli(self, line, *, status=0):
         token = self.fleet.token_file.read_text().strip()
         environment = os.environ | {"CRONCORD_URL": self.node.url, "CRONCORD_TOKEN": token}
-        command = [sys.executable, "-m", "croncord", *line.split()]
-        ended = subprocess.run(
-            command, env=environment, capture_output=True, text=True, check=False
-        )
+        ended = run_cli(*line.split(), env=environment)
         assert ended.returncode == status, ended.stdout + ended.stderr
         return ended.stdout
 

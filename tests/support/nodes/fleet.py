@@ -21,6 +21,7 @@ from typing import Self
 import psutil
 
 from croncord.node.process.cgroup_root import remove_home
+from tests.support.nodes import fork_server
 from tests.support.releases import Release
 
 TOKEN = "fleet-token-0123456789"
@@ -89,7 +90,7 @@ class FleetNode:
         fleet.created.append(self)
 
     def start(self, *, environment: dict[str, str] | None = None) -> None:
-        command = [*self.inside, sys.executable, *self.PROGRAM, "serve", *self._arguments]
+        command = [*self.PROGRAM, "serve", *self._arguments]
         command += ["--name", self.name, "--data-dir", str(self.data_dir)]
         command += ["--http", self.url.rpartition("/")[2], "--raft", self.raft]
         command += ["--bootstrap-token-file", str(self.fleet.token_file)]
@@ -98,9 +99,11 @@ class FleetNode:
             place = self.release.source
             environment = self.release.environment(environment)
         with self.log.open("ab") as log:
-            self.process = subprocess.Popen(
-                command, stdout=log, stderr=log, env=environment, cwd=place
-            )
+            options = {"stdout": log, "stderr": log, "env": environment, "cwd": place}
+            if self.inside:
+                self.process = subprocess.Popen([*self.inside, sys.executable, *command], **options)
+            else:
+                self.process = fork_server.start(command, **options)
 
     def kill(self) -> None:
         """Pull the plug on the daemon: SIGKILL, no goodbye."""
@@ -338,16 +341,23 @@ class Fleet:
 
 
 def wait_for(check, seconds: float = HANG_SECONDS, what: str = "a condition"):
-    """Return the first true value of `check`, asked every 50 ms; fail after `seconds`.
+    """Return the first true value of `check`; fail after `seconds`.
 
     A node that is too busy to answer, or just starting, is asked again.
     """
-    deadline, silence = time.monotonic() + seconds, None
+    began, silence = time.monotonic(), None
     while True:
         try:
             if found := check():
                 return found
         except OSError as error:
             silence = error
-        assert time.monotonic() < deadline, f"waited {seconds} s for {what} ({silence=})"
-        time.sleep(POLL_SECONDS)
+        waited = time.monotonic() - began
+        assert waited < seconds, f"waited {seconds} s for {what} ({silence=})"
+        # Each check costs a node CPU time, so a long wait asks less often.
+        time.sleep(min(max(POLL_SECONDS, waited / 10), 4 * POLL_SECONDS))
+
+
+def run_cli(*words, **options) -> subprocess.CompletedProcess:
+    """Run `croncord` in a process of its own. The options are `env`, `cwd` and the text `stdin`."""
+    return fork_server.run(["-m", "croncord", *words], timeout=HANG_SECONDS, **options)

@@ -3,10 +3,17 @@
 import os
 import shutil
 import subprocess
-import sys
 from pathlib import Path
 
-from tests.support.nodes.fleet import HANG_SECONDS, TOKEN, Fleet, FleetNode, free_ports, wait_for
+from tests.support.nodes.fleet import (
+    HANG_SECONDS,
+    TOKEN,
+    Fleet,
+    FleetNode,
+    free_ports,
+    run_cli,
+    wait_for,
+)
 
 
 class GrowingFleet(Fleet):
@@ -78,15 +85,7 @@ class GrowingFleet(Fleet):
             "CRONCORD_URL": ",".join(node.url for node in self.alive()),
             "CRONCORD_TOKEN": TOKEN,
         }
-        return subprocess.run(
-            [sys.executable, "-m", "croncord", *words],
-            env=environment,
-            input=answer,
-            capture_output=True,
-            text=True,
-            timeout=HANG_SECONDS,
-            check=False,
-        )
+        return run_cli(*words, env=environment, stdin=answer)
 
 
 def start_in_vain(node: FleetNode, status: int = 78) -> str:

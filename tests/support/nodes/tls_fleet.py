@@ -2,27 +2,19 @@
 
 import os
 import subprocess
-import sys
 import urllib.error
 import urllib.request
 from pathlib import Path
 
 import pytest
 
-from tests.support.nodes.fleet import HANG_SECONDS, TOKEN, Answer, Fleet
+from tests.support.nodes.fleet import HANG_SECONDS, TOKEN, Answer, Fleet, run_cli
 
 
 def croncord(*arguments, **environment):
     """Run the command line as a user would; returns the ended process."""
     clean = {k: v for k, v in os.environ.items() if not k.startswith("CRONCORD_")}
-    return subprocess.run(
-        [sys.executable, "-m", "croncord", *map(str, arguments)],
-        capture_output=True,
-        text=True,
-        timeout=HANG_SECONDS,
-        check=False,
-        env=clean | environment,
-    )
+    return run_cli(*arguments, env=clean | environment)
 
 
 def init_tls(directory: Path, *arguments) -> None:
