@@ -75,8 +75,8 @@ def busy_jobs(rng: random.Random, nodes: tuple[str, ...]) -> list[BatchJob]:
 
 def _rollout(rng: random.Random) -> dict[str, Any]:
     paces = (
-        Pace(rng.choice([0, 0, 1, 2]), rng.choice([1, 2, 2, "50%"]), rng.choice([0, 3]))
-        for _ in range(2)
+        Pace(rng.choice([0, 0, 1, 2]), rng.choice([smallest, 2, 2, "50%"]), rng.choice([0, 3]))
+        for smallest in ("10%", 1)  # the percentage rounds down to zero
     )
     return {"paces": tuple(paces), "max_failures": rng.choice([None, 0, 1, "40%"])}
 

@@ -102,7 +102,7 @@ class PlannerBackend(Backend):
 
 
 @asynccontextmanager
-async def planned_office():
+async def planner_backend():
     with fast_directory() as path:
         backend = await PlannerBackend.open(path, clock=ManualClock(NOON), nodes=("n1", "n2", "n3"))
         try:

@@ -5,6 +5,7 @@ import json
 import pytest
 
 from croncord.cli.runs.workflows import _outcome_of_older_server
+from croncord.client import waiting
 from croncord.client.typed import Reply
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.operations.runs import FlowView
@@ -71,6 +72,35 @@ def test_wait_fails_and_names_the_node_that_failed(run_with, monkeypatch, server
     assert status == 1
     assert out.startswith("rollout failed on 1 of 2 nodes.\n  n2: failed, run ")
     assert run_with("job run rollout --wait")[:2] == (0, "rollout succeeded on 2 of 2 nodes.\n")
+
+
+@pytest.mark.usefixtures("rollout")
+@pytest.mark.parametrize("server", ["current", "0.3"])
+def test_wait_continues_while_the_next_node_has_not_started(croncord, node, monkeypatch, server):
+    if server == "0.3":
+        monkeypatch.setattr("croncord.web.api.runs.with_outcome", lambda run, _group: run)
+    seen, outcome_of = [], waiting.outcome_of
+
+    async def recording(client, run):
+        outcome = await outcome_of(client, run)
+        seen.append(outcome.state)
+        return outcome
+
+    async def pause_between_nodes(backend):
+        active = backend.replica.state.open_runs
+        await eventually(lambda: active)
+        first = min(active.values(), key=lambda run: run.shard_index)
+        await backend.launch(first.id, node=first.target)
+        await backend.finish(first.id, node=first.target)
+        await eventually(lambda: seen)
+        await play(backend, "n2")
+
+    monkeypatch.setattr(waiting, "outcome_of", recording)
+    playing = node.start(pause_between_nodes(node.backend))
+    status, out, _ = croncord("job", "run", "rollout", "--wait")
+    playing.result(HANG_SECONDS)
+    assert (seen[0], seen[-1]) == ("pending", "failed")
+    assert (status, out.splitlines()[0]) == (1, "rollout failed on 1 of 2 nodes.")
 
 
 @pytest.mark.usefixtures("rollout")

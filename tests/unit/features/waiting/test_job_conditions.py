@@ -18,7 +18,7 @@ from croncord.service.runs.overdue import stranded_runs
 from croncord.state.cluster.feature_level import NeedsUpgrade
 from croncord.state.restoring import RestoreParameters, Restoring
 from croncord.state.waiting import date_results, progress
-from tests.support.backend.planner import planned_office
+from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN, OPERATOR
 from tests.support.builders import NOON
 
@@ -31,7 +31,7 @@ TEAM = Caller(
 
 @pytest.fixture
 async def backend():
-    async with planned_office() as it:
+    async with planner_backend() as it:
         yield it
 
 
@@ -97,6 +97,29 @@ async def test_an_hourly_job_counts_after_its_last_run_of_the_date(backend):
     assert states(backend) == ["waiting"]
     await rerun(backend, last)
     assert states(backend) == ["running"]
+
+
+async def test_run_scheduled_at_midnight_belongs_to_the_next_date(backend):
+    await jobs(backend, {"schedule": "0 0 * * *"})
+    await finish(backend, "load")
+    await backend.start("report")
+    assert states(backend) == ["running"]
+
+
+@pytest.mark.parametrize(
+    ("load", "report", "state"),
+    [
+        # 23:00 in New York is 04:00 UTC: after the report's date, but within the load's.
+        ({"schedule": "0 23 * * *", "timezone": "America/New_York"}, {}, "waiting"),
+        # 01:00 UTC is within the report's date in New York, but after the load's.
+        ({"schedule": "0 1 * * *"}, {"timezone": "America/New_York"}, "running"),
+    ],
+)
+async def test_the_date_ends_in_the_time_zone_of_the_awaited_job(backend, load, report, state):
+    await jobs(backend, load, **report)
+    await finish(backend, "load")
+    await backend.start("report")
+    assert states(backend) == [state]
 
 
 async def test_removing_the_remaining_scheduled_time_meets_the_condition(backend):

@@ -17,14 +17,14 @@ from croncord.state.runs.claims import Claim
 from croncord.state.runs.reconnecting import ReconnectRuns
 from croncord.state.runs.results import ConcludeRuns, Conclusion
 from croncord.state.runs.scheduling import Assignment, AssignRuns
-from tests.support.backend.planner import planned_office
+from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
 from tests.support.builders import NOON
 
 
 @pytest.fixture
 async def backend():
-    async with planned_office() as opened:
+    async with planner_backend() as opened:
         yield opened
 
 
@@ -457,3 +457,11 @@ async def test_group_actions_need_permission_to_run_the_job(backend, role, tag, 
     await end(backend, "a", "failed")
     with pytest.raises(error):
         await backend.services.reruns.resume(caller, first)
+
+
+async def test_percentage_that_rounds_down_to_zero_runs_one_at_a_time(backend):
+    await begin(backend, {"batch": "10%"})
+    for item in "abcde":
+        assert running(backend) == item
+        await end(backend, item)
+    assert states(backend, "roll") == ["succeeded"] * 5
