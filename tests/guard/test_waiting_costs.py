@@ -7,7 +7,7 @@ from datetime import timedelta
 import pytest
 
 from croncord.features.backfills.service import BackfillService
-from tests.support.backend.planner import planned_office
+from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
 from tests.support.builders import NOON
 
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.guard
 
 async def calls_per_run(waiting: int) -> list[int]:
     """Count the calls for an unrelated run, and for a failed run of the awaited job."""
-    async with planned_office() as backend:
+    async with planner_backend() as backend:
         backend.state.check = lambda: None
         await backend.job("load")
         await backend.job("other")

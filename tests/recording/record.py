@@ -30,6 +30,8 @@ def main() -> None:
     shutil.rmtree(release.data, ignore_errors=True)
     release.data.mkdir(parents=True)
     release.python(HERE / "journals_of_release.py", release.data, release.level)
+    for path in release.data.glob("*.xz"):  # smaller, for the repository
+        path.write_bytes(lzma.compress(lzma.decompress(path.read_bytes())))
     surface = json.loads(release.python(HERE / "surface_of_release.py"))
     with tempfile.TemporaryDirectory() as work:
         surface |= record(release, Path(work), release.data)

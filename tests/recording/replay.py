@@ -38,8 +38,8 @@ _rows = msgspec.msgpack.Decoder(tuple[Run, ...])
 
 
 def write_journals(path: Path, journals: Iterable[Journal]) -> None:
-    """Write named journals to a file."""
-    path.write_bytes(lzma.compress(msgspec.msgpack.encode([*journals])))
+    """Write named journals to a file, with the fastest compression."""
+    path.write_bytes(lzma.compress(msgspec.msgpack.encode([*journals]), preset=0))
 
 
 def read_journals(path: Path) -> dict[str, list[Step]]:

@@ -2,6 +2,8 @@
 
 from datetime import UTC, datetime, timedelta
 
+from msgspec.structs import replace
+
 from croncord.domain.auth.credentials import Secret
 from croncord.domain.feature_level import LEVEL
 from croncord.domain.jobs.timetable import Timetable
@@ -176,12 +178,16 @@ class Cluster:
 
     def run_until(self, moment: datetime) -> None:
         """Let time pass, deciding whenever the planner asks to."""
+        limits = self.limits
         while True:
+            # An idle planner asks every second. Far from the end, that only repeats the same answer.
+            idle_seconds = max(limits.idle_seconds, (moment - self.now).total_seconds() // 300)
+            self.limits = replace(limits, idle_seconds=idle_seconds)
             wake_at = self.decide().wake_at
             if wake_at >= moment:
                 break
             self.now = max(self.now + timedelta(milliseconds=1), wake_at)
-        self.now = moment
+        self.now, self.limits = moment, limits
         self.decide()
 
     def be_ahead(self, seconds: float, *, lasts_seconds: float = 10) -> None:

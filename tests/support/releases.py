@@ -9,6 +9,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+import pytest
+
 from tests import ROOT
 
 DATA = ROOT / "tests" / "data" / "releases"
@@ -37,7 +39,7 @@ class Release:
 
     @property
     def source(self) -> Path:
-        """Its whole tree, taken out of the history the first time."""
+        """Its whole tree, taken out of the history the first time. Skips the test in a shallow clone."""
         place = _UNPACKED / self.commit
         if not place.exists():
             _unpack(self.commit, place)
@@ -71,12 +73,11 @@ def releases() -> list[Release]:
 
 
 def _unpack(commit: str, place: Path) -> None:
+    known = ["git", "cat-file", "-e", commit]
+    if subprocess.run(known, cwd=ROOT, capture_output=True, check=False).returncode:
+        pytest.skip("needs the whole git history: git fetch --unshallow")
     archive = subprocess.run(
-        ["git", "archive", "--format=tar", commit], cwd=ROOT, capture_output=True, check=False
-    )
-    assert archive.returncode == 0, (
-        f"The release {commit} cannot be taken from this repository: {archive.stderr.decode()}"
-        "Tests with earlier releases need the whole history: git fetch --unshallow"
+        ["git", "archive", commit], cwd=ROOT, stdout=subprocess.PIPE, check=True
     )
     place.parent.mkdir(exist_ok=True)
     aside = Path(tempfile.mkdtemp(dir=place.parent))

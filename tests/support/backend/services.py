@@ -133,6 +133,10 @@ class Backend:
         replica = replica or SoloReplica("n1")
         await replica.start()
         ledger = await RunHistoryStore.start(path / "ledger")
+        (path / "logs").mkdir(mode=0o700, parents=True, exist_ok=True)
+        (path / "logs" / "reserve").touch(
+            mode=0o600
+        )  # or each test writes a megabyte of random bytes
         logs = await LogStore.start(path / "logs", node="n1")
         replica.subscribe(lambda _index, _command, outcome: ledger.put(outcome.rows))
         audit = await AuditLog.start(path / "audit")

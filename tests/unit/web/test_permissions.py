@@ -8,6 +8,7 @@ import asyncio
 import contextlib
 import json
 import re
+from itertools import product
 
 import pytest
 
@@ -44,13 +45,22 @@ def call_of(endpoint):
     return f"{endpoint.method} {endpoint.path}"
 
 
-CASES = [
-    pytest.param(caller, endpoint, tag, id=f"{caller}: {call_of(endpoint)} {tag}")
-    for caller, (grants, _role, _scopes) in CALLERS.items()
-    for endpoint in ENDPOINTS
-    if call_of(endpoint) in ROW_OF
-    for tag in (("team-a", "team-b") if grants and is_by_job(call_of(endpoint)) else ("team-a",))
-]
+def cases():
+    """Yield callers that can share a server: those that are refused or only read change nothing."""
+    for endpoint, tag in product(ENDPOINTS, ("team-a", "team-b")):
+        call = call_of(endpoint)
+        if call not in ROW_OF:
+            continue
+        sharing = []
+        for caller, (grants, _role, _scopes) in CALLERS.items():
+            if tag == "team-b" and not (grants and is_by_job(call)):
+                continue
+            if endpoint.method != "GET" and answer(caller, call, tag) == "done":
+                yield pytest.param([caller], endpoint, tag, id=f"{caller}: {call} {tag}")
+            else:
+                sharing.append(caller)
+        if sharing:
+            yield pytest.param(sharing, endpoint, tag, id=f"no change: {call} {tag}")
 
 
 def test_every_call_has_a_line_in_the_table():
@@ -86,22 +96,28 @@ async def send(api, role, endpoint, path, tag=""):
     return answer.status, works, body
 
 
-@pytest.mark.parametrize(("caller", "endpoint", "tag"), CASES)
-async def test_a_caller_reaches_what_role_grants_and_scopes_say(api, caller, endpoint, tag):
-    await introduce(api, caller)
+@pytest.mark.parametrize(("callers", "endpoint", "tag"), [*cases()])
+async def test_a_caller_reaches_what_role_grants_and_scopes_say(api, callers, endpoint, tag):
+    for caller in callers:
+        await introduce(api, caller)
     path = (await address(api, endpoint)).replace("/versions/1", "/versions/2")
     await api.backend.services.jobs.patch(await admin(api), "backup", {"tags": [tag]})
+    for caller in callers:
+        await check_access(api, caller, endpoint, path, tag)
+
+
+async def check_access(api, caller, endpoint, path, tag):
     wanted = answer(caller, call_of(endpoint), tag)
     before = api.backend.replica.state.digest()
     status, works, body = await send(api, caller, endpoint, path, tag)
     if wanted == "done":
-        assert status == works, (status, body)
+        assert status == works, (caller, status, body)
         return
     if wanted == "hidden" and endpoint.method == "PUT" and endpoint.path == "/api/v1/jobs/{job}":
-        assert status == 403  # it would be made anew, with a tag that is another team's
+        assert status == 403, caller  # it would be made anew, with a tag that is another team's
     else:
-        assert status == {"refused": 403, "hidden": 404}[wanted], body
-    assert api.backend.replica.state.digest() == before
+        assert status == {"refused": 403, "hidden": 404}[wanted], (caller, body)
+    assert api.backend.replica.state.digest() == before, caller
 
 
 async def admin(api):

@@ -8,7 +8,7 @@ from croncord.domain.model import JobSpec
 from croncord.domain.runs.business_date import business_date, day_start
 from croncord.errors import Conflict, Invalid
 from croncord.features.backfills.service import BackfillService
-from tests.support.backend.planner import planned_office
+from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
 from tests.support.builders import NOON
 
@@ -17,7 +17,7 @@ TODAY, DAY = NOON.date(), timedelta(days=1)
 
 @pytest.fixture
 async def backend():
-    async with planned_office() as it:
+    async with planner_backend() as it:
         yield it
 
 

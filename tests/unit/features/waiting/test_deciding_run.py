@@ -12,7 +12,7 @@ from croncord.features.backfills.service import BackfillService
 from croncord.features.waiting.history import ResultSearch
 from croncord.logs.history.run_sync import RunHistorySync
 from croncord.operations.runs import RunKill
-from tests.support.backend.planner import planned_office
+from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
 from tests.support.builders import NOON
 
@@ -22,7 +22,7 @@ WAIT = {"wait_for": [{"job": "load"}]}
 
 @pytest.fixture
 async def backend():
-    async with planned_office() as it:
+    async with planner_backend() as it:
         yield it
 
 

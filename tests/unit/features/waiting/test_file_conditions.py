@@ -16,7 +16,7 @@ from croncord.service.cluster.worker_permissions import own_command
 from croncord.service.runs.file_status import file_status
 from croncord.state.waiting import file_conditions
 from croncord.state.waiting.file_conditions import USED_FILES, Finding, ReportFiles
-from tests.support.backend.planner import planned_office
+from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
 from tests.support.builders import NOON
 from tests.support.waiting import eventually
@@ -27,7 +27,7 @@ A, B, C = "/in/a.csv", "/in/b.csv", "/in/c.csv"
 
 @pytest.fixture
 async def backend():
-    async with planned_office() as it:
+    async with planner_backend() as it:
         yield it
 
 

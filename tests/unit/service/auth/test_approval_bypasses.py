@@ -17,7 +17,7 @@ from croncord.operations.runs import KillBody, RunKill, RunRef, RunRejection
 from croncord.service import Caller
 from croncord.service.auth.users import sha256
 from croncord.state.webhooks import PutJobAddress
-from tests.support.backend.planner import planned_office
+from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN, ADMIN_TOKEN, OPERATOR
 from tests.support.builders import NOON
 
@@ -30,7 +30,7 @@ AMOUNT = [{"name": "AMOUNT", "default": "1"}]
 
 @pytest.fixture
 async def backend():
-    async with planned_office() as backend:
+    async with planner_backend() as backend:
         for name, role in (("ada", "admin"), ("cy", "admin"), ("bob", "operator")):
             await backend.add_user(name, role)
         yield backend

@@ -4,7 +4,7 @@ import pytest
 
 from croncord.errors import Conflict, Invalid
 from croncord.operations.jobs import JobQuery
-from tests.support.backend.planner import planned_office
+from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
 
 SCHEDULE = "@after-end 10m"
@@ -12,7 +12,7 @@ SCHEDULE = "@after-end 10m"
 
 @pytest.fixture
 async def backend():
-    async with planned_office() as backend:
+    async with planner_backend() as backend:
         yield backend
 
 

@@ -18,7 +18,7 @@ from croncord.state.cluster.feature_level import NeedsUpgrade
 from croncord.state.jobs import DeleteJob, PauseJob, PutJob
 from croncord.state.plans.batch import ApplyJobs
 from croncord.state.plans.staging import STAGED, StagePart
-from tests.support.backend.planner import planned_office
+from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN, VIEWER
 from tests.support.builders import NOON, at
 from tests.support.state.job_batches import spec
@@ -30,7 +30,7 @@ SHOP = Caller("user:sam", "viewer", "", grants=SHOP_GRANTS)
 
 @pytest.fixture
 async def backend():
-    async with planned_office() as backend:
+    async with planner_backend() as backend:
         yield backend
 
 

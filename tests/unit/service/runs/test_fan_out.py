@@ -15,7 +15,7 @@ from croncord.state.groups.handover import HANDOVERS
 from croncord.state.runs import starting
 from croncord.state.runs.approvals import DecideApproval
 from croncord.state.workflows.upstream_runs import upstream_ids
-from tests.support.backend.planner import planned_office
+from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
 from tests.support.builders import NOON
 
@@ -24,7 +24,7 @@ FROM_LIST = {"after": ["list"], "for_each": {"from": "list"}}
 
 @pytest.fixture
 async def backend():
-    async with planned_office() as opened:
+    async with planner_backend() as opened:
         yield opened
 
 

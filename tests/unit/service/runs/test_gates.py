@@ -12,7 +12,7 @@ from croncord.features.webhooks.service import WebhookService
 from croncord.operations import Input
 from croncord.state.runs.results import ConcludeRuns, Conclusion
 from tests import ROOT
-from tests.support.backend.planner import planned_office
+from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
 from tests.support.builders import NOON
 
@@ -267,7 +267,7 @@ async def approval(backend, kind):
         return "required" if run.awaits_approval else "no"
     waits = [run.awaits_approval]
     for is_always in (False, True):
-        async with planned_office() as other:
+        async with planner_backend() as other:
             settings = {"approver": "operator", "approve_in_workflow": is_always}
             step = await trigger(other, DependencyOfSchedule, early=settings)
             waits.append(step.awaits_approval)
@@ -307,7 +307,7 @@ async def deadline(backend, kind):
 
 async def alert_if_dropped(backend, kind):
     """Drop a run that waits for a lock: first for a passing cause, then for a lasting one."""
-    async with planned_office() as other:
+    async with planner_backend() as other:
         for place, reason, answer in (
             (backend, Reason.QUEUE_FULL, "always"),
             (other, Reason.LOCK_HELD, "if persistent"),
@@ -345,5 +345,5 @@ def test_the_manual_lists_every_trigger_and_gate():
 @pytest.mark.parametrize("gate", GATES)
 @pytest.mark.parametrize("row", TRIGGERS)
 async def test_each_cell_of_the_table_is_true(row, gate):
-    async with planned_office() as backend:
+    async with planner_backend() as backend:
         assert await GATES[gate](backend, TRIGGERS[row]) == TABLE[row][gate]

@@ -3,13 +3,13 @@
 import pytest
 
 from croncord.errors import Conflict
-from tests.support.backend.planner import planned_office
+from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
 
 
 @pytest.fixture
 async def backend():
-    async with planned_office() as backend:
+    async with planner_backend() as backend:
         await backend.job("extract")
         await backend.job("load", after=[{"job": "extract"}], overlap="allow")
         await backend.job("check", after=[{"job": "load"}])

@@ -17,7 +17,7 @@ from croncord.state.jobs import PauseJob
 from croncord.state.runs import starting
 from croncord.state.runs.scheduling import Assignment, AssignRuns
 from croncord.state.workflows import joins
-from tests.support.backend.planner import planned_office
+from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN, OPERATOR
 from tests.support.builders import NOON
 from tests.support.state.snapshots import through_snapshot
@@ -28,7 +28,7 @@ DRY_RUN = [{"name": "DRY_RUN", "kind": "boolean", "default": False}]
 
 @pytest.fixture
 async def backend():
-    async with planned_office() as backend:
+    async with planner_backend() as backend:
         yield backend
 
 

@@ -111,8 +111,9 @@ def test_no_marked_field_of_a_command_lies_in_a_container_that_the_level_check_d
     hidden = [
         path
         for path, (_, _, level, _) in described.items()
+        if level > 1 and not path.startswith("state.")
         for outer, (kind, *_) in described.items()
-        if level > 1 and not path.startswith("state.") and path.startswith(f"{outer}.")
+        if path.startswith(f"{outer}.")
         if described[".".join(path.split(".")[:2])][2] < level  # else the command's field is marked
         if any(container in kind for container in ("dict(", "list(", "set("))
     ]

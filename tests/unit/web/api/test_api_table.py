@@ -104,11 +104,6 @@ NO_BODY = {("GET", e.path) for e in ENDPOINTS} | {("DELETE", e.path) for e in EN
 STREAMS = {"/api/v1/events"}
 
 by_name = pytest.mark.parametrize("endpoint", ENDPOINTS, ids=lambda e: f"{e.method} {e.path}")
-guarded = pytest.mark.parametrize(
-    "endpoint",
-    [e for e in ENDPOINTS if e.role is not None],
-    ids=lambda e: f"{e.method} {e.path}",
-)
 
 
 async def address(api, endpoint):
@@ -227,34 +222,39 @@ def check_published(endpoint, answer, body):
         Draft202012Validator(whole).validate(json.loads(body))
 
 
-@guarded
-async def test_nobody_unknown_gets_in(api, endpoint):
+@by_name
+async def test_invalid_requests_are_refused_and_change_nothing(api, endpoint):
     path = await address(api, endpoint)
     before = api.backend.replica.state.digest()
+    if endpoint.role is not None:
+        await check_unauthenticated(api, endpoint, path)
+        await check_lower_roles(api, endpoint, path)
+    await check_wrong_methods(api, endpoint, path)
+    if not endpoint.is_lenient:
+        assert "lmit" in await api.wrong_fields(endpoint.method, path, params={"lmit": "1"})
+    if endpoint.body not in (None, bytes):
+        await check_invalid_bodies(api, endpoint, path)
+    assert api.backend.replica.state.digest() == before
+
+
+async def check_unauthenticated(api, endpoint, path):
     for headers in ({}, {"Authorization": "Bearer wrong"}, {"Cookie": "croncord_d0f631ca=wrong"}):
         status, body = await api.problem(endpoint.method, path, role=None, headers=headers)
         assert status == 401
         assert body["title"] == "Not signed in"
         assert body["hint"]
-    assert api.backend.replica.state.digest() == before
 
 
-@guarded
-async def test_a_smaller_role_is_refused_and_changes_nothing(api, endpoint):
-    path = await address(api, endpoint)
-    before = api.backend.replica.state.digest()
+async def check_lower_roles(api, endpoint, path):
     smaller = {"viewer": (), "operator": ("viewer",), "admin": ("viewer", "operator")}
     sent, _ = WORKS.get((endpoint.method, endpoint.path), ({}, 0))
     for role in smaller[endpoint.role]:
         status, body = await api.problem(endpoint.method, path, role=role, **sent)
         assert status == 403
         assert f"requires the {endpoint.role} role" in body["detail"]
-    assert api.backend.replica.state.digest() == before
 
 
-@by_name
-async def test_a_wrong_method_is_told_with_the_right_ones(api, endpoint):
-    path = await address(api, endpoint)
+async def check_wrong_methods(api, endpoint, path):
     allowed = {e.method for e in ENDPOINTS if e.path == endpoint.path}
     allowed |= {"HEAD"} if "GET" in allowed else set()
     for method in {"GET", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "TRACE"} - allowed:
@@ -265,22 +265,7 @@ async def test_a_wrong_method_is_told_with_the_right_ones(api, endpoint):
         assert (await answer.json())["title"] == "Method not allowed"
 
 
-@pytest.mark.parametrize(
-    "endpoint", [e for e in ENDPOINTS if not e.is_lenient], ids=lambda e: f"{e.method} {e.path}"
-)
-async def test_an_unknown_query_parameter_is_named(api, endpoint):
-    path = await address(api, endpoint)
-    fields = await api.wrong_fields(endpoint.method, path, params={"lmit": "1"})
-    assert "lmit" in fields
-
-
-@pytest.mark.parametrize(
-    "endpoint",
-    [e for e in ENDPOINTS if e.body not in (None, bytes)],
-    ids=lambda e: f"{e.method} {e.path}",
-)
-async def test_a_body_that_is_no_json_object_is_refused(api, endpoint):
-    path = await address(api, endpoint)
+async def check_invalid_bodies(api, endpoint, path):
     json = {"Content-Type": "application/json"}
     for data in (b"{", b"[]", b"7", b'"x"', b"\xff", b"[" * 100_000, b'{"a":1}x', b"nul"):
         status, _ = await api.problem(endpoint.method, path, data=data, headers=json)
