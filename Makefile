@@ -115,46 +115,52 @@ go:
 browser-tools:  # the pages are tested in Chromium, Firefox and WebKit, which needs a screen: Xvfb
 	@$(call need,chromium chromedriver firefox-esr WebKitWebDriver Xvfb,$(BROWSERS))
 
-wheel: $(VENV)/bin/python  ## build the wheel into dist/
-	$(BIN)/pip wheel --quiet --no-deps --wheel-dir dist .
+# The lock file. `make LOCK= ...` installs the newest libraries that pyproject.toml allows into a new $(VENV).
+LOCK = constraints.txt
+# Variables, not options, so that they also apply to isolated builds: PIP_CONSTRAINT does before pip 26.2.
+LOCKED = PIP_CONSTRAINT=$(LOCK) PIP_BUILD_CONSTRAINT=$(LOCK) PIP_USE_PEP517=1 PIP_DISABLE_PIP_VERSION_CHECK=1
+PIP    = $(LOCKED) $(BIN)/pip --quiet
 
-# pysyncobj is published as source only, so its wheel is built here.
+.PHONY: lock sdist
+
+wheel: $(VENV)/bin/python  ## build the wheel into dist/
+	$(PIP) wheel --no-deps --wheel-dir dist .
+
+sdist: $(VENV)/.packaged  ## build the source distribution into dist/
+	$(LOCKED) $(BIN)/python -m build --quiet --sdist
+
 wheelhouse: wheel  ## wheels for hosts without internet, into wheelhouse/
-	rm -rf wheelhouse && mkdir wheelhouse
-	$(BIN)/pip wheel --quiet --no-deps --use-pep517 --wheel-dir wheelhouse \
-	  "$$(sed -n 's/.*"\(pysyncobj==[^"]*\)".*/\1/p' pyproject.toml)"
-	$(BIN)/pip download --quiet --dest wheelhouse --find-links wheelhouse --only-binary=:all: \
-	  --python-version $(WHEELHOUSE_PYTHON) --platform manylinux_2_28_$(WHEELHOUSE_ARCH) \
-	  --platform manylinux2014_$(WHEELHOUSE_ARCH) "$$(ls -t dist/croncord-*.whl | head -1)[yaml]"
+	$(PIP) install packaging
+	$(LOCKED) $(BIN)/python deploy/packages/wheelhouse.py "$$(ls -t dist/croncord-*.whl | head -1)" wheelhouse \
+	  --python $(WHEELHOUSE_PYTHON) --machine $(WHEELHOUSE_ARCH) $(addprefix --lock ,$(LOCK))
 
 deb: WHEELHOUSE_PYTHON = $(PYTHON_OF_DEBIAN_$(DEBIAN))
-deb: wheelhouse $(VENV)/.packaged  ## a package for Debian 12 into dist/; for Debian 13: make deb DEBIAN=13
+deb: $(VENV)/.packaged wheelhouse  ## a package for Debian 12 into dist/; for Debian 13: make deb DEBIAN=13
 	$(BIN)/python deploy/packages/build.py deb --python $(WHEELHOUSE_PYTHON) --release deb$(DEBIAN)
 
 rpm: WHEELHOUSE_PYTHON = 3.11
-rpm: wheelhouse $(VENV)/.packaged  ## a package for Red Hat Enterprise Linux 9 and its kin into dist/; needs rpmbuild
+rpm: $(VENV)/.packaged wheelhouse  ## a package for Red Hat Enterprise Linux 9 into dist/; needs rpmbuild
 	$(BIN)/python deploy/packages/build.py rpm --python $(WHEELHOUSE_PYTHON) --release el9
+
+lock: $(VENV)/bin/python  ## upgrade the libraries in constraints.txt; for one library: make lock ONLY=NAME
+	$(PIP) install uv
+	$(BIN)/uv pip compile --quiet pyproject.toml --all-extras --universal --python-version 3.11 --no-annotate \
+	  $(if $(ONLY),$(addprefix --upgrade-package ,$(ONLY)),--upgrade) \
+	  --custom-compile-command 'make lock' --output-file constraints.txt
 
 $(VENV)/bin/python:
 	@$(PYTHON) -m venv $(VENV) || { \
 	  if [ "$$(id -u)" = 0 ]; then apt-get update -q && apt-get install -y -q python3-venv && $(PYTHON) -m venv $(VENV); \
 	  else echo "Needs the venv module: sudo apt-get install python3-venv" >&2; exit 1; fi; }
 
-$(VENV)/.installed: pyproject.toml $(wildcard croncord/node/compiled/*.[ch]) | $(VENV)/bin/python
-	$(BIN)/pip install --quiet --disable-pip-version-check -e .
-	@touch $@
-
-$(VENV)/.tested: $(VENV)/.installed pyproject.toml
-	$(BIN)/pip install --quiet --disable-pip-version-check -e '.[test,browser,hostile]'
-	@touch $@
-
-$(VENV)/.packaged: $(VENV)/.installed pyproject.toml
-	$(BIN)/pip install --quiet --disable-pip-version-check -e '.[package]'
-	@touch $@
-
-$(VENV)/.measured: $(VENV)/.installed pyproject.toml
-	$(BIN)/pip install --quiet --disable-pip-version-check -e '.[bench]'
-	@touch $@
+# Each of these is one pip call, which installs the checkout with its extras.
+$(VENV)/.tested:   EXTRAS = [test,browser,hostile]
+$(VENV)/.packaged: EXTRAS = [package]
+$(VENV)/.measured: EXTRAS = [bench]
+$(addprefix $(VENV)/.,installed tested packaged measured): \
+    pyproject.toml $(LOCK) $(wildcard croncord/node/compiled/*.[ch]) | $(VENV)/bin/python
+	$(PIP) install -e '.$(EXTRAS)'
+	@touch $@ $(VENV)/.installed
 
 clean:  ## remove what was set up and built
 	rm -rf $(VENV) build dist wheelhouse *.egg-info

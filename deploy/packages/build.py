@@ -6,6 +6,7 @@ Python. Nothing has to be compiled on the target system. The SBOM is in the pack
 
 import argparse
 import gzip
+import os
 import platform
 import shutil
 import subprocess
@@ -32,7 +33,7 @@ sys.exit(main())
 
 
 def main() -> None:
-    """Build what the command line asks for into `dist`."""
+    """Build the package into `dist`."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("kind", choices=["deb", "rpm"])
     parser.add_argument("--python", required=True, help="target Python version, such as 3.11")
@@ -41,6 +42,7 @@ def main() -> None:
     )
     parser.add_argument("--wheelhouse", type=Path, default=ROOT / "wheelhouse")
     args = parser.parse_args()
+    os.umask(0o022)  # the modes of the staged files are those in the package
     with tempfile.TemporaryDirectory() as temporary:
         tree = Path(temporary, "tree")
         install_program(tree / HOME, args.python, args.wheelhouse)
@@ -65,10 +67,16 @@ def install_program(home: Path, python: str, wheelhouse: Path) -> None:
     machine = platform.machine()
     platforms = [f"--platform=manylinux_2_28_{machine}", f"--platform=manylinux2014_{machine}"]
     choice = ["--only-binary=:all:", f"--python-version={python}", *platforms]
-    source = ["--no-index", f"--find-links={wheelhouse}", "croncord[yaml]"]
+    # Install the whole wheelhouse: pip would select dependencies for this Python, not the target's.
+    names = sorted(wheel.name.split("-")[0] for wheel in wheelhouse.glob("*.whl"))
+    source = ["--no-index", "--no-deps", f"--find-links={wheelhouse}", *names]
     pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-compile"]
     run(*pip, f"--target={site}", *choice, *source)
-    shutil.rmtree(site / "bin", ignore_errors=True)
+    # The libraries' scripts, and so their checksums, contain the path of this Python.
+    shutil.rmtree(site / "bin")
+    for record in site.glob("*.dist-info/RECORD"):
+        lines = record.read_text().splitlines(keepends=True)
+        record.write_text("".join(line for line in lines if not line.startswith("../")))
     (home / "bin").mkdir()
     (home / "bin/python").symlink_to(f"/usr/bin/python{python}")
     (home / "pyvenv.cfg").write_text(
@@ -84,7 +92,7 @@ def version_in(home: Path) -> str:
 
 
 def add_system_files(tree: Path, version: str, *, zsh_place: Path) -> None:
-    """Add what the rest of the system wants to know of the program."""
+    """Add the systemd unit, the configuration, the documentation and shell completion."""
     program = tree / "usr/bin/croncord"
     program.parent.mkdir()
     program.symlink_to(f"/{HOME}/bin/croncord")
@@ -114,7 +122,7 @@ def add_system_files(tree: Path, version: str, *, zsh_place: Path) -> None:
 def build_deb(tree: Path, version: str, release: str, python: str) -> Path:
     """Pack the tree with Debian's own tool."""
     control = tree / "DEBIAN"
-    size = sum(path.lstat().st_size for path in tree.rglob("*")) // 1024
+    size = sum(path.lstat().st_size for path in tree.rglob("*") if path.is_file()) // 1024
     architecture = ARCHITECTURES[platform.machine()]
     facts = (HERE / "deb/control").read_text()
     about = facts.format(
@@ -127,7 +135,8 @@ def build_deb(tree: Path, version: str, release: str, python: str) -> Path:
     for older in (ROOT / "dist").glob(f"croncord_*+{release}_{architecture}.deb*"):
         older.unlink()  # the image, and Ansible's hosts, get the one that is there
     package = ROOT / "dist" / f"croncord_{version}+{release}_{architecture}.deb"
-    run("dpkg-deb", "--root-owner-group", "-Zxz", "-z3", "--build", str(tree), str(package))
+    level = os.environ.get("DPKG_DEB_COMPRESSOR_LEVEL", "3")
+    run("dpkg-deb", "--root-owner-group", "-Zxz", f"-z{level}", "--build", str(tree), str(package))
     return package
 
 
@@ -141,6 +150,9 @@ def build_rpm(tree: Path, version: str, release: str, python: str) -> Path:
         "wanted_version": version,
         "wanted_dist": f".{release}",
         "wanted_python": python,
+        "_buildhost": "localhost",
+        "use_source_date_epoch_as_buildtime": 1,
+        "clamp_mtime_to_source_date_epoch": 1,
     }
     for older in (ROOT / "dist").glob(f"croncord-*.{release}.{platform.machine()}.rpm*"):
         older.unlink()
@@ -157,13 +169,13 @@ def write(path: Path, text: str, *, mode: int = 0o644) -> None:
 
 
 def write_compressed(path: Path, text: str) -> None:
-    """Write a file as manuals are kept; equal texts give equal files."""
+    """Write a gzip file without a timestamp."""
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_bytes(gzip.compress(text.encode(), mtime=0))
 
 
 def run(*command: str) -> None:
-    """Run a program; its failure is ours."""
+    """Run a program, and raise an exception if it fails."""
     subprocess.run(command, check=True)  # noqa: S603
 
 

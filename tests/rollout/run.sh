@@ -15,22 +15,24 @@ cd "$(dirname "$0")/../.."
 python=${CRONCORD_TEST_PYTHON:-$PWD/.venv/bin/python}
 work=${CRONCORD_TEST_WORK:-$PWD/build/rollout}
 mkdir -p "$work"
+pip() { PIP_CONSTRAINT=constraints.txt PIP_BUILD_CONSTRAINT=constraints.txt PIP_USE_PEP517=1 "$python" -m pip "$@"; }
 
 if [ -z "${CRONCORD_TEST_ANSIBLE:-}" ]; then
   [ -x "$work/ansible/bin/ansible-playbook" ] || {
     "$python" -m venv "$work/ansible"
-    "$work/ansible/bin/pip" install --quiet ansible-core
+    "$work/ansible/bin/pip" install --quiet --constraint constraints.txt ansible-core
   }
   CRONCORD_TEST_ANSIBLE=$work/ansible/bin/ansible-playbook
 fi
 if [ -z "${CRONCORD_TEST_WHEEL:-}" ]; then
   rm -rf "$work/dist" build/lib  # what was deleted since the last build must not come along
-  "$python" -m pip wheel --quiet --no-deps --wheel-dir "$work/dist" .
+  pip wheel --quiet --no-deps --wheel-dir "$work/dist" .
   CRONCORD_TEST_WHEEL=$(ls "$work"/dist/croncord-*.whl)
 fi
 if [ -z "${CRONCORD_TEST_WHEELHOUSE:-}" ]; then
   CRONCORD_TEST_WHEELHOUSE=$work/wheelhouse
-  "$python" -m pip wheel --quiet --wheel-dir "$CRONCORD_TEST_WHEELHOUSE" "$CRONCORD_TEST_WHEEL"
+  rm -rf "$CRONCORD_TEST_WHEELHOUSE"  # it may have the libraries of an earlier lock file
+  pip wheel --quiet --wheel-dir "$CRONCORD_TEST_WHEELHOUSE" "${CRONCORD_TEST_WHEEL}[yaml]"
 fi
 if [ -z "${CRONCORD_TEST_PACKAGE:-}" ]; then
   make --silent deb
