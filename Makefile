@@ -121,7 +121,7 @@ LOCK = constraints.txt
 LOCKED = PIP_CONSTRAINT=$(LOCK) PIP_BUILD_CONSTRAINT=$(LOCK) PIP_USE_PEP517=1 PIP_DISABLE_PIP_VERSION_CHECK=1
 PIP    = $(LOCKED) $(BIN)/pip --quiet
 
-.PHONY: lock sdist
+.PHONY: lock sdist version-stamp
 
 wheel: $(VENV)/bin/python  ## build the wheel into dist/
 	$(PIP) wheel --no-deps --wheel-dir dist .
@@ -153,14 +153,18 @@ $(VENV)/bin/python:
 	  if [ "$$(id -u)" = 0 ]; then apt-get update -q && apt-get install -y -q python3-venv && $(PYTHON) -m venv $(VENV); \
 	  else echo "Needs the venv module: sudo apt-get install python3-venv" >&2; exit 1; fi; }
 
+# The editable install reports the version of the commit that was checked out when make last ran.
+version-stamp: | $(VENV)/bin/python
+	@$(BIN)/python deploy/build_version.py --stamp
+
 # Each of these is one pip call, which installs the checkout with its extras.
 $(VENV)/.tested:   EXTRAS = [test,browser,hostile]
 $(VENV)/.packaged: EXTRAS = [package]
 $(VENV)/.measured: EXTRAS = [bench]
 $(addprefix $(VENV)/.,installed tested packaged measured): \
-    pyproject.toml $(LOCK) $(wildcard croncord/node/compiled/*.[ch]) | $(VENV)/bin/python
+    pyproject.toml $(LOCK) $(wildcard croncord/node/compiled/*.[ch]) | version-stamp
 	$(PIP) install -e '.$(EXTRAS)'
 	@touch $@ $(VENV)/.installed
 
 clean:  ## remove what was set up and built
-	rm -rf $(VENV) build dist wheelhouse *.egg-info
+	rm -rf $(VENV) build dist wheelhouse *.egg-info croncord/editable-version.txt

@@ -1,21 +1,17 @@
-"""Gives every build a version of its own, made from `croncord.__version__`.
+"""Build steps that pyproject.toml cannot express: the version, the lock file and the compiled shim.
 
-`0.2.0.dev0` stands for the way to 0.2.0 and becomes, for instance, `0.2.0.dev262+ga8960ffd`: 262 commits
-led to a8960ffd. What no commit says is told by a digest of the program, so equal programs have equal
-versions: `0.2.0.dev262+ga8960ffd.c1f0e2d3c` with changes of one's own, `0.2.0.dev0+c1f0e2d3c` in a copy
-without git. A version without `.dev0` is that of a release, and stays as it is.
+deploy/build_version.py defines the version. A wheel contains constraints.txt, so that the Ansible role
+installs each release with its own locked dependencies.
 
-Where there is a C compiler, the process that watches over most scripts is built too, see `PROGRAM` in
-`croncord/node/process/launcher.py`. It is named after the kind of machine it is for; on any other, or without it, Python
-does the same. So one wheel fits all machines. `CRONCORD_COMPILED=0` in the environment leaves it out.
+The compiled shim is built if there is a C compiler and `CRONCORD_COMPILED` is not 0. Its file name
+includes the architecture. Nodes on other architectures use the Python shim, so one wheel fits all hosts.
 """
 
-import hashlib
 import os
 import platform
-import re
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 from setuptools import setup
@@ -23,62 +19,32 @@ from setuptools.command.build_py import build_py
 from setuptools.command.sdist import sdist
 
 ROOT = Path(__file__).resolve().parent
-INIT = Path("croncord", "__init__.py")
+sys.path.insert(0, str(ROOT / "deploy"))
+
+import build_version as versions  # noqa: E402
+
 COMPILED = Path("croncord", "node", "compiled")
 PROGRAM = f"zygote-{platform.machine()}"
-LINE = re.compile(r'(?<=^__version__ = ")[^"]+', re.MULTILINE)
+# pip asks for the version before it says whether the install is editable. `set_version` is strict.
+VERSION = versions.editable_version(ROOT)
 
 
-def git(*arguments: str) -> str:
-    """Return what git answers about this directory; nothing where it knows nothing of it."""
-    place = [f"--git-dir={ROOT / '.git'}", f"--work-tree={ROOT}"]
-    command = ["git", "--no-optional-locks", *place, *arguments]
+def set_version(directory: Path) -> None:
+    """Write the version into the copy of the package in `directory`. Fail if the commit is unknown."""
     try:
-        return subprocess.run(command, capture_output=True, check=True, text=True).stdout.strip()  # noqa: S603
-    except (OSError, subprocess.CalledProcessError):
-        return ""
-
-
-def digest() -> str:
-    """Return a few digits that stand for the program as it is here."""
-    whole = hashlib.sha256()
-    for path in sorted((ROOT / "croncord").rglob("*")):
-        if path.is_file() and "__pycache__" not in path.parts and path.name != PROGRAM:
-            whole.update(f"{path.relative_to(ROOT)}\0{path.stat().st_size}\0".encode())
-            whole.update(path.read_bytes())
-    return "c" + whole.hexdigest()[:8]
-
-
-def version_of_build() -> str:
-    """Return the version of what is built now."""
-    found = LINE.search((ROOT / INIT).read_text())
-    assert found, f"{INIT} has no __version__"
-    version = found.group()
-    if not version.endswith(".dev0"):
-        return version
-    commit = git("rev-parse", "HEAD")
-    if not commit:
-        return f"{version}+{digest()}"
-    version = version.removesuffix("0") + git("rev-list", "--count", "HEAD")
-    changed = "." + digest() if git("status", "--porcelain", "--", "croncord") else ""
-    return f"{version}+g{commit[:8]}{changed}"
-
-
-VERSION = version_of_build()
-
-
-def stamp(place: Path) -> None:
-    """Write the version into the copy of the program that is to be packed."""
-    init = place / INIT
-    text = LINE.sub(VERSION, init.read_text())
-    init.unlink()  # it may be a link to the source
+        version = versions.build_version(ROOT)
+    except versions.UnknownCommitError as error:
+        sys.exit(f"error: {error}")
+    init = directory / versions.INIT
+    text = versions.VERSION_LINE.sub(version, init.read_text())
+    init.unlink()  # it may be a hard link to the source
     init.write_text(text)
 
 
-def build_program(place: Path) -> None:
-    """Build the watcher there; without the libraries for a program that needs none, with shared ones."""
+def compile_shim(directory: Path) -> None:
+    """Compile the shim into the package in `directory`, statically linked if possible."""
     sources = [str(path) for path in sorted((ROOT / COMPILED).glob("*.c"))]
-    output = place / COMPILED / PROGRAM
+    output = directory / COMPILED / PROGRAM
     output.unlink(missing_ok=True)
     if os.environ.get("CRONCORD_COMPILED") == "0":
         return
@@ -90,32 +56,30 @@ def build_program(place: Path) -> None:
         except (OSError, subprocess.CalledProcessError):
             continue
         return
-    print("no C compiler that works: each script is watched over by a process of Python")  # noqa: T201
+    print("no working C compiler: nodes will use the Python shim")  # noqa: T201
 
 
-class BuildPrograms(build_py):
-    """Builds from nothing, so that no file of an earlier release comes along."""
-
+class BuildPackage(build_py):
     def run(self) -> None:
-        """Copy the program to where it is packed."""
+        """Build in an empty directory, so that no file of an earlier build is included."""
         if self.editable_mode:
-            build_program(ROOT)
-            return super().run()
-        place = Path(self.build_lib)
-        shutil.rmtree(place / "croncord", ignore_errors=True)
+            versions.write_stamp(ROOT, VERSION)
+            compile_shim(ROOT)
+            super().run()
+            return
+        directory = Path(self.build_lib)
+        shutil.rmtree(directory / "croncord", ignore_errors=True)
         super().run()
-        stamp(place)
-        build_program(place)
-        return None
+        set_version(directory)
+        shutil.copyfile(ROOT / "constraints.txt", directory / "croncord/constraints.txt")
+        compile_shim(directory)
 
 
-class BuildSources(sdist):
-    """The sources for a machine without git, which cannot work the version out again."""
-
+class BuildSdist(sdist):
     def make_release_tree(self, base_dir: str, files: list[str]) -> None:
-        """Copy the sources to where they are packed."""
+        """Store the version in the sdist, which has no git history."""
         super().make_release_tree(base_dir, files)
-        stamp(Path(base_dir))
+        set_version(Path(base_dir))
 
 
-setup(version=VERSION, cmdclass={"build_py": BuildPrograms, "sdist": BuildSources})
+setup(version=VERSION, cmdclass={"build_py": BuildPackage, "sdist": BuildSdist})

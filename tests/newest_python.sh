@@ -49,9 +49,11 @@ cd "$work"
 "$python" -VV
 mkdir source
 tar -C "$checkout" --exclude=__pycache__ --exclude='zygote-*' -c \
-  croncord setup.py pyproject.toml README.md LICENSE | tar -C source -x
+  croncord deploy/build_version.py constraints.txt setup.py pyproject.toml README.md LICENSE | tar -C source -x
 "$python" -m venv venv
-venv/bin/pip install --quiet --disable-pip-version-check ./source pytest pytest-aiohttp hypothesis
+version=$("$python" "$checkout/deploy/build_version.py")
+CRONCORD_BUILD_VERSION=$version PIP_CONSTRAINT=source/constraints.txt PIP_BUILD_CONSTRAINT=source/constraints.txt \
+  venv/bin/pip install --quiet --disable-pip-version-check ./source pytest pytest-aiohttp hypothesis
 
 read -r http raft < <("$python" -c '
 import socket
