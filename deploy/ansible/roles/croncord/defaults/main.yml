@@ -7,6 +7,7 @@ croncord_wheel: ""            # path of croncord-*.whl on the control node
 croncord_wheelhouse: ""       # directory of wheels on the control node; if empty, a package index is used
 croncord_version: ""          # version to install from a package index if croncord_wheel is not set
 croncord_index_url: ""        # package index to use instead of pip's default
+croncord_use_lock_file: true  # false: take the newest allowed dependencies from the index, not the locked ones
 croncord_release: ""          # roll back to this release, which must still be installed on the hosts
 croncord_keep_releases: 3     # number of releases to retain on a host, including the current one
 croncord_python: python3      # 3.11 or newer, with the venv module

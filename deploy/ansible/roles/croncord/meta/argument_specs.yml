@@ -7,6 +7,7 @@ argument_specs:
       croncord_wheel: {type: str, description: "Path of the wheel on the control node"}
       croncord_wheelhouse: {type: str, description: "Directory of wheels on the control node"}
       croncord_version: {type: str, description: "Version to install from a package index"}
+      croncord_use_lock_file: {type: bool, description: "Whether dependencies from a package index have the locked versions"}
       croncord_release: {type: str, description: "Installed release to roll back to"}
       croncord_hold_level: {type: str, description: "Whether to hold the cluster feature level to allow a rollback"}
       croncord_keep_releases: {type: int, description: "Number of releases to retain on a host"}

@@ -44,9 +44,7 @@
     creates: "{{ croncord_install_dir }}/{{ croncord_wanted_release }}/bin/python"
 
 - name: Install the Python packages
-  ansible.builtin.command:
-    argv: "{{ croncord_pip + croncord_pip_source + [croncord_pip_what] }}"
-    creates: "{{ croncord_install_dir }}/{{ croncord_wanted_release }}/bin/croncord"
+  when: not ansible_check_mode
   vars:
     croncord_pip:
       - "{{ croncord_install_dir }}/{{ croncord_wanted_release }}/bin/python"
@@ -67,6 +65,38 @@
     croncord_pip_what: >-
       {{ croncord_install_dir ~ '/wheels/' ~ (croncord_wheel | basename) ~ croncord_pip_extras if croncord_wheel
          else 'croncord' ~ croncord_pip_extras ~ '==' ~ croncord_version }}
+    # A wheelhouse already determines the versions.
+    croncord_pip_is_locked: "{{ croncord_use_lock_file | bool and not croncord_wheelhouse }}"
+  block:
+    - name: Install CronCord alone, for the lock file in its wheel
+      ansible.builtin.command:
+        argv: "{{ croncord_pip + croncord_pip_source + ['--no-deps', croncord_pip_what] }}"
+      changed_when: true
+      when: croncord_pip_is_locked | bool
+
+    # Releases before 0.5 have none.
+    - name: Find the lock file
+      ansible.builtin.command:
+        argv:
+          - find
+          - "{{ croncord_install_dir }}/{{ croncord_wanted_release }}"
+          - -path
+          - "*/site-packages/croncord/constraints.txt"
+      register: croncord_lock_file
+      changed_when: false
+      when: croncord_pip_is_locked | bool
+
+    # Variables, not options, so that they also apply to the build of pysyncobj, with any version of pip.
+    - name: Install CronCord and its dependencies
+      ansible.builtin.command:
+        argv: "{{ croncord_pip + croncord_pip_source + [croncord_pip_what] }}"
+      environment: "{{ croncord_pip_constraints if croncord_lock_file.stdout | default('') else {} }}"
+      changed_when: true
+      vars:
+        croncord_pip_constraints:
+          PIP_CONSTRAINT: "{{ croncord_lock_file.stdout }}"
+          PIP_BUILD_CONSTRAINT: "{{ croncord_lock_file.stdout }}"
+          PIP_USE_PEP517: "1"
 
 - name: Check that the croncord command runs
   ansible.builtin.command:
