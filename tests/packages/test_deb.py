@@ -1,101 +1,75 @@
-"""The Debian package on a bare system, as an administrator meets it. Needs root, debootstrap and the network."""
+"""The Debian package on a minimal system. Needs root, mmdebstrap, a Debian mirror and a package index."""
 
+import importlib.metadata
 import os
-import shutil
-import subprocess
-from pathlib import Path
+import re
 
 import pytest
+from packaging.utils import canonicalize_name
 
+from deploy.packages.wheelhouse import locked_versions, target_markers
+from tests import ROOT
 from tests.support.manual import blocks
+from tests.support.prerequisites import needs
 from tests.support.system.debian_packages import next_release
-
-ROOT = Path(__file__).parents[2]
+from tests.support.system.debian_tree import HOST_NAME, DebianTree
 
 pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.skipif(
-        os.geteuid() != 0 or not shutil.which("debootstrap"), reason="needs root and debootstrap"
-    ),
+    pytest.mark.skipif(os.geteuid() != 0, reason="needs root: run the tests with sudo"),
+    needs("mmdebstrap"),
+    needs("ip"),
 ]
 
 
-def run(*command, **options):
-    done = subprocess.run(command, capture_output=True, text=True, check=False, **options)
-    assert done.returncode == 0, f"{command}\n{done.stdout[-3000:]}\n{done.stderr[-3000:]}"
-    return done.stdout
+@pytest.mark.cluster
+def test_package_installs_on_bare_debian_and_runs_the_first_job_of_the_readme(package, tmp_path):
+    debian = DebianTree(tmp_path / "debian")
+    assert not list(debian.path.glob("usr/bin/python*"))
+    debian.install(package, online=True)
+
+    first_job = blocks("../README.md", "Your first job")[0]
+    output = debian.with_node(f"""{first_job}
+        echo 'touch /tmp/written-by-job' | croncord job create write --script -
+        croncord job run write --wait
+        stat -c 'owner: %U' /tmp/written-by-job
+        croncord --version
+    """)
+    lines = output.splitlines()
+    assert f"hello from {HOST_NAME}" in lines
+    assert re.search(r"hello .*succeeded", output), output
+    assert "owner: croncord" in lines
+    version = package.name.split("_")[1].removesuffix("+deb12").replace("~", ".")
+    assert f"croncord {version}" in lines
+
+    site = debian.path / "usr/lib/croncord/lib/python3.11/site-packages"
+    found = importlib.metadata.distributions(path=[str(site)])
+    installed = {canonicalize_name(it.name): it.version for it in found}
+    locked = locked_versions(ROOT / "constraints.txt", target_markers("3.11", os.uname().machine))
+    assert dict(installed.items() - locked.items()) == {"croncord": version}
 
 
-class Debian:
-    """A system in a directory that has Python and no network."""
-
-    def __init__(self, path):
-        self.path = path
-        run("debootstrap", "--variant=minbase", "--include=python3", "bookworm", str(path))
-
-    def do(self, script):
-        """Run a shell script there, with a network, processes and mounts of its own."""
-        inside = (
-            'mount -t proc proc "$0/proc"; mount --bind /dev "$0/dev"; '
-            'unset PYTHONPYCACHEPREFIX; exec chroot "$0" sh -ec "$1"'
-        )
-        kinds = ["--mount", "--pid", "--fork", "--net"]
-        network = "ip link set lo up; "
-        return run("unshare", *kinds, "sh", "-ec", network + inside, str(self.path), script)
-
-    def install(self, package):
-        shutil.copy(package, self.path / "root/croncord_new.deb")
-        return self.do("cd /root; " + blocks("install.md", "Debian")[0].replace("…", "new"))
-
-
-@pytest.fixture(scope="module")
-def package():
-    run("make", "deb", cwd=ROOT)
-    return max((ROOT / "dist").glob("*+deb12_*.deb"), key=lambda path: path.stat().st_mtime)
-
-
-@pytest.fixture(scope="module")
-def next_package(package, tmp_path_factory):
-    return next_release(package, tmp_path_factory.mktemp("next"))
-
-
-# A node as the unit runs it, and its end.
-NODE = """
-cd /var/lib/croncord
-setpriv --reuid croncord --regid croncord --init-groups \
-  croncord serve --config /etc/croncord/croncord.toml >/tmp/log 2>&1 &
-node=$!
-for _ in $(seq 100); do croncord cluster status >/dev/null 2>&1 && break; sleep 0.3; done
-%s
-kill $node; wait $node
-"""
-
-
-def test_from_a_bare_system_to_a_run_and_back(package, next_package, tmp_path):
-    debian = Debian(tmp_path / "debian")
-    said = debian.install(package)
-    assert "croncord cluster init" in said
-    assert "croncord" in debian.do("getent passwd croncord; croncord --version")
-    assert debian.do(
+@pytest.mark.slow
+def test_package_installs_offline_and_is_upgraded_removed_and_purged(package, tmp_path):
+    debian = DebianTree(tmp_path / "debian", include=["python3"])
+    assert "croncord cluster init" in debian.install(package)
+    assert debian.shell(
         "bash -c '. /usr/share/bash-completion/completions/croncord; complete -p croncord'"
     )
     check = "croncord serve --config /etc/croncord/croncord.toml --check-config"
-    assert "can start" in debian.do(
+    assert "can start" in debian.shell(
         f"setpriv --reuid croncord --regid croncord --init-groups {check}"
     )
 
-    first = "echo 'echo it is $(id -un) in $PWD' >/tmp/it.sh; croncord job create it --script /tmp/it.sh"
-    ran = debian.do(NODE % f"{first}; croncord job run it --follow")
-    assert "it is croncord in /var/lib/croncord/job-home" in ran
+    create = "echo 'echo it is $(id -un) in $PWD' | croncord job create it --script -"
+    output = debian.with_node(f"{create}; croncord job run it --follow")
+    assert "it is croncord in /var/lib/croncord/job-home" in output
 
-    assert "Setting up croncord" in debian.install(next_package)
-    assert "it is croncord" in debian.do(NODE % "croncord job run it --follow")
+    assert "Setting up croncord" in debian.install(next_release(package, tmp_path))
+    assert "it is croncord" in debian.with_node("croncord job run it --follow")
 
-    removed = debian.do("apt-get remove -y croncord")
-    assert "data and settings stay" in removed
+    assert "data and settings stay" in debian.shell("apt-get remove -y croncord")
     assert not (debian.path / "usr/lib/croncord").exists()
     assert (debian.path / "var/lib/croncord/raft").exists()
-    purged = debian.do("apt-get purge -y croncord")
-    assert "removing the data" in purged
-    left = debian.do("find / -xdev -name '*croncord*' -not -path '/proc/*' -not -path '/root/*'")
+    assert "removing the data" in debian.shell("apt-get purge -y croncord")
+    left = debian.shell("find / -xdev -name '*croncord*' -not -path '/proc/*' -not -path '/root/*'")
     assert left == ""

@@ -2,28 +2,15 @@
 
 import importlib.metadata
 import json
-import shutil
-import subprocess
 from pathlib import Path
 
 import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from tests.support.system.debian_packages import run
+from tests.support.system.source_copies import run
 
-ROOT = Path(__file__).parents[2]
-
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.skipif(not shutil.which("dpkg-deb"), reason="needs dpkg-deb"),
-]
-
-
-@pytest.fixture(scope="module")
-def package():
-    made = subprocess.check_output(["make", "--silent", "deb"], cwd=ROOT, text=True)
-    return Path(made.splitlines()[-1])
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(scope="module")

@@ -1,6 +1,6 @@
 """The next release of a Debian package, for upgrades: the same program under a higher version."""
 
-import subprocess
+from tests.support.system.source_copies import run
 
 
 def next_release(package, place):
@@ -15,8 +15,3 @@ def next_release(package, place):
     made.parent.mkdir()
     run("dpkg-deb", "--root-owner-group", "-Znone", "-b", tree, made)
     return made
-
-
-def run(*command):
-    done = subprocess.run([*map(str, command)], capture_output=True, text=True, check=False)
-    assert done.returncode == 0, f"{command}\n{done.stdout[-3000:]}\n{done.stderr[-3000:]}"
