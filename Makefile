@@ -121,7 +121,7 @@ LOCK = constraints.txt
 LOCKED = PIP_CONSTRAINT=$(LOCK) PIP_BUILD_CONSTRAINT=$(LOCK) PIP_USE_PEP517=1 PIP_DISABLE_PIP_VERSION_CHECK=1
 PIP    = $(LOCKED) $(BIN)/pip --quiet
 
-.PHONY: lock sdist version-stamp
+.PHONY: lock release sdist version-stamp
 
 wheel: $(VENV)/bin/python  ## build the wheel into dist/
 	$(PIP) wheel --no-deps --wheel-dir dist .
@@ -141,6 +141,9 @@ deb: $(VENV)/.packaged wheelhouse  ## a package for Debian 12 into dist/; for De
 rpm: WHEELHOUSE_PYTHON = 3.11
 rpm: $(VENV)/.packaged wheelhouse  ## a package for Red Hat Enterprise Linux 9 into dist/; needs rpmbuild
 	$(BIN)/python deploy/packages/build.py rpm --python $(WHEELHOUSE_PYTHON) --release el9
+
+release:  ## the wheel, the sdist and all packages of this commit, with checksums, into dist/release/
+	PYTHON=$(PYTHON) deploy/packages/release.sh
 
 lock: $(VENV)/bin/python  ## upgrade the libraries in constraints.txt; for one library: make lock ONLY=NAME
 	$(PIP) install uv
