@@ -9,5 +9,5 @@ if __version__.endswith(".dev0"):
     try:
         with open(f"{__path__[0]}/editable-version.txt", "rb") as _file:  # noqa: PTH123
             __version__ = _file.read().decode().strip()
-    except FileNotFoundError:
-        pass  # a source tree that is not installed
+    except (FileNotFoundError, NotADirectoryError):
+        pass  # a source tree that is not installed, or the shim's zip file
