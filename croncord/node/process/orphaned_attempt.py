@@ -6,6 +6,8 @@ and a new attempt may start on another node.
 """
 
 import asyncio
+import logging
+import os
 import signal
 import time
 from collections.abc import Callable, Iterator
@@ -18,6 +20,10 @@ from croncord.node.shim import rundir
 from croncord.node.shim.cgroup import Cgroup, group_of
 from croncord.node.shim.kill import KillSequence, Process, boot_id, find_processes, marks_of, send
 from croncord.protocol.ports import LogKey
+
+log = logging.getLogger(__name__)
+
+_ERROR_BYTES = 4000
 
 
 def plain_result(outcome: str, detail: str, finished_ms: int) -> dict[str, Any]:
@@ -51,6 +57,9 @@ async def conclude(
     outcome, detail = "runner_killed", "the run's supervisor process was killed"
     if has_rebooted:
         outcome, detail = "lost", "the host rebooted during the run"
+    elif errors := _shim_errors(directory):
+        log.error("the supervisor process (shim) of run %s reported: %r", key.run_id, errors)
+        detail += " or crashed (see the node's log)"
     cleanup: dict[str, Any] = {}
     if "container" in order:
         # Nodes without container jobs do not load this code.
@@ -71,6 +80,18 @@ async def conclude(
     if killed_at is not None:
         result |= {"outcome": "killed", "signalled_ms": milliseconds(killed_at)}
     return result
+
+
+def _shim_errors(directory: Path) -> str:
+    """Return the end of the shim's standard error, which is deleted with the run directory."""
+    try:
+        # A script of the same user may have replaced the file with a link or a FIFO.
+        flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
+        with os.fdopen(os.open(directory / rundir.ERRORS_FILE, flags), "rb") as file:
+            file.seek(max(0, os.fstat(file.fileno()).st_size - _ERROR_BYTES))
+            return file.read(_ERROR_BYTES).decode(errors="replace").strip()
+    except OSError:  # the compiled shim creates none
+        return ""
 
 
 async def end_shim(directory: Path, shim: Process, key: LogKey, grace_seconds: int) -> None:

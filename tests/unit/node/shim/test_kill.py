@@ -7,12 +7,13 @@ import os
 import signal
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
 from croncord.node.process.cleanup import end_runs
 from croncord.node.process.shim_handle import ShimHandle
-from croncord.node.shim import kill
+from croncord.node.shim import kill, rundir
 from croncord.node.shim.rundir import read_json
 from croncord.protocol.ports import LogKey
 from tests.support.waiting import HANG_SECONDS, eventually, wait_until
@@ -219,6 +220,18 @@ async def test_a_script_whose_shim_is_killed_is_ended_and_called_lost(bench):
     assert end.started_at is not None
     assert bench.logs.output(key) == b"ready\n"
     assert bench.processes_of(key) == []
+
+
+async def test_the_error_of_a_crashed_shim_is_logged(bench, caplog):
+    key = await bench.launch("echo ready; sleep 60", kill_grace_seconds=0)
+    await bench.logs.until_output(key, b"ready")
+    shim = shim_pid(bench, key)
+    errors = Path(f"/proc/{shim}/cwd", rundir.ERRORS_FILE)
+    errors.write_text("Traceback\nMemoryError\n")
+    os.kill(shim, signal.SIGKILL)
+    end = await bench.runner.wait(key)
+    assert "was killed or crashed (see the node's log)" in end.detail
+    assert "MemoryError" in caplog.text
 
 
 async def test_at_the_end_of_a_demo_nothing_is_left(bench):
