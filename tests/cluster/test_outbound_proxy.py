@@ -26,7 +26,7 @@ from croncord.operations import Input, Operation
 from tests.support.certificates import NOW, plain_authority, write_files
 from tests.support.nodes.fleet import HANG_SECONDS, TOKEN, Fleet, free_ports
 from tests.support.nodes.tuned_nodes import STEADY, tuned
-from tests.support.servers.oidc_provider import OidcProvider, client_settings
+from tests.support.servers.oidc_provider import IdentityProvider, client_settings
 from tests.support.servers.outbound_proxy import BLOCKED_HOST, PASSWORD, USER, resolving, tinyproxy
 
 pytestmark = pytest.mark.cluster
@@ -50,7 +50,7 @@ async def services(tmp_path, monkeypatch, proxy):
     files = write_files(tmp_path / "tls", hosts=(SERVICES,), authority=plain_authority())
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(files.cert, files.key)
-    company = OidcProvider()
+    company = IdentityProvider()
     company.requests = []
 
     async def respond(request):

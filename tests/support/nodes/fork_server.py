@@ -26,6 +26,7 @@ from functools import cache
 from pathlib import Path
 
 import croncord
+from tests import ROOT
 
 _SERVER_COUNT = 3
 """Forks share a hash seed. Members need different ones, or replicated code could depend on it."""
@@ -142,7 +143,7 @@ def _servers() -> Iterator[socket.socket]:
     for _ in range(_SERVER_COUNT):
         ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         with theirs:
-            server = subprocess.Popen([sys.executable, "-P", __file__], stdin=theirs)
+            server = subprocess.Popen([sys.executable, "-m", __name__], stdin=theirs, cwd=ROOT)
         atexit.register(server.wait)
         atexit.register(ours.close)
         servers.append(ours)
