@@ -24,7 +24,11 @@ def pytest_addoption(parser):
 
 
 def pytest_configure(config):
-    if not hasattr(config, "workerinput"):
+    if hasattr(config, "workerinput"):
+        # Linux shares the CPU equally between sessions. In one session, a busy worker would
+        # starve the processes that another worker's nodes run at low priority.
+        os.setsid()
+    else:
         config.pluginmanager.register(FileCosts())
 
 

@@ -38,6 +38,7 @@ FLAGS = [
     "--disable-component-update",
     "--disable-sync",
     "--no-proxy-server",
+    "--js-flags=--no-turbofan --no-maglev --single-threaded",  # no page lives long enough to gain
     # Nothing but loopback can be reached. Intercepting requests instead would turn the cache off.
     f"--host-resolver-rules=MAP {NAME} 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE localhost, EXCLUDE 127.0.0.1",
 ]

@@ -227,7 +227,7 @@ async def test_the_error_of_a_crashed_shim_is_logged(bench, caplog):
     await bench.logs.until_output(key, b"ready")
     shim = shim_pid(bench, key)
     errors = Path(f"/proc/{shim}/cwd", rundir.ERRORS_FILE)
-    errors.write_text("Traceback\nMemoryError\n")
+    await asyncio.to_thread(errors.write_text, "Traceback\nMemoryError\n")
     os.kill(shim, signal.SIGKILL)
     end = await bench.runner.wait(key)
     assert "was killed or crashed (see the node's log)" in end.detail
