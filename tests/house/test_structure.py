@@ -218,3 +218,9 @@ def test_every_module_has_a_docstring():
     assert [
         name for name, path in MODULES.items() if not ast.get_docstring(ast.parse(path.read_text()))
     ] == []
+
+
+def test_no_group_in_a_pattern_is_possessive():
+    """Python before 3.11.5, as in Debian 12, consumes a repetition that matches only in part."""
+    found = [name for name, path in MODULES.items() if re.search(r"\)[*+?]\+", path.read_text())]
+    assert found == [], "write (?>(?:X)*) instead of (?:X)*+"
