@@ -15,13 +15,15 @@ PYTHON_OF_DEBIAN_12 := 3.11
 PYTHON_OF_DEBIAN_13 := 3.13
 
 # The three test tiers. Each test is in exactly one; CONTRIBUTING.md explains the markers.
-BASIC       := (smoke or not (heavy or cluster or browser or hostile or guard))
+BASIC       := (smoke or not (heavy or simulation or cluster or browser or hostile or guard))
 TEST        := not slow and $(BASIC)
 INTEGRATION := not slow and not $(BASIC)
 
-# Each core takes whole files, in the order that tests/conftest.py gives them.
+# Each worker takes whole files, in the order that tests/scheduling.py gives them. Tests with real nodes
+# often wait, so they get three workers for two cores.
 PYTEST  := $(BIN)/python -m pytest
-ABREAST := -n $$(nproc) --dist loadfile --no-loadscope-reorder
+BY_FILE := --dist loadfile --no-loadscope-reorder
+PARALLEL := -n $$(($$(nproc) * 3 / 2)) $(BY_FILE)
 # A thousand runs at once, and the comparisons of CPU time, need the whole machine.
 ALONE   := tests/cluster/test_thousand_at_once.py tests/guard
 
@@ -39,19 +41,19 @@ demo: $(VENV)/.installed  ## three nodes on this machine, with sample jobs; Ctrl
 
 check: $(VENV)/.tested  ## style, types and the quick tests, for an edit
 	$(BIN)/ruff check -q . && $(BIN)/ruff format -q --check . && $(BIN)/mypy
-	$(BIN)/python -m pytest -q -n logical $(QUICK)
+	$(PYTEST) -q -n logical -m '$(TEST)' $(QUICK)
 
-test: lint types chromium  ## style, types, unit tests, and a real cluster, upgrade and browser
-	$(PYTEST) $(ABREAST) -m '$(TEST)'
+test: lint types chromium  ## style, types, unit tests, a real cluster and a browser: five minutes
+	$(PYTEST) -n $$(nproc) $(BY_FILE) -m '$(TEST)'
 
-test-integration: $(VENV)/.tested browser-tools  ## all other deterministic tests
-	$(PYTEST) $(ABREAST) -m '$(INTEGRATION)' $(addprefix --ignore ,$(ALONE))
+test-integration: $(VENV)/.fuzzing browser-tools  ## all other deterministic tests
+	$(PYTEST) $(PARALLEL) -m '$(INTEGRATION)' $(addprefix --ignore ,$(ALONE))
 	$(PYTEST) -m '$(INTEGRATION)' $(ALONE)
 
 test-long: slow soaks  ## random seeds, timed fuzzing, planted bugs, packages and soaks: hours
-	$(PYTEST) $(ABREAST) --hypothesis-profile=fresh -m hypothesis
+	$(PYTEST) $(PARALLEL) --hypothesis-profile=fresh -m hypothesis
 
-slow: $(VENV)/.tested browser-tools go
+slow: $(VENV)/.fuzzing browser-tools go
 	$(PYTEST) -m slow
 
 linearizability: $(VENV)/.tested go
@@ -72,20 +74,20 @@ units: $(VENV)/.tested
 	$(PYTEST)
 
 simulation: $(VENV)/.tested
-	$(PYTEST) $(ABREAST) -m 'simulation and not slow'
+	$(PYTEST) $(PARALLEL) -m 'simulation and not slow'
 
-hostile: $(VENV)/.tested
-	$(PYTEST) $(ABREAST) -m 'hostile and not slow'
+hostile: $(VENV)/.fuzzing
+	$(PYTEST) $(PARALLEL) -m 'hostile and not slow'
 
 cluster: $(VENV)/.tested
-	$(PYTEST) $(ABREAST) -m 'cluster and not browser and not slow' $(addprefix --ignore ,$(ALONE))
+	$(PYTEST) $(PARALLEL) -m 'cluster and not browser and not slow' $(addprefix --ignore ,$(ALONE))
 	$(PYTEST) -m 'cluster and not slow' $(ALONE)
 
 guard: $(VENV)/.tested
 	$(PYTEST) -m guard
 
 pages: $(VENV)/.tested browser-tools
-	$(PYTEST) $(ABREAST) -m 'browser and not slow'
+	$(PYTEST) $(PARALLEL) -m 'browser and not slow'
 
 bench: $(VENV)/.measured  ## every figure in its short form
 	$(BIN)/python benchmarks/all.py
@@ -161,10 +163,11 @@ version-stamp: | $(VENV)/bin/python
 	@$(BIN)/python deploy/build_version.py --stamp
 
 # Each of these is one pip call, which installs the checkout with its extras.
-$(VENV)/.tested:   EXTRAS = [test,browser,hostile]
+$(VENV)/.tested:   EXTRAS = [test,browser]
+$(VENV)/.fuzzing:  EXTRAS = [test,browser,hostile]
 $(VENV)/.packaged: EXTRAS = [package]
 $(VENV)/.measured: EXTRAS = [bench]
-$(addprefix $(VENV)/.,installed tested packaged measured): \
+$(addprefix $(VENV)/.,installed tested fuzzing packaged measured): \
     pyproject.toml $(LOCK) $(wildcard croncord/node/compiled/*.[ch]) | version-stamp
 	$(PIP) install -e '.$(EXTRAS)'
 	@touch $@ $(VENV)/.installed

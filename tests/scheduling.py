@@ -9,7 +9,7 @@ import pytest
 from tests.support.nodes import fork_server
 
 LONG_KINDS = ("cluster", "browser", "hostile", "simulation", "heavy")
-LONGEST_FILES = ("test_browser_states.py", "test_openapi_conformance.py")
+LONGEST_FILES = ("test_browser_states.py", "test_openapi_conformance.py", "test_deb.py")
 """These take minutes, so they start first."""
 _REPORTED_FILES = 15
 
@@ -71,7 +71,9 @@ def pytest_runtest_makereport(item, call):
     report.cpu_seconds = now - config.stash.get(_CPU_SECONDS, now)
     config.stash[_CPU_SECONDS] = now
     limit = config.getoption("cpu_limit")
-    is_limited = limit and call.when == "call" and not _kinds_of(item)
+    # The rules in tests/house read the whole source tree, and belong to every run.
+    is_exempt = _kinds_of(item) or item.nodeid.startswith("tests/house/")
+    is_limited = limit and call.when == "call" and not is_exempt
     if is_limited and report.passed and report.cpu_seconds > limit:
         report.outcome = "failed"
         report.longrepr = (

@@ -31,9 +31,7 @@ def to_upgrade(node) -> list[str]:
     return [each["name"] for each in node.get("/api/v1/cluster")["level"]["nodes_below"]]
 
 
-@pytest.mark.parametrize(
-    "release", [*OLDER, pytest.param(NEWEST, marks=pytest.mark.smoke)], ids=lambda it: it.name
-)
+@pytest.mark.parametrize("release", [*OLDER, NEWEST], ids=lambda it: it.name)
 def test_nodes_are_upgraded_one_by_one_under_an_old_and_a_new_leader(fleet):
     first, second = fleet.followers()
     old_leader = fleet.leader()

@@ -13,17 +13,15 @@ pytestmark = pytest.mark.simulation
 
 CORPUS = Path(__file__).parent / "data" / "failed_seeds.txt"
 """Seeds that once showed a bug in the product, each with what it was."""
-HEAVY_SEEDS = {42}
-"""Seeds of the corpus that cost as much as all the others together."""
+SMOKE_SEEDS = [pytest.param(it, marks=pytest.mark.smoke) for it in range(1000, 1003)]
 
 
 def corpus():
     lines = CORPUS.read_text().splitlines()
-    seeds = [int(line.split()[0]) for line in lines if line and not line.startswith("#")]
-    return [pytest.param(it, marks=pytest.mark.heavy) if it in HEAVY_SEEDS else it for it in seeds]
+    return [int(line.split()[0]) for line in lines if line and not line.startswith("#")]
 
 
-@pytest.mark.parametrize("seed", range(1000, 1010))
+@pytest.mark.parametrize("seed", [*SMOKE_SEEDS, *range(1003, 1010)])
 def test_every_tick_is_accounted_for_whatever_fails(seed):
     check(seed)
 

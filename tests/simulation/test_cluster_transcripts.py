@@ -25,6 +25,7 @@ def check(path, *, seed=1, rewrite=False):
     simulate(played())
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("path", TRANSCRIPTS, ids=lambda path: path.stem)
 def test_the_transcript_is_what_happens(path, request):
     check(path, rewrite=request.config.getoption("--rewrite"))

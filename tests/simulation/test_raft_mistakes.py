@@ -14,6 +14,7 @@ from tests.simulation.raft_steps import elect, without, world_of
 from tests.simulation.raft_world import CALM, SimNode, Violation, World
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("entries", [0, 40], ids=["shorter log", "longer log"])
 @pytest.mark.parametrize("terms", [1, 2, 5])
 @pytest.mark.parametrize("mistake", MISTAKES)

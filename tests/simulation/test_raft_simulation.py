@@ -10,6 +10,8 @@ from croncord.raft.engine import Engine
 from croncord.raft.engine.pysyncobj_base import Halted
 from tests.simulation.raft_world import ALL_FAULTS, CALM, Violation, run
 
+pytestmark = pytest.mark.heavy
+
 FAULTS = [
     CALM,
     frozenset({"cut", "oneway"}),

@@ -9,6 +9,8 @@ from croncord.raft.engine.leader_election import RETRY
 from croncord.raft.engine.pysyncobj_base import CANDIDATE, FOLLOWER, LEADER
 from tests.simulation.raft_steps import elect, settle, world_of
 
+pytestmark = pytest.mark.heavy
+
 PATIENCE_FLUSHES, PATIENCE_SECONDS = 12, 15
 
 

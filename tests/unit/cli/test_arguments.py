@@ -151,6 +151,7 @@ def test_the_programs_help_lists_every_noun():
     assert all(f"  {noun} " in shown.stdout for noun in NOUNS)
 
 
+@pytest.mark.heavy
 def test_a_commands_help_is_on_standard_output():
     shown = croncord("job", "create", "--help")
     assert (shown.returncode, shown.stderr) == (0, "")
@@ -166,6 +167,7 @@ def test_a_command_of_another_noun_does_not_load_the_http_client():
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.heavy
 def test_from_windows_every_command_that_asks_a_node_works():
     code = """if True:
         import importlib, sys

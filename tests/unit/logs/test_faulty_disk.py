@@ -10,6 +10,8 @@ import pytest
 from tests import ROOT
 from tests.support.system.faulty_disk import FaultyDisk
 
+pytestmark = pytest.mark.heavy
+
 PROGRAM = "tests.unit.logs.faulty_stores"
 
 

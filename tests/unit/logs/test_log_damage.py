@@ -13,6 +13,8 @@ from croncord.logs.store import Store
 from croncord.protocol.log_frames import decode_frames
 from tests.support.log_samples import NOMINAL, a_key, end, numbered, out, store_at, text, write
 
+pytestmark = pytest.mark.heavy
+
 KEY = a_key()
 DAY = day_of(pack(KEY))
 DATA = numbered(20000) + end()

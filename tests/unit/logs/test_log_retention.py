@@ -21,6 +21,8 @@ from tests.support.log_samples import end, numbered, store_at, text, write
 from tests.support.manual_clock import ManualClock
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.heavy
+
 NOW = datetime(2026, 5, 20, 15, tzinfo=UTC)
 
 

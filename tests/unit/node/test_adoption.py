@@ -22,6 +22,8 @@ from croncord.protocol.ports import LogKey
 from tests import ROOT
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.heavy
+
 DAEMON = """
     import asyncio, sys
     sys.path.append(sys.argv[2])

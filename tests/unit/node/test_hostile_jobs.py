@@ -11,6 +11,8 @@ from tests import ROOT
 from tests.support.waiting import eventually
 from tests.unit.node.hostile_jobs import HOSTILE, IS_ROOT, Hostile
 
+pytestmark = pytest.mark.heavy
+
 DOCUMENT = ROOT / "docs" / "hostile-jobs.md"
 NEIGHBOUR = "echo up; while [ ! -e '{flag}' ]; do sleep 0.02; done; echo done; exit 7"
 

@@ -13,6 +13,8 @@ from croncord.domain.runs.record import run_id
 from croncord.node.shim.kill import find_processes, marks_of, send
 from tests import ROOT
 
+pytestmark = pytest.mark.heavy
+
 NODE = """
     import asyncio, json, sys
     from pathlib import Path

@@ -26,6 +26,8 @@ from tests.unit.raft.replica_group import (
     set_election_timeouts,
 )
 
+pytestmark = pytest.mark.heavy
+
 
 async def test_any_node_takes_a_command_and_reads_its_own_write(group):
     for name, replica in group.replicas.items():
@@ -155,7 +157,6 @@ async def test_a_node_joins_catches_up_by_snapshot_and_becomes_a_voter(group):
     assert len(await group.digests()) == 1
 
 
-@pytest.mark.heavy
 async def test_a_node_joins_by_a_snapshot_from_before_its_leader_was_a_member(tmp_path):
     group = Group(tmp_path, names=("ada",))
     ada = await group.start("ada")

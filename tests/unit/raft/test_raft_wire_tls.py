@@ -14,6 +14,8 @@ from croncord.raft.wire.transport import HANDSHAKES_MAX
 from tests.support.certificates import AUTHORITY, NOW, OUTSIDER, node_tls, write_files
 from tests.support.raft_endpoints import GARBAGE, READ, dial, is_closed, turn_until
 
+pytestmark = pytest.mark.heavy
+
 
 @pytest.fixture
 def certified(ends, tmp_path):

@@ -6,6 +6,8 @@ import pytest
 
 from tests.unit.schedule import extended_oracles as oracles
 
+pytestmark = pytest.mark.heavy
+
 
 @pytest.mark.parametrize(
     "count",

@@ -20,6 +20,8 @@ from croncord.state.runs.results import ConcludeRuns, Conclusion
 from tests.support.builders import NOON, at
 from tests.support.state.alert_cluster import AlertCluster
 
+pytestmark = pytest.mark.heavy
+
 
 class Chain(AlertCluster):
     def save(self, delay="1m", **fields):

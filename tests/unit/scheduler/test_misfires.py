@@ -12,6 +12,8 @@ from croncord.state.calendars import PutCalendar
 from croncord.state.jobs import PauseJob
 from tests.support.builders import Cluster, at
 
+pytestmark = pytest.mark.heavy
+
 
 def minutes(runs):
     return [(run.nominal_time - at(0)) // timedelta(minutes=1) for run in runs]

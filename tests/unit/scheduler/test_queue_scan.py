@@ -26,6 +26,8 @@ from croncord.state.secrets import PutSecret
 from tests.support.builders import NOON, Cluster, node, secret
 from tests.support.state.snapshots import through_snapshot
 
+pytestmark = pytest.mark.heavy
+
 NODES = ("n1", "n2", "n3", "n4")
 JOBS = "abcdef"
 STEPS = 120

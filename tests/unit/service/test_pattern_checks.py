@@ -18,6 +18,8 @@ from croncord.service import Caller
 from tests.support.backend.services import ADMIN, OPERATOR, VIEWER
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.heavy
+
 MARK = "from-a-user"
 SLOW = "(?i)" + "[\u0100-\uffff]" * 95
 """Takes about a second to compile."""
@@ -100,7 +102,6 @@ async def test_node_reports_the_same_errors_as_the_command_line(backend, pattern
     )
 
 
-@pytest.mark.heavy
 async def test_patterns_that_compile_slowly_are_rejected(backend):
     (error,) = (
         await backend.services.jobs.checks.validate(VIEWER, JobFields(body=slow_job()))

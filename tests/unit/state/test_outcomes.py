@@ -1,5 +1,6 @@
 """Stored outcomes, which are decoded with the result type that their command declares."""
 
+import pytest
 from msgspec.msgpack import decode
 
 from croncord.domain.feature_level import LEVEL
@@ -9,6 +10,8 @@ from croncord.state.state import Outcome
 from tests.recording.journals_of_release import scenes
 from tests.recording.replay import read_journals, replayed
 from tests.support.releases import releases
+
+pytestmark = pytest.mark.heavy
 
 PRINT_OUTCOMES = """
 import pathlib, sys

@@ -39,6 +39,7 @@ def test_an_old_journal_gives_the_state_that_its_release_had(release, kind, name
     assert not found, f"\nIn {name!r}, {found}\n{ADVICE.format(name=release)}"
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("name", RELEASES)
 def test_what_is_recorded_is_what_the_release_does(name, tmp_path):
     release = RELEASES[name]
@@ -46,6 +47,7 @@ def test_what_is_recorded_is_what_the_release_does(name, tmp_path):
     assert read_journals(tmp_path / "scenes.xz") == journals(name, "scenes")
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("name", RELEASES)
 def test_a_release_reads_and_computes_what_this_one_writes_at_its_level(name, tmp_path):
     write_journals(tmp_path / "scenes.xz", scenes(RELEASES[name].level))
@@ -53,6 +55,7 @@ def test_a_release_reads_and_computes_what_this_one_writes_at_its_level(name, tm
     assert told.returncode == 0, f"\n{told.stderr.decode()[-2000:]}\n{ADVICE.format(name=name)}"
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("name", RELEASES)
 def test_refusals_and_audit_entries_keep_the_wording_of_a_release_at_its_level(name):
     release = RELEASES[name]
@@ -71,6 +74,7 @@ def test_digests_equal_those_of_a_release_at_its_level(name):
     assert state_digests(journals(name, "scenes").items(), release.level) == then
 
 
+@pytest.mark.heavy
 def test_stored_text_has_the_new_wording_from_level_4():
     old, new = ("\n".join(stored_text(scenes(level))) for level in (3, 4))
     for before, after in (("in hand", "active runs"), ("was withdrawn", "was revoked")):

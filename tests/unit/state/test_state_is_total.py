@@ -33,6 +33,8 @@ from croncord.state.runs.backfills import Backfill
 from tests.support.builders import NOON, Cluster, at, node
 from tests.support.state.snapshots import load_snapshot, snapshot_of, through_snapshot
 
+pytestmark = pytest.mark.heavy
+
 FIRST, LAST = datetime(1, 1, 2, tzinfo=UTC), datetime(9999, 12, 30, tzinfo=UTC)
 INSTANTS = [NOON, at(-60), at(0.001), at(59), at(60), at(61), at(120), at(1e6), FIRST, LAST]
 NAMES = ["a", "b", "c", "id-a", "id-b", "id-c", "n1", "n2", "n3", "lunch", "b1", "db", "x=1", ""]

@@ -3,6 +3,7 @@
 from datetime import timedelta
 from itertools import product
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
@@ -222,7 +223,7 @@ class History(RuleBasedStateMachine):
         assert len(set(ticks)) == len(ticks), "one row per tick and target"
 
 
-TestHistory = History.TestCase
+TestHistory = pytest.mark.heavy(History.TestCase)
 TestHistory.settings = settings(max_examples=60, stateful_step_count=40)
 
 

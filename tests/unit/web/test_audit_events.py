@@ -33,6 +33,7 @@ def entries(api, action):
     return api.backend.audit.page(AuditFilter(action=action), limit=100)[0][::-1]
 
 
+@pytest.mark.heavy
 async def test_each_kind_of_sign_in_is_recorded_and_failures_are_not(api):
     access = api.backend.services.access
     await access.set_up(await access.make_link(None, "setup"), "ada", PASSWORD, "10.0.0.1")

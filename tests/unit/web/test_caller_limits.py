@@ -204,6 +204,7 @@ async def test_only_a_job_with_a_file_parameter_takes_a_large_file(
     assert response.status == expected
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     "body",
     [

@@ -27,6 +27,8 @@ from tests.support.web.access_table import (
 )
 from tests.unit.web.api.test_api_table import WORKS, address
 
+pytestmark = pytest.mark.heavy
+
 HIDDEN = "theirs"
 MARK = "hidden-mark"
 STREAMS = {"/api/v1/events"}

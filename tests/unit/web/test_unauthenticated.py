@@ -81,6 +81,7 @@ async def credentials_that_are_none(backend):
     yield "a session ended everywhere", {"Cookie": f"croncord_d0f631ca={cookie}", **csrf}
 
 
+@pytest.mark.heavy
 async def test_no_endpoint_answers_to_credentials_that_are_none(api):
     async for name, headers in credentials_that_are_none(api.backend):
         before = api.backend.replica.state.digest()

@@ -13,6 +13,8 @@ from croncord.state.cluster.nodes import PutNode
 from tests.support.backend.many_nodes import crowd_of_nodes
 from tests.support.state.cluster_status import cluster_status, health_from
 
+pytestmark = pytest.mark.heavy
+
 
 def test_machines_are_listed_shown_drained_and_removed(croncord, node):
     _, out, _ = croncord("node", "list")

@@ -24,6 +24,8 @@ from tests.support.backend.workers import (
     send_secret,
 )
 
+pytestmark = pytest.mark.heavy
+
 OLD_SECRET = b"the previous cluster secret"
 
 

@@ -7,6 +7,8 @@ import pytest
 from croncord.errors import Forbidden
 from tests.support.backend.services import ADMIN
 
+pytestmark = pytest.mark.heavy
+
 TYPO = "Upstream job 'etl-strat' does not exist yet."
 
 

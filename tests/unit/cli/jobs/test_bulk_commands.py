@@ -11,6 +11,8 @@ from croncord.errors import OutcomeUnknown
 from croncord.operations.jobs import PAUSE_JOB
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.heavy
+
 
 @pytest.fixture(autouse=True)
 def jobs(node):

@@ -8,6 +8,8 @@ from croncord.domain.model import Limits
 from croncord.protocol.vitals import NodeReport
 from tests.support.builders import vitals
 
+pytestmark = pytest.mark.heavy
+
 
 @pytest.fixture
 def script(tmp_path):

@@ -303,6 +303,7 @@ def test_an_export_says_of_a_value_to_ask_for_only_what_is_not_as_usual():
     assert tomllib.loads(text)["jobs"][0]["parameters"] == asked
 
 
+@pytest.mark.heavy
 @given(
     st.sampled_from(["TOML", "JSON", "YAML"]),
     st.text(max_size=80) | st.text("[]{}:,-=*&!|>%@`\"'\\\n\t #aUxue0179.", max_size=80),

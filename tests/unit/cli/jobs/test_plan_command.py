@@ -8,6 +8,8 @@ from croncord.features.sources.service import SourceService
 from tests.support.backend.services import ADMIN
 from tests.support.servers.git_servers import Repository
 
+pytestmark = pytest.mark.heavy
+
 JOB = "name = 'a'\nschedule = '0 3 * * *'\nscript_file = '../a.sh'\n"
 OTHER = "name = 'b'\nscript = 'true'\n"
 

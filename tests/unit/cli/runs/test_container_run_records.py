@@ -67,6 +67,7 @@ def kill(croncord, node, run, *options, **result):
     return printed
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("image", "proof", "text"),
     [(IMAGE, "runtime", "confirmed by the container runtime"), ("", "tree", "no processes remain")],

@@ -16,6 +16,8 @@ from croncord.errors import NoLeader
 from tests.support.backend.services import STDERR
 from tests.support.waiting import HANG_SECONDS, eventually
 
+pytestmark = pytest.mark.heavy
+
 
 @pytest.fixture
 def job(node):

@@ -38,6 +38,8 @@ from tests.support.backend.services import ADMIN, OPERATOR, Backend, fast_direct
 from tests.support.backend.workers import join, send_secret
 from tests.support.system.system_service import SERVICE_USER, install_service, needs_root, owners
 
+pytestmark = pytest.mark.heavy
+
 SECRET = "the cluster secret"
 OTHER = "another cluster's secret"
 

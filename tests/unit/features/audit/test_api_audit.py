@@ -10,6 +10,8 @@ from croncord.operations.auth import Creation
 from tests.support.backend.services import ADMIN
 from tests.unit.web.test_permissions import introduce
 
+pytestmark = pytest.mark.heavy
+
 AUDIT = "/api/v1/audit"
 SECRET = "long enough secret"
 JOB = {"name": "backup", "script": f"echo {SECRET}\n", "environment": {"KEY": SECRET}}

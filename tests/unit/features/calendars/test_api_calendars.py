@@ -1,6 +1,8 @@
 import io
 import json
 
+import pytest
+
 HOLIDAYS = {"dates": ["12-25", "2027-01-01"], "timezone": "Europe/Berlin"}
 ICS = """BEGIN:VCALENDAR
 BEGIN:VEVENT
@@ -60,6 +62,7 @@ async def test_an_icalendar_file_is_imported_with_its_recurring_events(api):
     assert await api.wrong_fields("POST", PATH + "/import", json=body) == ["timezone"]
 
 
+@pytest.mark.heavy
 async def test_a_large_file_is_read(api):
     past = "BEGIN:VEVENT\nDTSTART:20200101T080000Z\nDURATION:PT1H\nDESCRIPTION:{}\nEND:VEVENT\n"
     text = ICS.replace("BEGIN:VEVENT", past.format("x" * 1000) * 3000 + "BEGIN:VEVENT", 1)

@@ -16,6 +16,8 @@ from croncord.state.notifications.channels import SetNotifySettings
 from tests.support.backend.services import ADMIN, OPERATOR
 from tests.support.servers.notification_sinks import http_sink
 
+pytestmark = pytest.mark.heavy
+
 FREEZE = "BEGIN:VCALENDAR\nBEGIN:VEVENT\nDTSTART;VALUE=DATE:20{}0101\nEND:VEVENT\nEND:VCALENDAR\n"
 
 

@@ -14,6 +14,8 @@ from tests.support.manual_clock import ManualClock
 from tests.support.waiting import eventually
 from tests.support.web.api_client import api_client
 
+pytestmark = pytest.mark.heavy
+
 NOON = datetime(2026, 11, 24, 12, 0, tzinfo=UTC)
 
 

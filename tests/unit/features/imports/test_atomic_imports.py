@@ -69,6 +69,7 @@ def edit(backend, name):
     return backend.services.jobs.patch(ADMIN, name, {"tags": ["edited"]})
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("before", ["make", "apply"])
 @pytest.mark.parametrize("kind", KINDS)
 def test_concurrent_edit_stops_the_whole_command(run_import, node, monkeypatch, kind, before):
@@ -183,6 +184,7 @@ def test_missing_permission_exits_with_4(run_import, node, monkeypatch):
     assert versions(node.backend) == {}
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(("script", "command"), [("report\n", []), ("", ["report"])])
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_job_that_was_moved_into_a_container_stays_there(

@@ -15,6 +15,8 @@ from croncord.features.imports.source_job import Refused
 from croncord.jobfiles.formats import kind_of, parse
 from croncord.node.process.syntax_check import SyntaxChecker
 
+pytestmark = pytest.mark.heavy
+
 KEYS = ",".join(f'"key{n}": 1' for n in range(10_000))
 CASES = {
     "blank lines": (kind_of, "x" + "\n" * 20_000 + "x"),

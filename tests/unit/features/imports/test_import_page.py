@@ -20,6 +20,8 @@ from tests.support.backend.services import ADMIN
 from tests.support.builders import vitals
 from tests.support.web.page_client import check_html, open_pages, refused
 
+pytestmark = pytest.mark.heavy
+
 CRONICLE = Path(__file__).parents[3] / "data" / "import" / "cronicle.txt"
 CRONTAB = """\
 MAILTO=ops@example.com

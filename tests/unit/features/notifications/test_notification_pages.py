@@ -13,6 +13,8 @@ from croncord.state.notifications.deliveries import DeliveryResult, RecordDelive
 from tests.support.backend.services import ADMIN
 from tests.support.web.page_client import check_html, open_pages, refused
 
+pytestmark = pytest.mark.heavy
+
 HERE = "/settings/notifications"
 URL = "https://hooks.example.com/very-secret"
 CHANNEL = {"name": "chat", "kind": "webhook", "value": URL}

@@ -28,6 +28,8 @@ from tests.support.servers.git_servers import (
 from tests.support.servers.outbound_proxy import BLOCKED_HOST, tinyproxy
 from tests.support.waiting import HANG_SECONDS, wait_until
 
+pytestmark = pytest.mark.heavy
+
 JOBS = {"jobs/a.toml": b"first\r\n", "jobs/sub dir/é.toml": b""}
 NOISE = random.Random(1).randbytes(2**19)
 

@@ -11,6 +11,8 @@ from tests.support.backend.git_source import GitSource
 from tests.support.servers.git_servers import PASSWORD, https_server, new_key
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.heavy
+
 
 @pytest.fixture
 def shop(node):

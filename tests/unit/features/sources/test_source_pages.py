@@ -25,6 +25,7 @@ async def shop(backend):
     return source
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize(
     ("fields", "status", "message"),
     [
@@ -48,6 +49,7 @@ async def test_rejected_form_does_not_return_credentials(
     assert (await shop.show()).state == "synced"
 
 
+@pytest.mark.heavy
 async def test_confirmation_applies_only_the_commit_that_was_shown(page_client, shop, backend):
     shown = shop.push(report=None, other="")
     await shop.poll()

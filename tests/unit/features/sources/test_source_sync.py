@@ -22,6 +22,8 @@ from tests.support.backend.git_source import GitSource
 from tests.support.backend.services import ADMIN, OPERATOR
 from tests.support.state.snapshots import through_snapshot
 
+pytestmark = pytest.mark.heavy
+
 BROKEN = 'schedule = "61 * * * *"'
 DAILY = 'schedule = "@daily"'
 

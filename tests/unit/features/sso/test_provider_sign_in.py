@@ -29,6 +29,8 @@ from tests.support.servers.oidc_provider import (
 from tests.support.web.page_client import check_html, open_pages
 from tests.unit.web.pages.test_forms_after_login import JOB, fields_of
 
+pytestmark = pytest.mark.heavy
+
 CALLBACK = "/login/oidc/callback"
 HOUR = 3600
 

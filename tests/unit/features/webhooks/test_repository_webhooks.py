@@ -13,6 +13,8 @@ from tests.support.backend.services import ADMIN
 from tests.support.state.snapshots import snapshot_of
 from tests.support.web.page_client import check_html
 
+pytestmark = pytest.mark.heavy
+
 ADDRESSES = "/api/v1/jobs/deploy/addresses"
 COMMIT, ZEROS = "5e" * 20, "0" * 40
 FORM = "application/x-www-form-urlencoded"

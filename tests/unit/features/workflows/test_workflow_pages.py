@@ -14,6 +14,8 @@ from tests.support.backend.services import ADMIN, PASSWORD, Backend, fast_direct
 from tests.support.manual_clock import ManualClock
 from tests.support.web.page_client import check_html
 
+pytestmark = pytest.mark.heavy
+
 ALL_LEVELS = pytest.mark.parametrize("backend", [3, 4], indirect=True)
 
 
@@ -229,7 +231,6 @@ async def test_the_run_of_a_deleted_job_keeps_its_page(backend, page_client):
     assert "1 of 1 step succeeded" in await page(page_client, f"/flows/{run}")
 
 
-@pytest.mark.heavy
 async def test_a_large_workflow_states_its_limits_and_stays_small(backend, page_client):
     await add(backend, "start")
     for number in range(104):

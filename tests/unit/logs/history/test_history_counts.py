@@ -138,6 +138,7 @@ def corrupt(ledger, table, key):
         writing.put(table, key, writing.get(table, key)[:-1] + b"?")
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("seed", range(4))
 async def test_counts_match_the_records_across_changes_and_restarts(tmp_path, seed):
     rng = random.Random(seed)

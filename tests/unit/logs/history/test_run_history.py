@@ -19,6 +19,8 @@ from croncord.logs.history.run_history import RunHistoryStore
 from croncord.logs.store import Reading
 from croncord.protocol.ports import RunFilter
 
+pytestmark = pytest.mark.heavy
+
 START = datetime(2026, 5, 1, 12, tzinfo=UTC)
 
 
@@ -169,7 +171,6 @@ def expected(model, where, limit, before):
     return sorted(filter(is_wanted, model.values()), key=lambda r: r.id, reverse=True)[:limit]
 
 
-@pytest.mark.heavy
 @settings(max_examples=35)
 @given(steps=steps, limit=st.integers(1, 6), data=st.data())
 def test_whatever_is_put_pages_equal_a_filtered_sorted_list(tmp_path_factory, steps, limit, data):

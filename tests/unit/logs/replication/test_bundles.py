@@ -1,9 +1,13 @@
 """Many small outputs are copied in one call, and what cannot be is copied by itself."""
 
+import pytest
+
 from croncord.errors import NotFound
 from tests.support.backend.peer_server import members
 from tests.support.log_samples import NOMINAL, a_key, end, framed, numbered, out, write
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.heavy
 
 KEYS = [a_key(f"job-{n}") for n in range(30)]
 WHOLE, HELD = ("POST", "/internal/v1/logs/whole"), ("POST", "/internal/v1/logs/held")

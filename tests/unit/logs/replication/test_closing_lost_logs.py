@@ -22,6 +22,8 @@ from tests.support.builders import Cluster, at
 from tests.support.log_samples import NOMINAL, end, framed, numbered, out, text
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.heavy
+
 LINES = numbered(3000)
 INLINE = numbered(5)
 

@@ -30,6 +30,8 @@ from tests.support.manual_clock import ManualClock
 from tests.support.waiting import eventually
 from tests.unit.logs.test_log_retention import NOW, row
 
+pytestmark = pytest.mark.heavy
+
 REPLICAS = ("n1", "n2", "n3")
 SMALL = numbered(2) + end()
 

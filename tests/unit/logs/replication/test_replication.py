@@ -14,6 +14,8 @@ from tests.support.backend.peer_server import members
 from tests.support.log_samples import NOMINAL, a_key, end, framed, numbered, out, sizes, text, write
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.heavy
+
 KEY = a_key()
 
 

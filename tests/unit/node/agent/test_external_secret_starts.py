@@ -20,6 +20,8 @@ from croncord.state.secrets import PutSecret
 from tests.support.waiting import eventually
 from tests.unit.node.agent.test_step_inputs import VAULT, level, site  # noqa: F401  # fixtures
 
+pytestmark = pytest.mark.heavy
+
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 
 

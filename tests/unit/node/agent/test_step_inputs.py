@@ -37,6 +37,8 @@ from tests.support.backend.solo_replica import SoloReplica
 from tests.support.backend.volatile_journal import VolatileJournal
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.heavy
+
 VAULT = SecretVault(b"the cluster secret")
 EXPORT = 'echo "::output file=/srv/$DB/dump.sql"'
 PRINT_FILE = 'echo "$CRONCORD_OUTPUT_file" > "$CRONCORD_FILES/seen"; echo "$CRONCORD_OUTPUT_file"'

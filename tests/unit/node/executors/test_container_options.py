@@ -201,6 +201,7 @@ def read_piped(shell, stdin):
     return subprocess.run(command, input=stdin, capture_output=True, check=False)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("shell", ["sh", "bash"])
 @given(value=st.text(st.characters(codec="utf-8", min_codepoint=1)))
 @example(value=" '\"$(id)`id`\\\n\r\x01\x7f\x81\x88\\\n\n")

@@ -19,6 +19,8 @@ from croncord.protocol.ports import LogKey
 from tests.support.backend.artifacts import MEGABYTE, keep, leave, run_directory
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.heavy
+
 KEY = LogKey("run", 1)
 NOON = datetime(2027, 1, 31, 12, tzinfo=UTC)
 NAMES = [

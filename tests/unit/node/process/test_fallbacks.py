@@ -21,6 +21,8 @@ from tests.support.prerequisites import needs_compiled_shim
 from tests.support.system.restricted_machine import restricted
 from tests.support.waiting import eventually, wait_until
 
+pytestmark = pytest.mark.heavy
+
 only_compiled = pytest.mark.parametrize(
     "watcher", [pytest.param("compiled", marks=needs_compiled_shim)]
 )

@@ -26,6 +26,8 @@ from croncord.protocol.log_frames import gap_bytes
 from croncord.protocol.ports import LogKey, OutputBehind
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.heavy
+
 PYTHON = f"#!{sys.executable}\n"
 
 

@@ -15,6 +15,8 @@ from tests.support.servers.outbound_proxy import tinyproxy
 from tests.support.servers.vault_server import VaultServer
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.heavy
+
 DB = "vault:secret/data/shop/db#password"
 MOCKED = "vault:kv/db#password"
 TOKEN = "mock-token"

@@ -18,6 +18,8 @@ from croncord.node.shim.rundir import read_json
 from croncord.protocol.ports import LogKey
 from tests.support.waiting import HANG_SECONDS, eventually, wait_until
 
+pytestmark = pytest.mark.heavy
+
 PYTHON = f"#!{sys.executable} -I\n"
 
 READY = "print('ready', flush=True)\n"

@@ -13,6 +13,8 @@ from croncord.node.shim.kill import look
 from croncord.protocol.log_frames import gap_bytes
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.heavy
+
 PYTHON = f"#!{sys.executable}\n"
 MEGABYTE = 1024 * 1024
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root may change users")

@@ -11,6 +11,8 @@ from croncord.node.shim.cgroup import Cgroup
 from croncord.node.shim.kill import look
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.heavy
+
 PYTHON = f"#!{sys.executable}\n"
 MEGABYTE = 1024 * 1024
 

@@ -48,6 +48,7 @@ async def test_a_link_signs_in_as_who_made_it_and_ends_with_them(backend):
     assert not backend.replica.state.users
 
 
+@pytest.mark.heavy
 async def test_an_admin_ends_all_sessions_and_links_at_once(backend):
     access, users = backend.services.access, backend.services.users
     await backend.add_user("eve", "viewer")

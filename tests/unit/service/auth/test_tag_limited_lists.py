@@ -57,6 +57,7 @@ async def all_runs(services, caller, **options):
     return [run for page in pages for run in page.items]
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("tag", ["wide", "narrow", "unused"])
 async def test_lists_equal_the_filtered_lists_of_an_admin(services, tag):
     async def list_jobs(caller, **options):

@@ -2,8 +2,12 @@
 
 import random
 
+import pytest
+
 from croncord.operations.job_plans import DesiredJobs, PlanRequest
 from tests.support.backend.services import ADMIN
+
+pytestmark = pytest.mark.heavy
 
 
 def random_workflow(rng, existing):

@@ -251,6 +251,7 @@ async def test_plan_token_plans_only_sources_within_its_tags(backend):
         await plan(ADMIN, "shop", prune=True)
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("seed", [0, 1, 30])
 async def test_state_is_true_after_random_commits_and_overrides(backend, jobs, seed):
     rng, names = random.Random(seed), "abcde"

@@ -22,6 +22,8 @@ from tests.support.backend.services import ADMIN, OPERATOR
 from tests.support.builders import NOON
 from tests.support.state.snapshots import through_snapshot
 
+pytestmark = pytest.mark.heavy
+
 EVERY_NODE = {"every_node": True}
 DRY_RUN = [{"name": "DRY_RUN", "kind": "boolean", "default": False}]
 

@@ -16,6 +16,8 @@ from croncord.state.runs.reconnecting import ReconnectRuns
 from croncord.state.state import ClusterState
 from tests.support.builders import Cluster
 
+pytestmark = pytest.mark.heavy
+
 
 class Replicated(Cluster):
     """Has a second state that rebuilds its indexes before each command, as after a snapshot."""

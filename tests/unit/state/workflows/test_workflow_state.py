@@ -14,6 +14,8 @@ from croncord.state.workflows import joins
 from croncord.state.workflows.reruns import ContinueFlow
 from tests.support.builders import NOON, Cluster, at, node
 
+pytestmark = pytest.mark.heavy
+
 GOOD, FAILED = RunState.SUCCEEDED, RunState.FAILED
 
 

@@ -29,6 +29,8 @@ from tests.support.backend.git_source import GitSource
 from tests.support.backend.services import ADMIN, OPERATOR, PASSWORD
 from tests.support.backend.workers import introduce, join
 
+pytestmark = pytest.mark.heavy
+
 DOCUMENT = describe(ENDPOINTS)
 
 JOB = {"name": "made", "script": "true\n"}

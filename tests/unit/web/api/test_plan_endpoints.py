@@ -9,6 +9,8 @@ from croncord.operations.job_plans import JOBS_MAX, PLAN_JOBS
 from tests.support.web.access_table import answer
 from tests.unit.web.api.test_api_table import WORKS, address
 
+pytestmark = pytest.mark.heavy
+
 JOB = {"name": "report", "script": "true\n"}
 NOT_GET = [it for it in ENDPOINTS if it.role and it.method != "GET"]
 

@@ -11,6 +11,8 @@ from croncord.state.state import refuse
 from tests.support.backend.services import PASSWORD
 from tests.unit.web.api.test_api_table import WORKS, address
 
+pytestmark = pytest.mark.heavy
+
 KEY = {"Idempotency-Key": "k1"}
 JOB = "/api/v1/jobs/backup"
 WRITES = [it for it in ENDPOINTS if it.method != "GET" and it.role]

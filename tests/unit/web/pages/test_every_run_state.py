@@ -14,6 +14,8 @@ from tests.support.backend.services import ADMIN
 from tests.support.web.page_client import check_html, open_pages
 from tests.support.web.page_states import PAGES
 
+pytestmark = pytest.mark.heavy
+
 FINAL = sorted(set(RunState) - OPEN_STATES)
 TRIGGERS = list(Trigger)
 

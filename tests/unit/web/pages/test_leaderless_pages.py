@@ -5,6 +5,8 @@ from tests.support.backend.services import Backend
 from tests.support.web.page_client import check_html, open_pages
 from tests.support.web.page_states import PAGES
 
+pytestmark = pytest.mark.heavy
+
 
 @pytest.fixture
 async def leaderless(tmp_path):

@@ -1,5 +1,7 @@
 """Pages of lists stay small however much there is: `benchmarks/web/pages.py` has the large figures."""
 
+import pytest
+
 from tests.support.backend.many_jobs import LONG, crowd
 from tests.support.backend.many_nodes import crowd_of_nodes
 from tests.support.web.page_client import check_html, open_pages
@@ -22,6 +24,7 @@ PATHS = [
 ]
 
 
+@pytest.mark.heavy
 async def test_no_page_of_a_list_is_over_150_kb_with_long_names_and_uneven_strips(backend):
     assert await crowd(backend, 1000, strips=90) == 1000
     async with open_pages(backend) as page_client:

@@ -6,6 +6,8 @@ from tests.support.backend.services import STDERR
 from tests.support.web.page_client import check_html
 from tests.support.web.page_states import PAGES
 
+pytestmark = pytest.mark.heavy
+
 
 @pytest.mark.parametrize("path", [*PAGES, "/jobs?q=nothing", "/runs?state=failed&node=n1"])
 async def test_every_page_is_sound_html_without_anything_inline(page_client, path):

@@ -8,6 +8,8 @@ from croncord.errors import ConfigError
 from croncord.features.imports.crontab import CRONS, host_files
 from croncord.features.imports.crontab.host_files import find_crontabs, machine_zone
 
+pytestmark = pytest.mark.heavy
+
 SYSSTAT = """\
 # comment
 PATH=/usr/lib/sysstat:/usr/bin

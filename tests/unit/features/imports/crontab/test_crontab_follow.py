@@ -6,6 +6,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+pytestmark = pytest.mark.heavy
+
 BEFORE = """\
 0 6 * * * /opt/app/sync.sh
 0 18 * * * /opt/app/sync.sh

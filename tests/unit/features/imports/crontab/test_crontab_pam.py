@@ -10,6 +10,8 @@ from croncord.features.imports.crontab.credentials import looks_like_credential
 from croncord.features.imports.crontab.pam import host as crontab_pam
 from croncord.features.imports.crontab.pam.limits import UnixUser
 
+pytestmark = pytest.mark.heavy
+
 USERS = {
     "root": UnixUser("root", 0, 0, {0: "root", 30: "dba"}, "/root", "/bin/bash"),
     "ada": UnixUser("ada", 1500, 100, {100: "users", 30: "dba"}, "/home/ada", "/bin/zsh"),

@@ -10,6 +10,8 @@ from tests.support.backend.services import ADMIN, ADMIN_TOKEN, PASSWORD
 from tests.support.web.page_client import check_html
 from tests.support.web.page_states import PAGES
 
+pytestmark = pytest.mark.heavy
+
 FRAME_BUTTONS = {
     *("System", "Light", "Dark", "Job", "Local", "UTC", "On", "Off", "Sign out", "Search"),
     *("Find", "Show shortcuts", "Show updated list", "Close"),

@@ -12,6 +12,8 @@ from croncord.state.tables.job_versions import VERSIONS_KEPT
 from tests.support.backend.services import ADMIN, PASSWORD
 from tests.support.web.page_client import check_html, refused
 
+pytestmark = pytest.mark.heavy
+
 EDIT = "/jobs/backup/edit"
 
 

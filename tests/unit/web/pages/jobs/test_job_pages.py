@@ -10,6 +10,8 @@ from croncord.operations.jobs import JobsQuery
 from tests.support.backend.services import ADMIN
 from tests.support.web.page_client import check_html, refused
 
+pytestmark = pytest.mark.heavy
+
 
 @pytest.mark.parametrize("path", ["/", "/jobs"])
 async def test_no_single_click_in_a_list_starts_a_job(page_client, path):

@@ -10,6 +10,8 @@ from croncord.operations.auth import UserUpdate
 from tests.support.backend.services import ADMIN
 from tests.support.web.page_client import check_html
 
+pytestmark = pytest.mark.heavy
+
 
 async def test_a_job_is_started_with_other_values(page_client):
     await page_client.sign_in("operator")

@@ -7,6 +7,8 @@ import pytest
 from tests.support.backend.services import ADMIN_TOKEN, PASSWORD
 from tests.support.web.page_client import check_html, open_pages, refused
 
+pytestmark = pytest.mark.heavy
+
 SECRET = "s3cr3t-value"
 
 
