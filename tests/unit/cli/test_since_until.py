@@ -20,7 +20,7 @@ class OneJob:
 @pytest.fixture
 def in_new_york(monkeypatch):
     with monkeypatch.context() as here:
-        here.setenv("TZ", "America/New_York")
+        here.setenv("TZ", "EST5EDT,M3.2.0,M11.1.0")  # needs no zone files
         time.tzset()
         yield
     time.tzset()
