@@ -25,6 +25,8 @@ def os_error_text(error: Exception) -> str:
 
 def cannot_listen(setting: Literal["http", "raft"], address: str, error: OSError) -> ConfigError:
     """Return the error, with a hint, for an address that a node cannot bind."""
+    if str(error).startswith("could not bind on any address"):  # newer asyncio drops the errno
+        error = OSError(errno.EADDRNOTAVAIL, os.strerror(errno.EADDRNOTAVAIL))
     hints = {
         errno.EADDRINUSE: f"Stop the process that uses the port (see `ss -ltnp`), or change --{setting}.",
         errno.EACCES: f"Ports below 1024 require root. Choose a higher port with --{setting}.",

@@ -81,4 +81,5 @@ def refuses_plain_http(url: str) -> str:
     """Ask an HTTPS port without TLS; returns what it says."""
     with pytest.raises(urllib.error.HTTPError, match="400") as refused:
         urllib.request.urlopen(url.replace("https:", "http:"), timeout=HANG_SECONDS)  # noqa: S310
-    return refused.value.read().decode()
+    with refused.value as answer:
+        return answer.read().decode()

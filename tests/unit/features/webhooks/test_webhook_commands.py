@@ -33,8 +33,9 @@ def test_an_address_is_printed_alone_and_listed_until_it_is_withdrawn(
     assert croncord("webhook", "create", "deploy", "ci")[0] != 0
     assert croncord("webhook", "revoke", "deploy", "ci")[1] == "Revoked ci.\n"
     assert croncord("webhook", "revoke", "deploy", "ci")[0] == 5
-    with pytest.raises(urllib.request.HTTPError, match="404"):
+    with pytest.raises(urllib.request.HTTPError, match="404") as refused:
         post(out.strip())
+    refused.value.close()
 
 
 def test_repository_webhook_prints_its_secret_and_lists_its_options(croncord, node):
