@@ -25,16 +25,20 @@ import build_version as versions  # noqa: E402
 
 COMPILED = Path("croncord", "node", "compiled")
 PROGRAM = f"zygote-{platform.machine()}"
-# pip asks for the version before it says whether the install is editable. `set_version` is strict.
+# pip asks for the version before it says whether the install is editable. `required_version` is strict.
 VERSION = versions.editable_version(ROOT)
 
 
-def set_version(directory: Path) -> None:
-    """Write the version into the copy of the package in `directory`. Fail if the commit is unknown."""
+def required_version() -> str:
+    """Return the version of a wheel or an sdist. Fail if the commit is unknown."""
     try:
-        version = versions.build_version(ROOT)
+        return versions.build_version(ROOT)
     except versions.UnknownCommitError as error:
         sys.exit(f"error: {error}")
+
+
+def set_version(directory: Path, version: str) -> None:
+    """Write the version into the copy of the package in `directory`."""
     init = directory / versions.INIT
     text = versions.VERSION_LINE.sub(version, init.read_text())
     init.unlink()  # it may be a hard link to the source
@@ -68,9 +72,10 @@ class BuildPackage(build_py):
             super().run()
             return
         directory = Path(self.build_lib)
+        version = required_version()
         shutil.rmtree(directory / "croncord", ignore_errors=True)
         super().run()
-        set_version(directory)
+        set_version(directory, version)
         shutil.copyfile(ROOT / "constraints.txt", directory / "croncord/constraints.txt")
         compile_shim(directory)
 
@@ -79,7 +84,7 @@ class BuildSdist(sdist):
     def make_release_tree(self, base_dir: str, files: list[str]) -> None:
         """Store the version in the sdist, which has no git history."""
         super().make_release_tree(base_dir, files)
-        set_version(Path(base_dir))
+        set_version(Path(base_dir), required_version())
 
 
 setup(version=VERSION, cmdclass={"build_py": BuildPackage, "sdist": BuildSdist})
