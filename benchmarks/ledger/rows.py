@@ -308,6 +308,8 @@ def main() -> None:
     parser.add_argument("--rows", type=int, default=1_000_000)
     parser.add_argument("--directory", type=Path, help="default: a temporary one")
     options = parser.parse_args()
+    if options.rows < 5000:
+        parser.error("--rows must be at least 5000, because one row in 5000 is sampled")
     with tempfile.TemporaryDirectory(prefix="croncord-rows-", dir=options.directory) as directory:
         asyncio.run(run(options.rows, Path(directory)))
 
