@@ -165,12 +165,13 @@ version-stamp: | $(VENV)/bin/python
 # Each of these is one pip call, which installs the checkout with its extras.
 $(VENV)/.tested:   EXTRAS = [test,browser]
 $(VENV)/.fuzzing:  EXTRAS = [test,browser,hostile]
+$(VENV)/.fuzzing:  INCLUDES = $(VENV)/.tested
 $(VENV)/.packaged: EXTRAS = [package]
 $(VENV)/.measured: EXTRAS = [bench]
 $(addprefix $(VENV)/.,installed tested fuzzing packaged measured): \
     pyproject.toml $(LOCK) $(wildcard croncord/node/compiled/*.[ch]) | version-stamp
 	$(PIP) install -e '.$(EXTRAS)'
-	@touch $@ $(VENV)/.installed
+	@touch $@ $(VENV)/.installed $(INCLUDES)
 
 clean:  ## remove what was set up and built
 	rm -rf $(VENV) build dist wheelhouse *.egg-info croncord/editable-version.txt

@@ -104,6 +104,7 @@ def settings_of(text, directory):
 
 @pytest.mark.heavy
 @pytest.mark.heavy
+@pytest.mark.heavy
 class TestPlay:
     def test_node_reads_the_rendered_settings(self, output, tmp_path):
         settings = settings_of(files_of("everything", output)["config"], tmp_path)

@@ -11,6 +11,8 @@ from tests.recording.state_digests import state_digests
 from tests.recording.stored_text import stored_text
 from tests.support.releases import ROOT, releases
 
+pytestmark = pytest.mark.heavy
+
 RELEASES = {release.name: release for release in releases()}
 SCRIPTS = ROOT / "tests" / "recording"
 ADVICE = """
@@ -39,7 +41,6 @@ def test_an_old_journal_gives_the_state_that_its_release_had(release, kind, name
     assert not found, f"\nIn {name!r}, {found}\n{ADVICE.format(name=release)}"
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize("name", RELEASES)
 def test_what_is_recorded_is_what_the_release_does(name, tmp_path):
     release = RELEASES[name]
@@ -47,7 +48,6 @@ def test_what_is_recorded_is_what_the_release_does(name, tmp_path):
     assert read_journals(tmp_path / "scenes.xz") == journals(name, "scenes")
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize("name", RELEASES)
 def test_a_release_reads_and_computes_what_this_one_writes_at_its_level(name, tmp_path):
     write_journals(tmp_path / "scenes.xz", scenes(RELEASES[name].level))
@@ -55,7 +55,6 @@ def test_a_release_reads_and_computes_what_this_one_writes_at_its_level(name, tm
     assert told.returncode == 0, f"\n{told.stderr.decode()[-2000:]}\n{ADVICE.format(name=name)}"
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize("name", RELEASES)
 def test_refusals_and_audit_entries_keep_the_wording_of_a_release_at_its_level(name):
     release = RELEASES[name]
@@ -63,7 +62,6 @@ def test_refusals_and_audit_entries_keep_the_wording_of_a_release_at_its_level(n
     assert [*stored_text(journals(name, "scenes").items())] == then, ADVICE.format(name=name)
 
 
-@pytest.mark.heavy
 @pytest.mark.parametrize("name", [*RELEASES][1:])
 def test_digests_equal_those_of_a_release_at_its_level(name):
     """The digests of the first release are never compared."""
@@ -74,7 +72,6 @@ def test_digests_equal_those_of_a_release_at_its_level(name):
     assert state_digests(journals(name, "scenes").items(), release.level) == then
 
 
-@pytest.mark.heavy
 def test_stored_text_has_the_new_wording_from_level_4():
     old, new = ("\n".join(stored_text(scenes(level))) for level in (3, 4))
     for before, after in (("in hand", "active runs"), ("was withdrawn", "was revoked")):

@@ -7,6 +7,8 @@ import pytest
 
 from tests.support.web.api_client import api_client
 
+pytestmark = pytest.mark.heavy
+
 JOBS = "/api/v1/jobs"
 
 

@@ -6,6 +6,8 @@ import sys
 
 import pytest
 
+pytestmark = pytest.mark.heavy
+
 JSON = {"Content-Type": "application/json"}
 JOBS = "/api/v1/jobs"
 

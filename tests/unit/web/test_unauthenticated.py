@@ -18,6 +18,8 @@ from croncord.web.app_keys import PUBLIC_PATHS, SECRET_PREFIXES
 from tests.support.backend.services import ADMIN, PASSWORD
 from tests.support.web.page_client import open_pages
 
+pytestmark = pytest.mark.heavy
+
 DOCUMENT = describe(ENDPOINTS)
 ROLES = {"viewer": 0, "operator": 1, "admin": 2}
 
@@ -81,7 +83,6 @@ async def credentials_that_are_none(backend):
     yield "a session ended everywhere", {"Cookie": f"croncord_d0f631ca={cookie}", **csrf}
 
 
-@pytest.mark.heavy
 async def test_no_endpoint_answers_to_credentials_that_are_none(api):
     async for name, headers in credentials_that_are_none(api.backend):
         before = api.backend.replica.state.digest()

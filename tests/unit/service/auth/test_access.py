@@ -29,6 +29,8 @@ from tests.support.backend.services import (
 from tests.support.backend.solo_replica import SoloReplica
 from tests.support.manual_clock import ManualClock
 
+pytestmark = pytest.mark.heavy
+
 HERE = "127.0.0.1"
 
 
@@ -168,7 +170,6 @@ async def test_a_session_follows_its_user(backend):
     assert backend.services.access.session(cookie, HERE) is None, "the user was removed"
 
 
-@pytest.mark.heavy
 async def test_wrong_names_and_wrong_passwords_are_told_alike(backend):
     await backend.add_user("eve")
     for name, password in (("eve", "wrong"), ("nobody", PASSWORD), ("", ""), ("\udcff", "\udcff")):
@@ -209,7 +210,6 @@ async def test_who_guesses_keeps_nobody_out_who_knows_the_password(timed):
     await access.sign_in("eve", PASSWORD, HERE, known)
 
 
-@pytest.mark.heavy
 async def test_a_setup_link_makes_one_admin_and_signs_in(backend):
     access, users = backend.services.access, backend.services.users
     secret = await access.make_link(None, "setup")
@@ -288,7 +288,6 @@ async def test_a_wrong_user_is_refused_with_the_field(backend, fields, field):
     assert [e.field for e in caught.value.errors] == [field]
 
 
-@pytest.mark.heavy
 async def test_users_are_created_once_and_their_passwords_never_shown(backend):
     access, users = backend.services.access, backend.services.users
     made = await users.create_user(
@@ -413,7 +412,6 @@ async def test_long_lists_of_tokens_and_users_come_in_pages(backend):
         assert (first.total, rest.next_cursor) == (5, None)
 
 
-@pytest.mark.heavy
 async def test_a_user_changes_their_own_password_with_the_present_one(backend):
     access, state = backend.services.access, backend.replica.state
     await backend.add_user("eve", "viewer")

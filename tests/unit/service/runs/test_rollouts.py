@@ -21,6 +21,8 @@ from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
 from tests.support.builders import NOON
 
+pytestmark = pytest.mark.heavy
+
 
 @pytest.fixture
 async def backend():

@@ -5,6 +5,8 @@ import pytest
 
 from croncord.domain.model import SCRIPT_BYTES_MAX
 
+pytestmark = pytest.mark.heavy
+
 JOBS = "/api/v1/jobs"
 GOOD = {"name": "night job", "script": "true\n", "schedule": "30 2 * * *"}
 

@@ -9,6 +9,8 @@ import pytest
 from tests.support.backend.services import STDERR
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.heavy
+
 BINARY = bytes(range(256)) + b"\r\n\xff\xfe\0\n"
 
 
