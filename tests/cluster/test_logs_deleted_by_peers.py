@@ -43,6 +43,9 @@ def test_a_replaced_node_gives_up_logs_that_the_others_deleted(own_fleet):
         lines = metrics(replaced)
         logs = [n1.get(path)["log"] for path in paths]
         deleted = sum(log["unavailable"] == "deleted" for log in logs)
+        # Until the replaced node has all run records, some logs count as neither.
+        if deleted + sum(len(log["copies"]) == 3 for log in logs) < len(logs):
+            return None
         expected = {
             f'croncord_output_given_up{{reason="deleted"}} {deleted}',
             'croncord_output_given_up{reason="lost"} 0',
