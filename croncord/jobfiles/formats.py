@@ -19,7 +19,9 @@ CODE_FIELDS = frozenset({"script", "script_file", "container"})
 """Every job has at least one of these fields."""
 FORMATS: Final = {".toml": "TOML", ".json": "JSON", ".yaml": "YAML", ".yml": "YAML"}
 
-_YAML: Final = re.compile(r"(?:---[^\S\n]*+\n)?\s*+(?>(?:#.*+\n\s*+)*)(?:jobs:\s*\n|-?\s*+name:\s)")
+_YAML: Final = re.compile(
+    r"(?:---[^\S\n]*+\n)?\s*+(?:#.*+\n\s*+|(?!))*+(?:jobs:\s*\n|-?\s*+name:\s)"
+)
 _TOML: Final = re.compile(r"^[^\S\n]*+(?:\[\[jobs\]\]|script(?:_file)?\s*=\s*['\"])", re.MULTILINE)
 _CRONICLE: Final = re.compile(r"^global/schedule", re.MULTILINE)
 _SYSTEMD: Final = re.compile(r"^[^\S\n]*+\[(?:Timer|Service)\][^\S\n]*+$", re.MULTILINE)

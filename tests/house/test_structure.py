@@ -220,7 +220,11 @@ def test_every_module_has_a_docstring():
     ] == []
 
 
-def test_no_group_in_a_pattern_is_possessive():
-    """Python before 3.11.5, as in Debian 12, consumes a repetition that matches only in part."""
-    found = [name for name, path in MODULES.items() if re.search(r"\)[*+?]\+", path.read_text())]
-    assert found == [], "write (?>(?:X)*) instead of (?:X)*+"
+def test_possessive_groups_end_in_a_failing_alternative():
+    """Python before 3.11.5, as in Debian 12, otherwise consumes a repetition that matches in part.
+
+    An atomic group around the repetition would also work, but needs memory for each repetition.
+    """
+    unguarded = re.compile(r"(?<!\|\(\?!\))\)[*+?]\+")
+    found = [name for name, path in MODULES.items() if unguarded.search(path.read_text())]
+    assert found == [], "write (?:X|(?!))*+ instead of (?:X)*+"

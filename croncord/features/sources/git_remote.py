@@ -20,7 +20,7 @@ _URL: Final = re.compile(
     rf"(?P<scheme>https|ssh)://{_USER}{_HOST}(?::(?P<port>\d{{1,5}}))?/[^\s?#]+", re.ASCII
 )
 _SCP_STYLE: Final = re.compile(rf"{_USER}{_HOST}:(?![-:]|//)[^\s?#]+", re.ASCII)
-_WITH_PASSWORD: Final = re.compile(r"(?>(?:\w+://)?)(?!\[)[^/:@]*:(?!\d+/).*@")
+_WITH_PASSWORD: Final = re.compile(r"(?:\w+://|(?!))?+(?!\[)[^/:@]*:(?!\d+/).*@")
 _INVALID_BRANCH: Final = re.compile(
     r"^[-+/.]|[/.]$|\.lock(/|$)|\.\.|//|/\.|@\{|[ ~^:?*\[\\]|^(@|HEAD)?$"
 )

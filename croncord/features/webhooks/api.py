@@ -38,7 +38,7 @@ from croncord.web.forms import (
 )
 from croncord.web.request_origin import site_of
 
-_FORM: Final = re.compile(rb"\w+=[^\s&]*(?>(?:&\w++=[^\s&]*+)*)", re.ASCII)
+_FORM: Final = re.compile(rb"\w+=[^\s&]*(?:&\w+=[^\s&]*|(?!))*+", re.ASCII)
 """Matches a URL-encoded form. Unlike a typical file, a form has no line breaks."""
 _FIELDS_MAX: Final = 10_000
 Q = TypeVar("Q", bound=ResultQuery)

@@ -9,14 +9,14 @@ from collections.abc import Iterator
 from decimal import Decimal
 from typing import Final
 
-_QUOTED: Final = r""""(?>(?:[^"\\]++|\\.)*)"|'(?>(?:[^'\\]++|\\.)*)'"""
-_WORD: Final = re.compile(rf"""(?>(?:[^ \t"'\\]++|\\.|{_QUOTED})+)|(?P<unclosed>[^ \t])""")
-_PIECE: Final = re.compile(rf"""{_QUOTED}|(?>(?:[^"'\\]++|\\.)+)""")
+_QUOTED: Final = r""""(?:[^"\\]|\\.|(?!))*+"|'(?:[^'\\]|\\.|(?!))*+'"""
+_WORD: Final = re.compile(rf"""(?:[^ \t"'\\]|\\.|{_QUOTED}|(?!))++|(?P<unclosed>[^ \t])""")
+_PIECE: Final = re.compile(rf"""{_QUOTED}|(?:[^"'\\]|\\.|(?!))++""")
 _ESCAPE: Final = re.compile(
     rb"\\(x[0-9a-fA-F]{2}|[0-3][0-7]{2}|u[0-9a-fA-F]{4}|U00[0-9a-fA-F]{6}|.)"
 )
 _CHARACTERS: Final = dict(zip(b"abfnrtvs\\\"'", b"\a\b\f\n\r\t\v \\\"'", strict=True))
-_SPAN: Final = re.compile(r"([0-9]{1,20}+(?>(?:\.[0-9]++)?)|\.[0-9]++) *+([^\W\d]*+) *+")
+_SPAN: Final = re.compile(r"([0-9]{1,20}+(?:\.[0-9]++|(?!))?+|\.[0-9]++) *+([^\W\d]*+) *+")
 _SECONDS: Final = {
     **dict.fromkeys(("usec", "us", "\u00b5s", "\u03bcs"), Decimal("0.000001")),
     **dict.fromkeys(("msec", "ms"), Decimal("0.001")),
