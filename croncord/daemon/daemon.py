@@ -65,26 +65,18 @@ from croncord.logs.log_store import LogStore
 from croncord.metrics import Measure
 from croncord.net.addresses import split_address
 from croncord.net.peer_auth import PeerVerifier
-from croncord.node.agent.agent import Agent
-from croncord.node.agent.journal import FileJournal
-from croncord.node.executors.container_options import container_settings
-from croncord.node.files.processes import ScanProcesses
-from croncord.node.files.watcher import FileWatcher
+from croncord.node.execution import build_execution
 from croncord.node.host.capability_checks import checks_for, watch_capabilities
 from croncord.node.host.daemon_process import OwnProcess
 from croncord.node.host.disk_check import DiskCheck
 from croncord.node.host.freezer import Freezer
 from croncord.node.host.instance import instance_id
-from croncord.node.host.vitals import VitalsProbe
 from croncord.node.peers.client import HttpPeers
 from croncord.node.peers.clock_watch import ClockWatch
 from croncord.node.peers.leader_check import PeerCheck
 from croncord.node.peers.member_identity import MemberIdentity
 from croncord.node.peers.node_reports import NodeReports
 from croncord.node.peers.reporter import Reporter
-from croncord.node.process.cgroup_root import find_home, label_of
-from croncord.node.process.job_home import configured_files
-from croncord.node.process.runner import ProcessRunner
 from croncord.node.process.syntax_check import SyntaxChecker
 from croncord.node.secret_stores.stores import ExternalStores
 from croncord.node.shim.kill import boot_id
@@ -348,20 +340,6 @@ class Daemon(BackgroundTasks):
             cipher=OrderSecrets,
             cluster_secrets=(self._place.secret, *self._place.accepted),
         )
-        runs = settings.data_dir / "runs"
-        groups = find_home(label_of(runs))
-        containers = container_settings(settings, os.environ)
-        runner = ProcessRunner(
-            runs,
-            self._logs,
-            clock.machine,
-            groups=groups,
-            containers=containers,
-            node_files=configured_files(settings),
-        )
-        journal = FileJournal(settings.data_dir / "agent.journal", boot=boot_id())
-        journal.open()
-        self._stack.callback(journal.close)
         local = self._logs.local
         stores = {
             "run logs": lambda: local.failure,
@@ -375,30 +353,17 @@ class Daemon(BackgroundTasks):
         identity = MemberIdentity(
             name=settings.name, instance=instance, replica=replica, clock=clock
         )
-        self._in_background("identity", identity.run(on_superseded=self._fail), endless=False)
-        scans = ScanProcesses()
-        self._on_stop(scans.stop)
-        files = FileWatcher(
-            name=settings.name,
+        programs = ProgramCheck(replica)
+        execution = build_execution(
+            settings,
             replica=replica,
+            logs=self._logs,
             clock=clock.machine,
             offset=clock_watch.ahead_of_leader_ms,
-            check=scans.check,
-        )
-        self._in_background("files", files.run())
-        self._in_background("watches", follow_watches(replica, settings.name, clock, files.receive))
-        programs = ProgramCheck(replica)
-        probe = VitalsProbe(
-            name=settings.name,
-            version=__version__,
-            directory=settings.data_dir,
-            clock=clock.machine,
-            groups=groups,
-            progress=runner.progress,
-            script_seconds=runner.script_seconds,
-            requested_users=runner.requested_users,
-            awaited_files=files.statuses,
-            clock_offset_ms=clock_watch.ahead_of_leader_ms,
+            vault=self._vault,
+            stores=self._secret_stores,
+            ended_run=self._ledger.get,
+            instance=instance,
             checks=lambda: (
                 *disk_check.look(),
                 *outputs.health.checks(),
@@ -409,23 +374,15 @@ class Daemon(BackgroundTasks):
             counts=lambda: replica.status().counts,
             certificate_end=lambda: self._tls.expires_at if self._tls else None,
         )
+        agent, probe, files = execution.agent, execution.probe, execution.files
+        execution.journal.open()
+        self._stack.callback(execution.journal.close)
+        self._in_background("identity", identity.run(on_superseded=self._fail), endless=False)
+        self._on_stop(execution.scans.stop)
+        self._in_background("files", files.run())
+        self._in_background("watches", follow_watches(replica, settings.name, clock, files.receive))
         if not settings.run_jobs:  # leaders of every release skip a node under pressure
             probe.withheld = probe.pressure = "configured to run no jobs"
-        agent = Agent(
-            name=settings.name,
-            replica=replica,
-            runner=runner,
-            clock=clock.machine,
-            journal=journal,
-            offset=clock_watch.ahead_of_leader_ms,
-            pressure=lambda: probe.pressure,
-            vault=self._vault,
-            stores=self._secret_stores,
-            ended_run=self._ledger.get,
-            instance=instance,
-            runs_jobs=settings.run_jobs,
-            capabilities=settings.capabilities,
-        )
         self._in_background("agent", agent.run())
         if checks := checks_for(settings, os.environ):
             self._in_background("capabilities", watch_capabilities(checks, probe, clock.machine))

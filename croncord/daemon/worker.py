@@ -31,22 +31,14 @@ from croncord.daemon.watchdog import Watchdog
 from croncord.domain.feature_level import LEVEL, Rule
 from croncord.domain.node_model import Node
 from croncord.errors import ConfigError, CronCordError, NodeRemoved, OutcomeUnknown
-from croncord.node.agent.agent import Agent
-from croncord.node.agent.journal import FileJournal
-from croncord.node.executors.container_options import container_settings
-from croncord.node.files.processes import ScanProcesses
-from croncord.node.files.watcher import FileWatcher
+from croncord.node.execution import build_execution
 from croncord.node.host.instance import instance_id
-from croncord.node.host.vitals import VitalsProbe
-from croncord.node.process.cgroup_root import find_home, label_of
-from croncord.node.process.job_home import configured_files
-from croncord.node.process.runner import ProcessRunner
 from croncord.node.secret_stores.stores import ExternalStores
 from croncord.node.shim.kill import boot_id
 from croncord.node.worker.connection import Attachment
 from croncord.node.worker.credentials import WorkerCredentials
 from croncord.node.worker.remote_logs import RemoteLogs
-from croncord.protocol.ports import Vault
+from croncord.protocol.ports import LogKey, Vault
 from croncord.protocol.vitals import Vitals
 from croncord.protocol.worker import Attach, Dismissed
 from croncord.state.cluster.nodes import PutNode, RemoveNode
@@ -189,64 +181,32 @@ class Worker:
             clock=self._clock,
             urls=(*self._record.urls, *settings.join),
             tls=self._context_for,
-            active_attempts=lambda: {*self._runner.active_attempts(), *self._journal.keys()},
+            active_attempts=self._active_attempts,
             on_members=self._store_member_urls,
             on_dismissed=self._leave,
             stores=stores,
         )
         self._outputs = RemoteLogs(self._attachment)
-        runs = settings.data_dir / "runs"
-        groups = find_home(label_of(runs))
-        containers = container_settings(settings, os.environ)
-        self._runner = ProcessRunner(
-            runs,
-            self._outputs,
-            self._clock,
-            groups=groups,
-            containers=containers,
-            node_files=configured_files(settings),
-        )
-        self._journal = FileJournal(settings.data_dir / "agent.journal", boot=boot_id())
-        self._scans = ScanProcesses()
-        self._files = FileWatcher(
-            name=settings.name,
+        self._execution = build_execution(
+            settings,
             replica=self._attachment,
+            logs=self._outputs,
             clock=self._clock,
             offset=self._attachment.ahead_of_leader_ms,
-            check=self._scans.check,
-        )
-        self._attachment.on_file_watches = self._files.update
-        self._probe = VitalsProbe(
-            name=settings.name,
-            version=__version__,
-            directory=settings.data_dir,
-            clock=self._clock,
-            groups=groups,
-            progress=self._runner.progress,
-            script_seconds=self._runner.script_seconds,
-            requested_users=self._runner.requested_users,
-            awaited_files=self._files.statuses,
-            clock_offset_ms=self._attachment.ahead_of_leader_ms,
-        )
-        self._agent = Agent(
-            name=settings.name,
-            replica=self._attachment,
-            runner=self._runner,
-            clock=self._clock,
-            journal=self._journal,
-            offset=self._attachment.ahead_of_leader_ms,
-            pressure=lambda: self._probe.pressure,
             vault=_LazyVault(self._credentials.session_key, cluster_secrets),
             stores=stores,
-            instance=instance,
             ended_run=self._attachment.ended_run,
-            runs_jobs=settings.run_jobs,
-            capabilities=settings.capabilities,
+            instance=instance,
         )
+        self._agent, self._probe = self._execution.agent, self._execution.probe
+        self._attachment.on_file_watches = self._execution.files.update
         self._is_dismissed = asyncio.Event()
         self.starts_again = False
         """Whether the process is to start again and join, as a member or as a new worker."""
         self._exit_status: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+
+    def _active_attempts(self) -> set[LogKey]:
+        return {*self._execution.runner.active_attempts(), *self._execution.journal.keys()}
 
     def _read_credentials(self) -> WorkerCredentials:
         """Return the credentials. Raises ConfigError if they do not suffice for the node's role."""
@@ -290,7 +250,7 @@ class Worker:
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._end)
         loop.add_signal_handler(signal.SIGHUP, self._renew)
-        self._journal.open()
+        self._execution.journal.open()
         manager = ServiceManager.from_environment(os.environ, os.getpid())
         liveness = Watchdog(manager, self._clock)
         agent = asyncio.create_task(self._agent.run(), name="agent")
@@ -313,14 +273,14 @@ class Worker:
                 part.cancel()
                 await asyncio.wait([part])
             await self._outputs.stop()
-            await self._scans.stop()
-            self._journal.close()
+            await self._execution.scans.stop()
+            self._execution.journal.close()
 
     def _parts(self) -> list[Coroutine[Any, Any, None]]:
         parts = [
             self._attachment.run(self._measure),
             self._introduce(),
-            self._files.run(),
+            self._execution.files.run(),
             self._log_level.follow(self._settings.name, self._attachment),
         ]
         if self._settings.role in _MEMBER_ROLES:
@@ -380,7 +340,7 @@ class Worker:
 
     def _status_line(self) -> str:
         link = self._attachment.link
-        runs = len(self._runner.active_attempts())
+        runs = len(self._execution.runner.active_attempts())
         # The Ansible role matches on "connected to ".
         failure = self._attachment.refusal or "cannot reach any member"
         status = f"connected to {link.url}" if link else failure

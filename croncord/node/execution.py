@@ -1,0 +1,100 @@
+"""The components that run jobs on a node, which members and workers share."""
+
+import os
+from collections.abc import Callable
+from datetime import datetime
+from typing import NamedTuple
+
+from croncord import __version__
+from croncord.clock import Clock
+from croncord.config.settings import Settings
+from croncord.domain.health import HealthCheck
+from croncord.domain.runs.record import Run
+from croncord.node.agent.agent import Agent
+from croncord.node.agent.journal import FileJournal
+from croncord.node.executors.container_options import container_settings
+from croncord.node.files.processes import ScanProcesses
+from croncord.node.files.watcher import FileWatcher
+from croncord.node.host.vitals import VitalsProbe
+from croncord.node.process.cgroup_root import find_home, label_of
+from croncord.node.process.job_home import configured_files
+from croncord.node.process.runner import ProcessRunner
+from croncord.node.shim.kill import boot_id
+from croncord.protocol.ports import ScriptOutputs, SecretStores, Vault
+from croncord.state.port import ReplicatedState
+
+
+class Execution(NamedTuple):
+    runner: ProcessRunner
+    journal: FileJournal
+    scans: ScanProcesses
+    files: FileWatcher
+    probe: VitalsProbe
+    agent: Agent
+
+
+def build_execution(
+    settings: Settings,
+    *,
+    replica: ReplicatedState,
+    logs: ScriptOutputs,
+    clock: Clock,
+    offset: Callable[[], int],
+    vault: Vault,
+    stores: SecretStores,
+    ended_run: Callable[[str], Run | None],
+    instance: str,
+    checks: Callable[[], tuple[HealthCheck, ...]] = tuple,
+    counts: Callable[[], bool] = lambda: True,
+    certificate_end: Callable[[], datetime | None] = lambda: None,
+) -> Execution:
+    """Connect the components. The caller opens the journal, and starts and stops the others.
+
+    `Agent` and `VitalsProbe` describe the arguments. Only a member has the last three.
+    """
+    runs = settings.data_dir / "runs"
+    groups = find_home(label_of(runs))
+    runner = ProcessRunner(
+        runs,
+        logs,
+        clock,
+        groups=groups,
+        containers=container_settings(settings, os.environ),
+        node_files=configured_files(settings),
+    )
+    journal = FileJournal(settings.data_dir / "agent.journal", boot=boot_id())
+    scans = ScanProcesses()
+    files = FileWatcher(
+        name=settings.name, replica=replica, clock=clock, offset=offset, check=scans.check
+    )
+    probe = VitalsProbe(
+        name=settings.name,
+        version=__version__,
+        directory=settings.data_dir,
+        clock=clock,
+        groups=groups,
+        progress=runner.progress,
+        script_seconds=runner.script_seconds,
+        requested_users=runner.requested_users,
+        awaited_files=files.statuses,
+        clock_offset_ms=offset,
+        checks=checks,
+        counts=counts,
+        certificate_end=certificate_end,
+    )
+    agent = Agent(
+        name=settings.name,
+        replica=replica,
+        runner=runner,
+        clock=clock,
+        journal=journal,
+        offset=offset,
+        pressure=lambda: probe.pressure,
+        vault=vault,
+        stores=stores,
+        ended_run=ended_run,
+        instance=instance,
+        runs_jobs=settings.run_jobs,
+        capabilities=settings.capabilities,
+    )
+    return Execution(runner, journal, scans, files, probe, agent)
