@@ -31,6 +31,7 @@ from croncord.node.process.launcher import Answer, zygote_command
 from croncord.node.process.script import prepare_script
 from croncord.node.process.supervision import Supervision
 from croncord.node.shim import rundir
+from croncord.node.shim.order import Order, ShellTest
 from croncord.protocol.ports import LaunchRequest, LogKey
 
 log = logging.getLogger(__name__)
@@ -125,14 +126,14 @@ class ContainerExecutor:
         command = request.container.command or (*script.command, f"{MOUNT_POINT}/{rundir.SCRIPT}")
         paths = {variable: f"{MOUNT_POINT}/{path}" for variable, path in files.items()}
         arguments = partial(create_arguments, self._settings, request, account, mounts, command)
-        shell_test = None
+        shell_test: ShellTest | None = None
         if is_shell_optional(request, command):
             shell_test = {
                 "arguments": shell_test_arguments(self._settings, request, account),
                 "fallback": arguments(has_shell=False),
             }
-        order = launch_spec.common_fields(request, now_ms) | {
-            "argv": command,
+        order: Order = launch_spec.common_fields(request, now_ms) | {
+            "argv": list(command),
             "environment": launch_spec.job_environment(request) | paths,
             "files": f"{directory}/{rundir.FILES}" if files else None,
             "uid": None,

@@ -20,7 +20,6 @@ import signal
 import socket
 import subprocess
 import time
-from collections.abc import Mapping
 from typing import Any, BinaryIO, Final, NamedTuple
 
 from croncord.node.executors.container_groups import check_process_groups, check_runc_version
@@ -40,6 +39,7 @@ from croncord.node.executors.container_variables import (
     pass_variables,
 )
 from croncord.node.shim import rundir
+from croncord.node.shim.order import Order
 from croncord.storage.memory_file import create_memory_file
 
 PULL_SECONDS: Final = 3600.0
@@ -88,7 +88,7 @@ class _Interrupted(Exception):
 class Driver:
     def __init__(
         self,
-        order: Mapping[str, Any],
+        order: Order,
         directory: str,
         report: Report,
         shim: socket.socket | None = None,
@@ -96,7 +96,7 @@ class Driver:
         self.report = report
         self._order = order
         self._spec = order["container"]
-        self._name: str = self._spec["name"]
+        self._name = self._spec["name"]
         self._runtime = Runtime(**self._spec["runtime"])._replace(keeps_waiting=self._keeps_waiting)
         self._directory = directory
         self._shim = shim
@@ -504,7 +504,7 @@ class Driver:
                 self._shim.send(json.dumps(message).encode())
 
 
-def cleanup_note(order: Mapping[str, Any], report: Report) -> str:
+def cleanup_note(order: Order, report: Report) -> str:
     """Describe a container that is left over; empty if there is none."""
     if not report.may_exist:
         return ""

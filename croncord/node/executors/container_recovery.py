@@ -3,7 +3,6 @@
 import asyncio
 import signal
 import time
-from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -17,13 +16,12 @@ from croncord.node.executors.container_driver import (
 from croncord.node.pace import in_own_thread
 from croncord.node.shim import rundir
 from croncord.node.shim.kill import is_running, look, send
+from croncord.node.shim.order import Order
 
 _POLL_SECONDS = 0.05
 
 
-async def end_container(
-    directory: Path, order: Mapping[str, Any], *, has_rebooted: bool
-) -> dict[str, Any]:
+async def end_container(directory: Path, order: Order, *, has_rebooted: bool) -> dict[str, Any]:
     """Stop and remove the container, and return the fields for the attempt's result."""
     if not has_rebooted:
         await _wait_for_driver(directory, order)
@@ -36,7 +34,7 @@ async def end_container(
     return result_fields(report) | {"unseen": cleanup_note(order, report)}
 
 
-async def _wait_for_driver(directory: Path, order: Mapping[str, Any]) -> None:
+async def _wait_for_driver(directory: Path, order: Order) -> None:
     """Wait for a surviving driver, which stops the container when its shim dies."""
     main = rundir.read_json(str(directory), rundir.MAIN)
     driver = look(main["pid"]) if main else None

@@ -36,6 +36,7 @@ from croncord.node.executors.container_runtime import last_error
 from croncord.node.shim import zygote
 from croncord.node.shim.control_socket import PollLoop
 from croncord.node.shim.launch import Launched, LaunchError
+from croncord.node.shim.order import Order
 from croncord.node.shim.secret_masking import Mask
 from croncord.node.shim.spawn import IGNORED, boottime, wait_for_start_time
 from croncord.node.shim.supervisor import Files, Shim, set_process_name, set_subreaper
@@ -114,7 +115,7 @@ def _become_driver(descriptors: set[int]) -> None:
 
 
 class ContainerShim(Shim):
-    def __init__(self, order: dict[str, Any], files: Files, *, is_inside: bool) -> None:
+    def __init__(self, order: Order, files: Files, *, is_inside: bool) -> None:
         super().__init__(order, files, is_inside=is_inside)
         set_subreaper(is_enabled=False)
         self._spec = order["container"]
@@ -248,8 +249,8 @@ class ContainerShim(Shim):
     def _exec_error(self) -> str:
         """Recognize a log that has nothing but the error of executing the command."""
         program, arguments = self._order["argv"][0], self._spec["arguments"]
-        if self._report.lacks_shell:
-            arguments = self._spec["shell_test"]["fallback"]
+        if self._report.lacks_shell and (test := self._spec["shell_test"]):
+            arguments = test["fallback"]
         advice = "Name a program of the image in the script's #! line or in container.command"
         has_prelude = arguments[arguments.index("--") + 2 :] != self._order["argv"][1:]
         failure = _INIT_FAILURE.fullmatch(self._stderr)

@@ -12,7 +12,7 @@ import hashlib
 import json
 import os
 import stat
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from datetime import datetime
 from pathlib import Path
 from typing import IO, Any, Final, NamedTuple
@@ -23,6 +23,7 @@ from croncord.domain.runs.record import NO_FILES, LogInfo, RunFiles
 from croncord.errors import CronCordError, StoreError
 from croncord.node.shim import rundir
 from croncord.node.shim.kill import boot_id
+from croncord.node.shim.order import Order
 from croncord.protocol.artifacts import (
     PART_BYTES_MAX,
     SPECIAL_FILE,
@@ -51,7 +52,7 @@ _OPEN = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
 
 
 async def keep_files(
-    logs: ScriptOutputs, key: LogKey, directory: Path, order: Mapping[str, Any]
+    logs: ScriptOutputs, key: LogKey, directory: Path, order: Order
 ) -> tuple[RunFiles, str]:
     """Store a run's artifacts; return their summary and a message for the run record.
 
@@ -227,16 +228,19 @@ class _Packer:
         self._target.write(self._frames.end())
 
 
-def _pack(directory: Path, order: Mapping[str, Any]) -> dict[str, Any]:
+def _pack(directory: Path, order: Order) -> dict[str, Any]:
     """Pack the artifacts into the run's directory and return their summary. Raises OSError."""
     with_content: list[LeftOutFile] = []
     without_content: list[LeftOutFile] = []
     count = 0
-    top = os.open(order["files"], _OPEN | os.O_DIRECTORY)
+    files, bytes_max = order["files"], order["files_bytes"]
+    assert files is not None
+    assert bytes_max is not None
+    top = os.open(files, _OPEN | os.O_DIRECTORY)
     try:
         place = directory / rundir.CONTENTS
         with os.fdopen(os.open(place, _CREATE, 0o600), "wb") as target:
-            packer = _Packer(target, order["files_bytes"], order["uid"])
+            packer = _Packer(target, bytes_max, order["uid"])
             for found in _entries(top):
                 try:
                     packer.add(found)

@@ -15,6 +15,7 @@ import msgspec
 
 from croncord.config.data_files import JOB_HOME, JOB_HOME_RECORD, is_node_file
 from croncord.node.shim import rundir
+from croncord.node.shim.order import read_order
 
 if TYPE_CHECKING:
     from croncord.config.settings import Settings
@@ -129,7 +130,7 @@ class JobHome:
         homes = {
             order["environment"].get("HOME", "/")
             for file in self._runs.glob(f"*/{rundir.ORDER}")
-            if "environment" in (order := rundir.read_json(str(file.parent), file.name) or {})
+            if "environment" in (order := read_order(str(file.parent)))
         }
         return str(self._data_dir) in map(os.path.realpath, homes)
 

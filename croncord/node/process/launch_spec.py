@@ -1,20 +1,4 @@
-"""Writes an attempt's directory: the script and the launch spec ("order") for its shim.
-
-The launch spec is a JSON object with these fields:
-
-- `run_id`, `attempt`, `prepared_ms`, `argv`, `script` (its path), `script_sha256`, `has_secrets`
-- `external_secrets`: names of the secret variables that outputs must not contain
-- `environment`: the complete environment
-- `directory`, `directory_is_wanted` (false: the home directory, which may be missing)
-- `user`; `uid`, `gid`, `groups` (null: no change)
-- `timeout_seconds`, `kill_grace_seconds`, `log_bytes`, `on_limit`, `umask`, `nice`, `ionice`
-- `memory_bytes`, `processes`, `open_files`, `cpu_percent` (null: no limit)
-- `not_before`: seconds on the host's monotonic clock
-- `files` (the artifacts directory, or null), `files_bytes` (their size limit)
-- `group`: the directories of the run's `Cgroup`, or null
-
-A container job has `container` instead of the fields that set up a process; see its executor.
-"""
+"""Writes an attempt's directory: the script and the launch spec ("order") for its shim."""
 
 # No pathlib on the start path: it takes longer than the file operations themselves.
 # ruff: noqa: PTH101, PTH102, PTH104
@@ -40,6 +24,7 @@ from croncord.node.process.script import prepare_script
 from croncord.node.process.temp_dirs import SHARED_MEMORY, usable_temp_dirs
 from croncord.node.shim import rundir
 from croncord.node.shim.cgroup import CPU, MEMBERS, MEMORY, PROCESSES
+from croncord.node.shim.order import Order, read_order
 from croncord.node.shim.rundir import StartRefused
 from croncord.protocol.log_frames import END, encode_frame
 from croncord.protocol.ports import LaunchRequest, LogKey
@@ -139,7 +124,7 @@ class Draft(NamedTuple):
     """An attempt's directory and launch spec before `write` creates them."""
 
     directory: str
-    order: dict[str, Any]
+    order: Order
     request: LaunchRequest
     account: Account
     script: bytes
@@ -169,7 +154,7 @@ def draw_up(
     files = {it: f"{homes.files or directory}/{path}" for it, path in named_files(request).items()}
     environment = _environment(request, account) | files
     home = environment["HOME"]
-    order = common_fields(request, prepared_ms) | {
+    order: Order = common_fields(request, prepared_ms) | {
         "argv": [*prepared.command, script],
         "script": script,
         "script_sha256": prepared.sha256,
@@ -178,8 +163,8 @@ def draw_up(
         "directory_is_wanted": bool(request.working_directory),
         "user": account.name,
         "uid": account.uid if account.is_other else None,
-        "gid": account.gid if account.is_other else None,
-        "groups": list(account.groups) if account.is_other else None,
+        "gid": account.gid,
+        "groups": list(account.groups),
         "open_files": request.open_files,
         "umask": request.umask,
         "nice": request.nice,
@@ -191,7 +176,7 @@ def draw_up(
     return Draft(directory, order, request, account, prepared.content, homes)
 
 
-def common_fields(request: LaunchRequest, prepared_ms: int) -> dict[str, Any]:
+def common_fields(request: LaunchRequest, prepared_ms: int) -> Order:
     """Return the part of a launch spec that is the same for every executor."""
     return {
         "run_id": request.key.run_id,
@@ -254,13 +239,13 @@ def _write_directory(draft: Draft) -> None:
     os.rename(here, draft.directory)
 
 
-def cgroup_path(request: LaunchRequest, order: Mapping[str, Any]) -> str:
+def cgroup_path(request: LaunchRequest, order: Order) -> str:
     """Return the cgroup into which the shim may be forked; empty for none.
 
     The kernel kills the whole cgroup when a limit is exceeded, so with limits the shim must stay
     outside.
     """
-    places: dict[str, str] | None = order["group"]
+    places = order["group"]
     return places[MEMBERS] if places and not _roles(request) else ""
 
 
@@ -294,7 +279,7 @@ def new_files_directory(runs: Path, key: LogKey, name: str) -> Path:
 
 def remove_directory(directory: Path) -> None:
     """Remove all directories of an attempt. Blocks."""
-    order = rundir.read_json(str(directory), rundir.ORDER) or {}
+    order = read_order(str(directory))
     places = (order.get("script"), order.get("files"))
     for path in {directory, *(Path(place).parent for place in places if place)}:
         _remove_tree(path)

@@ -25,6 +25,7 @@ from typing import IO, Any, Final
 
 from croncord.node import shim
 from croncord.node.process.forker import Declined, Forker, Meta
+from croncord.node.shim.order import Order
 from croncord.node.shim.spawn import is_plain
 
 log = logging.getLogger(__name__)
@@ -153,9 +154,9 @@ def zygote_command(python: str, script: Path) -> list[str]:
     return [python, "-I", "-S", "-X", "utf8", str(script)]
 
 
-def plan_of(order: dict[str, Any], *, has_secrets: bool) -> tuple[str, ...]:
+def plan_of(order: Order, *, has_secrets: bool) -> tuple[str, ...]:
     """Encode a launch spec for the compiled shim; empty if that shim cannot handle it."""
-    if has_secrets or not is_plain(order | {"uid": None}):
+    if has_secrets or not is_plain({**order, "uid": None}):
         return ()
     head_bytes = order["log_bytes"]
     if order["on_limit"] != "kill":

@@ -19,6 +19,7 @@ from croncord.domain.runs.record import milliseconds
 from croncord.node.shim import rundir
 from croncord.node.shim.cgroup import Cgroup, group_of
 from croncord.node.shim.kill import KillSequence, Process, boot_id, find_processes, marks_of, send
+from croncord.node.shim.order import read_order
 from croncord.protocol.ports import LogKey
 
 log = logging.getLogger(__name__)
@@ -52,7 +53,7 @@ async def conclude(
     shim because it did not respond.
     """
     started_ms = (rundir.read_json(str(directory), rundir.MAIN) or {}).get("started_ms")
-    order = rundir.read_json(str(directory), rundir.ORDER) or {}
+    order = read_order(str(directory))
     has_rebooted = (meta or {}).get("boot") != boot_id()
     outcome, detail = "runner_killed", "the run's supervisor process was killed"
     if has_rebooted:
@@ -96,7 +97,7 @@ def _shim_errors(directory: Path) -> str:
 
 async def end_shim(directory: Path, shim: Process, key: LogKey, grace_seconds: int) -> None:
     """Kill an unresponsive shim and all its descendants. A container is left to `conclude`."""
-    if "container" not in (rundir.read_json(str(directory), rundir.ORDER) or {}):
+    if "container" not in read_order(str(directory)):
         group = _group(directory)
         await _end(_finder(directory, key, group, shim), grace_seconds, group)
     send(shim, signal.SIGKILL)
@@ -123,4 +124,4 @@ def _finder(
 
 
 def _group(directory: Path) -> Cgroup | None:
-    return group_of(rundir.read_json(str(directory), rundir.ORDER) or {})
+    return group_of(read_order(str(directory)))

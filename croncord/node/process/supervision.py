@@ -14,7 +14,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterable
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, cast
 
 import msgspec
 
@@ -25,6 +25,7 @@ from croncord.node.process import orphaned_attempt
 from croncord.node.process.artifacts import keep_files
 from croncord.node.process.shim_handle import ShimHandle
 from croncord.node.shim import rundir
+from croncord.node.shim.order import Order, read_order
 from croncord.node.shim.output_record import INCOMPLETE, ITEMS_INCOMPLETE, MASKED, unmasked_output
 from croncord.protocol.log_frames import (
     END,
@@ -150,7 +151,8 @@ class Supervision:
         self._excerpt = Excerpt()
         self._log = LogInfo()
         self.shim = ShimHandle(key, directory)
-        self.order: dict[str, Any] = {}
+        self.order = cast("Order", {})
+        """Set by the executor, or read from the directory of an adopted attempt."""
         """The launch spec. Read from the run directory unless the runner has set it."""
 
     @property
@@ -170,7 +172,7 @@ class Supervision:
         Raises OSError. The caller must always call `close` afterwards.
         """
         spool = self.open_spool()
-        self.order = self.order or rundir.read_json(str(self._directory), rundir.ORDER) or {}
+        self.order = self.order or read_order(str(self._directory))
         note = ""
         try:
             await self._follow(spool)

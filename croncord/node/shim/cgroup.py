@@ -14,7 +14,9 @@ import os
 import signal
 import time
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
+
+from croncord.node.shim.order import Order
 
 MEMBERS: Final = "members"
 MEMORY: Final = "memory"
@@ -55,7 +57,7 @@ class Cgroup:
         """Whether the kernel enforces the run's process limit."""
         return PROCESSES in self._places
 
-    def make(self, order: Mapping[str, Any]) -> None:
+    def make(self, order: Order) -> None:
         """Create the cgroup with the limits of a launch spec. Raises OSError."""
         for directory in self._directories:
             make_group(directory)
@@ -183,7 +185,7 @@ class Cgroup:
             _write(members, "freezer.state", "THAWED")
 
 
-def group_of(order: Mapping[str, Any], *, is_inside: bool = False) -> Cgroup | None:
+def group_of(order: Order, *, is_inside: bool = False) -> Cgroup | None:
     """Return the cgroup of a launch spec; None if the host allows no cgroups."""
     places = order.get("group")
     return Cgroup(places, is_inside=is_inside) if places else None

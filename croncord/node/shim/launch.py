@@ -12,9 +12,10 @@ import contextlib
 import errno
 import os
 import signal
-from typing import Any, Final, NamedTuple, NoReturn
+from typing import Final, NamedTuple, NoReturn
 
 from croncord.node.shim.cgroup import Cgroup
+from croncord.node.shim.order import Order
 from croncord.node.shim.resource_limits import constrain
 from croncord.node.shim.spawn import (
     IGNORED,
@@ -63,7 +64,7 @@ class Launched(NamedTuple):
     """The start time, from `boottime`."""
 
 
-def launch(order: dict[str, Any], group: Cgroup | None = None) -> Launched:
+def launch(order: Order, group: Cgroup | None = None) -> Launched:
     """Start the script of a launch spec in the given cgroup.
 
     Raises LaunchError if it cannot be started; no process is left behind.
@@ -87,7 +88,7 @@ def launch(order: dict[str, Any], group: Cgroup | None = None) -> Launched:
     return Launched(started.pid, out_read, err_read, started.note, started.at)
 
 
-def _fork(order: dict[str, Any], group: Cgroup | None, out: int, err: int) -> Started:
+def _fork(order: Order, group: Cgroup | None, out: int, err: int) -> Started:
     """Start a script that needs setup in its own process. Raises `SpawnError`."""
     status_read, status_write = os.pipe()
     try:
@@ -114,7 +115,7 @@ def _fork(order: dict[str, Any], group: Cgroup | None, out: int, err: int) -> St
 
 
 def _become_script(
-    order: dict[str, Any], group: Cgroup | None, out: int, err: int, status_fd: int
+    order: Order, group: Cgroup | None, out: int, err: int, status_fd: int
 ) -> NoReturn:
     stage = "session"
     try:
@@ -165,7 +166,7 @@ def _place_descriptors(out: int, err: int, status_fd: int) -> None:
     close_from(_FIRST_FREE_DESCRIPTOR + 1)
 
 
-def _error_message(order: dict[str, Any], spawn_error: SpawnError) -> str:
+def _error_message(order: Order, spawn_error: SpawnError) -> str:
     cause = os.strerror(spawn_error.number) if spawn_error.number else str(spawn_error)
     interpreter = order["argv"][0]
     if spawn_error.stage == "interpreter":

@@ -9,9 +9,10 @@ Imported by the shim: standard library only.
 import ctypes
 import os
 import resource
-from typing import Any, Final
+from typing import Final
 
 from croncord.node.shim.cgroup import Cgroup
+from croncord.node.shim.order import Order
 from croncord.node.shim.usage import threads_of_user
 
 _IOPRIO_SET: Final = {
@@ -32,7 +33,7 @@ _BEST_EFFORT = 2
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
-def constrain(order: dict[str, Any], group: Cgroup | None) -> None:
+def constrain(order: Order, group: Cgroup | None) -> None:
     """Apply a launch spec's limits to this process and its children. Raises OSError.
 
     Limits that the cgroup enforces are not set again.

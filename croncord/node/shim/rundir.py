@@ -2,7 +2,7 @@
 
 Each file, with its writer:
 
-- `order` (daemon): the launch spec, as JSON.
+- `order` (daemon): the launch spec, as JSON. See `Order`.
 - `script` (daemon): the exact bytes to run.
 - `secrets` (daemon): secret variables, as JSON. The shim deletes it on reading.
 - `masked` (daemon): secrets that are only masked, and variables that contain them, as JSON. Also

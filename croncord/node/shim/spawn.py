@@ -10,10 +10,10 @@ import os
 import select
 import signal
 import time
-from collections.abc import Mapping
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from croncord.node.shim.cgroup import Cgroup
+from croncord.node.shim.order import Order
 
 IGNORED: Final = (
     signal.SIGTERM,
@@ -39,7 +39,7 @@ class SpawnError(Exception):
         self.number = (error.errno or 0) if isinstance(error, OSError) else 0
 
 
-def is_plain(order: Mapping[str, Any]) -> bool:
+def is_plain(order: Order) -> bool:
     """Check whether the script can inherit everything that the launch spec requires."""
     return (
         order["uid"] is None
@@ -80,7 +80,7 @@ class Started(NamedTuple):
     """Start time on the `boottime` clock."""
 
 
-def spawn(order: Mapping[str, Any], group: Cgroup | None, out: int, err: int) -> Started:
+def spawn(order: Order, group: Cgroup | None, out: int, err: int) -> Started:
     """Start the script at its start time. Requires `is_plain(order)`. Raises `SpawnError`.
 
     The script inherits the working directory, umask and cgroup, so this process switches to them
@@ -125,7 +125,7 @@ def spawn(order: Mapping[str, Any], group: Cgroup | None, out: int, err: int) ->
     return Started(pid, note, at)
 
 
-def wait_for_start_time(order: Mapping[str, Any]) -> None:
+def wait_for_start_time(order: Order) -> None:
     """Wait until the script may start.
 
     Join the cgroup before calling this, because joining can take 20 ms or more.
@@ -135,7 +135,7 @@ def wait_for_start_time(order: Mapping[str, Any]) -> None:
     select.select((), (), (), min(WAIT_SECONDS_MAX, max(0.0, wait_seconds)))
 
 
-def enter(order: Mapping[str, Any]) -> str:
+def enter(order: Order) -> str:
     """Enter the working directory. Returns a note if the fallback was used. Raises OSError."""
     try:
         os.chdir(order["directory"])

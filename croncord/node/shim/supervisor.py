@@ -26,6 +26,7 @@ from croncord.node.shim.control_socket import Control, PollLoop, listen_at
 from croncord.node.shim.kill import KillSequence, Process, boot_id, find_processes, look, marks_of
 from croncord.node.shim.launch import JoinError, Launched, LaunchError, launch
 from croncord.node.shim.log_capture import STDERR, STDOUT, Capture
+from croncord.node.shim.order import Order, read_order
 from croncord.node.shim.output_record import OutputRecorder
 from croncord.node.shim.secret_masking import Mask
 from croncord.node.shim.spawn import WAIT_SECONDS_MAX, boottime
@@ -102,8 +103,8 @@ def redirect_descriptors() -> None:
 
 
 def _new_shim(kind: "type[Shim]", *, is_inside: bool) -> "Shim":
-    order = rundir.read_json(".", rundir.ORDER)
-    if order is None:
+    order = read_order(".")
+    if not order:
         raise FileNotFoundError(0, "the file with the run's settings is missing or corrupted")
     return kind(order, open_files(), is_inside=is_inside)
 
@@ -133,7 +134,7 @@ def open_files() -> Files:
 class Shim:
     """Supervises one script. The working directory is the run directory."""
 
-    def __init__(self, order: dict[str, Any], files: Files, *, is_inside: bool) -> None:
+    def __init__(self, order: Order, files: Files, *, is_inside: bool) -> None:
         self._order = order
         variables, secrets = rundir.take_secrets(".")
         order["environment"] |= variables

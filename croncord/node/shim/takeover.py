@@ -13,6 +13,7 @@ import sys
 from typing import Any
 
 from croncord.node.shim import rundir
+from croncord.node.shim.order import read_order
 from croncord.node.shim.supervisor import Files, Shim, redirect_descriptors, set_process_name
 
 
@@ -24,8 +25,7 @@ def main() -> None:
     set_process_name()
     with contextlib.suppress(OSError):  # the script removed its directory
         redirect_descriptors()
-    order = rundir.read_json("/proc/self/fd", str(handoff["order"]))
-    assert order is not None
+    order = read_order("/proc/self/fd", str(handoff["order"]))
     files = Files(handoff["result"], handoff["spool"], socket.socket(fileno=handoff["server"]))
     shim = Shim(order, files, is_inside=bool(handoff["is_inside"]))
     if handoff["main"]:

@@ -1,0 +1,98 @@
+"""The launch spec ("order") that the daemon writes for an attempt's shim, as JSON.
+
+The shim imports this module, so it uses only the standard library.
+"""
+
+from collections.abc import Sequence
+from typing import Any, Literal, TypedDict, cast
+
+from croncord.node.shim import rundir
+
+
+class _CommonFields(TypedDict):
+    """The fields that are the same for every executor. A limit of None means no limit."""
+
+    run_id: str
+    attempt: int
+    prepared_ms: int
+    not_before: float
+    """Seconds on the host's monotonic clock."""
+    timeout_seconds: int | None
+    kill_grace_seconds: int
+    log_bytes: int
+    on_limit: Literal["truncate", "kill"]
+    memory_bytes: int | None
+    processes: int | None
+    files_bytes: int | None
+    has_secrets: bool
+    external_secrets: Sequence[str]
+    """Names of the secret variables that outputs must not contain."""
+
+
+class ShellTest(TypedDict):
+    """Arguments for a container that tests /bin/sh, and for the job's container if that fails."""
+
+    arguments: list[str]
+    fallback: list[str]
+
+
+class ContainerPaths(TypedDict):
+    """The paths inside a container that `check_paths` checks."""
+
+    volumes: list[str]
+    own_mounts: list[str]
+    working_directory: str
+
+
+class ContainerSpec(TypedDict):
+    runtime: dict[str, Any]
+    """The fields of `Runtime`."""
+    name: str
+    image: str
+    pull: str
+    arguments: list[str]
+    shell_test: ShellTest | None
+    is_limited_user: bool
+    paths: ContainerPaths
+    groups: list[int]
+    piped: list[str]
+    writable: list[str]
+
+
+class Order(_CommonFields, total=False):
+    """A launch spec. A container job has `container` instead of the fields that follow it."""
+
+    argv: list[str]
+    environment: dict[str, str]
+    """The complete environment."""
+    files: str | None
+    """The artifacts directory."""
+    uid: int | None
+    """None keeps the daemon's user and groups."""
+
+    container: ContainerSpec
+
+    user: str
+    gid: int
+    groups: list[int]
+    script: str
+    """The script's path."""
+    script_sha256: str
+    directory: str
+    directory_is_wanted: bool
+    """False for the home directory, which may be missing."""
+    umask: int
+    nice: int
+    ionice: str
+    open_files: int | None
+    cpu_percent: int | None
+    group: dict[str, str] | None
+    """The directories of the run's `Cgroup`."""
+
+
+def read_order(directory: str, name: str = rundir.ORDER) -> Order:
+    """Return the launch spec in a run directory; it is empty if the file is missing or incomplete.
+
+    An attempt that ended without a shim has only `run_id`, `attempt` and `prepared_ms`.
+    """
+    return cast("Order", rundir.read_json(directory, name) or {})
