@@ -96,6 +96,7 @@ class Rule(Enum):
     RERUNS_SUPERSEDE = 4, "A rerun replaces the run that it repeats"
 
     SORTED_DIGEST = 5, "The state digest does not depend on the layout of structs"
+    ATTEMPT_DETAILS = 5, "Each attempt has its own resource usage, error and execution context"
 
     def __init__(self, level: int, _summary: str) -> None:
         self.level = level

@@ -115,8 +115,18 @@ class Kill(Value, frozen=True, kw_only=True):
     is_confirmed_by_runtime: Annotated[bool, since(4)] = False
 
 
+class AttemptDetails(Value, frozen=True, kw_only=True):
+    """More fields of `Attempt`, which cannot have more than 15."""
+
+    cpu_seconds: float | None = None
+    max_rss_bytes: int | None = None
+
+
+NO_DETAILS: Final = AttemptDetails()
+
+
 class Attempt(Value, frozen=True, kw_only=True):
-    """An earlier attempt of a run."""
+    """An earlier attempt of a run. A retry moves the `Run` fields of the same names here."""
 
     number: int
     node: str
@@ -132,6 +142,7 @@ class Attempt(Value, frozen=True, kw_only=True):
     files: Annotated[RunFiles, since(2)] = NO_FILES
     replicas: tuple[str, ...] = ()
     image_digest: Annotated[str, since(4)] = ""
+    details: Annotated[AttemptDetails, since(5)] = NO_DETAILS
 
     @property
     def lacks_log(self) -> bool:

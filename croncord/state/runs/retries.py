@@ -2,6 +2,7 @@
 """Retries: whether a run gets another attempt, and the record of that attempt."""
 
 from datetime import datetime, timedelta
+from typing import Any, Final
 
 import msgspec
 
@@ -10,9 +11,28 @@ from croncord.domain.model import Job
 from croncord.domain.runs.exit_codes import forbids_retry
 from croncord.domain.runs.gates import gates_of, stopping_pause
 from croncord.domain.runs.lifecycle import RunState
-from croncord.domain.runs.record import NO_FILES, Attempt, LogInfo, Messages, Run
+from croncord.domain.runs.record import NO_DETAILS, Attempt, AttemptDetails, Run
 from croncord.domain.runs.retries import retry_delay_seconds
 from croncord.state.state import ClusterState
+
+_ARCHIVED: Final = tuple(it for it in Attempt.__struct_fields__ if it not in ("number", "details"))
+_DETAILS: Final = AttemptDetails.__struct_fields__
+_DISCARDED: Final = (
+    "assigned_at",
+    "assigned_by",
+    "assigned_term",
+    "claimed_by",
+    "ended_by",
+    "ended_term",
+    "messages",
+    "excerpt",
+    "detail",
+)
+ATTEMPT_FIELDS: Final = frozenset({*_ARCHIVED, *_DETAILS, *_DISCARDED})
+"""The fields of `Run` that describe its current attempt."""
+_DEFAULTS: Final = {
+    it.name: it.default for it in msgspec.structs.fields(Run) if it.name in ATTEMPT_FIELDS
+}
 
 RETRIED_STATES = frozenset({RunState.FAILED, RunState.TIMED_OUT})
 
@@ -22,52 +42,30 @@ def queue_retry(state: ClusterState, run: Run, at: datetime) -> bool:
     delay_seconds = _next_attempt_in(state, run)
     if delay_seconds is None:
         return False
-    ended = Attempt(
-        number=run.attempt,
-        node=run.node or "",
-        state=run.state,
-        reason=run.reason,
-        due_at=run.due_at,
-        claimed_at=run.claimed_at,
-        started_at=run.started_at,
-        finished_at=run.finished_at,
-        exit_code=run.exit_code,
-        signal=run.signal,
-        log=run.log,
-        files=run.files,
-        replicas=run.replicas,
-        image_digest=run.image_digest,
-    )
-    fresh = msgspec.structs.replace(
-        run,
-        state=RunState.PENDING,
-        reason=None,
-        node=None,
-        replicas=(),
-        attempt=run.attempt + 1,
-        attempts=(*run.attempts, ended),
-        due_at=at + timedelta(seconds=delay_seconds),
-        assigned_at=None,
-        assigned_by="",
-        assigned_term=0,
-        claimed_at=None,
-        claimed_by="",
-        started_at=None,
-        finished_at=None,
-        ended_by="",
-        ended_term=0,
-        exit_code=None,
-        signal=None,
-        excerpt="",
-        log=LogInfo() if state.has(Rule.RETRY_RESETS_LOG) else run.log,
-        messages=Messages(),
-        files=NO_FILES,
-        image_digest="",
-        detail="",
-    )
+    fields = _DEFAULTS | {
+        "state": RunState.PENDING,
+        "due_at": at + timedelta(seconds=delay_seconds),
+        "attempt": run.attempt + 1,
+        "attempts": (*run.attempts, _archived(state, run)),
+    }
+    if not state.has(Rule.RETRY_RESETS_LOG):
+        fields["log"] = run.log
+    if not state.has(Rule.ATTEMPT_DETAILS):
+        fields |= _values(run, _DETAILS)
     state.lost.pop(run.id, None)
-    state.put_run(fresh)
+    state.put_run(msgspec.structs.replace(run, **fields))
     return True
+
+
+def _archived(state: ClusterState, run: Run) -> Attempt:
+    fields = _values(run, _ARCHIVED) | {"number": run.attempt, "node": run.node or ""}
+    if state.has(Rule.ATTEMPT_DETAILS):
+        fields["details"] = AttemptDetails(**_values(run, _DETAILS))
+    return Attempt(**fields)
+
+
+def _values(source: Run | Attempt | AttemptDetails, names: tuple[str, ...]) -> dict[str, Any]:
+    return {name: getattr(source, name) for name in names}
 
 
 def _next_attempt_in(state: ClusterState, run: Run) -> float | None:
@@ -91,27 +89,15 @@ def _next_attempt_in(state: ClusterState, run: Run) -> float | None:
 def as_last_attempt(run: Run) -> Run:
     """Revert a run that is waiting for a retry to the result of its last attempt."""
     *before, last = run.attempts
-    return msgspec.structs.replace(
-        run,
-        state=last.state,
-        reason=last.reason,
-        node=last.node or None,
-        attempt=last.number,
-        attempts=tuple(before),
-        replicas=last.replicas,
-        due_at=last.due_at or run.nominal_time,
-        assigned_at=None,
-        assigned_by="",
-        assigned_term=0,
-        claimed_at=last.claimed_at,
-        started_at=last.started_at,
-        finished_at=last.finished_at,
-        exit_code=last.exit_code,
-        signal=last.signal,
-        log=last.log,
-        files=last.files,
-        image_digest=last.image_digest,
-    )
+    fields = _values(last, _ARCHIVED) | {
+        "node": last.node or None,
+        "due_at": last.due_at or run.nominal_time,
+        "attempt": last.number,
+        "attempts": tuple(before),
+    }
+    if last.details != NO_DETAILS:  # below feature level 5, they are still in the run
+        fields |= _values(last.details, _DETAILS)
+    return msgspec.structs.replace(run.unassigned(), **fields)
 
 
 def _may_try_again(state: ClusterState, job: Job, run: Run) -> bool:
