@@ -22,6 +22,7 @@ END: Final = 9
 
 GAP: Final = 1
 """Flag of a system frame whose payload is the decimal number of bytes omitted at this point."""
+GAP_MARKER_END: Final = b" bytes of output are left out here]\n"
 
 PAYLOAD_BYTES_MAX: Final = 0xFFFF
 MILLISECONDS_MAX: Final = 0xFFFFFFFF
@@ -98,4 +99,4 @@ def shown(frame: Frame) -> bytes:
     if frame.stream == END:
         return b""
     missing = gap_bytes(frame)
-    return b"[%d bytes of output are left out here]\n" % missing if missing else frame.payload
+    return b"[%d%b" % (missing, GAP_MARKER_END) if missing else frame.payload

@@ -4,20 +4,31 @@ The HTML is escaped and uses only `<span class>`, because the Content Security P
 attributes. 256-colour and true-colour codes are mapped to the nearest of the 16 named colours,
 which the style sheet defines for the light and dark themes. The codes are those of ECMA-48 (SGR)
 and xterm's extensions 38 and 48.
+
+A line is drawn as a terminal draws it: carriage returns, backspaces and the sequences that move the
+cursor within the line or erase it let a progress bar overwrite itself. Every character takes one
+column. Movements to other lines are ignored.
 """
 
 import re
+from functools import lru_cache
 from html import escape
+from itertools import groupby
 from types import MappingProxyType
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 _SEQUENCE = re.compile(
-    r"\x1b\[([0-9;:]*)m"  # SGR, the only one that is interpreted
-    r"|\x1b\[[0-?]*[ -/]*[@-~]"  # any other CSI
+    r"\x1b\[([0-9;:]*)m"  # SGR
+    r"|\x1b\[([0-9]*)([CDGJK])"  # cursor forward, back, to a column; erase
+    r"|\x1b\[[0-?]*[ -/]*(?:[@-~]|$)"  # any other CSI
     r"|\x1b[\]PX^_].*?(?:\x07|\x1b\\|$)"  # OSC, DCS, SOS, PM, APC with their text
     r"|\x1b[ -/]*[0-~]?",  # two-character escapes, or a lone ESC
     re.DOTALL,
 )
+_COMMAND = re.compile(rf"[\r\x08]|{_SEQUENCE.pattern}", re.DOTALL)
+_REDRAW = re.compile(r"[\r\x08]|\x1b\[(?:[0-9]*[CDG]|[12]K)")
+_BLANKS_MAX: Final = 256
+"""The most blank columns that one escape sequence creates, which keeps the cost linear."""
 _CONTROL = MappingProxyType(
     {code: chr(0x2400 + code) for code in range(32) if chr(code) not in "\t\x1b"}
     | {0x7F: "\u2421"}
@@ -56,52 +67,154 @@ class _Style(NamedTuple):
             names.append(f"g{self.background}")
         return " ".join(names)
 
+    def sequence(self) -> str:
+        """Return the escape sequence that selects this style."""
+        codes = ["0", *(str(code) for code, flag in _FLAGS.items() if flag in self.flags)]
+        if self.foreground is not None:
+            codes.append(f"38;5;{self.foreground}")
+        if self.background is not None:
+            codes.append(f"48;5;{self.background}")
+        return f"\x1b[{';'.join(codes)}m"
+
+
+_PLAIN: Final = _Style()
+
+
+class _Row:
+    """A terminal row of unlimited width, after `text` was written to it."""
+
+    def __init__(self, text: str) -> None:
+        self.characters: list[str] = []
+        self._styles: list[_Style] = []
+        self.column = 0
+        self.style = _PLAIN
+        if "\x1b" in text or "\b" in text:
+            self._interpret(text)
+        else:
+            self._overlay(text.split("\r"))
+
+    def spans(self) -> list[tuple[str, _Style]]:
+        """Return the text, in parts of equal style."""
+        spans, start = [], 0
+        for style, equal in groupby(self._styles):
+            end = start + len(list(equal))
+            spans.append(("".join(self.characters[start:end]), style))
+            start = end
+        return spans
+
+    def _overlay(self, updates: list[str]) -> None:
+        """Draw a plain progress bar, many times faster than `_interpret`."""
+        for update in reversed(updates):
+            if len(update) > self.column:
+                self._write(update[self.column :])
+        self.column = len(updates[-1])
+
+    def _interpret(self, text: str) -> None:
+        done = 0
+        for match in _COMMAND.finditer(text):
+            if match.start() > done:
+                self._write(text[done : match.start()])
+            done = match.end()
+            if match[0] == "\r":
+                self.column = 0
+            elif match[0] == "\b":
+                self._move_to(self.column - 1)
+            elif match[1] is not None:
+                self.style = _apply(self.style, match[1])
+            elif match[3] is not None:
+                self._edit(match[3], int(match[2][:6] or 0))
+        if done < len(text):
+            self._write(text[done:])
+
+    def _write(self, text: str) -> None:
+        if (blanks := self.column - len(self.characters)) > 0:
+            self._put(len(self.characters), " " * blanks, _PLAIN)
+        self._put(self.column, text, self.style)
+        self.column += len(text)
+
+    def _put(self, start: int, text: str, style: _Style) -> None:
+        self.characters[start : start + len(text)] = text
+        self._styles[start : start + len(text)] = [style] * len(text)
+
+    def _move_to(self, column: int) -> None:
+        self.column = max(0, min(column, max(len(self.characters), _BLANKS_MAX)))
+
+    def _edit(self, command: str, number: int) -> None:
+        if command == "C":
+            self._move_to(self.column + (number or 1))
+        elif command == "D":
+            self._move_to(self.column - (number or 1))
+        elif command == "G":
+            self._move_to(number - 1)
+        elif number == 0:
+            self._erase_from(self.column)
+        elif (command, number) == ("K", 1):
+            end = min(self.column + 1, len(self.characters))
+            start = max(0, end - _BLANKS_MAX)
+            self._put(start, " " * (end - start), _PLAIN)
+        elif (command, number) == ("K", 2):
+            self._erase_from(0)
+            self._move_to(self.column)  # applies the limit to the empty row
+
+    def _erase_from(self, column: int) -> None:
+        del self.characters[column:], self._styles[column:]
+
 
 def line_html(line: bytes) -> str:
     """Convert one log line, without its line ending, to HTML.
 
     Each line starts in the default style, so any part of a log can be shown on its own. Invalid
-    UTF-8 becomes U+FFFD. A carriage return discards the text before it, as progress bars expect.
+    UTF-8 becomes U+FFFD.
     """
-    text = line.decode("utf-8", "replace").rstrip("\r")
-    text = text[text.rfind("\r") + 1 :]
+    text = line.decode("utf-8", "replace")
     if "\x1b" not in text:
-        return escape(text.translate(_CONTROL), quote=False)
-    parts: list[str] = []
-    style, done = _Style(), 0
-    for match in _SEQUENCE.finditer(text):
-        parts.append(_span(text[done : match.start()], style))
-        done = match.end()
-        if match[1] is not None:
-            style = _apply(style, match[1])
-    parts.append(_span(text[done:], style))
-    return "".join(parts)
+        return _span(_visible(text), _PLAIN)
+    return "".join(_span(part, style) for part, style in _Row(text).spans())
 
 
 def plain_text(line: bytes) -> str:
-    """Return one log line without escape sequences, for searching."""
-    return _strip_escapes(line.decode("utf-8", "replace"))
+    """Return the text that a terminal shows for one log line."""
+    return _visible(line.decode("utf-8", "replace"))
 
 
 def readable(text: str) -> str:
-    """Strip escape sequences and replace control characters with visible symbols."""
-    return "\n".join(_strip_escapes(line).translate(_CONTROL) for line in text.split("\n"))
+    """Return the text that a terminal shows, with visible symbols for other control characters."""
+    return "\n".join(_visible(line).translate(_CONTROL) for line in text.split("\n"))
 
 
-def _strip_escapes(line: str) -> str:
+def is_redrawn(line: bytes) -> bool:
+    """Check whether a line moves the cursor or erases text, as a progress bar does."""
+    return _REDRAW.search(line.rstrip(b"\r").decode("latin-1")) is not None
+
+
+def condensed(start: bytes) -> bytes:
+    """Return the start of a line without its overwritten parts.
+
+    The result draws the same row, and leaves the same cursor and style for the rest of the line.
+    """
+    row = _Row(start.decode("utf-8", "replace"))
+    if b"\x1b" not in start:  # stay without escape sequences, which take longer to draw
+        return "".join([*row.characters, "\r", *row.characters[: row.column]]).encode()
+    drawn = "".join(style.sequence() + part for part, style in row.spans())
+    return f"{drawn}{row.style.sequence()}\x1b[{row.column + 1}G".encode()
+
+
+def _visible(line: str) -> str:
     line = line.rstrip("\r")
-    line = line[line.rfind("\r") + 1 :]
-    return _SEQUENCE.sub("", line) if "\x1b" in line else line
+    if not ("\x1b" in line or "\r" in line or "\b" in line):
+        return line
+    if _REDRAW.search(line):
+        return "".join(_Row(line).characters)
+    return _SEQUENCE.sub("", line)
 
 
 def _span(text: str, style: _Style) -> str:
-    if not text:
-        return ""
     html = escape(text.translate(_CONTROL), quote=False)
     classes = style.classes()
     return f'<span class="{classes}">{html}</span>' if classes else html
 
 
+@lru_cache(maxsize=256)
 def _apply(style: _Style, parameters: str) -> _Style:
     # Colons separate the parts of one colour, but few programs distinguish them from semicolons.
     codes = [int(p[:6]) if p else 0 for p in parameters.replace(":", ";").split(";")]
@@ -110,8 +223,8 @@ def _apply(style: _Style, parameters: str) -> _Style:
         code = codes[at]
         at += 1
         if code in (38, 48):
-            colour, used = _extended(codes[at:])
-            at += used
+            colour, used = _extended(codes[at : at + 4])
+            at = at + used if used else len(codes)  # nothing is known after a malformed colour
             style = (
                 style._replace(foreground=colour)
                 if code == 38
@@ -124,7 +237,7 @@ def _apply(style: _Style, parameters: str) -> _Style:
 
 def _simple(style: _Style, code: int) -> _Style:
     if code == 0:
-        return _Style()
+        return _PLAIN
     if code in _FLAGS:
         return style._replace(flags="".join(sorted({*style.flags, _FLAGS[code]})))
     if code in _OFF:
@@ -142,7 +255,7 @@ def _extended(codes: list[int]) -> tuple[int | None, int]:
         return _from_256(codes[1]), 2
     if codes[:1] == [2] and len(codes) >= 4:
         return _nearest((codes[1], codes[2], codes[3])), 4
-    return None, len(codes)
+    return None, 0
 
 
 def _from_256(number: int) -> int | None:

@@ -82,7 +82,9 @@ class Output:
         return total
 
     async def tail_offset(self, lines: int) -> int:
-        """Return the offset of approximately the last `lines` lines, or 0 without logs."""
+        """Return an offset at or shortly before the last `lines` lines, or 0 without logs."""
+        if lines:
+            lines += 1  # the store counts line ends, and a line may start in an earlier frame
         try:
             return await self._services.logs.tail_offset(self.key, lines, holders=self._holders)
         except NotFound:
@@ -171,6 +173,8 @@ async def without_first_lines(
 ) -> AsyncGenerator[LogChunk, None]:
     async with aclosing(chunks):
         async for chunk in chunks:
+            if lines > 0 and chunk.stream == "system":
+                continue
             data = chunk.data
             while lines > 0 and data:
                 _, end, data = data.partition(b"\n")

@@ -99,6 +99,25 @@ async def test_after_back_and_after_a_lost_connection_each_line_is_there_once(de
     await desk_tab.see("Finished")
 
 
+async def test_progress_bar_is_one_row_live_after_a_reload_and_in_a_search(desk_tab, backend):
+    async def draw(start, stop):
+        bar = "".join(f"\r{n}/3000|{'█' * 30}|" for n in range(start, stop + 1)).encode()
+        for at in range(0, len(bar), 50_000):
+            await backend.write(run, bar[at : at + 50_000])
+
+    rows = "document.querySelector('.log').textContent.match(/\\d+\\/3000.*/g)?.join()"
+    run = await started(backend)
+    await draw(0, 1000)
+    await desk_tab.go(f"/runs/{run}")
+    await draw(1001, 3000)
+    await desk_tab.until(f"{rows} === '3000/3000|{'█' * 30}|'")
+    await desk_tab.go(f"/runs/{run}?find=3000/3000")
+    await desk_tab.until("document.querySelector('.log .hit')?.textContent.includes('3000/3000')")
+    await desk_tab.go(f"/runs/{run}")
+    await backend.write(run, b"\ndone\n")
+    await desk_tab.until(f"{NUMBERS}.join() === '1,2' && {rows} === '3000/3000|{'█' * 30}|'")
+
+
 async def test_numbers_are_links_to_lines_and_ranges_also_to_lines_that_are_not_shown(
     desk_tab, backend
 ):

@@ -264,6 +264,20 @@ async def test_long_output_and_scripts_are_paged(node):
         assert job["definition"]["environment"]["V0"].endswith("(500 more characters)")
 
 
+async def test_pages_show_terminal_output_and_cut_no_escape_sequence(node):
+    script = r"printf '\r%d%%' $(seq 100); echo; printf '\033[38;5;9m€%d\033[0m\n' 1 2 3"
+    run = finished(node, "colors", script)["id"]
+    async with over_http(node.url) as client:
+        whole = await call(client, "read_output", run=run)
+        assert whole["untrusted_output"] == "100%\n€1\n€2\n€3\n"
+        (match,) = (await call(client, "search_output", q="€1"))["matches"]
+        text, page = "", {"next_offset": match["offset"] + 2}
+        while "next_offset" in page:
+            page = await call(client, "read_output", run=run, offset=page["next_offset"], limit=5)
+            text += page["untrusted_output"]
+        assert text == "€1\n€2\n€3\n"
+
+
 async def test_binary_output_fits_in_a_result(node):
     run = finished(node, "binary", "head -c 50000 /dev/zero")["id"]
     async with over_http(node.url) as client:

@@ -54,7 +54,7 @@ async def show_log(client: Transport, args: argparse.Namespace) -> None:
     query = LogQuery(run=args.run, attempt=attempt, stream=args.stream or "", follow=args.follow)
     position = Position()
     if args.tail is not None:
-        # Nodes send whole chunks, so the excess is trimmed here.
+        # Nodes before 0.5 send whole chunks, so the excess is trimmed here.
         tail = read_output(client, replace(query, tail=args.tail, follow=False), position)
         for piece in last_lines([piece async for piece in tail], args.tail):
             _show(piece)

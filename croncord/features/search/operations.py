@@ -41,7 +41,7 @@ class Hit(View, frozen=True, kw_only=True):
     """Byte offset of the line, as used by `GET …/log?offset=`."""
     line: int
     text: str
-    """The first 500 bytes of the line."""
+    """At most the first 500 bytes of the line. For a progress bar, its last state."""
     before: list[str]
     """Up to two preceding lines, oldest first, each truncated to 160 bytes."""
     after: list[str]

@@ -24,6 +24,8 @@ from croncord.logs.output.local import LocalLogs
 from croncord.logs.output.reading import local_frames
 from croncord.protocol.log_frames import STDERR, STDOUT, decode_frames
 from croncord.protocol.ports import LogKey, LogSearchRequest, SearchAnswer, SearchHit
+from croncord.text.ansi import is_redrawn, plain_text
+from croncord.text.cuts import cut_before
 
 BUDGET_SECONDS: Final = 2.0
 PATIENCE_SECONDS: Final = 2.0
@@ -35,6 +37,8 @@ CONTEXT_BYTES: Final = 160
 """Maximum returned length of a context line."""
 LINE_BYTES_MAX: Final = 1024 * 1024
 """A longer line is searched in parts."""
+DRAWN_BYTES: Final = 8192
+"""The excerpt of a progress bar is drawn from this many of its last bytes."""
 AT_ONCE: Final = 2
 
 _SIZE = struct.Struct(">I")
@@ -112,7 +116,13 @@ class LocalSearch:
                 text += b"".join([frame.payload for frame in frames if frame.stream in streams])
                 end = text.rfind(b"\n") + 1
                 if not end and len(text) >= LINE_BYTES_MAX:
-                    end = len(text)
+                    overwritten = text.rfind(b"\r", 0, len(text) - DRAWN_BYTES)
+                    if overwritten > 0:
+                        is_match = bool(await matcher(text[:overwritten]))
+                        lines.skip(overwritten, is_match=is_match)
+                        text = text[overwritten:]
+                    else:
+                        end = cut_before(text, len(text))
                 if end:
                     lines.add(text[:end], await matcher(text[:end]))
                     text = text[end:]
@@ -140,18 +150,26 @@ class _Lines:
         """The last lines of the previous part."""
         self._short: list[int] = []
         """Indexes of the hits that still need trailing context from the next part."""
+        self._skipped = 0
+        self._is_skipped_match = False
+
+    def skip(self, size: int, *, is_match: bool) -> None:
+        """Pass over earlier states of a progress bar, so that the whole bar is one hit."""
+        self._skipped += size
+        self._is_skipped_match |= is_match
 
     def add(self, text: bytes, starts: list[int]) -> None:
         """Process the next part of the log, given the start offsets of its matching lines."""
         self._complete(text)
         line = self._line
         counted = 0
+        if self._is_skipped_match and starts[:1] != [0]:
+            starts = [0, *starts]
         for start in starts:
             line += text.count(b"\n", counted, start)
             counted = start
-            at = self._offset + start
+            at = self._offset + self._skipped + start if start else self._offset
             if at > self._after:
-                shown = text[start : start + SHOWN_BYTES].partition(b"\n")[0]
                 before = lines_before(text, start)
                 missing = CONTEXT_LINES - len(before)
                 after = lines_from(text, text.find(b"\n", start) + 1 or len(text))
@@ -161,12 +179,13 @@ class _Lines:
                     self._key,
                     at,
                     line,
-                    shown.decode(errors="replace"),
+                    _excerpt(text, start, SHOWN_BYTES),
                     before=(*(self._tail[-missing:] if missing else ()), *before),
                     after=tuple(after),
                 )
                 self._hits.append(hit)
-        self._offset += len(text)
+        self._offset += self._skipped + len(text)
+        self._skipped, self._is_skipped_match = 0, False
         self._line += text.count(b"\n")
         self._tail = (self._tail + lines_before(text, len(text)))[-CONTEXT_LINES:]
 
@@ -185,7 +204,7 @@ def lines_before(text: bytes, end: int) -> list[str]:
     found: list[str] = []
     while end > 0 and len(found) < CONTEXT_LINES:
         begin = text.rfind(b"\n", 0, end - 1) + 1
-        found.insert(0, _beginning(text[begin : min(end, begin + CONTEXT_BYTES)]))
+        found.insert(0, _excerpt(text, begin, CONTEXT_BYTES))
         end = begin
     return found
 
@@ -194,13 +213,23 @@ def lines_from(text: bytes, at: int) -> list[str]:
     """Return the truncated context lines that start at `at`."""
     found: list[str] = []
     while at < len(text) and len(found) < CONTEXT_LINES:
-        found.append(_beginning(text[at : at + CONTEXT_BYTES]))
+        found.append(_excerpt(text, at, CONTEXT_BYTES))
         at = text.find(b"\n", at) + 1 or len(text)
     return found
 
 
-def _beginning(line: bytes) -> str:
-    return line.partition(b"\n")[0].decode(errors="replace")
+def _excerpt(text: bytes, start: int, bytes_max: int) -> str:
+    """Return the beginning of the line at `start`; for a progress bar, of its last state."""
+    end = text.find(b"\n", start)
+    line = drawn = text[start:end] if end >= 0 else text[start:]
+    if len(line) > DRAWN_BYTES:
+        update = line.find(b"\r", len(line) - DRAWN_BYTES)
+        drawn = line[update:] if update >= 0 else b""
+    if is_redrawn(drawn):
+        line = plain_text(drawn).encode()
+    if len(line) > bytes_max:
+        line = line[: cut_before(line, bytes_max)]
+    return line.decode(errors="replace")
 
 
 def lines_with(wanted: bytes, text: bytes) -> list[int]:

@@ -8,12 +8,14 @@ about 500 previews in a day, 650 in a month.
 Imported by the shim: standard library only.
 """
 
+import re
 from typing import Final
 
 PREVIEW_TAIL_BYTES: Final = 1000
 PREVIEW_TAIL_LINES: Final = 5
 PAUSE_SECONDS: Final = 1.0
 RARER: Final = 64
+_SKIPPED_BYTES_MAX: Final = 200
 
 
 class LogPreviews:
@@ -42,12 +44,19 @@ class LogPreviews:
         if self._began is None or not self._newest or now < self._due:
             return b""
         lines = self._newest.rstrip(b"\n").split(b"\n")
-        if len(lines) > 1 and len(self._newest) == PREVIEW_TAIL_BYTES:
-            del lines[0]  # probably incomplete
-        preview = b"\n".join(lines[-PREVIEW_TAIL_LINES:])
+        if len(self._newest) == PREVIEW_TAIL_BYTES:  # the first line is probably incomplete
+            lines = lines[1:] or [_from_first_control(lines[0])]
+        # Decoding drops the characters that are cut at either end.
+        preview = b"\n".join(lines[-PREVIEW_TAIL_LINES:]).decode(errors="ignore").encode()
         self._newest = b""
         self._due = now + max(PAUSE_SECONDS, (now - self._began) / RARER)
-        return b"Latest lines after %d more bytes of logs (not all are stored):\n%b" % (
+        return b"Latest lines after %d more bytes of logs (not all are stored):\n%b\n" % (
             self._bytes,
             preview,
         )
+
+
+def _from_first_control(line: bytes) -> bytes:
+    """Skip the remains of a progress bar's update or of an escape sequence."""
+    control = re.search(rb"[\r\x1b]", line[:_SKIPPED_BYTES_MAX])
+    return line[control.start() :] if control else line

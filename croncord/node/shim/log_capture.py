@@ -131,7 +131,7 @@ class Capture:
 
     def _take_rest(self, stream: int, rest: bytes) -> None:
         if not self._beyond_bytes:
-            self._write(SYSTEM, self._limit_message().encode())
+            self._write(SYSTEM, f"{self._limit_message()}\n".encode())
         self._beyond_bytes += len(rest)
         if not self._tail_bytes:
             self._miss(len(rest))

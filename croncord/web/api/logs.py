@@ -54,7 +54,8 @@ async def _raw(call: Call[LogQuery], output: Output) -> web.StreamResponse:
         await response.prepare(call.request)
         return response
     if query.tail is not None:
-        chunks = await _tail(output, query.tail, follow=query.follow)
+        offset, extra = await _tail(output, query.tail)
+        chunks = without_first_lines(output.chunks(offset, follow=query.follow), extra)
     else:
         chunks = output.chunks(follow=query.follow)
     async with aclosing(_cut(chunks, query.offset, query.limit)) as pieces:
@@ -64,10 +65,10 @@ async def _raw(call: Call[LogQuery], output: Output) -> web.StreamResponse:
         return await send_bytes(call.request, response, prefetched, check=output.check)
 
 
-async def _tail(output: Output, lines: int, *, follow: bool) -> AsyncGenerator[LogChunk, None]:
+async def _tail(output: Output, lines: int) -> tuple[int, int]:
+    """Return the offset from which to read the last lines, and the number of lines to skip."""
     offset = await output.tail_offset(lines)
-    extra = await count_lines(output.chunks(offset)) - lines
-    return without_first_lines(output.chunks(offset, follow=follow), extra)
+    return offset, await count_lines(output.chunks(offset)) - lines
 
 
 async def _cut(
@@ -100,20 +101,23 @@ async def prefetch_first(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
 
 
 async def _events(call: Call[LogQuery], output: Output) -> web.StreamResponse:
-    start = call.input.offset
+    start, extra = call.input.offset, 0
     seen = call.request.headers.get("Last-Event-ID")
     if seen:
         if not seen.isascii() or not seen.isdigit() or len(seen) > _DIGITS_MAX:
             raise Malformed(f"Last-Event-ID: {seen[:64]!r} is not a valid event ID for this stream")
         start = int(seen)
     elif call.input.tail is not None:
-        start = await output.tail_offset(call.input.tail)
-    events = _output_events(output, start, follow=call.input.follow)
+        start, extra = await _tail(output, call.input.tail)
+    events = _output_events(output, start, extra, follow=call.input.follow)
     return await send_events(call.request, events, check=output.check)
 
 
-async def _output_events(output: Output, offset: int, *, follow: bool) -> AsyncIterator[Event]:
-    async with aclosing(output.chunks(offset, follow=follow, system=True)) as chunks:
+async def _output_events(
+    output: Output, offset: int, extra_lines: int, *, follow: bool
+) -> AsyncIterator[Event]:
+    stored = output.chunks(offset, follow=follow, system=True)
+    async with aclosing(without_first_lines(stored, extra_lines)) as chunks:
         async for chunk in chunks:
             offset = chunk.next_offset
             yield Event(msgspec.json.encode(_chunk(chunk)).decode(), "output", str(offset))

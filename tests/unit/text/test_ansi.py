@@ -5,7 +5,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from croncord.text.ansi import line_html
+from croncord.text.ansi import condensed, line_html, plain_text, readable
 
 LINES = [
     (b"plain", "plain"),
@@ -30,6 +30,9 @@ LINES = [
     (b"\x1b]never ends", ""),
     (b"\x1bcreset", "reset"),
     (b"10%\r50%\r100%", "100%"),
+    (b"\x1b[31m10%\r\x1b[32m5", '<span class="f2">5</span><span class="f1">0%</span>'),
+    (b"\x1b[31m10%\r20%", '<span class="f1">20%</span>'),
+    (b"cut\x1b[38;5", "cut"),
     (b"windows\r", "windows"),
     (b"tab\tkept", "tab\tkept"),
     (b"a\x00b\x07c", "a\u2400b\u2407c"),
@@ -86,3 +89,47 @@ def test_text_without_control_characters_is_shown_as_it_is(text):
     parser.feed(line_html(text.encode()))
     parser.close()
     assert parser.text == text
+
+
+@pytest.mark.parametrize(
+    ("line", "shown"),
+    [
+        ("downloading\rdone", "doneloading"),
+        ("downloading\r\x1b[Kdone", "done"),
+        ("downloading\rdone\x1b[K", "done"),
+        ("downloading\x1b[2K\rdone", "done"),
+        ("downloading\x1b[1G\x1b[0Jdone", "done"),
+        ("abc\x1b[2Kd", "   d"),
+        ("abcdef\x1b[3D\x1b[1K", "    ef"),
+        ("a\x1b[2Cb", "a  b"),
+        ("wait |\b/\b-\bok", "wait ok"),
+        (" 10%\b\b\b\b100%", "100%"),
+        ("\b\bstart", "start"),
+        ("█░░\r██░\r███\r", "███"),
+        ("\x1b[01;31m\x1b[Kmatch\x1b[m\x1b[K end", "match end"),
+    ],
+)
+def test_line_is_drawn_as_in_a_terminal(line, shown):
+    assert plain_text(line.encode()) == readable(line) == line_html_text(line.encode()) == shown
+
+
+def line_html_text(line):
+    return re.sub("<[^>]*>", "", line_html(line))
+
+
+def test_escape_sequences_cannot_create_a_wide_row():
+    assert len(plain_text(b"\x1b[999999C" * 1000 + b"x")) < 300
+    assert len(plain_text(b"x" * 5000 + b"\x1b[2Kx")) < 300
+
+
+terminal_output = st.lists(
+    st.sampled_from(["a", "█", "long text", "\r", "\b"])
+    | st.sampled_from(["1;31m", "94m", "42m", "m", "K", "1K", "2K", "3C", "2D", "4G"]).map(
+        "\x1b[".__add__
+    )
+).map(lambda parts: "".join(parts).encode())
+
+
+@given(terminal_output, terminal_output)
+def test_condensed_start_of_a_line_draws_the_same_row(start, rest):
+    assert line_html(condensed(start) + rest) == line_html(start + rest)

@@ -4,23 +4,24 @@ Chunks of both streams are interleaved and can end anywhere. A position (`place`
 `4096-o17-e80` means: read from offset 4096, then skip the first 17 bytes of stdout and the first 80
 of stderr, which were already emitted. Counting per stream from the start of a chunk works even if
 the store groups the bytes differently on the next read. A suffix `-n12` means that 12 lines precede
-the position, so that line numbers continue.
+the position, so that line numbers continue. An unterminated line is read again from its start. A
+suffix `-s9000` means that it was already shown up to offset 9000.
 """
 
 import re
-from collections import deque
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
+from croncord.protocol.log_frames import GAP_MARKER_END
 from croncord.protocol.ports import LogChunk
-from croncord.text.ansi import line_html, plain_text
+from croncord.text.ansi import condensed, is_redrawn, line_html, plain_text
+from croncord.text.cuts import cut_before, first_character, without_open_end
 
 LINE_BYTES_MAX: Final = 8192
-"""Longer lines are split, so that binary logs cannot freeze the page."""
-HELD_CHUNKS_MAX: Final = 4096
-"""An unterminated line is emitted as it is after this many chunks."""
+"""Longer lines are split, so that binary logs cannot freeze the page. Overwritten text does not
+count."""
 
-_PLACE = re.compile(r"(\d{1,18})((?:-[oey]\d{1,18})*)(?:-n(\d{1,12}))?")
+_PLACE = re.compile(r"(\d{1,18})((?:-[oey]\d{1,18})*)(?:-n(\d{1,12}))?(?:-s(\d{1,18}))?")
 _LETTERS: Final = {"o": "stdout", "e": "stderr", "y": "system"}
 _CLASSES: Final = {"stderr": "e", "system": "y"}
 _PERCENT = r"(\d{1,3})(?:\.\d+)?"
@@ -34,17 +35,15 @@ class Line(NamedTuple):
     """1-based, or 0 if the preceding lines were not counted."""
     stream: str
     data: bytes
+    """What a terminal needs to draw the line; overwritten text may be missing."""
     after: str = ""
     """Time since the start, such as `1:02.5`. Empty if equal to that of the previous line."""
+    end: int = 0
+    """Number of bytes of the stream that the reader has read up to the end of the line."""
 
     def html(self, *, is_hit: bool = False) -> str:
         """Return the line as HTML with a linked line number, highlighted if `is_hit`."""
         return _wrapped(self, is_hit=is_hit)
-
-    @property
-    def size(self) -> int:
-        """Number of bytes in the stream, including the newline unless the line was split."""
-        return len(self.data) + (len(self.data) < LINE_BYTES_MAX)
 
     @property
     def text(self) -> str:
@@ -54,56 +53,85 @@ class Line(NamedTuple):
     @property
     def progress(self) -> int | None:
         """The percentage, if the line is only `::progress 40` or `40%`."""
-        if len(self.data) > 40:
+        if b"%" not in self.data and b"::progress" not in self.data:
             return None
         match = _PROGRESS.fullmatch(self.text)
         return min(100, int(match[1] or match[2])) if match else None
 
 
-class _Held(NamedTuple):
-    """A chunk that has bytes not yet emitted as lines, or that follows such a chunk."""
-
+class _ChunkStart(NamedTuple):
     offset: int
-    stream: str
-    size: int
+    fed: dict[str, int]
+    """Number of bytes before the chunk, by stream."""
 
 
 class OutputLines:
-    """Incremental splitter of log chunks into lines."""
+    """Incremental splitter of log chunks into lines. It holds at most one line per stream."""
 
     def __init__(self, place: str = "0") -> None:
         """Resume at an earlier `place`. An invalid value means the start."""
         match = _PLACE.fullmatch(place)
-        self.offset = int(match[1]) if match else 0
-        """Offset from which to read."""
-        self.count = 0 if self.offset == 0 and not (match and match[2]) else None
+        offset = int(match[1]) if match else 0
+        self.count = 0 if offset == 0 and not (match and match[2]) else None
         """Number of lines emitted since the start of the logs, or None if unknown."""
         if match and match[3]:
             self.count = int(match[3])
+        self._shown_offset = int(match[4]) if match and match[4] else 0
         emitted = re.findall(r"([oey])(\d+)", match[2]) if match else []
         self._emitted = dict.fromkeys(_LETTERS.values(), 0)
         self._emitted |= {_LETTERS[letter]: int(count) for letter, count in emitted}
-        self._skip = dict(self._emitted)
-        self._fed = dict.fromkeys(_LETTERS.values(), 0)
-        self._held: deque[_Held] = deque()
+        self._next = _ChunkStart(offset, dict.fromkeys(_LETTERS.values(), 0))
+        """The start of the chunk that is being consumed, or else of the next one."""
         self._rest: dict[str, bytes] = {}
+        """The unterminated line of each stream."""
+        self._rest_starts: dict[str, _ChunkStart] = {}
+        self._cut_streams = set(_LETTERS.values()) if offset else set()
+        """The streams whose next chunk may start inside a character."""
         self._chunk: LogChunk | None = None
         self._used = 0
         self._emitted_at = -1
 
     @property
+    def offset(self) -> int:
+        """Offset from which to read in order to resume."""
+        return self._resume_at.offset
+
+    @property
+    def _resume_at(self) -> _ChunkStart:
+        return min(self._rest_starts.values(), key=lambda it: it.offset, default=self._next)
+
+    @property
     def place(self) -> str:
         """Position from which to resume without losing or repeating a line."""
-        counts = [f"-{letter}{self._emitted[name]}" for letter, name in _LETTERS.items()]
-        emitted = "".join(c for c in counts if not c.endswith(("o0", "e0", "y0")))
-        return f"{self.offset}{emitted}" + (f"-n{self.count}" if self.count else "")
+        start = self._resume_at
+        place = str(start.offset)
+        for letter, name in _LETTERS.items():
+            if emitted := self._emitted[name] - start.fed[name]:
+                place += f"-{letter}{emitted}"
+        if self.count:
+            place += f"-n{self.count}"
+        if (shown := max(self._shown_offset, self._next.offset)) > start.offset:
+            place += f"-s{shown}"
+        return place
+
+    @property
+    def is_repeating(self) -> bool:
+        """Whether `unfinished` is still older than what was shown before the reader resumed."""
+        return self._next.offset < self._shown_offset
 
     def feed(self, chunk: LogChunk) -> None:
         """Add a chunk. `take` must have consumed the previous one."""
-        skip = min(self._skip[chunk.stream], len(chunk.data))
-        self._skip[chunk.stream] -= skip
-        self._held.append(_Held(chunk.offset, chunk.stream, len(chunk.data)))
-        self._chunk, self._used = chunk, skip
+        name = chunk.stream
+        emitted = self._emitted[name] - self._next.fed[name]
+        self._chunk, self._used = chunk, max(0, min(emitted, len(chunk.data)))
+        if name in self._cut_streams:
+            self._cut_streams.remove(name)
+            self._used = max(self._used, first_character(chunk.data))
+            if name not in self._rest:
+                self._emitted[name] = max(self._emitted[name], self._next.fed[name] + self._used)
+        if name == "system" and GAP_MARKER_END in chunk.data:
+            self._rest = {stream: without_open_end(rest) for stream, rest in self._rest.items()}
+            self._cut_streams = {"stdout", "stderr"}
 
     def take(self, limit: int) -> list[Line]:
         """Return up to `limit` complete lines, fewer if the chunk is consumed."""
@@ -112,7 +140,8 @@ class OutputLines:
         while chunk is not None and len(lines) < limit:
             line = self._line(chunk)
             if line is None:
-                self._use_up(chunk, lines)
+                fed = self._next.fed | {chunk.stream: self._position(chunk)}
+                self._chunk, self._next = None, _ChunkStart(chunk.next_offset, fed)
                 break
             lines.append(line)
         return lines
@@ -120,46 +149,54 @@ class OutputLines:
     def _line(self, chunk: LogChunk) -> Line | None:
         """Return the next line of the chunk, or None if no more lines end in it."""
         name, data = chunk.stream, chunk.data
-        rest = self._rest.get(name, b"")
-        stop = self._used + LINE_BYTES_MAX - len(rest)
-        end = data.find(b"\n", self._used, stop)
-        if end < 0 and len(data) < stop:
-            return None
-        piece = data[self._used : end if end >= 0 else stop]
-        self._used = end + 1 if end >= 0 else stop
-        self._rest.pop(name, None)
-        self._emitted[name] = self._fed[name] + self._used
-        is_new = name != "system" and chunk.milliseconds != self._emitted_at
-        after = run_clock(chunk.milliseconds) if is_new else ""
-        self._emitted_at = chunk.milliseconds
-        return self._numbered(name, rest + piece, after)
+        line = self._rest.pop(name, b"")
+        while True:
+            start = self._used
+            stop = start + LINE_BYTES_MAX - len(line)
+            end = data.find(b"\n", start, stop)
+            if end >= 0:
+                self._used = end + 1
+                self._rest_starts.pop(name, None)
+                return self._emit(chunk, line + data[start:end], self._position(chunk))
+            self._used = min(stop, len(data))
+            line += data[start:stop]
+            if len(line) < LINE_BYTES_MAX:
+                self._hold(name, line)
+                return None
+            cut = cut_before(line, len(line))
+            shorter = condensed(line[:cut]) if is_redrawn(line) else line
+            if len(shorter) > LINE_BYTES_MAX // 2:
+                return self._split(chunk, line[:cut], line[cut:])
+            line = shorter + line[cut:]
 
-    def _numbered(self, stream: str, data: bytes, after: str = "") -> Line:
-        if self.count is None:
-            return Line(0, stream, data)
-        self.count += 1
-        return Line(self.count, stream, data, after)
+    def _split(self, chunk: LogChunk, line: bytes, rest: bytes) -> Line:
+        if len(rest) <= self._used:  # otherwise the rest starts in an earlier chunk
+            self._rest_starts.pop(chunk.stream, None)
+        self._hold(chunk.stream, rest)
+        return self._emit(chunk, line, self._position(chunk) - len(rest))
 
-    def _use_up(self, chunk: LogChunk, lines: list[Line]) -> None:
+    def _hold(self, stream: str, rest: bytes) -> None:
+        if rest:
+            self._rest[stream] = rest
+            self._rest_starts.setdefault(stream, self._next)
+
+    def _position(self, chunk: LogChunk) -> int:
+        return self._next.fed[chunk.stream] + self._used
+
+    def _emit(self, chunk: LogChunk, data: bytes, end: int) -> Line:
         name = chunk.stream
-        unfinished = chunk.data[self._used :]
-        if unfinished:
-            self._rest[name] = self._rest.get(name, b"") + unfinished
-        self._fed[name] += len(chunk.data)
-        self._chunk = None
-        if len(self._held) > HELD_CHUNKS_MAX:
-            lines += [self._numbered(name, rest) for name, rest in self._rest.items()]
-            self._emitted = dict(self._fed)
-            self._rest.clear()
-        while self._held and self._emitted[self._held[0].stream] >= self._held[0].size:
-            emitted = self._held.popleft()
-            self._emitted[emitted.stream] -= emitted.size
-            self._fed[emitted.stream] -= emitted.size
-        self.offset = self._held[0].offset if self._held else chunk.next_offset
+        self._emitted[name] = end
+        if self.count is None:
+            return Line(0, name, data, "", end)
+        is_new = name != "system" and chunk.milliseconds != self._emitted_at
+        self._emitted_at = chunk.milliseconds
+        self.count += 1
+        return Line(self.count, name, data, run_clock(chunk.milliseconds) if is_new else "", end)
 
     def unfinished(self) -> list[Line]:
-        """Return the unterminated lines as they are now."""
-        return [Line(0, name, rest) for name, rest in self._rest.items()]
+        """Return the unterminated lines as they are now, in the order in which they began."""
+        names = [name for name in self._rest_starts if name in self._rest]
+        return [Line(0, name, without_open_end(self._rest[name])) for name in names]
 
 
 def run_clock(milliseconds: int) -> str:

@@ -8,6 +8,7 @@ from typing import Final
 import msgspec
 from aiohttp import web
 
+from croncord.clock.pacing import checkpoint
 from croncord.domain.runs.lifecycle import shown_state
 from croncord.protocol.ports import LogChunk
 from croncord.web import auth
@@ -70,7 +71,8 @@ async def _events(
                     if len(lines) == EVENT_LINES:
                         yield _lines(reader, lines)
                         lines = []
-            if lines or reader.unfinished():
+                await checkpoint()
+            if lines or (reader.unfinished() and not reader.is_repeating):
                 yield _lines(reader, lines)
     if follow or not output.is_open:
         yield Event(msgspec.json.encode({"ended": _ended(output)}).decode(), "end")

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from croncord.errors import NotFound, StoreError, Unreachable
 from croncord.web.log_reader import Output
 from croncord.web.pages.runs.error_lines import error_line_number
-from croncord.web.pages.runs.log_lines import Line, OutputLines, html_of
+from croncord.web.pages.runs.log_lines import Line, OutputLines
 
 WINDOW_LINES: Final = 2000
 HITS_MAX: Final = 10_000
@@ -119,7 +119,7 @@ async def read_window(output: Output, wanted: WindowQuery, *, is_brief: bool = F
                     break
     except (NotFound, Unreachable, StoreError) as error:
         trouble = error.message
-    if wanted.first and not lines and not trouble:
+    if wanted.first and not (lines or trouble or marked):
         return await read_window(output, WindowQuery())
     unfinished = reader.unfinished() if is_end else []
     for line in (*lines, *unfinished) if is_end else ():
@@ -127,7 +127,7 @@ async def read_window(output: Output, wanted: WindowQuery, *, is_brief: bool = F
     needle = wanted.find.casefold()
     return Window(
         html="".join(_marked(line, needle, marked) for line in lines),
-        unfinished=html_of(unfinished),
+        unfinished="".join(_marked(line, needle, marked) for line in unfinished),
         place=reader.place,
         first=lines[0].number if lines else 1,
         last=lines[-1].number if lines else 0,
@@ -169,7 +169,7 @@ async def _line_at(output: Output, wanted: WindowQuery) -> int:
     in which they end. So this first finds the byte's offset in its own stream.
     """
     streams = (wanted.stream,) if wanted.stream else ("stdout", "stderr")
-    passed, fed, emitted = 0, Counter[str](), Counter[str]()
+    passed, fed = 0, Counter[str]()
     target: tuple[str, int] | None = None
     reader = OutputLines()
     try:
@@ -184,8 +184,7 @@ async def _line_at(output: Output, wanted: WindowQuery) -> int:
                 reader.feed(chunk)
                 while taken := reader.take(_TAKE):
                     for line in taken:
-                        emitted[line.stream] += line.size
-                        if target and line.stream == target[0] and emitted[target[0]] > target[1]:
+                        if target and line.stream == target[0] and line.end > target[1]:
                             return line.number
                 await asyncio.sleep(0)
     except (NotFound, Unreachable, StoreError):
@@ -195,24 +194,23 @@ async def _line_at(output: Output, wanted: WindowQuery) -> int:
 
 async def _find(output: Output, wanted: WindowQuery) -> Find:
     """Count the lines that contain the text, ignoring case, and find the one to show."""
-    needle, count, shown = wanted.find.casefold(), 0, (0, 0)
-    reader = OutputLines()
+    needle, reader = wanted.find.casefold(), OutputLines()
+    numbers: list[int] = []
     try:
         async with aclosing(output.chunks(system=True)) as chunks:
             async for chunk in chunks:
                 reader.feed(chunk)
                 while taken := reader.take(_TAKE):
-                    for line in taken:
-                        if needle in line.text.casefold():
-                            count += 1
-                            if count <= wanted.hit:
-                                shown = (count, line.number)
+                    numbers += [line.number for line in taken if needle in line.text.casefold()]
                 await asyncio.sleep(0)
-                if count >= HITS_MAX:
+                if len(numbers) >= HITS_MAX:
                     break
     except (NotFound, Unreachable, StoreError):
         pass  # `read_window` gets the same error and reports it
-    return Find(count, count >= HITS_MAX, *shown)
+    following = (reader.count or 0) + 1
+    numbers += [following for line in reader.unfinished() if needle in line.text.casefold()]
+    at = min(wanted.hit, len(numbers))
+    return Find(len(numbers), len(numbers) >= HITS_MAX, at, numbers[at - 1] if at else 0)
 
 
 def _number(text: str) -> int:

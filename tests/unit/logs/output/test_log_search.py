@@ -99,6 +99,27 @@ async def test_a_line_without_an_end_is_searched_in_parts(tmp_path, monkeypatch)
         assert len(await found(store, order("needle"))) == 1
 
 
+async def test_progress_bar_is_one_hit_with_its_last_state(tmp_path, monkeypatch):
+    monkeypatch.setattr(search, "LINE_BYTES_MAX", 20_000)
+    updates = [f"\rcopy {n:5}|{'█' * 30}|" for n in range(6000)]
+    bar = [out("".join(updates[at : at + 500])) for at in range(0, len(updates), 500)]
+    last, size = updates[-1][1:], len("".join(updates).encode())
+    async with store_at(tmp_path) as store:
+        await write(store, KEY, out("start\n"), *bar, out("\nend\n"), end())
+        for text in ("copy", "copy     7", "copy  5999"):
+            assert await found(store, order(text)) == [(6, 2, last)]
+        (hit,) = (await store.search(order("end"))).hits
+        assert (hit.offset, hit.line, hit.before) == (size + 7, 3, ("start", last))
+
+
+@pytest.mark.parametrize("unit", ["█", "\x1b[38;5;9m"])
+async def test_excerpts_end_between_characters_and_escape_sequences(tmp_path, unit):
+    async with store_at(tmp_path) as store:
+        await write(store, KEY, out(f"a{unit * 200}\n" * 2), end())
+        first, _ = (await store.search(order("a"))).hits
+        assert first.text.replace(unit, "") == first.after[0].replace(unit, "") == "a"
+
+
 words = st.lists(st.sampled_from([b"a", b"b", b"ab", b"\n", b"\n\n", b" "])).map(b"".join)
 
 

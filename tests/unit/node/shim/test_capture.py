@@ -69,7 +69,7 @@ def test_the_first_bytes_up_to_the_limit_are_kept_and_the_rest_is_counted(spool,
     assert len(output(frames)) == min(total, 20)
     assert sum(gaps(frames)) == capture.dropped_bytes == max(0, total - 20)
     assert [f.payload for f in frames if f.stream == SYSTEM and not gap_bytes(f)] == (
-        [b"log limit of 20 bytes reached; the rest of the log is dropped"] if total > 20 else []
+        [b"log limit of 20 bytes reached; the rest of the log is dropped\n"] if total > 20 else []
     )
 
 
@@ -182,6 +182,6 @@ def test_what_is_not_kept_is_glimpsed_and_the_glimpses_are_no_part_of_the_output
     remarks = [frame.payload for frame in live if frame.stream == SYSTEM]
     assert b"are stored" in remarks[0]
     assert len(remarks) == 10
-    assert remarks[-1].endswith(b"\n091")
+    assert remarks[-1].endswith(b"\n091\n")
     assert output(frames) == printed[:10] + printed[-10:]
     assert gaps(frames) == [400 - 20] == [capture.dropped_bytes]

@@ -11,7 +11,7 @@ def test_a_second_passes_before_the_first_glimpse_and_it_says_how_far_the_output
     assert glimpses.take(100.9) == b""
     assert (
         glimpses.take(101.0)
-        == b"Latest lines after 8 more bytes of logs (not all are stored):\none\ntwo"
+        == b"Latest lines after 8 more bytes of logs (not all are stored):\none\ntwo\n"
     )
     assert glimpses.due_at is None
     assert glimpses.take(999.0) == b""
@@ -20,7 +20,7 @@ def test_a_second_passes_before_the_first_glimpse_and_it_says_how_far_the_output
 def test_the_last_whole_lines_are_shown():
     glimpses = LogPreviews()
     glimpses.note(b"".join(b"line %d\n" % n for n in range(5000)), 0.0)
-    told = glimpses.take(1.0).split(b"\n")
+    told = glimpses.take(1.0).splitlines()
     assert told[1:] == [b"line %d" % n for n in range(4995, 5000)]
 
 
@@ -28,7 +28,17 @@ def test_the_last_whole_lines_are_shown():
 def test_output_without_lines_shows_its_end(piece):
     glimpses = LogPreviews()
     glimpses.note(piece, 0.0)
-    assert glimpses.take(1.0).endswith(b":\n" + piece[-PREVIEW_TAIL_BYTES:])
+    assert glimpses.take(1.0).endswith(b":\n" + piece[-PREVIEW_TAIL_BYTES:] + b"\n")
+
+
+@pytest.mark.parametrize("update", ["€" * 7, "\x1b[32m€€\x1b[0m", "\r50%|███|"])
+def test_preview_starts_and_ends_with_whole_characters(update):
+    data = update.encode() * 200
+    for dropped in range(len(update.encode())):
+        previews = LogPreviews()
+        previews.note(data[: len(data) - dropped], 0.0)
+        shown = previews.take(1.0).decode().split("\n")[1]
+        assert shown[0] in "€\x1b\r"
 
 
 @pytest.mark.parametrize(("days", "most"), [(1, 600), (30, 850)])

@@ -86,6 +86,15 @@ async def test_the_last_lines_can_be_read(api, lines, tail):
     assert await read(api, f"{path}?tail={lines}") == tail
 
 
+async def test_tail_is_whole_lines_when_a_line_spans_frames(api):
+    path = await finished(api, b"one\n", b"\xe2\x82", b"\xac two", b"\n")
+    assert await read(api, f"{path}?tail=1") == "€ two\n".encode()
+    stream = await read(api, f"{path}?tail=1", headers={"Accept": "text/event-stream"})
+    events = [json.loads(it[5:]) for it in stream.splitlines() if it.startswith(b"data:")]
+    pieces = [it.get("text", "").encode() + base64.b64decode(it.get("base64", "")) for it in events]
+    assert b"".join(pieces) == "€ two\n".encode()
+
+
 @pytest.mark.parametrize(
     ("query", "field"),
     [

@@ -1,11 +1,14 @@
 import random
+from unittest import mock
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from croncord.protocol.log_frames import GAP_MARKER_END
 from croncord.protocol.ports import LogChunk
-from croncord.web.pages.runs.log_lines import HELD_CHUNKS_MAX, LINE_BYTES_MAX, Line, OutputLines
+from croncord.web.pages.runs import log_lines
+from croncord.web.pages.runs.log_lines import LINE_BYTES_MAX, Line, OutputLines
 
 HEADER = 8
 
@@ -123,15 +126,103 @@ def test_a_line_without_end_is_cut_so_that_it_cannot_fill_the_memory():
     assert rest(reader) == ["xxxxx\n"]
 
 
-def test_a_prompt_that_stays_open_does_not_hold_back_the_other_stream_for_ever():
+def read(parts, reader=None):
+    """Return the text of the complete lines in (stream, data) parts."""
+    reader, lines = reader or OutputLines(), []
+    for frame in frames(parts):
+        if frame[2] >= reader.offset:
+            reader.feed(LogChunk(*frame, 0))
+            lines += reader.take(10**6)
+    return [line.text for line in lines]
+
+
+def in_pieces(data, size):
+    return [("stdout", data[at : at + size]) for at in range(0, len(data), size)]
+
+
+BARS = {
+    "tqdm": lambda n: f"\r{n:6}|{'█' * (n % 30):30}|",
+    "rsync": lambda n: f"{n:6} 1.2MB/s\r",
+    "erased": lambda n: f"\x1b[2K\x1b[1G\x1b[32m{n:6}\x1b[0m {'━' * (30 - n % 30)}",
+    "backspace": lambda n: "\b" * 6 + f"{n:6}",
+}
+
+
+@pytest.mark.parametrize("updates", [3000, pytest.param(100_000, marks=pytest.mark.heavy)])
+@pytest.mark.parametrize("bar", BARS.values(), ids=BARS)
+def test_progress_bar_is_one_row(bar, updates):
+    data = "".join(map(bar, range(updates + 1))).encode()
     reader = OutputLines()
-    drain(reader, LogChunk("stderr", b"waiting", 0, 15, 0))
-    offset, lines = 15, []
-    for _ in range(HELD_CHUNKS_MAX + 1):
-        lines += drain(reader, LogChunk("stdout", b"x\n", offset, offset + 10, 0))
-        offset += 10
-    assert '<span class="e">waiting\n</span>' in lines
-    assert reader.offset == offset
+    assert read(in_pieces(data, 1001), reader) == []
+    (row,) = reader.unfinished()
+    assert len(row.data) < LINE_BYTES_MAX
+    last = Line(0, "stdout", bar(updates).encode()).text
+    assert row.text == last
+    assert read(in_pieces(data + b"\nend\n", 65_000)) == [last, "end"]
+
+
+def test_progress_bar_is_one_row_however_much_the_other_stream_prints():
+    parts = [("stderr", b"\r10%"), *[("stdout", b"x\n")] * 5000, ("stderr", b"\r99%\n")]
+    assert read(parts) == ["x"] * 5000 + ["99%"]
+
+
+def test_resumed_reader_does_not_show_earlier_states_of_a_progress_bar():
+    laid = frames([("stderr", b"\r%d%%" % n) for n in range(10, 15)])
+    first = OutputLines()
+    for frame in laid[:3]:
+        drain(first, LogChunk(*frame, 0))
+    again, shown = OutputLines(first.place), []
+    for frame in laid:
+        drain(again, LogChunk(*frame, 0))
+        if not again.is_repeating:
+            shown += [line.text for line in again.unfinished()]
+    assert shown == ["12%", "13%", "14%"]
+
+
+@pytest.mark.parametrize("unit", ["█", "🙂", "\x1b[31m█\x1b[0m", "\x1b]8;;http://x\x1b\\█"])
+def test_long_line_is_split_between_characters_and_escape_sequences(unit):
+    for indent in range(len(unit.encode())):
+        data = b" " * indent + unit.encode() * (LINE_BYTES_MAX // len(unit.encode()) + 5)
+        rows = read(in_pieces(data + b"\n", 4095))
+        assert len(rows) == 2
+        assert "".join(rows) == Line(0, "stdout", data).text
+
+
+def test_unfinished_line_shows_no_part_of_a_character_or_escape_sequence():
+    data = "█\x1b[38;5;9m🙂".encode()
+    for size in range(1, len(data)):
+        reader = OutputLines()
+        read([("stdout", data[:size])], reader)
+        assert reader.unfinished()[0].text in {"", "█"}
+
+
+def test_characters_that_a_gap_cuts_are_dropped():
+    block = "█".encode()
+    gap = ("system", b"[9" + GAP_MARKER_END)
+    parts = [("stdout", b"a" + block[:1]), gap, ("stdout", block[2:] + b"b\n")]
+    assert read(parts)[1:] == ["ab"]
+
+
+@pytest.mark.heavy
+@given(
+    st.lists(st.sampled_from(["abcdefghi", "█", "\r", "\b", "\x1b[1m", "\n"]), min_size=30),
+    st.integers(1, 9),
+    st.integers(0, 2**32),
+)
+def test_rows_do_not_depend_on_chunks_or_on_resuming(units, size, seed):
+    data, rng = "".join(units).encode() + b"\n", random.Random(seed)
+    laid, rows, place = frames(in_pieces(data, size)), [], "0"
+    with mock.patch.object(log_lines, "LINE_BYTES_MAX", 40):
+        expected = read([("stdout", data)])
+        for _ in expected:
+            reader = OutputLines(place)
+            for chunk in chunks(laid, reader.offset, rng):
+                reader.feed(chunk)
+                if taken := reader.take(1):
+                    rows.append(taken[0].text)
+                    break
+            place = reader.place
+    assert rows == expected
 
 
 @pytest.mark.parametrize("place", ["", "x", "-1", "5;drop", "12-z4", "9" * 40])
