@@ -17,24 +17,9 @@ from typing import Any, Generic, Literal, TextIO, TypeVar
 import msgspec
 
 from croncord.cli import format as fmt
+from croncord.domain.runs.status_style import look
 
 _COLOURS = {"red": "31", "green": "32", "yellow": "33", "blue": "34", "grey": "90", "bold": "1"}
-_STATE_COLOURS = {
-    "succeeded": "green",
-    "up": "green",
-    "running": "blue",
-    "failed": "red",
-    "timed_out": "red",
-    "lost": "red",
-    "missed": "red",
-    "down": "red",
-    "rejected": "red",
-    "killed": "yellow",
-    "warning": "yellow",
-    "skipped": "yellow",
-    "draining": "yellow",
-    "paused": "yellow",
-}
 _PRIORITIES = ("essential", "high", "normal", "low")
 _GAP = 2
 T = TypeVar("T")
@@ -81,7 +66,7 @@ def paint(text: str, colour: str, stream: TextIO | None = None) -> str:
 
 def state_colour(state: str) -> str:
     """Return the colour of a run, job or node state; empty for none."""
-    return _STATE_COLOURS.get(state, "")
+    return look(state).terminal
 
 
 def _colourful(stream: TextIO) -> bool:

@@ -13,8 +13,9 @@ from typing import Any, NamedTuple
 
 from markupsafe import Markup
 
-from croncord.domain.runs.lifecycle import shown_state
-from croncord.web.format import count, look
+from croncord.domain.runs.status import shown_state
+from croncord.domain.runs.status_style import WORST_FIRST, look
+from croncord.web.format import count
 
 Row = Mapping[str, Any]
 
@@ -72,20 +73,19 @@ def _frame(x: int) -> str:
 
 
 _SHAPES: Mapping[str, Callable[[int], str]] = {
-    "succeeded": _bar,
-    "warning": _pointed,
-    "nothing_to_do": _low,
-    "not_needed": _hollow,
-    "failed": _full_notched,
-    "timed_out": _full_split,
-    "killed": _square,
-    "lost": _three_dots,
-    "missed": _hollow_tall,
-    "skipped": _hollow,
-    "pending": _line,
-    "running": _frame,
+    "bar": _bar,
+    "pointed": _pointed,
+    "low": _low,
+    "hollow": _hollow,
+    "hollow_tall": _hollow_tall,
+    "notched": _full_notched,
+    "split": _full_split,
+    "square": _square,
+    "dots": _three_dots,
+    "line": _line,
+    "frame": _frame,
 }
-_OUTLINED = frozenset({"missed", "skipped", "not_needed", "running"})
+_OUTLINED = frozenset({"hollow", "hollow_tall", "frame"})
 
 
 def state_of(row: Row) -> str:
@@ -120,7 +120,7 @@ def _draw_strip(shown: tuple[str, ...], cells: int) -> Markup:
         if state == "succeeded":
             good.append(f"M{place * STEP} 14h{length * STEP - GAP}")
         else:
-            shape = _SHAPES.get(state, _line)
+            shape = _SHAPES[look(state).shape]
             path = paths.setdefault(state, [])
             path += [shape((place + index) * STEP) for index in range(length)]
         place += length
@@ -128,8 +128,11 @@ def _draw_strip(shown: tuple[str, ...], cells: int) -> Markup:
     body = [Markup('<path class="sx" d="M0 19h{0}v1h-{0}z"/>').format(empty)] if start else []
     body += [Markup('<path class="sd" d="{}"/>').format("".join(good))] if good else []
     body += [
-        Markup('<path class="s-{}{}" d="{}"/>').format(
-            state, " so" if state in _OUTLINED else "", "".join(shapes)
+        Markup('<path class="s-{} t-{}{}" d="{}"/>').format(
+            state,
+            look(state).tone,
+            " so" if look(state).shape in _OUTLINED else "",
+            "".join(shapes),
         )
         for state, shapes in paths.items()
     ]
@@ -202,9 +205,9 @@ def cell(row: Row, title: str, place: int = 0) -> Cell:
     state = state_of(row)
     return Cell(
         x=place * STEP,
-        shape=_SHAPES.get(state, _line)(place * STEP),
+        shape=_SHAPES[look(state).shape](place * STEP),
         state=state,
-        outlined=state in _OUTLINED,
+        outlined=look(state).shape in _OUTLINED,
         label=f"{title}: {look(state).word.lower()}",
         href=f"/runs/{row['id']}",
     )
@@ -242,16 +245,7 @@ class Stack(NamedTuple):
     is_planned: bool
 
 
-_STACK_ORDER = (
-    "succeeded",
-    "skipped",
-    "killed",
-    "missed",
-    "lost",
-    "timed_out",
-    "failed",
-    "planned",
-)
+_STACK_ORDER = (*reversed(WORST_FIRST), "planned")
 
 
 def stacks(

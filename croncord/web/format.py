@@ -8,10 +8,11 @@ import signal
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from types import MappingProxyType
-from typing import NamedTuple
 
-from croncord.domain.runs.lifecycle import shown_state
 from croncord.domain.runs.outcome import state_words
+from croncord.domain.runs.status import BROKEN_STATES as BROKEN_STATES  # noqa: PLC0414 - for templates
+from croncord.domain.runs.status import UNSUCCESSFUL_STATES as UNSUCCESSFUL_STATES  # noqa: PLC0414 - for templates
+from croncord.domain.runs.status import shown_state
 from croncord.operations.jobs import JobAnswer, LastRun
 from croncord.operations.runs import RunView
 from croncord.schedule import zone_info
@@ -22,39 +23,6 @@ _MINUTE, _HOUR, _DAY = 60, 3600, 86400
 _LINE_SHOWN = 160
 _SHELL_PREFIX = re.compile(r"^/\S+/script: (?=line \d+: )")
 
-
-class StateStyle(NamedTuple):
-    """Display style of a state: label, icon name and CSS tone."""
-
-    word: str
-    icon: str
-    tone: str
-
-
-LOOKS = MappingProxyType(
-    {
-        "succeeded": StateStyle("Succeeded", "succeeded", "ok"),
-        "warning": StateStyle("Warning", "warning", "warn"),
-        "nothing_to_do": StateStyle("Nothing to do", "succeeded", "mute"),
-        "failed": StateStyle("Failed", "failed", "bad"),
-        "timed_out": StateStyle("Timed out", "timed-out", "bad"),
-        "killed": StateStyle("Killed", "killed", "warn"),
-        "running": StateStyle("Running", "running", "run"),
-        "pending": StateStyle("Queued", "pending", "run"),
-        "waiting": StateStyle("Waiting", "waiting", "mute"),
-        "incomplete": StateStyle("Incomplete", "missed", "warn"),
-        "not_run": StateStyle("Not run yet", "waiting", "mute"),
-        "paused": StateStyle("Paused", "paused", "warn"),
-        "skipped": StateStyle("Skipped", "skipped", "mute"),
-        "missed": StateStyle("Missed", "missed", "warn"),
-        "lost": StateStyle("Lost", "lost", "lost"),
-        "up": StateStyle("Up", "up", "ok"),
-        "down": StateStyle("Down", "failed", "bad"),
-        "draining": StateStyle("Draining", "draining", "warn"),
-        "joining": StateStyle("Joining", "waiting", "run"),
-        "left": StateStyle("Left", "skipped", "mute"),
-    }
-)
 
 NOTICES = MappingProxyType(
     {
@@ -141,11 +109,6 @@ _MESSAGE_TIME = re.compile(r"(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d)(?:\.\d{3})? UTC")
 
 _cached = lru_cache(maxsize=4096)
 """An open page formats the same times again every few seconds."""
-
-
-def look(state: str) -> StateStyle:
-    """Return a state's display style. An unknown state is labeled with its name."""
-    return LOOKS.get(state) or StateStyle(state.replace("_", " ").capitalize(), "info", "mute")
 
 
 def run_state(run: RunView | LastRun) -> str:

@@ -41,8 +41,8 @@ from croncord.client.http import Transport
 from croncord.client.typed import Reply
 from croncord.client.waiting import wait_for_all_nodes, wait_until_ended
 from croncord.domain.runs.explanation import unconfirmed_kill_text
-from croncord.domain.runs.lifecycle import OPEN_STATES, Reason, RunState, Trigger, shown_state
-from croncord.domain.runs.outcome import FAILED_STATES
+from croncord.domain.runs.lifecycle import OPEN_STATES, Reason, RunState, Trigger
+from croncord.domain.runs.status import UNSUCCESSFUL_STATES, shown_state
 from croncord.errors import Conflict
 from croncord.operations import Json
 from croncord.operations.run_context import GET_RUN_CONTEXT, ImageChange
@@ -249,7 +249,7 @@ def format_exit(run: Row | RunView) -> str:
 async def show_run(client: Transport, args: argparse.Namespace) -> None:
     reply = await client.call(GET_RUN, RunQuery(run=args.run))
     change = None
-    if not args.json and reply.value.image_digest and reply.value.state in FAILED_STATES:
+    if not args.json and reply.value.image_digest and reply.value.state in UNSUCCESSFUL_STATES:
         change = (await client.call(GET_RUN_CONTEXT, RunRead(run=reply.value.id))).value.image
     print_reply(args, reply, lambda run: _print_run(run, change))
 
@@ -276,7 +276,7 @@ def failed_members(run: RunWithOutcome, limit: int = 20) -> list[str]:
     lines = [
         f"  {fmt.cell(it.item or it.node)}: {it.state.replace('_', ' ')}, run {it.id}"
         for it in run.outcome.runs
-        if it.state in FAILED_STATES
+        if it.state in UNSUCCESSFUL_STATES
     ]
     more = [f"  and {len(lines) - limit} more; --json lists all"] if lines[limit:] else []
     return lines[:limit] + more

@@ -14,6 +14,7 @@ from croncord.cli.parser import Handler
 from croncord.client.http import Transport
 from croncord.client.waiting import outcome_of
 from croncord.domain.runs.lifecycle import OPEN_STATES, RunState
+from croncord.domain.runs.status import BROKEN_STATES
 from croncord.errors import Conflict, NotFound
 from croncord.operations.jobs import GET_JOB, JobAnswer, JobQuery
 from croncord.operations.runs import GET_RUN, LIST_RUNS, RunQuery, RunsQuery, RunView
@@ -21,13 +22,7 @@ from croncord.operations.runs import GET_RUN, LIST_RUNS, RunQuery, RunsQuery, Ru
 Which = Literal["newest", "newest started", "newest finished"]
 
 _RUN_ID: Final = re.compile(r"0[0-9a-v]{23}")
-_EXECUTED: Final = (
-    RunState.SUCCEEDED,
-    RunState.FAILED,
-    RunState.TIMED_OUT,
-    RunState.KILLED,
-    RunState.LOST,
-)
+_EXECUTED: Final = (RunState.SUCCEEDED, RunState.KILLED, *BROKEN_STATES)
 _LISTED_MAX: Final = 10
 
 

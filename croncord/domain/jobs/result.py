@@ -8,42 +8,17 @@ per job, and a job may run on hundreds of nodes, so the result holds a short ent
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from datetime import datetime
-from typing import Final, Self
+from typing import Self
 
 import msgspec
 
 from croncord.domain.jobs.eligibility import EligibilityTables, may_run
 from croncord.domain.model import Job, Value
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.domain.runs.outcome import (
-    counted_runs,
-    describe_runs,
-    is_exempt,
-    slots_overlap,
-    success_rank,
-    worst_state,
-)
+from croncord.domain.runs.outcome import counted_runs, describe_runs, slots_overlap
 from croncord.domain.runs.placement import cleared_scopes, overlap_scope
 from croncord.domain.runs.record import Run
-
-FAILURE_STATES: Final = (RunState.FAILED, RunState.TIMED_OUT, RunState.LOST, RunState.MISSED)
-"""The states after which a job is failing until it succeeds."""
-_ON_PURPOSE: Final = frozenset(
-    {
-        Reason.PAUSED,
-        Reason.CLUSTER_PAUSED,
-        Reason.CALENDAR,
-        Reason.OUTSIDE_DATES,
-        Reason.REFUSED,
-        Reason.DELETED,
-        Reason.RESTORED,
-        Reason.CLOCK_SET_BACK,
-        Reason.DEPENDENCY_FAILED,
-        Reason.NODE_LEFT,
-        Reason.NOTHING_TO_DO,
-    }
-)
-"""Skip reasons that do not reflect on the health of the skipped job."""
+from croncord.domain.runs.status import FAILURE_STATES, status, worst_state
 
 
 class RunEntry(Value, frozen=True, kw_only=True, array_like=True):
@@ -177,7 +152,7 @@ def worst_entry(entries: Collection[RunEntry]) -> RunEntry | None:
     state = worst_state(it.state for it in entries)
     return max(
         (it for it in entries if it.state is state),
-        key=lambda it: (-success_rank(it.state, it.reason), it.order, it.id),
+        key=lambda it: (-status(it).rank, it.order, it.id),
     )
 
 
@@ -214,7 +189,7 @@ def with_run(result: JobResult, run: Run, job: Job, tables: EligibilityTables) -
             {key: it for key, it in entries.items() if is_current_scope(key, job, tables)}
             for entries in (conclusive, dropped)
         )
-    if run.state is RunState.SUCCEEDED or run.state in FAILURE_STATES:
+    if status(run).job in ("success", "failure"):
         conclusive = _with_newer(
             conclusive, scope, entry, replaces=cleared_scopes(job.spec, run.target)
         )
@@ -226,22 +201,18 @@ def with_run(result: JobResult, run: Run, job: Job, tables: EligibilityTables) -
     else:
         if any(it.id == run.id for it in conclusive.values()):  # a lost run turned out to be killed
             conclusive = _without(conclusive, run.id)
-        if _is_dropped(run):
+        if status(run).job == "dropped":
             dropped = dropped | {scope: entry}
     result = msgspec.structs.replace(result, latest=latest, conclusive=conclusive, dropped=dropped)
-    is_counted = conclusive.get(scope) is entry or (is_exempt(entry) and entry in latest.values())
+    is_counted = conclusive.get(scope) is entry or (
+        status(entry).job == "exempt" and entry in latest.values()
+    )
     if is_counted and _completes_success(result, entry, job, tables):
         ended = run.finished_at or run.decided_at
         return msgspec.structs.replace(
             result, succeeded_at=max(ended, result.succeeded_at or ended)
         )
     return result
-
-
-def _is_dropped(run: Run) -> bool:
-    if run.state is RunState.SKIPPED:
-        return run.reason not in _ON_PURPOSE
-    return run.reason is Reason.REPLACED
 
 
 def _with_latest(latest: dict[str, RunEntry], entry: RunEntry, slot: str) -> dict[str, RunEntry]:
@@ -275,13 +246,13 @@ def _with_newer(
 def _completes_success(
     result: JobResult, entry: RunEntry, job: Job, tables: EligibilityTables
 ) -> bool:
-    if entry.state is not RunState.SUCCEEDED and not is_exempt(entry):
+    if entry.state is not RunState.SUCCEEDED and status(entry).job != "exempt":
         return False
     done = sum(it.nominal_time >= entry.nominal_time for it in result.conclusive.values())
     left = {
         it.target
         for it in result.latest.values()
-        if is_exempt(it) and it.nominal_time == entry.nominal_time
+        if status(it).job == "exempt" and it.nominal_time == entry.nominal_time
     }
     return done >= max(1, entry.shard_count - len(left)) and not result.failures(job, tables)
 

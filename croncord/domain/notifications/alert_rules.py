@@ -12,18 +12,15 @@ import msgspec
 
 from croncord.domain.model import Job
 from croncord.domain.notifications.model import JobKind, Watch
-from croncord.domain.notifications.routing import KIND_OF, AlertDecision
+from croncord.domain.notifications.routing import AlertDecision, alert_kind
 from croncord.domain.runs.gates import Gates, Source, gates_of, source_of
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.placement import cleared_scopes, overlap_scope
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.status import status, status_of
 
 STUCK_AFTER: Final = timedelta(hours=1)
 """Scheduled runs that are skipped because of an active run cause an alert once it is this old."""
-CONFIGURED_STOPS: Final = frozenset(
-    {Reason.PAUSED, Reason.CLUSTER_PAUSED, Reason.CALENDAR, Reason.OUTSIDE_DATES}
-)
-USER_DECISIONS: Final = frozenset({Reason.REFUSED, Reason.DELETED})
 _BACKFILLS: Final = frozenset({Source.BACKFILL, Source.BACKFILL_STEP})
 _MAY_BE_OLD: Final = _BACKFILLS | {Source.RERUN, Source.DEPENDENCY}
 """Sources that can run for any past due time; a step can after a rerun of an earlier step."""
@@ -46,8 +43,8 @@ def judge_run(
     watch = without_run(watch, run.id)
     if run.state is RunState.SUCCEEDED:
         return _judge_success(run, watch, job, wanted=wanted, others=others, at=at)
-    kind = KIND_OF.get(run.state)
-    if kind is None and _is_dropped(run):
+    kind = alert_kind(run)
+    if kind is None and status(run).alert != "none":
         if not alerts_once(gates_of(run), run.reason):
             kind = "missed"
         elif scope not in watch.skipping and _is_persistent(run, job, others, at):
@@ -113,28 +110,17 @@ def is_outdated(run: Run, others: Iterable[Run]) -> bool:
         other.nominal_time > run.nominal_time
         and other.finished_at is not None
         and other.nominal_time <= other.finished_at <= run.decided_at
-        and other.reason not in CONFIGURED_STOPS
+        and status(other).alert != "stopped"
         for other in others
     )
-
-
-def _is_dropped(run: Run) -> bool:
-    """Return whether CronCord dropped the run for a cause that has no alert of its own."""
-    if run.state is RunState.KILLED:
-        return run.reason is Reason.REPLACED
-    return run.reason not in {
-        *USER_DECISIONS,
-        Reason.DEPENDENCY_FAILED,
-        Reason.NODE_LEFT,
-        Reason.NOTHING_TO_DO,
-        Reason.WAIT_EXPIRED,
-    }
 
 
 def alerts_once(gates: Gates, reason: str | None) -> bool:
     """Return whether the cause will likely drop the next run too, so that one alert is enough."""
     rule = gates.skip_alert
-    return rule == "persistent" or (rule == "step" and reason in CONFIGURED_STOPS)
+    return rule == "persistent" or (
+        rule == "step" and status_of(RunState.SKIPPED, reason).alert == "stopped"
+    )
 
 
 def _is_persistent(run: Run, job: Job, others: Iterable[Run], at: datetime) -> bool:

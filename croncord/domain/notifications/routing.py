@@ -10,6 +10,7 @@ from croncord.domain.notifications.model import JobKind, NotifySettings, Route, 
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.status import status
 
 KEPT_FOR = timedelta(hours=24)
 """A delivery that is still pending after this long is dropped."""
@@ -23,13 +24,6 @@ UNCONFIRMED_DELAYS = (timedelta(seconds=15), timedelta(minutes=5))
 """The delays before another copy of an email that was transmitted but not confirmed."""
 UNCONFIRMED_MAX = len(UNCONFIRMED_DELAYS) + 1
 
-KIND_OF: dict[RunState, JobKind] = {
-    RunState.FAILED: "failure",
-    RunState.TIMED_OUT: "failure",
-    RunState.LOST: "lost",
-    RunState.MISSED: "missed",
-}
-
 
 class AlertDecision(msgspec.Struct, frozen=True):
     """The notifications and the new alert state that result from a finished run."""
@@ -38,6 +32,14 @@ class AlertDecision(msgspec.Struct, frozen=True):
     watch: Watch
     leaves_alert_open: bool = False
     """Whether the run succeeded for an older due time than that of an open alert."""
+
+
+def alert_kind(run: Run) -> JobKind | None:
+    """Return the alert that a finished run causes whatever its source."""
+    match alert := status(run).alert:
+        case "failure" | "lost" | "missed":
+            return alert
+    return None
 
 
 def kinds_of(job: Job, settings: NotifySettings) -> tuple[JobKind, ...]:
@@ -67,7 +69,7 @@ def judge(row: Run, before: Watch, job: Job, settings: NotifySettings) -> AlertD
     trouble = dict(before.trouble)
     kinds: list[JobKind] = []
     since, is_late = before.since, before.is_late
-    if kind := KIND_OF.get(row.state):
+    if kind := alert_kind(row):
         trouble[place] = kind
         kinds.append(kind)
     elif row.state is RunState.SUCCEEDED:

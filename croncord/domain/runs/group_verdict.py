@@ -11,14 +11,12 @@ from typing import Final, Literal, Self
 from msgspec.structs import replace
 
 from croncord.domain.model import Value
-from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.status import MemberResult, status
 
 Verdict = Literal["success", "tolerated", "nothing", "failure", "skipped"]
 """`tolerated`: dependent jobs start as after a success, although members failed or nodes were down."""
-MemberResult = Literal[
-    "succeeded", "nothing", "failed", "killed", "missed", "absent", "left", "stopped", "skipped"
-]
 _TEXTS: Final[dict[MemberResult, str]] = {
     "succeeded": "succeeded",
     "nothing": "had nothing to do",
@@ -30,10 +28,6 @@ _TEXTS: Final[dict[MemberResult, str]] = {
     "stopped": "skipped because the rollout stopped",
     "skipped": "skipped",
 }
-_SKIPS: Final[dict[Reason | None, MemberResult]] = {
-    Reason.NODE_LEFT: "left",
-    Reason.ROLLOUT_STOPPED: "stopped",
-}
 NODE_UNAVAILABLE: Final = (Reason.NODE_DOWN, Reason.NO_TARGET)
 
 
@@ -43,16 +37,10 @@ def share_of(limit: int | str | None, size: int) -> int | None:
 
 
 def member_result(run: Run) -> MemberResult:
-    if run.reason is Reason.NOTHING_TO_DO:
-        return "nothing"
-    if run.state is RunState.SUCCEEDED:
-        return "succeeded"
-    if run.state is RunState.SKIPPED:
-        return _SKIPS.get(run.reason, "skipped")
-    if run.state is RunState.MISSED:
-        is_absent = run.is_node_of_group and run.reason in NODE_UNAVAILABLE
-        return "absent" if is_absent and not run.repeats_failure else "missed"
-    return "killed" if run.state is RunState.KILLED else "failed"
+    result = status(run).group
+    # A rollout passes over a node that is down, unless the run was to repair a failure there.
+    is_unavailable = result == "missed" and run.is_node_of_group and run.reason in NODE_UNAVAILABLE
+    return "absent" if is_unavailable and not run.repeats_failure else result
 
 
 class Tally(Value, frozen=True, kw_only=True):
@@ -87,9 +75,9 @@ class Tally(Value, frozen=True, kw_only=True):
         has_too_many = self.count("failed") > (self.max_failures or 0)
         if has_too_many or self.failed_canaries or self.count("killed", "missed", "stopped"):
             return "failure"
-        if self.count("skipped"):
+        if self.count("skipped"):  # by a pause, for example, which starts no failure handler
             return "skipped"
-        if not self.count("succeeded", "nothing"):
+        if not self.count("succeeded", "nothing"):  # all nodes were down, or left
             return "failure"
         if self.count("failed", "absent"):
             return "tolerated"

@@ -171,13 +171,6 @@ class Reason(StrEnum):
     """Too many other runs of its group failed. Since level 4."""
 
 
-def shown_state(state: str, reason: str | None) -> str:
-    """Return the state to show: `warning` and `nothing_to_do` differ from a plain success."""
-    if state == RunState.SKIPPED and reason == Reason.NOTHING_TO_DO:
-        return "not_needed"
-    return str(reason if reason and state == RunState.SUCCEEDED else state)
-
-
 _SINCE_2 = since(2, "clock_set_back", "refused")
 _SINCE_4 = since(
     4,

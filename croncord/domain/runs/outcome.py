@@ -16,52 +16,21 @@ from msgspec.structs import replace
 
 from croncord.domain.model import Job, join_names
 from croncord.domain.runs.group_verdict import tally_of
-from croncord.domain.runs.lifecycle import Reason, RunState, shown_state
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.status import UNSUCCESSFUL_STATES, shown_state, status, worst_state
 from croncord.text.format import plural
 
-Result = Literal["success", "failure", "skipped", "nothing", "not_needed"]
-"""`nothing`: it ran and had nothing to do. `not_needed`: it did not run, because of such a run."""
 WorkflowState = Literal["running", "succeeded", "failed", "incomplete"]
 StepResult = Literal["open", "success", "failure", "skipped", "nothing", "not_needed", "not_run"]
 """`not_needed`: its condition was not met. `not_run`: it had to run and has no run."""
 
-FAILED_STATES: Final = (
-    RunState.FAILED,
-    RunState.TIMED_OUT,
-    RunState.LOST,
-    RunState.KILLED,
-    RunState.MISSED,
-)
-_WORST_FIRST: Final = (
-    RunState.RUNNING,
-    RunState.PENDING,
-    *FAILED_STATES,
-    RunState.SKIPPED,
-    RunState.SUCCEEDED,
-)
-_RANK: Final = {state: rank for rank, state in enumerate(_WORST_FIRST)}
-_SUCCESS_RANK: Final = {"warning": -1, "nothing_to_do": 1}
 _SUCCESS_WORDS: Final = {
     "warning": "succeeded with a warning",
     "nothing_to_do": "had nothing to do",
 }
 
 T = TypeVar("T")
-
-
-def result_of(run: Run) -> Result:
-    """Return how a finished run counts for the jobs that depend on it."""
-    if run.state in FAILED_STATES or run.reason is Reason.DEPENDENCY_FAILED:
-        return "failure"
-    if run.reason is Reason.NOTHING_TO_DO:
-        return "nothing" if run.state is RunState.SUCCEEDED else "not_needed"
-    return "success" if run.state is RunState.SUCCEEDED else "skipped"
-
-
-def success_rank(state: str, reason: str | None) -> int:
-    """Order runs of one state: a warning comes before a success, and that before nothing to do."""
-    return _SUCCESS_RANK.get(shown_state(state, reason), 0)
 
 
 def state_words(state: str, reason: str | None) -> str:
@@ -180,18 +149,8 @@ R = TypeVar("R", bound=NodeRun)
 
 def counted_runs(runs: Collection[R]) -> list[R]:
     """Return the runs without the exempt ones, unless there are no others."""
-    counted = [run for run in runs if not is_exempt(run)]
+    counted = [run for run in runs if status(run).job != "exempt"]
     return counted or [run for run in runs if not run.node_left] or [*runs]
-
-
-def is_exempt(run: NodeRun) -> bool:
-    """Whether its ephemeral worker left, or an upstream job had nothing to do."""
-    return run.node_left or (run.state is RunState.SKIPPED and run.reason is Reason.NOTHING_TO_DO)
-
-
-def worst_state(states: Iterable[RunState]) -> RunState:
-    """Return the state that stands for several runs: an active one, else the worst."""
-    return min(states, key=_RANK.__getitem__)
 
 
 def describe_states(states: Collection[RunState], nodes: int = 0) -> str:
@@ -209,8 +168,8 @@ def describe_runs(runs: Collection[NodeRun]) -> str:
     """Describe one or more runs of a job by the worst of them."""
     counted = counted_runs(runs)
     states = [run.state for run in counted]
-    worst = min(counted, key=lambda run: (_RANK[run.state], success_rank(run.state, run.reason)))
-    if success_rank(worst.state, worst.reason):
+    worst = min(counted, key=_rank)
+    if status(worst).shown in _SUCCESS_WORDS:
         words, count = (
             state_words(worst.state, worst.reason),
             sum(run.reason is worst.reason for run in counted),
@@ -286,25 +245,25 @@ def _group(current: Sequence[Run]) -> GroupOutcome:
     for run in current:
         by_group.setdefault(run.group, []).append(run)
     deciding = [run for runs in by_group.values() for run in _without_tolerated(runs)]
-    return GroupOutcome(min(reversed(counted_runs(deciding)), key=_severity), tuple(current))
+    return GroupOutcome(min(reversed(counted_runs(deciding)), key=_rank), tuple(current))
 
 
 def _without_tolerated(runs: list[Run]) -> list[Run]:
     """Replace a finished run group whose failures are tolerated by one success with a warning."""
     if not runs[0].group or any(it.is_open for it in runs) or tally_of(runs).verdict != "tolerated":
         return runs
-    return [replace(max(runs, key=_severity), reason=Reason.WARNING)]
+    return [replace(max(runs, key=_rank), reason=Reason.WARNING)]
 
 
 def member_order(run: Run) -> tuple[bool, bool, bool, int]:
     """Return a sort key for group members: failures, running ones, skips and warnings, the rest."""
     is_running = run.state is RunState.RUNNING
     is_notable = run.state is RunState.SKIPPED or run.reason is Reason.WARNING
-    return run.state not in FAILED_STATES, not is_running, not is_notable, run.shard_index
+    return run.state not in UNSUCCESSFUL_STATES, not is_running, not is_notable, run.shard_index
 
 
-def _severity(run: Run) -> tuple[int, bool, int]:
-    return _RANK[run.state], result_of(run) != "failure", success_rank(run.state, run.reason)
+def _rank(run: NodeRun) -> int:
+    return status(run).rank
 
 
 class StepOutcome(NamedTuple):
@@ -382,7 +341,7 @@ def _step_with_runs(
     job: Job | None, group: GroupOutcome, earlier: Mapping[str, StepOutcome]
 ) -> StepOutcome:
     run = group.run
-    result: StepResult = "open" if group.is_open else result_of(run)
+    result: StepResult = "open" if group.is_open else status(run).dependents
     if result in ("success", "nothing") and not group.succeeded:
         return StepOutcome(
             run.job_id,

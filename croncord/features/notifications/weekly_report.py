@@ -12,10 +12,10 @@ from typing import Final
 import msgspec
 
 from croncord.clock import Clock
-from croncord.domain.jobs.result import FAILURE_STATES
 from croncord.domain.notifications.model import WEEKDAYS, ReportPlan
 from croncord.domain.runs.explanation import span
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.status import FAILURE_STATES
 from croncord.errors import CronCordError
 from croncord.protocol.ports import RunFilter, RunHistory
 from croncord.schedule.zones import zone_info

@@ -4,9 +4,9 @@ from collections.abc import Iterable, Sequence
 from datetime import datetime, timedelta
 from typing import Final, NamedTuple
 
-from croncord.domain.runs.outcome import FAILED_STATES
+from croncord.domain.runs.status import UNSUCCESSFUL_STATES
+from croncord.domain.runs.status_style import WORST_FIRST
 from croncord.features.timeline.operations import Interval, TimelineRow, TimelineRun
-from croncord.features.timeline.results import WORST_FIRST
 from croncord.features.timeline.window import Window
 from croncord.schedule import zone_info
 
@@ -55,10 +55,10 @@ def axis(window: Window, zone: str, step_hours: int) -> list[tuple[int, str]]:
 def linked_runs(rows: Sequence[TimelineRow]) -> set[str]:
     """Choose the runs that get a link: failures first, then the runs of infrequent jobs."""
     ranked = sorted(
-        (run.state not in FAILED_STATES, len(row.runs), run.id)
+        (run.state not in UNSUCCESSFUL_STATES, len(row.runs), run.id)
         for row in rows
         for run in row.runs
-        if not row.runs_condensed or run.state in FAILED_STATES
+        if not row.runs_condensed or run.state in UNSUCCESSFUL_STATES
     )
     return {run_id for _, _, run_id in ranked[:LINKS_MAX]}
 

@@ -7,26 +7,16 @@ from itertools import groupby
 from msgspec.structs import replace
 
 from croncord.clock.pacing import checkpoint, paced
-from croncord.domain.runs.lifecycle import OPEN_STATES, Reason, RunState, Trigger, shown_state
-from croncord.domain.runs.outcome import FAILED_STATES, GroupOutcome, group_outcome
+from croncord.domain.runs.lifecycle import OPEN_STATES, Reason, RunState, Trigger
+from croncord.domain.runs.outcome import GroupOutcome, group_outcome
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.status import shown_state
+from croncord.domain.runs.status_style import WORST_FIRST
 from croncord.features.timeline.operations import TimelineRun
 from croncord.features.timeline.window import RUNS_MAX, Window
 from croncord.protocol.ports import RunFilter, RunHistory
 from croncord.service.runs.history import run_page
 from croncord.state.state import ClusterState
-
-WORST_FIRST = (
-    *FAILED_STATES,
-    "incomplete",
-    RunState.RUNNING,
-    RunState.PENDING,
-    "warning",
-    RunState.SKIPPED,
-    RunState.SUCCEEDED,
-    "nothing_to_do",
-    "not_needed",
-)
 
 
 def _band_state(run: Run) -> str:

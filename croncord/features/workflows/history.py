@@ -7,9 +7,10 @@ from typing import Final
 from croncord.clock.pacing import paced
 from croncord.domain.jobs.result import worst_entry
 from croncord.domain.model import Job
-from croncord.domain.runs.lifecycle import Reason, RunState, shown_state
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.outcome import StepOutcome, event_order
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.status import shown_state
 from croncord.domain.runs.summary import ms_between
 from croncord.features.workflows.groups import upstream_names
 from croncord.features.workflows.operations import StepStatus, WorkflowRun

@@ -8,7 +8,7 @@ import msgspec
 from aiohttp import web
 
 from croncord.clock.pacing import checkpoint, paced
-from croncord.domain.runs.outcome import FAILED_STATES
+from croncord.domain.runs.status import UNSUCCESSFUL_STATES
 from croncord.errors import NotFound
 from croncord.features.workflows.graph import draw, nearest_steps
 from croncord.features.workflows.groups import neighbors
@@ -189,7 +189,9 @@ def _grid_steps(
     steps: Sequence[WorkflowStep], runs: Sequence[WorkflowRun], job_id: str, limit: int
 ) -> list[WorkflowStep]:
     """Shorten the steps. Prefer the given job, then those that failed in one of the runs."""
-    failed = {key for run in runs for key, it in run.steps.items() if it.state in FAILED_STATES}
+    failed = {
+        key for run in runs for key, it in run.steps.items() if it.state in UNSUCCESSFUL_STATES
+    }
     ranked = sorted((it.job_id for it in steps), key=lambda it: (it != job_id, it not in failed))
     kept = set(ranked[:limit])
     return [step for step in steps if step.job_id in kept]

@@ -6,7 +6,7 @@ from datetime import datetime
 from typing import Final, NamedTuple
 
 from croncord.clock.pacing import paced
-from croncord.domain.runs.lifecycle import shown_state
+from croncord.domain.runs.status import shown_state
 from croncord.operations.runs import AttemptView, FlowPart, RunView
 from croncord.service.runs.workflows import NOT_STARTED, WAITING
 

@@ -16,8 +16,8 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.status import BROKEN_STATES
 from croncord.logs.history.keys import day_ids, day_of_id, stored_bytes, unpack_run
 from croncord.logs.output.blocks import DamagedError
 from croncord.logs.output.keys import with_check, without_check
@@ -27,7 +27,7 @@ ROWS: Final = "run"
 COUNTS: Final = "counts"
 PART_PREFIX_LENGTH: Final = 6
 """Run IDs that share this many leading characters form a part of a day, about four minutes."""
-FAILURES: Final = frozenset({RunState.FAILED, RunState.TIMED_OUT, RunState.LOST})
+
 Digests = dict[str, tuple[int, int]]
 """The number of records and their checksum, by day or by part of a day."""
 
@@ -140,7 +140,7 @@ class CountUpdate:
             change[3] += sign
         else:
             change[0] += sign
-            change[1] += sign * (run.state in FAILURES)
+            change[1] += sign * (run.state in BROKEN_STATES)
             change[2] += sign * stored_bytes(run)
 
     def _stored(self, key: bytes) -> tuple[int, ...]:

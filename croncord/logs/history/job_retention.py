@@ -18,7 +18,8 @@ import msgspec
 
 from croncord.domain import model
 from croncord.domain.runs.lifecycle import RunState
-from croncord.logs.history.counts import FAILURES, ROWS, job_counts
+from croncord.domain.runs.status import BROKEN_STATES
+from croncord.logs.history.counts import ROWS, job_counts
 from croncord.logs.history.keys import PAIR, index_prefix, stored_bytes, unpack_run
 from croncord.logs.output.blocks import DamagedError
 from croncord.logs.store import Reading
@@ -111,7 +112,7 @@ class _JobIndex:
         return heapq.merge(*(self._in_state(state, first) for state in states))
 
     def _in_state(self, state: RunState, first: bytes) -> Iterator[tuple[bytes, bool]]:
-        prefix, is_failure = self._prefix + index_prefix(state), state in FAILURES
+        prefix, is_failure = self._prefix + index_prefix(state), state in BROKEN_STATES
         for entry, _ in self._reading.from_key(PAIR, prefix + first):
             if not entry.startswith(prefix):
                 return

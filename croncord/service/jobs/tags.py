@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from collections.abc import Set as AbstractSet
 
 from croncord.clock.pacing import paced
-from croncord.domain.runs.outcome import FAILED_STATES
+from croncord.domain.runs.status import UNSUCCESSFUL_STATES
 from croncord.operations import jobs as ops
 from croncord.service.auth.rbac import Caller
 from croncord.service.filters import values_of
@@ -33,7 +33,7 @@ class TagService:
         selected = values_of(query.tag)
         among = job_ids_with_tags(state, caller, selected)
         by_state = await _worst_first(state, self._failing)
-        failing = set[str]().union(*(by_state[it] for it in FAILED_STATES))
+        failing = set[str]().union(*(by_state[it] for it in UNSUCCESSFUL_STATES))
         entries = []
         async for name, ids in paced((await job_ids_by_tag(state, among, query.q)).items()):
             rank = ""
@@ -49,7 +49,7 @@ class TagService:
 async def _worst_first(state: ClusterState, failing: FailingJobs) -> dict[str, JobIds]:
     """Return the jobs in each state except `waiting` and `succeeded`. A job can be in several."""
     busy = {it: busy_state(state, it) async for it in paced(list(state.jobs_with_runs()))}
-    failed = {str(it): set(state.by_last_state[it]) for it in FAILED_STATES}
+    failed = {str(it): set(state.by_last_state[it]) for it in UNSUCCESSFUL_STATES}
     # Neither a success on another node nor a skipped run ends a failure.
     for last_state in ("succeeded", "skipped"):
         async for job, run in failing.runs(state.by_last_state[last_state]):

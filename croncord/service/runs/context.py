@@ -1,13 +1,13 @@
 """A run's place in its job's history: its neighbors, the last success and the changes since."""
 
 from datetime import datetime
-from typing import Final
 
 from msgspec.structs import replace
 
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.status import BROKEN_STATES
 from croncord.operations.run_context import (
     GET_RUN_CONTEXT,
     DefinitionChanges,
@@ -23,8 +23,6 @@ from croncord.service.implements import implements
 from croncord.service.runs.neighbors import Neighbors, earliest
 from croncord.state.state import ClusterState
 from croncord.text.timestamps import iso_or_none
-
-FAILURES: Final = (RunState.FAILED, RunState.TIMED_OUT, RunState.LOST)
 
 
 class RunContextService:
@@ -48,18 +46,18 @@ class RunContextService:
             previous=_related(await runs().before(run)),
             next=_related(await runs().after(run)),
         )
-        if run.state not in FAILURES or run.item:  # another item's success says nothing
+        if run.state not in BROKEN_STATES or run.item:  # another item's success says nothing
             return context
         successes = runs(RunState.SUCCEEDED)
         context = replace(context, next_success=_related(await successes.after(run)))
         version: int | None
         if success := await successes.before(run):
             succeeded_at, version = success.finished_at, success.job_version
-            failures = [await runs(it).after(success) for it in FAILURES]
+            failures = [await runs(it).after(success) for it in BROKEN_STATES]
         elif not node and (succeeded_at := _pruned_success(state, run)):
             saved = state.versions.current_at(run.job_id, succeeded_at)
             version = saved.version if saved else None
-            failures = [await runs(it).first_since(succeeded_at) for it in FAILURES]
+            failures = [await runs(it).first_since(succeeded_at) for it in BROKEN_STATES]
         else:
             # Retention keeps failures longer than the successes between them.
             return context

@@ -5,8 +5,9 @@ from collections.abc import Collection, Iterable
 from msgspec.structs import replace
 
 from croncord.domain.runs.group_verdict import member_result, tally_of
-from croncord.domain.runs.outcome import counted_runs, current_runs, result_of
+from croncord.domain.runs.outcome import counted_runs, current_runs
 from croncord.domain.runs.record import Handover, Run
+from croncord.domain.runs.status import status
 from croncord.errors import Conflict
 from croncord.state.groups.handover import combined, handover_of, member_handover
 from croncord.state.groups.repeating import STILL_ACTIVE, GroupRepetition, RepeatedMember
@@ -121,7 +122,10 @@ def upstream_handover(
     if (
         not lists
         or not is_complete
-        or any(it.is_open or result_of(it) in ("failure", "skipped") for it in counted_runs(lists))
+        or any(
+            it.is_open or status(it).dependents in ("failure", "skipped")
+            for it in counted_runs(lists)
+        )
     ):
         return None, members
     return combined(map(handover_of, lists)), members

@@ -12,7 +12,7 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.validation import environment_errors
 from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import RunState
-from croncord.domain.runs.outcome import current_runs, outdated_runs, result_of
+from croncord.domain.runs.outcome import current_runs, outdated_runs
 from croncord.domain.runs.record import (
     NOTHING_INHERITED,
     Inherited,
@@ -22,6 +22,7 @@ from croncord.domain.runs.record import (
     backfill_key,
 )
 from croncord.domain.runs.record import run_id as id_of_run
+from croncord.domain.runs.status import status
 from croncord.domain.runs.wait import ReceivedFile
 from croncord.errors import Conflict, Invalid, NotFound
 from croncord.operations.runs import RunView
@@ -182,7 +183,7 @@ class RerunService:
         job = state.jobs.get(run.job_id)
         if job is None:
             raise NotFound(f"job {run.job!r} was deleted", hint="Recreate the job first.")
-        if result_of(run) == "not_needed":  # its upstream steps left it no inputs
+        if status(run).dependents == "not_needed":  # its upstream steps left it no inputs
             raise Conflict(
                 "cannot repeat this step: it was skipped because an upstream job had nothing to do",
                 hint="Rerun the upstream job, or start this job with `croncord job run`.",

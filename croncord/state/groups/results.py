@@ -9,13 +9,14 @@ rules for groups.
 from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
 from functools import reduce
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from croncord.domain.runs.group_verdict import member_result
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.status import MEMBER_RESULTS_WORST_FIRST
 from croncord.state.groups.group import GROUPS, Group, group_of, retract_loss
 from croncord.state.groups.handover import (
     drop_handovers,
@@ -26,8 +27,6 @@ from croncord.state.groups.handover import (
 )
 from croncord.state.state import ClusterState
 from croncord.text.format import plural
-
-_WORST_FIRST: Final = ("failed", "killed", "missed", "stopped", "skipped", "absent", "left")
 
 
 class Ending(NamedTuple):
@@ -102,7 +101,7 @@ def _with_result(group: Group, run: Run) -> Group:
         lost=group.lost + (run.state is RunState.LOST),
         request=group.request or run.inherited.request,
     )
-    if member_result(run) in _WORST_FIRST:
+    if member_result(run) not in ("succeeded", "nothing"):
         known = group.problem if group.problem and group.problem.id != run.id else run
         return replace(group, problem=min(known, run, key=_problem_order))
     return replace(
@@ -113,7 +112,8 @@ def _with_result(group: Group, run: Run) -> Group:
 
 
 def _problem_order(run: Run) -> tuple[int, bool]:
-    return _WORST_FIRST.index(member_result(run)), run.state is RunState.LOST
+    # A lost member comes last, because its node can still report a success.
+    return MEMBER_RESULTS_WORST_FIRST.index(member_result(run)), run.state is RunState.LOST
 
 
 def _success_order(run: Run) -> tuple[bool, bool]:

@@ -10,21 +10,17 @@ from datetime import datetime
 from typing import Final
 
 from croncord.domain.model import Job
-from croncord.domain.notifications.alert_rules import CONFIGURED_STOPS, USER_DECISIONS, is_outdated
+from croncord.domain.notifications.alert_rules import is_outdated
 from croncord.domain.notifications.model import Unmet, Watch
 from croncord.domain.runs.gates import gates_of
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.status import status
 from croncord.state.state import ClusterState
 
 UNMET_MAX: Final = 20
 """Entries per job. Beyond it, the oldest ones and the newest one are kept."""
-_EXEMPT_REASONS: Final = (
-    CONFIGURED_STOPS
-    | USER_DECISIONS
-    | {Reason.CLOCK_SET_BACK, Reason.NODE_LEFT, Reason.NOTHING_TO_DO}
-)
 _EMPTY_WATCH: Final = Watch()
 
 
@@ -36,12 +32,13 @@ def unmet_after(state: ClusterState, job: Job, run: Run) -> Iterator[tuple[str, 
         for each in required_after(state, job, _is_paused):
             unmet = state.watches.get(each.id, _EMPTY_WATCH).unmet
             yield each.id, tuple(it for it in unmet if (it.job_id, it.due) != (job.id, due))
-    if run.state is RunState.SUCCEEDED:
+    rule = status(run).deadline
+    if rule == "met":
         yield job.id, tuple(it for it in watch.unmet if it.due > due or it.scope not in ("", scope))
         return
-    if run.reason in CONFIGURED_STOPS:
+    if rule == "waived":
         yield job.id, tuple(it for it in watch.unmet if it.due != due)
-    if run.reason in _EXEMPT_REASONS or run.is_later or not has_deadline(state, run):
+    if rule != "unmet" or run.is_later or not has_deadline(state, run):
         return
     # The run that failed first has covered the jobs further downstream.
     walks = run.fire_dependents and run.reason is not Reason.DEPENDENCY_FAILED

@@ -14,6 +14,7 @@ from croncord.domain.model import Job
 from croncord.domain.runs.gates import gates_of
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.status import status
 from croncord.state.command import Command
 from croncord.state.groups.results import Ending, close_member
 from croncord.state.notifications.alerts import end_run_alerts, notify_run_finished
@@ -31,7 +32,6 @@ CASCADE_MAX = 1000
 counts once."""
 CLUSTER = "cluster"
 """The actor recorded when a job is paused after too many failures."""
-_FAILURES = frozenset({RunState.FAILED, RunState.TIMED_OUT, RunState.LOST})
 
 
 def end_run(state: ClusterState, row: Run, command: Command) -> list[Run]:
@@ -186,7 +186,7 @@ def _count_failures(
     failures = job.failures
     if row.state is RunState.SUCCEEDED:
         failures = 0
-    elif row.state in _FAILURES and not is_correction:
+    elif status(row).broke != "no" and not is_correction:
         failures += 1
     if failures == job.failures:
         return []

@@ -19,13 +19,14 @@ from croncord.domain.runs.lifecycle import (
     move,
 )
 from croncord.domain.runs.record import NO_FILES, Kill, LogInfo, Messages, Run, RunFiles
+from croncord.domain.runs.status import states_where
 from croncord.state.audit import run_audit
 from croncord.state.command import AuditText, Command, LeaderCommand, Part
 from croncord.state.groups.handover import with_checked_items
 from croncord.state.runs.deferral import skip_overlapped
 from croncord.state.runs.endings import end_run, not_launched
 from croncord.state.runs.reconnecting import as_reconnected
-from croncord.state.runs.retries import RETRIED_STATES, as_last_attempt, queue_retry
+from croncord.state.runs.retries import as_last_attempt, queue_retry
 from croncord.state.state import ClusterState, Outcome
 
 _END_EVENTS = {
@@ -45,7 +46,7 @@ _DEFAULT_REASONS = {
     RunState.LOST: Reason.NODE_RESTARTED,
 }
 """Default reason for each state when the node reports none."""
-_NATURAL_END_STATES = frozenset({RunState.SUCCEEDED, *RETRIED_STATES})
+_NATURAL_END_STATES = states_where(lambda it: it.job == "success" or it.broke == "retried")
 _DAY = timedelta(days=1)
 
 

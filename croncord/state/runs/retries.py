@@ -13,6 +13,7 @@ from croncord.domain.runs.gates import gates_of, stopping_pause
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import NO_DETAILS, Attempt, AttemptDetails, Run
 from croncord.domain.runs.retries import retry_delay_seconds
+from croncord.domain.runs.status import status
 from croncord.state.state import ClusterState
 
 _ARCHIVED: Final = tuple(it for it in Attempt.__struct_fields__ if it not in ("number", "details"))
@@ -33,8 +34,6 @@ ATTEMPT_FIELDS: Final = frozenset({*_ARCHIVED, *_DETAILS, *_DISCARDED})
 _DEFAULTS: Final = {
     it.name: it.default for it in msgspec.structs.fields(Run) if it.name in ATTEMPT_FIELDS
 }
-
-RETRIED_STATES = frozenset({RunState.FAILED, RunState.TIMED_OUT})
 
 
 def queue_retry(state: ClusterState, run: Run, at: datetime) -> bool:
@@ -79,7 +78,7 @@ def _next_attempt_in(state: ClusterState, run: Run) -> float | None:
         return None
     if not _may_try_again(state, now, run) or forbids_retry(job.spec.exit_codes, run):
         return None
-    if run.state in RETRIED_STATES:
+    if status(run).broke == "retried":
         return retry_delay_seconds(job.spec.retries, run.attempt)
     if run.state is RunState.LOST and job.spec.delivery == "at_least_once":
         return 0.0

@@ -15,17 +15,11 @@ from croncord.domain.model import Instant, Job, Value
 from croncord.domain.runs.gates import Source, source_of
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.status import status
 from croncord.state.state import ClusterState, FeatureTable
 
 DATES_KEPT: Final = 62
 """Per job, in addition to the dates that runs wait for."""
-_NO_WORK: Final = frozenset({Reason.NOTHING_TO_DO, Reason.NODE_LEFT})
-_NOT_NEEDED: Final = frozenset(
-    {
-        *(Reason.CALENDAR, Reason.OUTSIDE_DATES, Reason.CLOCK_SET_BACK),
-        *(Reason.OVERLAP, Reason.REPLACED, Reason.QUEUE_FULL, Reason.CLUSTER_DELAY),
-    }
-)
 
 
 class Ended(Value, frozen=True, kw_only=True):
@@ -142,7 +136,8 @@ def _is_for_scheduled_time(run: Run) -> bool:
 
 def _with_node(known: DateResult, node: str, run: Run) -> DateResult:
     problems = {key: it for key, it in known.problems.items() if key != node}
-    if not run.did_work and run.reason not in _NO_WORK:
+    had_no_work = status(run).date == "no_work"
+    if not run.did_work and not had_no_work:
         problems[node] = _ended(run)
     shard = run.shard_index if run.flow_id == known.flow else None
     return replace(
@@ -150,17 +145,17 @@ def _with_node(known: DateResult, node: str, run: Run) -> DateResult:
         success=run.id if run.did_work else known.success,
         problems=problems,
         missing_shards=tuple(it for it in known.missing_shards if it != shard),
-        ignored=_ended(run) if run.reason in _NO_WORK else None,
+        ignored=_ended(run) if had_no_work else None,
     )
 
 
 def _is_ignored(run: Run) -> bool:
     if run.is_later:  # it was canceled before its time
         return True
-    if run.state is RunState.SKIPPED and run.reason in (Reason.REFUSED, Reason.EXPIRED):
+    rule = status(run).date
+    if rule == "unapproved":
         return run.trigger is not Trigger.AFTER  # a request that was never approved
-    is_unneeded = run.state is RunState.SKIPPED and run.reason in _NOT_NEEDED
-    return run.shard_count == 1 and (is_unneeded or run.reason in _NO_WORK)
+    return run.shard_count == 1 and rule != "counts"
 
 
 def _is_partial(state: ClusterState, job: Job, run: Run) -> bool:

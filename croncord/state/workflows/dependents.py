@@ -15,9 +15,10 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.eligibility import accepts
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
-from croncord.domain.runs.outcome import Result, conditions, meets_condition, result_of
+from croncord.domain.runs.outcome import conditions, meets_condition
 from croncord.domain.runs.placement import matches
 from croncord.domain.runs.record import Handover, Inherited, Run, run_id
+from croncord.domain.runs.status import Result, status
 from croncord.state.command import Command
 from croncord.state.groups.handover import combined, handover_of
 from croncord.state.runs.starting import admit, new_run, skipped
@@ -79,7 +80,7 @@ def unneeded_after(state: ClusterState, ended: Run) -> Iterator[tuple[Job, str]]
     if first is None or not ended.fire_dependents or ended.reason is not Reason.NOTHING_TO_DO:
         return
     seen: set[str] = set()
-    todo = [(first, ended.slot, result_of(ended))]
+    todo = [(first, ended.slot, status(ended).dependents)]
     while todo:
         upstream, slot, result = todo.pop()
         lane = lane_after(upstream.id, slot)
@@ -98,7 +99,7 @@ def downstream_result(ended: Run) -> Result:
     """
     is_unstarted = ended.claimed_at is None and not ended.attempts
     is_canceled = ended.inherited.is_backfill and ended.state is RunState.KILLED and is_unstarted
-    return "skipped" if is_canceled else result_of(ended)
+    return "skipped" if is_canceled else status(ended).dependents
 
 
 def _has_same_nodes(state: ClusterState, upstream: Job, job: Job) -> bool:

@@ -13,15 +13,9 @@ import msgspec
 from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import Reason
-from croncord.domain.runs.outcome import (
-    Result,
-    conditions,
-    meets_condition,
-    newest_in_slots,
-    result_of,
-    slots_overlap,
-)
+from croncord.domain.runs.outcome import conditions, meets_condition, newest_in_slots, slots_overlap
 from croncord.domain.runs.record import Inherited, Run, StepEnd, UpstreamResult, WorkflowState
+from croncord.domain.runs.status import RESULTS_WORST_FIRST, Result, status
 from croncord.state.command import Command
 from croncord.state.groups.handover import combined, handover_of
 from croncord.state.runs.starting import skipped
@@ -38,7 +32,6 @@ FLOWS_KEPT = 10_000
 """Beyond this, the oldest inactive workflow run is evicted. A resume restores it."""
 _LANES_MAX: Final = 100
 """Paths can multiply with each step. Results in further lanes stay until newer ones replace them."""
-_WORST_FIRST: Final[tuple[Result, ...]] = ("failure", "skipped", "success", "nothing", "not_needed")
 _EARLIEST: Final = datetime.min.replace(tzinfo=UTC)
 
 
@@ -51,7 +44,7 @@ def note_end(state: ClusterState, ended: Run) -> list[str]:
     """Record a run's result for its joins. Return the IDs of the joins that may be ready."""
     upstream, flow = state.jobs.get(ended.job_id), state.flows.get(ended.flow_id, WorkflowState())
     joins = joins_after(state, upstream) if upstream and ended.fire_dependents else []
-    if joins and (state.has(Rule.JOIN_LANES) or result_of(ended) != "skipped"):
+    if joins and (state.has(Rule.JOIN_LANES) or status(ended).dependents != "skipped"):
         before = flow.ends.get(ended.job_id)
         end = with_end(before, [ended]) if state.has(Rule.JOIN_LANES) else _old_end(before, ended)
         ends = {**flow.ends, ended.job_id: end}
@@ -113,7 +106,7 @@ def _old_end(before: UpstreamResult | None, ended: Run) -> UpstreamResult:
     """Return the results of a job as they are stored below feature level 4."""
     failures = {**before.failed} if before else {}
     failures.pop(ended.target, None)
-    if result_of(ended) == "failure":
+    if status(ended).dependents == "failure":
         failures[ended.target] = ended.id
     return UpstreamResult(run=ended.id, failed=failures)
 
@@ -201,7 +194,7 @@ def _decide(
 
 def _worst(steps: Iterable[StepEnd]) -> Result:
     results = {step.result for step in steps}
-    return next((result for result in _WORST_FIRST if result in results), "skipped")
+    return next((result for result in RESULTS_WORST_FIRST if result in results), "skipped")
 
 
 def _is_active(state: ClusterState, upstream: Collection[Job], flow_id: str) -> bool:

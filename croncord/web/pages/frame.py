@@ -19,6 +19,7 @@ from jinja2.runtime import Context
 from markupsafe import Markup
 
 import croncord
+from croncord.domain.runs.status_style import look
 from croncord.clock.pacing import checkpoint
 from croncord.domain.auth.credentials import Role
 from croncord.domain.jobs import field_table
@@ -114,7 +115,7 @@ def setup_templates(app: web.Application, feature_folders: Iterable[Path]) -> No
         "duration": format.duration,
         "bytes": format.byte_size,
         "offset": format.offset_words,
-        "look": format.look,
+        "look": look,
         "reason": format.reason_words,
         "quoted": quoted,
         "sentence": format.sentence,

@@ -8,9 +8,9 @@ import msgspec
 from aiohttp import web
 
 from croncord.clock.pacing import checkpoint, paced
-from croncord.domain.jobs.result import FAILURE_STATES
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.status import FAILURE_STATES
 from croncord.operations import ReadInput
 from croncord.operations.failures import FailuresQuery
 from croncord.operations.health_checks import judge, voters_in

@@ -12,7 +12,7 @@ import msgspec
 from aiohttp import web
 from multidict import MultiDict
 
-from croncord.domain.runs.outcome import FAILED_STATES
+from croncord.domain.runs.status import UNSUCCESSFUL_STATES
 from croncord.operations.jobs import TagsQuery, TagView
 from croncord.service.filters import values_of
 from croncord.web import auth
@@ -32,7 +32,7 @@ class TagLink(NamedTuple):
 
     @property
     def is_failing(self) -> bool:
-        return self.tag.state in FAILED_STATES
+        return self.tag.state in UNSUCCESSFUL_STATES
 
     @property
     def state(self) -> str:

@@ -28,7 +28,7 @@ def test_a_strip_says_in_words_what_it_shows():
 
 def test_the_newest_run_is_at_the_right_edge_however_few_there_are():
     svg = parse(charts.strip(rows("failed"), cells=10))
-    failed = svg.find(f"{SVG}path[@class='s-failed']")
+    failed = svg.find(f"{SVG}path[@class='s-failed t-bad']")
     assert failed.get("d").startswith("M54 ")
     assert svg.get("viewBox") == "0 0 59 20"
 

@@ -2,6 +2,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
+from croncord.domain.runs.status_style import look
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.web import format as fmt
 
@@ -75,11 +76,11 @@ def test_exit_codes_speak(code, number, words):
 
 
 def test_every_state_reason_and_trigger_has_words_of_its_own():
-    assert len({fmt.look(state).word for state in RunState}) == len(RunState)
-    assert len({fmt.look(state).icon for state in RunState}) == len(RunState)
+    assert len({look(state).word for state in RunState}) == len(RunState)
+    assert len({look(state).icon for state in RunState}) == len(RunState)
     assert all(reason in fmt.REASONS for reason in Reason)
     assert all(trigger in fmt.TRIGGERS for trigger in Trigger)
-    assert fmt.look("some_new_state").word == "Some new state"
+    assert look("some_new_state").word == "Some new state"
     assert fmt.reason_words("some_new_reason") == "some new reason"
     assert fmt.reason_words(None) == ""
 

@@ -4,9 +4,10 @@ from collections.abc import Callable, Sequence
 from statistics import median, quantiles
 from typing import NamedTuple
 
+from croncord.domain.runs.status_style import look
 from croncord.domain.runs.summary import work_durations_ms
 from croncord.web.charts import CELL, STEP, Row, state_of
-from croncord.web.format import duration, look
+from croncord.web.format import duration
 
 _RUNS_MIN = 3
 

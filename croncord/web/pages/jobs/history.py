@@ -3,8 +3,9 @@
 from collections.abc import Sequence
 from itertools import groupby
 
-from croncord.domain.runs.lifecycle import OPEN_STATES, RunState
-from croncord.domain.runs.outcome import newest_in_slots, success_rank, worst_state
+from croncord.domain.runs.lifecycle import OPEN_STATES
+from croncord.domain.runs.outcome import newest_in_slots
+from croncord.domain.runs.status import status_of
 from croncord.domain.runs.summary import RunSummary, summary_of
 from croncord.service.auth.rbac import Caller
 from croncord.service.services import Services
@@ -46,6 +47,4 @@ def _deciding_run(runs: Sequence[RunSummary]) -> RunSummary:
     current = newest_in_slots(ordered, lambda run: run["slot"])
     current = [run for run in current if not run["node_left"]] or current
     current = [run for run in current if state_of(run) != "not_needed"] or current
-    state = worst_state(RunState(run["state"]) for run in current)
-    worst = (run for run in current if run["state"] == state)
-    return min(worst, key=lambda run: success_rank(state, run["reason"]))
+    return min(current, key=lambda run: status_of(run["state"], run["reason"]).rank)

@@ -6,8 +6,9 @@ from typing import Final, NamedTuple
 
 from croncord.clock.pacing import paced
 from croncord.domain.runs.lifecycle import RunState
-from croncord.domain.runs.outcome import FAILED_STATES, event_order, newest_in_slots, worst_state
+from croncord.domain.runs.outcome import event_order, newest_in_slots
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.status import UNSUCCESSFUL_STATES, worst_state
 from croncord.protocol.ports import RunFilter
 from croncord.service import Caller, Services
 from croncord.text.timestamps import iso_utc
@@ -39,7 +40,9 @@ async def node_grid(services: Services, caller: Caller, job_id: str) -> NodeGrid
     names = sorted({name for column in columns for name in column})
     rows = [(name, [column.get(name) for column in columns]) for name in names]
     failing = {name for name, cells in rows if _is_failing(cells)}
-    failed = {run.target for it in columns for run in it.values() if run.state in FAILED_STATES}
+    failed = {
+        run.target for it in columns for run in it.values() if run.state in UNSUCCESSFUL_STATES
+    }
     rows.sort(key=lambda row: (row[0] not in failing, row[0] not in failed))
     times = [iso_utc(group[0].nominal_time) for group in groups]
     return NodeGrid(times, rows[:NODES_MAX], len(rows), len(failing))
@@ -56,5 +59,7 @@ def _by_node(runs: Sequence[Run]) -> dict[str, Run]:
 
 
 def _is_failing(cells: Sequence[Run | None]) -> bool:
-    results = (it.state for it in cells if it and it.state in (RunState.SUCCEEDED, *FAILED_STATES))
-    return next(results, None) in FAILED_STATES
+    results = (
+        it.state for it in cells if it and it.state in (RunState.SUCCEEDED, *UNSUCCESSFUL_STATES)
+    )
+    return next(results, None) in UNSUCCESSFUL_STATES

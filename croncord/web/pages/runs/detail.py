@@ -8,6 +8,7 @@ from aiohttp import web
 from croncord.clock.pacing import checkpoint
 from croncord.domain.fields import read_fields
 from croncord.domain.runs.lifecycle import OPEN_STATES
+from croncord.domain.runs.status import BROKEN_STATES
 from croncord.errors import CronCordError, Invalid, NotFound
 from croncord.operations.jobs import JobAnswer
 from croncord.operations.runs import (
@@ -25,7 +26,7 @@ from croncord.operations.runs import (
 )
 from croncord.protocol.artifacts import Listing
 from croncord.service import Caller
-from croncord.service.runs.context import FAILURES, RunContextService
+from croncord.service.runs.context import RunContextService
 from croncord.web import auth
 from croncord.web.app_keys import is_refresh
 from croncord.web.format import sentence
@@ -203,6 +204,6 @@ class RunPage:
 def _failed_attempt(run: RunView, shown: int) -> tuple[int, RunView | AttemptView] | None:
     """Return the shown attempt if it failed, or the one before it while a retry is active."""
     if shown == run.attempt and run.state not in OPEN_STATES:
-        has_failed = run.state in FAILURES or (run.state == "killed" and run.started_at)
+        has_failed = run.state in BROKEN_STATES or (run.state == "killed" and run.started_at)
         return (shown, run) if has_failed else None
     return next(((it.number, it) for it in reversed(run.attempts) if it.number <= shown), None)

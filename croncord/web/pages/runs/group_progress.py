@@ -3,8 +3,8 @@
 from typing import Final, NamedTuple
 
 from croncord.domain.runs.group_verdict import tally_of
-from croncord.domain.runs.lifecycle import shown_state
 from croncord.domain.runs.outcome import GroupOutcome, group_outcome, member_order
+from croncord.domain.runs.status import shown_state
 from croncord.operations.runs import RunView
 from croncord.service.runs.views import run_view
 

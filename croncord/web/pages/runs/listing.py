@@ -7,11 +7,12 @@ from aiohttp import web
 from msgspec.structs import asdict
 
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.status_style import look
 from croncord.errors import Invalid
 from croncord.operations.runs import RunPage, RunsQuery, Skipped
 from croncord.service.filters import values_of
 from croncord.web import auth
-from croncord.web.format import TRIGGERS, look, reason_words
+from croncord.web.format import TRIGGERS, reason_words
 from croncord.web.pages.frame import LIST_FILTERS, Frame
 from croncord.web.pages.paging import SIZE, shown
 from croncord.web.pages.tag_bar import tag_bar

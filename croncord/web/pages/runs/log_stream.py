@@ -9,10 +9,10 @@ import msgspec
 from aiohttp import web
 
 from croncord.clock.pacing import checkpoint
-from croncord.domain.runs.lifecycle import shown_state
+from croncord.domain.runs.status import shown_state
+from croncord.domain.runs.status_style import look
 from croncord.protocol.ports import LogChunk
 from croncord.web import auth
-from croncord.web.format import look
 from croncord.web.log_reader import Output
 from croncord.web.pages.frame import Frame
 from croncord.web.pages.runs.log_lines import Line, OutputLines, html_of

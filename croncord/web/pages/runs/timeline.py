@@ -5,8 +5,8 @@ from typing import NamedTuple
 
 from croncord.domain.runs.explanation import unconfirmed_kill_text
 from croncord.domain.runs.lifecycle import OPEN_STATES
+from croncord.domain.runs.status import BROKEN_STATES
 from croncord.operations.runs import RunView
-from croncord.service.runs.context import FAILURES
 from croncord.web.format import duration, instant, person, seconds_between
 
 
@@ -44,7 +44,7 @@ def steps(run: RunView, *, with_scheduler: bool = False) -> Iterator[Step]:
         yield Step(word, at, remark, "mute" if word == "Scheduled" else "run" if is_open else "ok")
         before = at
     if run.finished_at:
-        tone = "ok" if run.state == "succeeded" else "bad" if run.state in FAILURES else "warn"
+        tone = "ok" if run.state == "succeeded" else "bad" if run.state in BROKEN_STATES else "warn"
         yield Step("Finished", run.finished_at, _since(before, run.finished_at), tone)
     elif is_open:
         is_running = run.state == "running"

@@ -104,7 +104,8 @@ async def test_page_links_a_run_that_started_before_the_range(page_client):
     page = await page_client.text("/schedule?since=2026-01-05")
     check_html(page)
     assert re.search(
-        rf'/runs/{run}" tabindex="-1"><title>[^<]+</title><path class="s-failed" d="M0 0h250"', page
+        rf'/runs/{run}" tabindex="-1"><title>[^<]+</title><path class="s-failed t-bad" d="M0 0h250"',
+        page,
     )
     assert run not in await page_client.text("/schedule?since=2026-01-06")
 

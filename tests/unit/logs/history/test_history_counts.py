@@ -9,11 +9,12 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
+from croncord.domain.runs.status import BROKEN_STATES
 from croncord.domain import model
 from croncord.domain.runs.lifecycle import RunState
 from croncord.errors import Invalid, NotFound, StoreError
 from croncord.logs.history import run_history as ledger_module
-from croncord.logs.history.counts import COUNTS, FAILURES, ROWS, is_complete
+from croncord.logs.history.counts import COUNTS, ROWS, is_complete
 from croncord.logs.history.job_retention import RetentionLimits
 from croncord.logs.history.keys import day_of_id, stored_bytes
 from croncord.logs.history.run_history import RunHistoryStore
@@ -26,7 +27,7 @@ from tests.support.log_samples import store_at
 from tests.support.manual_clock import ManualClock
 from tests.unit.logs.test_log_retention import NOW, OtherLedger, row
 
-STATES = [*[RunState.SUCCEEDED] * 4, *sorted(FAILURES), RunState.SKIPPED, RunState.MISSED]
+STATES = [*[RunState.SUCCEEDED] * 4, *sorted(BROKEN_STATES), RunState.SKIPPED, RunState.MISSED]
 JOBS = ("j1", "j2")
 
 
@@ -85,10 +86,10 @@ def plain_excess(runs, keep):
             if never_started > keep.runs_per_job:
                 yield run.id
             continue
-        failures += run.state in FAILURES
+        failures += run.state in BROKEN_STATES
         fits = size + stored_bytes(run) <= keep.bytes_per_job or not started
         is_full = is_full or not fits or started >= keep.runs_per_job
-        is_retained = run.state in FAILURES and failures <= keep.failures_per_job
+        is_retained = run.state in BROKEN_STATES and failures <= keep.failures_per_job
         if not fits or (is_full and not is_retained):
             yield run.id
         else:

@@ -10,9 +10,10 @@ from croncord.domain.jobs.validation import read_job
 from croncord.domain.model import ExitCodes, Retries, Target
 from croncord.domain.runs.annotations import NOTICES_MAX, MessageReader
 from croncord.domain.runs.explanation import explain_run
-from croncord.domain.runs.lifecycle import Reason, RunState, shown_state
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.outcome import workflow_outcome
 from croncord.domain.runs.record import Messages
+from croncord.domain.runs.status import shown_state
 from croncord.domain.runs.summary import summary_of, work_durations_ms
 from croncord.errors import Invalid
 from croncord.state.heartbeats import RecordPing
