@@ -190,6 +190,18 @@ class ApprovalView(View, frozen=True, kw_only=True):
     at: Time | None
 
 
+class ExecutionView(View, frozen=True, kw_only=True):
+    """The user, working directory, interpreter and `PATH` that an attempt started with.
+
+    A field is empty if the container image or a secret determined it.
+    """
+
+    user: str
+    directory: str
+    interpreter: str
+    path: str
+
+
 class AttemptView(View, frozen=True, kw_only=True):
     """An earlier attempt of a run that was retried."""
 
@@ -206,6 +218,8 @@ class AttemptView(View, frozen=True, kw_only=True):
     log: LogView
     files: FilesView
     image_digest: str
+    error: str
+    execution: ExecutionView | None
 
 
 class ConditionView(View, frozen=True, kw_only=True):
@@ -331,6 +345,10 @@ class RunView(View, frozen=True, kw_only=True):
     kill: KillView | None
     messages: Messages
     excerpt: str
+    error: str
+    """One line that explains why the attempt failed or timed out, with secrets masked."""
+    execution: ExecutionView | None
+    """Set when the attempt ends. Null for attempts from before feature level 5."""
     waits_for: str
     """Why a queued run has not started. Set only when a single run is requested."""
 

@@ -15,7 +15,15 @@ import msgspec
 
 from croncord.domain.audit.entry import AuditEntry, AuditFilter
 from croncord.domain.model import Container
-from croncord.domain.runs.record import FILES_FROM, NO_FILES, LogInfo, Messages, Run, RunFiles
+from croncord.domain.runs.record import (
+    FILES_FROM,
+    NO_FILES,
+    Execution,
+    LogInfo,
+    Messages,
+    Run,
+    RunFiles,
+)
 from croncord.domain.runs.summary import RunSummary
 
 # Logs and history
@@ -414,6 +422,9 @@ class ProcessEnd(msgspec.Struct, frozen=True, kw_only=True):
     """The finalized log; empty if the store rejected it."""
     excerpt: str = ""
     """The last lines of the log."""
+    error: str = ""
+    """The log line that explains an unsuccessful end."""
+    execution: Execution | None = None
     files: RunFiles = NO_FILES
     image_digest: str = ""
     """The image that the container was created from, as `sha256:...`."""

@@ -16,12 +16,12 @@ from croncord.domain.runs.status import shown_state
 from croncord.operations.jobs import JobAnswer, LastRun
 from croncord.operations.runs import RunView
 from croncord.schedule import zone_info
+from croncord.text.ansi import readable as readable  # noqa: PLC0414 - for templates
+from croncord.text.error_line import last_line
 from croncord.text.format import count as count  # noqa: PLC0414 - templates use `fmt.count`
 from croncord.text.timestamps import iso_utc
 
 _MINUTE, _HOUR, _DAY = 60, 3600, 86400
-_LINE_SHOWN = 160
-_SHELL_PREFIX = re.compile(r"^/\S+/script: (?=line \d+: )")
 
 
 NOTICES = MappingProxyType(
@@ -96,8 +96,6 @@ TRIGGERS = MappingProxyType(
 _EXITS = MappingProxyType(
     {
         0: "success",
-        1: "general error",
-        2: "incorrect usage or shell syntax error",
         126: "command not executable",
         127: "command not found",
     }
@@ -308,14 +306,8 @@ def _signal_name(number: int) -> str:
         return f"signal {number}"
 
 
-def last_line(excerpt: str | None) -> str:
-    """Return a script's last log line, without the script path that the shell prepends."""
-    lines = (excerpt or "").rstrip().splitlines()
-    return without_script_path(lines[-1])[:_LINE_SHOWN].strip() if lines else ""
-
-
-def without_script_path(line: str) -> str:
-    return _SHELL_PREFIX.sub("", line)
+def error_or_last_line(run: RunView) -> str:
+    return run.error or last_line(run.excerpt)
 
 
 def offset_words(milliseconds: float | None) -> str:

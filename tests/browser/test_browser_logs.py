@@ -172,7 +172,7 @@ async def test_the_cause_of_a_failure_is_on_the_first_screen(desk_window, backen
     await backend.write(run, lines(1, 400))
     await desk_window.go(f"/runs/{run}")
     await backend.write(run, (b"in frame " * 40 + b"\n") * 9 + b"no route\n", stream=STDERR)
-    await backend.finish(run, "failed")
+    await backend.finish(run, "failed", error="no route")
     error = page.locator(".error-lines pre")
     assert (await error.inner_text()).endswith("no route")
     for width, height in ((1440, 900), (390, 844)):

@@ -96,7 +96,7 @@ async def test_output_with_colours_arrives_while_one_watches(desk_window, backen
     await expect(log).to_contain_text("Proceed? yes\n")
     await backend.finish(run.id, "failed")
     await expect(page.locator(".head .badge")).to_have_text("Failed")
-    await expect(page.locator("main")).to_contain_text("general error")
+    await expect(page.locator("main")).to_contain_text("Exit code 1")
 
 
 async def test_the_question_before_killing_tells_what_the_run_does_now(desk_window, backend):

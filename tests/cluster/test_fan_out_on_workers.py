@@ -41,6 +41,11 @@ def test_items_outputs_and_artifacts_arrive_unchanged_and_secrets_do_not(tmp_pat
         )
         leaking = fleet.wait_run(node.post("/api/v1/jobs/list/run")["id"], "failed")
         assert "an item contains a secret" in leaking["detail"]
+        script = 'echo "wrong key $KEY"; seq 50; exit 1'
+        node.change("PATCH", "/api/v1/jobs/list", {"script": script})
+        failed = fleet.wait_run(node.post("/api/v1/jobs/list/run")["id"], "failed")
+        assert (failed["node"], failed["error"]) == ("w1", "wrong key ***")
+        assert failed["execution"]["interpreter"] == "/bin/bash"
 
         draft = {"script": "echo $CRONCORD_ITEM", "for_each": ["eu", "us"]}
         tried = fleet.wait_run(node.post("/api/v1/jobs:try", draft)["id"], "succeeded")

@@ -78,7 +78,7 @@ def everybody_is_told(fleet, sink, mail, paged):
     run = node.post("/api/v1/jobs/breaks/run")["id"]
     got = wait_for(lambda: told_of(sink, "failure", run=run), what="the webhook")
     assert got["run"]["exit_code"] == 3
-    assert got["run"]["excerpt"].strip() == "no space left"
+    assert got["run"]["excerpt"].strip() == got["run"]["error"] == "no space left"
     wait_for(lambda: mail.mails, what="the mail")
     assert mail.mails[0][2]["Subject"] == "CronCord: breaks failed (exit code 3)"
     wait_for(paged.exists, what="the command")

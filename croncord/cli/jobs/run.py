@@ -202,11 +202,12 @@ async def _follow_all_nodes(client: Transport, run: RunView) -> None:
 
 
 def _result(run: RunView, *, is_followed: bool) -> str:
-    """Summarize a run, with the cause of a failed start unless its logs have shown it."""
-    cause = run.detail if run.reason == Reason.START_FAILED else ""
-    if not cause or (is_followed and cause in (run.excerpt or "")):
+    """Summarize a run, with its error unless its logs have just shown it."""
+    is_start = run.reason == Reason.START_FAILED
+    error = run.detail if is_start else run.error
+    if not error or (is_followed and (not is_start or error in run.excerpt)):
         return summary(run)
-    return f"{summary(run)}\n  {fmt.printable(cause)}"
+    return f"{summary(run)}\n  {fmt.printable(error)}"
 
 
 def _result_lines(run: RunWithOutcome, *, is_followed: bool) -> list[str]:

@@ -51,6 +51,7 @@ from croncord.operations.runs import (
     KILL_RUN,
     LIST_RUNS,
     RESOLVE_RUN,
+    ExecutionView,
     FilesView,
     KillBody,
     RunKill,
@@ -80,6 +81,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     signal: int | None = None
     duration_ms: int | None = None
     wait: WaitView | None = None
+    error: str = ""
 
 
 def add_parser(nouns: Nouns[Any]) -> Verbs[Any]:
@@ -236,6 +238,8 @@ def print_runs(runs: Reply[list[Row]], *, as_json: bool, of_one_job: bool = Fals
     ]
     if any(run.item for run in runs.value):
         columns.insert(2, Column("ITEM", lambda r: fmt.cell(r.item), priority="high"))
+    if any(run.error for run in runs.value):
+        columns.append(Column("ERROR", lambda r: fmt.cell(r.error), wraps=True))
     print_table(columns, runs.value, "No runs match.")
 
 
@@ -256,6 +260,10 @@ async def show_run(client: Transport, args: argparse.Namespace) -> None:
 
 def _print_run(run: RunWithOutcome, change: ImageChange | None) -> None:
     echo(summary(run))
+    if run.error:
+        echo(f"  {fmt.printable(run.error)}")
+    if run.execution and run.exit_code in (126, 127):
+        echo(f"  Use the command's absolute path, or set PATH: croncord job edit {run.job}")
     if len(run.outcome.runs) > 1:
         echo(f"Overall: {run.outcome.summary}.")
         for line in failed_members(run) if run.group else ():
@@ -321,6 +329,7 @@ def _facts(run: RunView, now: datetime) -> list[tuple[str, str]]:
         ("job version", fmt.cell(run.job_version)),
         ("image", fmt.cell(run.image)),
         ("image digest", fmt.cell(run.image_digest)),
+        *_execution_facts(run.execution),
         ("detail", fmt.cell(run.detail)),
         ("anomaly", fmt.cell(run.unusual)),
         ("waiting for", fmt.cell(run.waits_for)),
@@ -331,6 +340,7 @@ def _facts(run: RunView, now: datetime) -> list[tuple[str, str]]:
         ("approved by", fmt.cell(run.approval and run.approval.by)),
         ("released by", fmt.cell(run.wait and run.wait.released_by)),
         ("attempt", fmt.cell(run.attempt)),
+        *((f"attempt {it.number} error", fmt.cell(it.error)) for it in run.attempts if it.error),
         ("started", fmt.absolute(run.started_at, now)),
         ("start delay", fmt.took(run.lateness_ms)),
         ("finished", fmt.absolute(run.finished_at, now)),
@@ -352,6 +362,17 @@ def _facts(run: RunView, now: datetime) -> list[tuple[str, str]]:
             _UNAVAILABLE.get(log.unavailable or "", fmt.cell(log.copies)),
         ),
         ("kill", _describe_kill(run, now)),
+    ]
+
+
+def _execution_facts(execution: ExecutionView | None) -> list[tuple[str, str]]:
+    if execution is None:
+        return []
+    return [
+        ("user", fmt.cell(execution.user)),
+        ("directory", fmt.cell(execution.directory)),
+        ("interpreter", fmt.cell(execution.interpreter)),
+        ("PATH", fmt.cell(execution.path)),
     ]
 
 

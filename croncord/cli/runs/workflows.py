@@ -9,6 +9,7 @@ from croncord.client.http import Transport
 from croncord.client.typed import Reply
 from croncord.client.waiting import watch
 from croncord.operations.runs import GET_WORKFLOW, FlowPart, FlowView, RunView, WorkflowQuery
+from croncord.text.error_line import last_line
 
 
 class _Row(NamedTuple):
@@ -118,7 +119,6 @@ def _step_details(part: FlowPart, run: RunView | None) -> str:
     signal, code = run.signal, run.exit_code
     reason = (run.reason or "").replace("_", " ")
     ended = f"signal {signal}" if signal else f"exit {code}" if code else ""
-    last_line = run.excerpt.rstrip().rpartition("\n")[2].strip()
     has_cause = run.reason not in (None, "dependency_failed")
     detail = run.detail if has_cause and not run.started_at else ""
-    return ": ".join(filter(None, (reason, ended, last_line or detail)))
+    return ": ".join(filter(None, (reason, ended, run.error or last_line(run.excerpt) or detail)))

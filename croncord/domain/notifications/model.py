@@ -259,6 +259,8 @@ class Notice(_Value, frozen=True, kw_only=True):
     detail: str = ""
     excerpt: str = ""
     """The end of the logs, with secrets masked."""
+    error: Annotated[str, feature_level.since(5)] = ""
+    """The run's stored error; see `error_of`."""
 
 
 class DeliveryAttempt(_Value, frozen=True, kw_only=True):

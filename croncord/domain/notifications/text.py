@@ -6,6 +6,7 @@ from typing import Any
 
 from croncord.domain.notifications.alert_rules import alerts_once
 from croncord.domain.notifications.model import Notice
+from croncord.domain.runs.failure_cause import error_of
 from croncord.domain.runs.gates import GATES, Source
 from croncord.domain.runs.outcome import state_words
 from croncord.text.ansi import readable
@@ -93,6 +94,8 @@ def circumstances(notice: Notice) -> list[str]:
     if notice.kind == "report":
         return readable(notice.detail).split("\n")[1:]
     lines = []
+    if (error := error_of(notice)) and error not in notice.detail:
+        lines.append(f"Cause: {error}")
     if notice.nominal_time is not None:
         where = f" on {notice.node}" if notice.node else ""
         attempt = f", attempt {max(1, notice.attempt)}" if notice.run_id else ""
@@ -149,6 +152,7 @@ def payload(delivery_id: str, notice: Notice, *, cluster_id: str, url: str) -> d
             "exit_code": notice.exit_code,
             "signal": notice.signal,
             "detail": notice.detail,
+            "error": error_of(notice),
             "excerpt": notice.excerpt,
         }
     return {

@@ -115,11 +115,36 @@ class Kill(Value, frozen=True, kw_only=True):
     is_confirmed_by_runtime: Annotated[bool, since(4)] = False
 
 
+EXECUTION_CHARACTERS_MAX: Final = 1000
+
+
+class Execution(Value, frozen=True, kw_only=True):
+    """The execution context of an attempt. Empty fields were left to a container image or a secret.
+
+    The defaults are the usual values, which therefore take no space in a record.
+    """
+
+    user: str = ""
+    directory: str = ""
+    interpreter: str = "/bin/bash"
+    path: str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
+    def bounded(self) -> "Execution":
+        """Return it with short, valid Unicode; a `#!` line can contain any bytes."""
+        fields = {
+            name: text[:EXECUTION_CHARACTERS_MAX].encode(errors="replace").decode()
+            for name, text in msgspec.structs.asdict(self).items()
+        }
+        return Execution(**fields)
+
+
 class AttemptDetails(Value, frozen=True, kw_only=True):
     """More fields of `Attempt`, which cannot have more than 15."""
 
     cpu_seconds: float | None = None
     max_rss_bytes: int | None = None
+    error: str = ""
+    execution: Execution | None = None
 
 
 NO_DETAILS: Final = AttemptDetails()
@@ -323,6 +348,9 @@ class Run(Value, frozen=True, kw_only=True):
     reconnected: Annotated[Reconnected | None, since(2)] = None
     messages: Messages = Messages()
     excerpt: str = ""
+    error: Annotated[str, since(5)] = ""
+    """The error of a failed attempt. Older records lack it, so read it with `error_of`."""
+    execution: Annotated[Execution | None, since(5)] = None
     detail: str = ""
     """A sentence about the outcome, for instance why the script could not be started."""
     unusual: Annotated[str, since(2)] = ""

@@ -145,7 +145,8 @@ async def why(call: Call[args.Why]) -> Json:
 @_tool("read", args.ListRuns, "List runs by scheduled time (nominal_time), newest first.")
 async def list_runs(call: Call[args.ListRuns]) -> Json:
     page = await call.services.runs.list(call.caller, RunsQuery(**asdict(call.input)))
-    return {"runs": Page([_run_row(run) for run in page.items]), "next_cursor": page.next_cursor}
+    runs = Page([_run_row(run) for run in page.items])
+    return {**_UNTRUSTED, "runs": runs, "next_cursor": page.next_cursor}
 
 
 @_tool(
@@ -271,13 +272,16 @@ async def resume_job(call: Call[args.JobRef]) -> Json:
 
 
 def _run_row(run: RunView) -> Json:
-    return pick(run, _RUN_ROW) | ({"untrusted_item": run.item} if run.item else {})
+    untrusted = {"untrusted_item": run.item, "untrusted_error": run.error}
+    return pick(run, _RUN_ROW) | {name: text for name, text in untrusted.items() if text}
 
 
 def _run_details(call: Call[Any], run: RunView) -> Json:
     outcome = with_outcome(run, call.services.flows.group(run.id)).outcome
     attempts = [
-        pick(it, "number node state reason exit_code signal image_digest") for it in run.attempts
+        pick(it, "number node state reason exit_code signal image_digest")
+        | ({"untrusted_error": it.error} if it.error else {})
+        for it in run.attempts
     ]
     messages = pick(
         run.messages, "progress metrics notices warnings outputs rejected_outputs items_error"
@@ -289,6 +293,7 @@ def _run_details(call: Call[Any], run: RunView) -> Json:
         **pick(
             run, "environment waits_for wait approval kill upstream rerun_of image image_digest"
         ),
+        **pick(run, "execution"),
         "outcome": pick(outcome, "state summary run"),
         "earlier_attempts": attempts or None,
         "log": pick(run.log, "bytes lines unavailable"),

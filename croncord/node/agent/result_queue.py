@@ -67,6 +67,8 @@ def result_of(
         files=end.files,
         image_digest=end.image_digest,
         kill_proof=end.kill_proof,
+        error=end.error,
+        execution=end.execution,
     )
 
 
@@ -109,6 +111,7 @@ class ResultQueue:
         self._on_committed = on_committed
         self._results: list[RunResult] = []
         self._arrived = asyncio.Event()
+        self._has_read_level = False
 
     @property
     def is_empty(self) -> bool:
@@ -157,8 +160,14 @@ class ResultQueue:
 
     async def _supported(self, batch: tuple[RunResult, ...]) -> tuple[RunResult, ...]:
         """Remove what the cluster's feature level does not support. Raises CronCordError."""
-        if not self._replica.state.has(Rule.EXTENDED_RESULTS) and any(map(_needs_level_4, batch)):
+        if not self._replica.state.has(Rule.ATTEMPT_DETAILS) and not self._has_read_level:
             await self._replica.barrier()  # after a restart, this node may not know the level yet
+            self._has_read_level = True
+        if self._replica.state.has(Rule.ATTEMPT_DETAILS):
+            return batch
+        batch = tuple(msgspec.structs.replace(it, error="", execution=None) for it in batch)
+        if not self._replica.state.has(Rule.EXTENDED_RESULTS) and any(map(_needs_level_4, batch)):
+            await self._replica.barrier()  # outputs must not be dropped because of a stale level
         if self._replica.state.has(Rule.EXTENDED_RESULTS):
             return batch
         return tuple(map(_below_level_4, batch))

@@ -137,6 +137,8 @@ class ContainerExecutor:
             "environment": launch_spec.job_environment(request) | paths,
             "files": f"{directory}/{rundir.FILES}" if files else None,
             "uid": None,
+            "user": account.name if account.uid or request.user else "",
+            "directory": request.working_directory and str(Path("/", request.working_directory)),
             "container": {
                 "runtime": self._runtime._asdict(),
                 "name": container_name(request.key),

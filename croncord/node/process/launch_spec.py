@@ -399,8 +399,10 @@ def _is_traversable(directory: Path) -> bool:
 
 
 def _environment(request: LaunchRequest, account: Account) -> dict[str, str]:
+    # The run record must not claim the default if a secret replaces it.
+    path = {} if "PATH" in request.secrets else {"PATH": PATH}
     return {
-        "PATH": PATH,
+        **path,
         "HOME": account.home,
         "SHELL": account.shell,
         "LOGNAME": account.name,

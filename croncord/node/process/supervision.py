@@ -11,7 +11,7 @@ import logging
 import os
 import sys
 import time
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, Final, TypeVar, cast
@@ -23,6 +23,7 @@ from croncord.domain.runs.record import LogInfo, Messages, milliseconds
 from croncord.errors import CronCordError, Forbidden
 from croncord.node.process import orphaned_attempt
 from croncord.node.process.artifacts import keep_files
+from croncord.node.process.diagnosis import LogEnd, execution_of
 from croncord.node.process.shim_handle import ShimHandle
 from croncord.node.shim import rundir
 from croncord.node.shim.order import Order, read_order
@@ -36,14 +37,9 @@ from croncord.protocol.log_frames import (
     Frame,
     decode_frames,
     encode_frame,
-    shown,
 )
 from croncord.protocol.ports import LogKey, OutputBehind, ProcessEnd, ScriptOutputs
 
-LINES: Final = 10
-CHARACTERS: Final = 2000
-_BYTES = 4 * (CHARACTERS + 1)
-"""A UTF-8 character has at most four bytes, and the first character may be cut."""
 READ_BYTES: Final = 256 * 1024
 _STREAMS = frozenset({STDOUT, STDERR, SYSTEM, END})
 
@@ -109,20 +105,6 @@ class Spool:
         os.close(self._descriptor)
 
 
-class Excerpt:
-    """The log excerpt for a run record. Feed it every frame in order."""
-
-    def __init__(self) -> None:
-        self._kept = b""
-
-    def feed(self, frames: Iterable[Frame]) -> None:
-        self._kept = (self._kept + b"".join(map(shown, frames)))[-_BYTES:]
-
-    def text(self) -> str:
-        lines = self._kept.decode(errors="replace").splitlines()[-LINES:]
-        return "\n".join(lines)[-CHARACTERS:]
-
-
 log = logging.getLogger(__name__)
 
 STORE_SECONDS: Final = 30.0
@@ -148,7 +130,7 @@ class Supervision:
         self._logs = logs
         self._spool: Spool | None = None
         self._messages = MessageReader()
-        self._excerpt = Excerpt()
+        self._log_end = LogEnd()
         self._log = LogInfo()
         self.shim = ShimHandle(key, directory)
         self.order = cast("Order", {})
@@ -191,10 +173,15 @@ class Supervision:
         files, left_out = await keep_files(self._logs, self.key, self._directory, self.order)
         messages, unmasked = await self._final_messages(spool, result, is_log_read=not note)
         note = "; ".join(filter(None, (note, left_out, _rejected_note(messages))))
+        error_line = ""
+        if (result["outcome"], result["exit_code"]) != ("exited", 0):
+            error_line = await asyncio.to_thread(self._log_end.error, result)
         return msgspec.structs.replace(
             process_end(self.key, result, note, messages),
             log=self._log,
-            excerpt=self._excerpt.text(),
+            excerpt=self._log_end.excerpt(),
+            error=error_line,
+            execution=execution_of(self.order, result),
             files=files,
             unmasked_outputs=unmasked,
         )
@@ -204,7 +191,7 @@ class Supervision:
     ) -> tuple[Messages, dict[str, str]]:
         """Return the messages and the unmasked outputs. The shim's record overrides the log."""
         if not is_log_read:  # the store rejected the log, so reading stopped early
-            self._messages, self._excerpt = MessageReader(), Excerpt()
+            self._messages, self._log_end = MessageReader(), LogEnd()
             await self._replay(spool, sys.maxsize)
         messages = self._messages.end()
         if record := rundir.read_json(str(self._directory), rundir.OUTPUTS):
@@ -232,7 +219,7 @@ class Supervision:
             try:
                 await self._store_log(spool)
             except OutputBehind:
-                self._messages, self._excerpt = MessageReader(), Excerpt()
+                self._messages, self._log_end = MessageReader(), LogEnd()
             else:
                 return
 
@@ -267,7 +254,7 @@ class Supervision:
                 await asyncio.sleep(_POLL_SECONDS)
 
     async def _replay(self, spool: Spool, end: int) -> None:
-        """Parse messages and the excerpt from the first `end` bytes of the spool."""
+        """Parse messages and the end of the log from the first `end` bytes of the spool."""
         at = 0
         while at < end and (frames := spool.read(at, end)):
             self._parse_frames(spool)
@@ -276,7 +263,7 @@ class Supervision:
         spool.result = None
 
     def _parse_frames(self, spool: Spool) -> None:
-        self._excerpt.feed(spool.frames)
+        self._log_end.feed(spool.frames)
         for frame in spool.frames:
             if frame.is_output:
                 self._messages.feed(frame.stream, frame.payload)

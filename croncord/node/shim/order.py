@@ -69,16 +69,17 @@ class Order(_CommonFields, total=False):
     """The artifacts directory."""
     uid: int | None
     """None keeps the daemon's user and groups."""
+    user: str
+    directory: str
+    """For a container, this and `user` are empty if the image decides."""
 
     container: ContainerSpec
 
-    user: str
     gid: int
     groups: list[int]
     script: str
     """The script's path."""
     script_sha256: str
-    directory: str
     directory_is_wanted: bool
     """False for the home directory, which may be missing."""
     umask: int

@@ -26,6 +26,7 @@ IGNORED: Final = (
 """Signals that the zygote and shim ignore. They must be reset for the script, because exec keeps
 them ignored."""
 FALLBACK_DIRECTORY: Final = "/"
+FALLBACK_NOTE: Final = f"the script ran in {FALLBACK_DIRECTORY}"
 
 _OWN_UMASK = 0o077
 
@@ -144,5 +145,5 @@ def enter(order: Order) -> str:
             raise
         os.chdir(FALLBACK_DIRECTORY)
         message = f"cannot change to the home directory {order['directory']} ({error.strerror}); "
-        return f"{message}the script ran in {FALLBACK_DIRECTORY}"
+        return message + FALLBACK_NOTE
     return ""

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from croncord.domain.model import Job
 from croncord.domain.runs.record import (
+    NO_DETAILS,
     NOTHING_INHERITED,
     PARAMETER_SEAL,
     GivenSecret,
@@ -93,7 +94,15 @@ class OrderSecrets:
             )
         run = self._run(run, is_own=False)
         return replace(
-            run, messages=messages, environment={}, given=None, excerpt="", upstream_members=()
+            run,
+            messages=messages,
+            environment={},
+            given=None,
+            excerpt="",
+            error="",
+            execution=None,
+            attempts=tuple(replace(it, details=NO_DETAILS) for it in run.attempts),
+            upstream_members=(),
         )
 
     def _output(self, run: Run, name: str, tags: Sequence[tuple[str, ...]]) -> bytes:

@@ -95,13 +95,35 @@ def redact_run(state: ClusterState, ledger: RunHistory, caller: Caller, run: Run
         detail = "" if detail.startswith(f"run {upstream} of ") else detail
         upstream = ""
     joined = tuple(each for each in run.joined if _sees_run(state, ledger, caller, each))
-    is_about_upstream = run.reason is Reason.START_FAILED and "upstream" in detail
-    if is_about_upstream and not all(
+    flow = run.flow if run.flow and _sees_run(state, ledger, caller, run.flow) else ""
+    visible = msgspec.structs.replace(
+        run, upstream=upstream, joined=joined, flow=flow, detail=detail
+    )
+    has_failed_start = Reason.START_FAILED in (run.reason, *(it.reason for it in run.attempts))
+    if not has_failed_start or all(
         _sees_run(state, ledger, caller, it) for it in upstream_ids(run)
     ):
-        detail = _HIDDEN_INPUTS
-    flow = run.flow if run.flow and _sees_run(state, ledger, caller, run.flow) else ""
-    return msgspec.structs.replace(run, upstream=upstream, joined=joined, flow=flow, detail=detail)
+        return visible
+    return _without_missing_inputs(visible)
+
+
+def _without_missing_inputs(run: Run) -> Run:
+    """Replace the errors of failed starts that name upstream runs, also in earlier attempts."""
+
+    def hidden(text: str, reason: Reason | None) -> str:
+        return _HIDDEN_INPUTS if reason is Reason.START_FAILED and "upstream" in text else text
+
+    attempts = []
+    for attempt in run.attempts:
+        error = hidden(attempt.details.error, attempt.reason)
+        details = msgspec.structs.replace(attempt.details, error=error)
+        attempts.append(msgspec.structs.replace(attempt, details=details))
+    return msgspec.structs.replace(
+        run,
+        detail=hidden(run.detail, run.reason),
+        error=hidden(run.error, run.reason),
+        attempts=tuple(attempts),
+    )
 
 
 def redact_text(state: ClusterState, ledger: RunHistory, caller: Caller, text: str) -> str:

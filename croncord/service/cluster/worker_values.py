@@ -18,6 +18,7 @@ from croncord.protocol.file_checks import EXCEPTIONS_MAX, STATUS_TEXTS, FileStat
 from croncord.protocol.script_outputs import Items
 from croncord.protocol.vitals import Vitals
 from croncord.state.runs.results import RunResult
+from croncord.text.error_line import ERROR_CHARACTERS
 
 TEXT_CHARACTERS_MAX: Final = 300
 """Longest text in a worker's status report. Members forward all reports in one bounded message."""
@@ -51,6 +52,8 @@ def bounded_result(result: RunResult, now: datetime) -> RunResult:
         signalled_at=result.signalled_at and past_instant(result.signalled_at, now),
         cpu_seconds=result.cpu_seconds and _amount(result.cpu_seconds),
         excerpt=result.excerpt[:RESULT_TEXT_CHARACTERS_MAX],
+        error=result.error[:ERROR_CHARACTERS],
+        execution=result.execution and result.execution.bounded(),
         detail=result.detail[:RESULT_TEXT_CHARACTERS_MAX],
         image_digest=result.image_digest if _IMAGE_DIGEST.fullmatch(result.image_digest) else "",
         messages=replace(

@@ -1,5 +1,6 @@
 """Warnings about a job definition that is valid but will probably not do what its author expects."""
 
+import re
 from collections.abc import Collection, Iterator, Sequence
 from datetime import datetime, timedelta
 from itertools import islice
@@ -40,6 +41,9 @@ from croncord.text.format import plural
 _TICKS_SCANNED_MAX = 10_000
 """Maximum scheduled times searched for those that the calendars allow."""
 _MANUAL = ("@manual",)
+_REFERENCE = re.compile(r"\$(?:\{[A-Za-z_]\w*\}|[A-Z_][A-Z0-9_]+\b)")
+"""Without braces, only uppercase names count, because password hashes contain `$` too."""
+_EXPANDED_BY_SHELLS = ("BASH_ENV", "PS4")
 
 
 class JobWarnings:
@@ -88,6 +92,7 @@ class JobWarnings:
         if old and old.spec.container.image and not spec.container.image and not invalid_fields:
             found.append("This change removes the container, so the script will run on the host.")
         found += _code_parameters(spec)
+        found += _variable_references(spec)
         found += endless_wait_warnings(spec)
         if meaning_of(spec.exit_codes, 0)[0] is RunState.FAILED:
             found.append("Exit code 0 counts as a failure, because exit_codes.success lacks it.")
@@ -241,6 +246,15 @@ class JobWarnings:
     def _upstream(self, name: str) -> list[str]:
         job = self._graph.job_named(name)
         return [entry.job for entry in job.spec.after] if job is not None else []
+
+
+def _variable_references(spec: JobSpec) -> Iterator[str]:
+    for name, value in spec.environment.items():
+        if name not in _EXPANDED_BY_SHELLS and (reference := _REFERENCE.search(value)):
+            yield (
+                f"The variable {name} contains {reference[0][:64]}, which is not expanded: the "
+                f"script gets that text as it is. Write the full value, or set {name} in the script."
+            )
 
 
 def _code_parameters(spec: JobSpec) -> Iterator[str]:

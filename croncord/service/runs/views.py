@@ -6,12 +6,14 @@ from types import MappingProxyType
 import msgspec
 
 from croncord.domain.runs.business_date import date_of_run
+from croncord.domain.runs.failure_cause import error_of, one_line
 from croncord.domain.runs.outcome import GroupOutcome
-from croncord.domain.runs.record import LogInfo, Run
+from croncord.domain.runs.record import Execution, LogInfo, Run
 from croncord.domain.runs.summary import ms_between
 from croncord.operations.runs import (
     ApprovalView,
     AttemptView,
+    ExecutionView,
     FilesView,
     KillView,
     LogView,
@@ -69,6 +71,8 @@ def run_view(
                     confirmed_bytes=None,
                 ),
                 files=FilesView.of(attempt.files),
+                error=one_line(attempt.details.error),
+                execution=_execution_view(attempt.details.execution),
             )
             for attempt, where in zip(run.attempts, wheres, strict=True)
         ],
@@ -86,6 +90,8 @@ def run_view(
             confirmed_bytes=confirmed_bytes,
         ),
         files=FilesView.of(run.files),
+        error=error_of(run),
+        execution=_execution_view(run.execution),
         messages=Messages.of(run.messages, item_count=len(run.messages.items)),
         is_canary=bool(run.turn and run.turn.is_canary),
         kill=KillView.of(run.kill, proof=run.kill_proof, is_unconfirmed=run.is_kill_unconfirmed)
@@ -94,6 +100,10 @@ def run_view(
         waits_for=waits_for,
         wait=wait or wait_view(run),
     )
+
+
+def _execution_view(execution: Execution | None) -> ExecutionView | None:
+    return ExecutionView.of(execution) if execution else None
 
 
 def with_outcome(run: RunView, group: GroupOutcome) -> RunWithOutcome:

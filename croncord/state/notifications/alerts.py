@@ -154,6 +154,7 @@ def _run_notice(row: Run, job: Job, at: datetime, *, kind: Kind) -> Notice:
         failures=job.failures,
         detail="; ".join(filter(None, (row.detail, *files)))[:_DETAIL_CHARACTERS],
         excerpt=row.excerpt[-EXCERPT_CHARACTERS:],
+        error=row.error,
     )
 
 

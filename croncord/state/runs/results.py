@@ -18,8 +18,8 @@ from croncord.domain.runs.lifecycle import (
     RunState,
     move,
 )
-from croncord.domain.runs.record import NO_FILES, Kill, LogInfo, Messages, Run, RunFiles
-from croncord.domain.runs.status import states_where
+from croncord.domain.runs.record import NO_FILES, Execution, Kill, LogInfo, Messages, Run, RunFiles
+from croncord.domain.runs.status import states_where, status
 from croncord.state.audit import run_audit
 from croncord.state.command import AuditText, Command, LeaderCommand, Part
 from croncord.state.groups.handover import with_checked_items
@@ -73,6 +73,8 @@ class RunResult(Part, frozen=True, kw_only=True):
     files: Annotated[RunFiles, since(2)] = NO_FILES
     image_digest: Annotated[str, since(4)] = ""
     kill_proof: Annotated[Literal["tree", "runtime", "none"], since(4)] = "tree"
+    error: Annotated[str, since(5)] = ""
+    execution: Annotated[Execution | None, since(5)] = None
 
 
 class FinishRuns(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="FinishRuns"):
@@ -108,6 +110,8 @@ class FinishRuns(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="Finis
             kill = _kill_after(run, result) if is_from_node else run.kill
             ended = _with_result(run, result, state_after, by, kill)
             ended = with_checked_items(state, with_meaning(ended, _exit_codes(state, run)))
+            if state.has(Rule.ATTEMPT_DETAILS):
+                ended = msgspec.structs.replace(ended, error=_error(ended, result))
             rows += skip_overlapped(state, ended, self)
             clock_is_sane = abs(result.finished_at - self.at) < _DAY
             rows += _end(state, ended, result.finished_at if clock_is_sane else self.at, self)
@@ -131,6 +135,13 @@ def _exit_codes(state: ClusterState, run: Run) -> ExitCodes:
     """Return those of the run's version, or the current ones if a lost run has outlived it."""
     job = state.job_version(run.job_id, run.job_version) or state.jobs.get(run.job_id)
     return job.spec.exit_codes if job else ExitCodes()
+
+
+def _error(run: Run, result: RunResult) -> str:
+    """Return the error to store. A node cannot know whether the job accepts an exit code."""
+    if status(run).broke != "retried":
+        return ""
+    return run.detail if run.reason is Reason.START_FAILED else result.error
 
 
 def _is_late_result(run: Run, result: RunResult) -> bool:
@@ -181,6 +192,7 @@ def _with_result(
         max_rss_bytes=result.max_rss_bytes,
         log=result.log,
         excerpt=result.excerpt,
+        execution=result.execution or run.execution,
         messages=result.messages,
         files=result.files,
         image_digest=(result.image_digest or run.image_digest) if run.image else "",

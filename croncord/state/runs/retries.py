@@ -57,10 +57,11 @@ def queue_retry(state: ClusterState, run: Run, at: datetime) -> bool:
 
 
 def _archived(state: ClusterState, run: Run) -> Attempt:
-    fields = _values(run, _ARCHIVED) | {"number": run.attempt, "node": run.node or ""}
+    fields = _values(run, _ARCHIVED)
+    fields["node"] = run.node or ""
     if state.has(Rule.ATTEMPT_DETAILS):
         fields["details"] = AttemptDetails(**_values(run, _DETAILS))
-    return Attempt(**fields)
+    return Attempt(number=run.attempt, **fields)
 
 
 def _values(source: Run | Attempt | AttemptDetails, names: tuple[str, ...]) -> dict[str, Any]:

@@ -19,12 +19,12 @@ from jinja2.runtime import Context
 from markupsafe import Markup
 
 import croncord
-from croncord.domain.runs.status_style import look
 from croncord.clock.pacing import checkpoint
 from croncord.domain.auth.credentials import Role
 from croncord.domain.jobs import field_table
 from croncord.domain.model import Listing
 from croncord.domain.runs.approval_text import quoted
+from croncord.domain.runs.status_style import look
 from croncord.errors import ScheduleError, Unauthenticated
 from croncord.operations.jobs import JobAnswer
 from croncord.operations.timeline import NextJob

@@ -2,8 +2,8 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from croncord.domain.runs.status_style import look
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.status_style import look
 from croncord.web import format as fmt
 
 NOW = datetime(2026, 11, 24, 12, 0, tzinfo=UTC)
@@ -66,7 +66,7 @@ def test_sizes_are_decimal(size, words):
 
 @pytest.mark.parametrize(
     ("code", "number", "words"),
-    [(0, None, "success"), (1, None, "general error"), (127, None, "command not found"),
+    [(0, None, "success"), (1, None, ""), (2, None, ""), (127, None, "command not found"),
      (126, None, "command not executable"), (137, None, "terminated by SIGKILL, often out of memory"),
      (143, None, "terminated by SIGTERM"), (None, 15, "terminated by SIGTERM"), (None, 63, "terminated by signal 63"),
      (None, None, ""), (3, None, ""), (200, None, "")],

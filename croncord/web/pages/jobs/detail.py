@@ -7,6 +7,8 @@ from urllib.parse import unquote
 import msgspec
 from aiohttp import web
 
+from croncord.domain.model import JobSpec
+from croncord.domain.runs.placement import matches
 from croncord.errors import NotFound
 from croncord.operations.job_definition import JobTarget
 from croncord.operations.jobs import JobAnswer, JobQuery, JobRef
@@ -23,7 +25,6 @@ from croncord.web.pages.jobs.diff import comparison_of
 from croncord.web.pages.jobs.durations import durations
 from croncord.web.pages.jobs.history import history
 from croncord.web.pages.jobs.node_grid import node_grid
-from croncord.web.pages.runs.error_lines import excerpt_lines
 from croncord.web.pages.runs.group_progress import GroupProgress, group_progress
 from croncord.web.pages.runs.start_form import needs_values
 from croncord.web.pages.runs.waiting import waiting_runs
@@ -85,7 +86,6 @@ class JobPage:
             "job": job,
             "drift": job.managed_by and comparison_of(job.managed_by.diff),
             "failure": failure,
-            "failure_lines": excerpt_lines(failure.excerpt) if failure else [],
             "run_group": self._latest_group(job.id, newest.items),
             "grid": await node_grid(self._frame.services, caller, job.id)
             if job.target.every_node
@@ -111,10 +111,25 @@ class JobPage:
             ).warnings,
             "versions": (await jobs.versions(caller, JobRef(job=job.id))).items,
             "target": describe_target(job.target),
+            "default_user": self._default_user(find_job(state, caller, job.id).spec),
             "needs_values": needs_values,
             "external_secrets": external_secrets(state, job.secrets),
         }
         return await self._frame.page(request, "job.html", context)
+
+    def _default_user(self, spec: JobSpec) -> str:
+        """Describe the user of a job without `user`, from the nodes that it can run on."""
+        client = self._frame.services.state_client
+        users = set()
+        for report in client.node_reports():
+            node = client.state.nodes.get(report.vitals.name)
+            if node and report.vitals.daemon_user and matches(spec.target, node):
+                users.add(report.vitals.daemon_user)
+        if spec.container.image and users == {"root"}:
+            return "the image's user"
+        if not users:
+            return "the daemon's user"
+        return f"{' or '.join(sorted(users))} (the daemon's user)"
 
     def _latest_group(self, job_id: str, newest: Sequence[RunView]) -> GroupProgress | None:
         """Return the job's oldest running group, or else its newest one."""

@@ -1,6 +1,5 @@
 """The run page: cause of a failure, result, live logs and actions."""
 
-import asyncio
 from typing import NamedTuple
 
 from aiohttp import web
@@ -25,7 +24,6 @@ from croncord.operations.runs import (
     RunView,
 )
 from croncord.protocol.artifacts import Listing
-from croncord.service import Caller
 from croncord.service.runs.context import RunContextService
 from croncord.web import auth
 from croncord.web.app_keys import is_refresh
@@ -34,7 +32,6 @@ from croncord.web.forms import form_of
 from croncord.web.log_reader import Output
 from croncord.web.pages.frame import Frame, see_other
 from croncord.web.pages.jobs.durations import usual
-from croncord.web.pages.runs.error_lines import ErrorLines, read_error_lines
 from croncord.web.pages.runs.group_progress import group_progress
 from croncord.web.pages.runs.log_stream import requested_attempt
 from croncord.web.pages.runs.log_window import parse_window_query, read_window
@@ -47,7 +44,6 @@ class Failure(NamedTuple):
 
     attempt: int
     result: RunView | AttemptView
-    log: ErrorLines
 
 
 class Artifacts(NamedTuple):
@@ -87,10 +83,7 @@ class RunPage:
         wanted = parse_window_query(dict(request.query))
         job = await self._job(request, run)
         is_open = run.state in OPEN_STATES
-        window, failure = await asyncio.gather(
-            read_window(output, wanted, is_brief=is_refresh(request)),
-            self._failure(caller, run, attempt),
-        )
+        window = await read_window(output, wanted, is_brief=is_refresh(request))
         progress = window.progress if window.progress is not None else run.messages.progress
         recent = await services.runs.recent(caller, [run.job_id]) if run.state == "running" else {}
         await checkpoint()  # each of the next three calls can read all records of a run group
@@ -102,7 +95,7 @@ class RunPage:
         await checkpoint()
         context = {
             "run": run,
-            "failure": failure,
+            "failure": _failure(run, attempt),
             "related": await services.get(RunContextService).get(
                 caller, RunRead(run=run.id, stale="allow")
             ),
@@ -171,15 +164,6 @@ class RunPage:
             return see_other(address(form, {}, run=old.id), sentence(error.message))
         return see_other(f"/runs/{run.id}", "New run created.")
 
-    async def _failure(self, caller: Caller, run: RunView, shown: int) -> Failure | None:
-        failed = _failed_attempt(run, shown)
-        if failed is None:
-            return None
-        attempt, result = failed
-        services = self._frame.services
-        output = await Output.find(services, caller, run.id, attempt=attempt, stale=True)
-        return Failure(attempt, result, await read_error_lines(output))
-
     async def _files(self, request: web.Request, run: RunView, attempt: int) -> Artifacts | None:
         """Return an attempt's artifacts, or None if it has none."""
         ended = next((each for each in run.attempts if each.number == attempt), run)
@@ -201,9 +185,10 @@ class RunPage:
             return None
 
 
-def _failed_attempt(run: RunView, shown: int) -> tuple[int, RunView | AttemptView] | None:
+def _failure(run: RunView, shown: int) -> Failure | None:
     """Return the shown attempt if it failed, or the one before it while a retry is active."""
     if shown == run.attempt and run.state not in OPEN_STATES:
         has_failed = run.state in BROKEN_STATES or (run.state == "killed" and run.started_at)
-        return (shown, run) if has_failed else None
-    return next(((it.number, it) for it in reversed(run.attempts) if it.number <= shown), None)
+        return Failure(shown, run) if has_failed else None
+    earlier = (it for it in reversed(run.attempts) if it.number <= shown)
+    return next((Failure(it.number, it) for it in earlier), None)

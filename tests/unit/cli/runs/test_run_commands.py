@@ -437,9 +437,9 @@ def test_a_flow_is_shown_and_goes_on_from_what_failed(croncord, node):
         node.do(node.backend.job(name, after=after))
     failed = node.do(node.backend.run("load")).id
     node.do(node.backend.launch(failed))
-    node.do(node.backend.finish(failed, "failed", excerpt="at it\nno \x1b disk\n"))
+    node.do(node.backend.finish(failed, "failed", excerpt="at it\nno \x1b[31mdisk\n"))
     _, shown, _ = croncord("run", "workflow", failed)
-    assert r"exit 1: no \x1b disk" in shown
+    assert "exit 1: no disk" in shown
     lines = [line.split() for line in shown.splitlines()]
     assert [line[:2] for line in lines[1:3]] == [["load", "failed"], ["sums", "skipped"]]
     assert shown.endswith("Workflow failed: 0 of 2 steps succeeded.\n")

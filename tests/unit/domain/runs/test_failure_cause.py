@@ -2,6 +2,8 @@ from datetime import UTC, datetime
 
 import pytest
 
+from croncord.domain.notifications import text as notification
+from croncord.domain.notifications.model import Notice
 from croncord.domain.runs.failure_cause import cause_of
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run
@@ -85,3 +87,15 @@ def test_lost_runs_are_grouped_by_node_and_not_by_their_logs():
 def test_the_message_is_the_last_error_line():
     assert cause("a", "go\n\x1b[31merror: disk full\ncleaning up\n").message == "error: disk full"
     assert cause("a", "", reason=Reason.START_FAILED, detail="no user x").message == "no user x"
+
+
+def test_the_stored_error_decides_the_cause():
+    first, second = (cause(job, job, error="cannot reach db1") for job in ("billing", "crm"))
+    assert first == second
+    assert first.message == "cannot reach db1"
+
+
+@pytest.mark.parametrize("fields", [{"error": "disk full"}, {"excerpt": "disk full\ncleaning up"}])
+def test_a_notification_starts_with_the_error(fields):
+    notice = Notice(kind="failure", at=NOON, job="a", run_id="r", state="failed", **fields)
+    assert notification.text(notice).splitlines()[:2] == ["CronCord: a failed.", "Cause: disk full"]

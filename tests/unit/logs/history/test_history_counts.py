@@ -9,9 +9,9 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from croncord.domain.runs.status import BROKEN_STATES
 from croncord.domain import model
 from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.status import BROKEN_STATES
 from croncord.errors import Invalid, NotFound, StoreError
 from croncord.logs.history import run_history as ledger_module
 from croncord.logs.history.counts import COUNTS, ROWS, is_complete

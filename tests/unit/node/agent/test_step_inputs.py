@@ -14,6 +14,7 @@ from croncord.clock import SystemClock
 from croncord.domain.auth.credentials import Grant, Secret
 from croncord.domain.model import JobSpec
 from croncord.domain.node_model import Node
+from croncord.domain.runs.failure_cause import error_of
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import PARAMETER_SEAL, GivenSecret, Messages
 from croncord.errors import NotFound
@@ -452,15 +453,26 @@ async def test_large_results_are_split_over_several_commands(site):
     assert committed == [40, 40, 20]
 
 
+@pytest.mark.parametrize(("level", "error"), [(4, ""), (5, "no route")])
+async def test_error_and_execution_context_need_feature_level_5(site, level, error):
+    site.replica.state.level = level
+    await site.job("load", "echo no route; exit 1")
+    run = await site.run("load")
+    assert (run.error, run.execution is not None) == (error, bool(error))
+    assert error_of(run) == "no route"
+
+
 async def test_missing_inputs_do_not_reveal_a_job_that_the_caller_cannot_access(site):
+    site.replica.state.level = 5
     await site.job("payroll", OUTPUT_TOO_LONG, tags=["finance"])
     await site.job("archive", "true", "payroll", tags=["ops"])
     await site.run("payroll")
     run = await site.step("archive")
     caller = Caller("user:ada", "viewer", "", grants=(Grant(role="viewer", tags=("ops",)),))
-    detail = redact_run(site.replica.state, {}, caller, run).detail
-    assert "payroll" in run.detail
-    assert detail.startswith("inputs from an upstream run are missing")
+    seen = redact_run(site.replica.state, {}, caller, run)
+    assert "payroll" in run.error
+    assert seen.error == seen.detail
+    assert seen.detail.startswith("inputs from an upstream run are missing")
 
 
 @pytest.mark.parametrize(("level", "warnings"), [(3, ()), (4, ("low disk",))])

@@ -142,6 +142,7 @@ async def test_logs_are_live_masked_and_complete(node, podman):
     assert end.messages.outputs == {"rows": "7"}
     assert end.image_digest == podman("image", "inspect", "--format={{.Digest}}", IMAGE)
     assert (end.cpu_seconds, end.max_rss_bytes) == (None, None)
+    assert (end.execution.interpreter, end.execution.path) == ("/bin/sh", "")
 
 
 @pytest.mark.parametrize("code", [125, 126, 127, 137])

@@ -2,7 +2,7 @@
 
 import pytest
 
-from croncord.node.process.supervision import CHARACTERS, LINES, Excerpt
+from croncord.node.process.diagnosis import CHARACTERS, LINES, LogEnd
 from croncord.protocol.log_frames import (
     END,
     STDERR,
@@ -15,10 +15,10 @@ from croncord.protocol.log_frames import (
 
 
 def excerpt_of(*frames):
-    excerpt = Excerpt()
+    excerpt = LogEnd()
     for frame in frames:
         excerpt.feed([frame])
-    return excerpt.text()
+    return excerpt.excerpt()
 
 
 def out(payload, stream=STDOUT):

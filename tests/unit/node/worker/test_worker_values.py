@@ -8,7 +8,7 @@ import pytest
 
 from croncord.domain.model import JobSpec
 from croncord.domain.runs.lifecycle import RunState
-from croncord.domain.runs.record import Messages
+from croncord.domain.runs.record import Execution, Messages
 from croncord.errors import CronCordError, Forbidden, Malformed
 from croncord.node.peers.node_reports import NodeReports
 from croncord.protocol.unix_users import UnixUsers
@@ -149,3 +149,9 @@ async def test_oversized_commands_do_not_reach_the_raft_log(site):
     with pytest.raises(CronCordError):
         await site.submit(site.link, FinishRuns, node=ME, results=(huge,))
     assert site.replica.status().applied_index == index
+
+
+def test_error_and_execution_context_are_bounded():
+    sent = result(error="x" * 10**6, execution=Execution(path="x" * 10**6))
+    (taken,) = accepted(FinishRuns, node=ME, results=(sent,)).results
+    assert (len(taken.error), len(taken.execution.path)) == (400, 1000)

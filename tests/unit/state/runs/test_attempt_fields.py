@@ -1,8 +1,10 @@
 """A retry archives and resets the fields of an attempt, and keeps those of the run."""
 
-from croncord.domain.model import Retries
+import msgspec
+
+from croncord.domain.model import ExitCodes, Retries
 from croncord.domain.runs.lifecycle import RunState
-from croncord.domain.runs.record import NO_DETAILS, Run
+from croncord.domain.runs.record import NO_DETAILS, Execution, Run
 from croncord.state.runs.retries import ATTEMPT_FIELDS, as_last_attempt
 from tests.support.builders import Cluster
 
@@ -13,6 +15,7 @@ RUN_FIELDS = """
     repeats_failure turn shard_index shard_count attempt attempts fence decided_at decided_by
     decided_term kill reconnected unusual
 """
+DIAGNOSIS = {"error": "no route", "execution": Execution(user="pg")}
 USAGE = {"cpu_seconds": 0.5, "max_rss_bytes": 4096}
 
 
@@ -30,7 +33,7 @@ def test_each_field_belongs_to_either_the_run_or_the_attempt():
 
 
 def test_retry_starts_without_the_result_of_the_previous_attempt():
-    first, retry = retried(Cluster(), excerpt="no route", detail="a note", **USAGE)
+    first, retry = retried(Cluster(), excerpt="no route", detail="a note", **DIAGNOSIS, **USAGE)
     required = "id job_id job job_version script_sha256 nominal_time trigger decided_at"
     fields = {name: getattr(first, name) for name in required.split()}
     new = Run(state=RunState.PENDING, due_at=retry.due_at, **fields)
@@ -49,3 +52,18 @@ def test_below_feature_level_5_the_usage_stays_in_the_run():
     _, retry = retried(cluster, **USAGE)
     assert retry.attempts[0].details == NO_DETAILS
     assert retry.cpu_seconds == as_last_attempt(retry).cpu_seconds == 0.5
+
+
+def test_earlier_attempt_keeps_its_error_and_stores_no_default_execution_context():
+    _, retry = retried(Cluster(), **DIAGNOSIS)
+    details = msgspec.to_builtins(retry.attempts[0].details)
+    assert details == {"error": "no route", "execution": {"user": "pg"}}
+
+
+def test_accepted_exit_code_stores_no_error():
+    cluster = Cluster()
+    cluster.trigger(cluster.add_job(schedule="@manual", exit_codes=ExitCodes(warning=(24,))))
+    cluster.decide()
+    (run,) = cluster.claim_all()
+    cluster.finish(run, RunState.FAILED, exit_code=24, **DIAGNOSIS)
+    assert (cluster.rows[-1].error, cluster.rows[-1].execution) == ("", Execution(user="pg"))

@@ -31,7 +31,7 @@ async def test_a_runs_output_is_in_the_page_escaped_and_coloured(page_client):
     check_html(page)
     assert '<span class="f2">ok</span> &lt;script&gt;alert(1)&lt;/script&gt;' in page
     assert re.search('<span class="e"><a [^>]*>2</a>oh \ufffd\u2400 no\n</span>', page)
-    assert "1</strong> – general error" in page
+    assert "<strong>1</strong>" in page
     assert "End of logs." in page
 
 

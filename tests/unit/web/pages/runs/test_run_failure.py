@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from croncord.domain.auth.credentials import Grant
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.domain.runs.record import run_id
+from croncord.domain.runs.record import Attempt, AttemptDetails, Execution, run_id
 from croncord.errors import Unreachable
 from croncord.operations.runs import RunRead
 from croncord.service import Caller
@@ -70,15 +70,14 @@ async def context(backend, run, caller=VIEWER):
     return await backend.services.get(RunContextService).get(caller, RunRead(run=run.id))
 
 
-async def test_stderr_is_preferred_and_linked_to_its_line(page_client, backend):
+async def test_the_error_is_linked_to_its_line(page_client, backend):
     run = await launched(backend)
     await backend.write(run, b"batch\n" * 3000)
     await backend.write(run, b"\x1b[31m<b>no route</b>\x1b[0m\n\n", stream=STDERR)
     await backend.write(run, b"cleanup\n" * 100 + b"bye")
-    await backend.finish(run, "failed")
+    await backend.finish(run, "failed", error="<b>no route</b>", excerpt="cleanup\nbye")
     assert (await cause(page_client, f"/runs/{run}")).startswith(
-        "Exit code 1 – general error Show in logs Last lines of stderr <b>no route</b> "
-        "Last line of stdout: bye"
+        "Exit code 1 Show in logs <b>no route</b> Last success"
     )
     page = await page_client.text(f"/runs/{run}?error=1")
     assert re.findall(r'hit"><a id=L(\d+)', page) == ["3001"]
@@ -87,22 +86,17 @@ async def test_stderr_is_preferred_and_linked_to_its_line(page_client, backend):
 @pytest.mark.parametrize(
     ("state", "fields", "log", "expected"),
     [
-        (
-            "timed_out",
-            {},
-            b"1\n2\n3\n4\n5\n6",
-            "Timeout exceeded Show in logs Last log lines 2 3 4 5 6",
-        ),
-        ("failed", {"reason": Reason.LIMIT_MEMORY}, b"", "Memory limit exceeded No log lines"),
+        ("timed_out", {"error": "row 6"}, b"row 6", "Timeout exceeded Show in logs row 6"),
+        ("killed", {"excerpt": "1\n2"}, b"1\n2", "Show in logs Last log lines 1 2"),
+        ("failed", {"reason": Reason.LIMIT_MEMORY}, b"", "Memory limit exceeded Last success"),
         (
             "failed",
             {"reason": Reason.START_FAILED, "detail": "no user pg"},
             b"",
-            "started no user pg",
+            "started no user pg Last success",
         ),
-        ("failed", {}, b"x" * 5000, f"lines {'x' * 400}… "),
     ],
-    ids=["timeout", "memory", "start", "long line"],
+    ids=["timeout", "kill", "memory", "start"],
 )
 async def test_causes(page_client, state, fields, log, expected):
     run = await launched(page_client.backend)
@@ -116,15 +110,15 @@ async def test_unreachable_logs_fall_back_to_the_run_record(page_client, backend
     (run,) = await history(backend, "F")
     with mock.patch.object(backend.logs, "read", side_effect=Unreachable("n2 is down")):
         text = await cause(page_client, f"/runs/{run.id}")
-    assert (
-        "run record error: the disk of the vault is full Cannot read the logs: n2 is down" in text
-    )
+    assert "Last log lines error: the disk of the vault is full" in text
 
 
 async def test_a_failed_attempt_is_shown_until_the_retry_ends(page_client, backend):
     await backend.job("flaky", retries={"count": 1})
-    run = await backend.ran("flaky", b"no route\n", state="failed")
-    first = "Attempt 1: Exit code 1 – general error Show in logs Last log lines no route"
+    run = await launched(backend, "flaky")
+    await backend.write(run, b"no route\n")
+    await backend.finish(run, "failed", error="no route")
+    first = "Attempt 1: Exit code 1 Show in logs no route"
     assert await cause(page_client, f"/runs/{run}") == first
     await backend.launch(run)
     await backend.finish(run, attempt=2)
@@ -235,3 +229,46 @@ async def test_the_job_page_shows_a_failure_until_the_job_recovers(page_client, 
     assert (await cause(page_client, "/jobs/backup")).endswith("on n1 disk full")
     await backend.ran()
     assert await cause(page_client, "/jobs/backup") == ""
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"error": "TypeError: <price>", "excerpt": "Node.js v20.20.2"},
+        {"excerpt": "\x1b[31mTypeError: <price>\n    at main (a.js:1)\nNode.js v20.20.2"},
+    ],
+    ids=["stored", "older release"],
+)
+async def test_all_pages_show_the_same_error(page_client, backend, fields):
+    run = await launched(backend)
+    await backend.finish(run, "failed", **fields)
+    for path in ("/", "/failures", "/runs", "/jobs/backup", f"/runs/{run}", f"/flows/{run}"):
+        page = await page_client.text(path)
+        assert "TypeError: &lt;price&gt;" in page, path
+        assert "Node.js" not in page, path
+
+
+@pytest.mark.parametrize(("exit_code", "is_shown"), [(126, True), (127, True), (1, False)])
+async def test_a_command_that_cannot_run_shows_the_execution_context(
+    page_client, backend, exit_code, is_shown
+):
+    execution = Execution(user="pg", directory="/srv", path="/bin")
+    (run,) = await history(backend, "F", exit_code=exit_code, execution=execution)
+    text = await cause(page_client, f"/runs/{run.id}")
+    assert ("User pg Directory /srv Interpreter /bin/bash PATH /bin" in text) is is_shown
+    assert ("Edit job" in text) is is_shown
+    assert "<code>/srv</code>" in await page_client.text(f"/runs/{run.id}")
+
+
+async def test_errors_do_not_reveal_a_hidden_upstream_job(backend):
+    await backend.job("payroll")
+    await backend.job(tags=["mine"])
+    upstream = await backend.ran("payroll")
+    error = f"missing inputs from upstream run {upstream} of payroll: no artifacts"
+    failed = {"state": RunState.FAILED, "reason": Reason.START_FAILED}
+    first = Attempt(number=1, node="n1", details=AttemptDetails(error=error), **failed)
+    fields = {"upstream": upstream, "error": error, "attempt": 2, "attempts": (first,)}
+    (run,) = await history(backend, "F", **failed, **fields)
+    limited = Caller("user:bob", "viewer", "", grants=(Grant(role="viewer", tags=("mine",)),))
+    assert repr(await backend.services.runs.get(ADMIN, run.id)).count("payroll") == 2
+    assert "payroll" not in repr(await backend.services.runs.get(limited, run.id))

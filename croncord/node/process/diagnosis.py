@@ -1,0 +1,108 @@
+"""What a run record says about an attempt: the end of its log, its error and its execution context."""
+
+from collections import deque
+from collections.abc import Iterator, Sequence
+from itertools import groupby
+from typing import Any, Final
+
+from croncord.domain.runs.record import Execution
+from croncord.node.shim import rundir
+from croncord.node.shim.order import Order
+from croncord.node.shim.spawn import FALLBACK_DIRECTORY, FALLBACK_NOTE
+from croncord.protocol.log_frames import STDERR, STDOUT, Frame, shown
+from croncord.text.error_line import LogLine, choose_error
+
+LINES: Final = 10
+CHARACTERS: Final = 2000
+_EXCERPT_BYTES: Final = 4 * (CHARACTERS + 1)
+"""A UTF-8 character has at most four bytes, and the first character may be cut."""
+SEARCHED_BYTES: Final = 128 * 1024
+SEARCHED_LINES: Final = 2000
+"""Per stream. Java prints 1,024 frames below its error."""
+_PIECES_MAX: Final = 500
+
+
+class _StreamEnd:
+    """The last bytes of one stream, in numbered pieces that give their order among both streams."""
+
+    def __init__(self) -> None:
+        self.pieces: deque[tuple[int, bytearray]] = deque()
+        self._size = 0
+
+    def add(self, number: int, data: bytes) -> None:
+        if not self.pieces or self.pieces[-1][0] != number:
+            self.pieces.append((number, bytearray()))
+        self.pieces[-1][1].extend(data)
+        self._size += len(data)
+        if len(self.pieces) > _PIECES_MAX:
+            self._size -= len(self.pieces.popleft()[1])
+        while (surplus := self._size - SEARCHED_BYTES) > 0:
+            first = self.pieces[0][1]
+            self._size -= min(surplus, len(first))
+            del first[:surplus]
+            if not first:
+                self.pieces.popleft()
+
+    def lines(self) -> Iterator[tuple[int, str]]:
+        """Yield each line with the number of the piece in which it ends."""
+        unfinished = b""
+        for number, data in self.pieces:
+            *lines, unfinished = (unfinished + data).split(b"\n")
+            for line in lines[-SEARCHED_LINES:]:
+                yield number, line.decode(errors="replace")
+        if unfinished:
+            yield self.pieces[-1][0], unfinished.decode(errors="replace")
+
+
+class LogEnd:
+    """The end of an attempt's log. Feed it every frame in order; the shim has masked them."""
+
+    def __init__(self) -> None:
+        self._excerpt = b""
+        self._streams = {STDOUT: _StreamEnd(), STDERR: _StreamEnd()}
+        self._last_stream = self._piece = 0
+
+    def feed(self, frames: Sequence[Frame]) -> None:
+        self._excerpt = (self._excerpt + b"".join(map(shown, frames)))[-_EXCERPT_BYTES:]
+        for stream, group in groupby(frames, lambda it: it.stream):
+            if stream not in self._streams:
+                continue
+            if stream != self._last_stream:
+                self._last_stream = stream
+                self._piece += 1
+            self._streams[stream].add(self._piece, b"".join(it.payload for it in group))
+
+    def excerpt(self) -> str:
+        lines = self._excerpt.decode(errors="replace").splitlines()[-LINES:]
+        return "\n".join(lines)[-CHARACTERS:]
+
+    def error(self, result: dict[str, Any]) -> str:
+        """Return the line that explains the shim's result. A long log takes tens of milliseconds."""
+        if result["outcome"] != "exited":
+            # A timeout or limit ended the script, so an earlier error is not the cause.
+            return choose_error(self._lines()[-LINES:])
+        return choose_error(self._lines())
+
+    def _lines(self) -> list[LogLine]:
+        numbered = [
+            (number, LogLine(text, stream == STDERR))
+            for stream, end in self._streams.items()
+            for number, text in deque(end.lines(), SEARCHED_LINES)
+        ]
+        return [line for _, line in sorted(numbered, key=lambda it: it[0])]
+
+
+def execution_of(order: Order, result: dict[str, Any]) -> Execution | None:
+    """Return None if the attempt ended before it had a launch spec."""
+    if "argv" not in order:
+        return None
+    *interpreter, script = order["argv"]
+    if not interpreter or not script.endswith(f"/{rundir.SCRIPT}"):  # `container.command`
+        interpreter = order["argv"][:1]
+    directory = order.get("directory", "")  # older releases omit it for containers
+    return Execution(
+        user=order.get("user", ""),
+        directory=FALLBACK_DIRECTORY if FALLBACK_NOTE in result["detail"] else directory,
+        interpreter=" ".join(interpreter),
+        path=order["environment"].get("PATH", ""),
+    ).bounded()

@@ -1,0 +1,221 @@
+"""Selection of the log line that best explains why a script failed.
+
+Each line has a rank, and loses a point for each message that follows it. The highest score wins. So
+a cause beats the summary and the cleanup after it, but not an error that comes much later.
+"""
+
+import math
+import re
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from enum import IntEnum
+from typing import Final, NamedTuple
+
+from croncord.text.ansi import readable
+
+ERROR_CHARACTERS: Final = 400
+_END_CHARACTERS: Final = 120
+"""A long line keeps its end too, because wrapped errors end with their cause."""
+_COMPARED_CHARACTERS: Final = 100
+_INDENT: Final = " \t|"
+_OTHER_STREAM_MAX: Final = 10
+"""The most points lost to the other stream: `tar -v` lists files long after its error."""
+
+
+class LogLine(NamedTuple):
+    text: str
+    is_stderr: bool = False
+
+
+class _Rank(IntEnum):
+    ERROR = 40
+    """An exception, an error label or the text of a system error."""
+    PROBLEM = 35
+    SUMMARY = 20
+    """Says that something failed, but not why."""
+    ASIDE = 15
+    """A problem in a warning or in an indented line."""
+    STDERR = 10
+    STDOUT = -200
+    ROUTINE = -230
+
+
+_RUN_SCRIPT: Final = re.compile(
+    r"(?<![\w.@+-])(?:/[\w.@+-]+){0,30}?/(?:croncord|(?:croncord-)?[0-9a-v]{24}\.\d[\w-]*)/script\b"
+)
+_SHELL_PREFIX: Final = re.compile(r"^(?:/\S+/)?script: (?=line \d+: )")
+_IMAGE_PULLED: Final = "pulled the image "
+"""The container driver prints this after the progress of a pull."""
+_NPM_PREFIX: Final = re.compile(r"^npm (?:error|ERR!) ?")
+"""npm labels every line of its report, also the advice."""
+_CARET: Final = re.compile(r"\s*~*\^[~^]*$")
+_NO_MESSAGE: Final = re.compile(
+    r"""
+      \++\s                                     # set -x
+    | ::(?!error)\w                             # annotations
+    | \s+(?:at|from|File|\.\.\.)\s | \#\d+\s    # stack frames
+    | \t.*\ called\ at\s                        # those of Perl, then those of Go
+    | [\w./*()-]+\([\da-fx{}?.,\ ]*\)$ | goroutine\ \d | created\ by\s | \[signal\s
+    | Traceback\s | During\ handling\ of | The\ above\ exception | (?:PHP\ )?Stack\ trace:
+    | line\ \d+:\ `                             # bash repeats the line with a syntax error
+    | \W*$
+    """,
+    re.VERBOSE,
+)
+_EXCEPTION: Final = re.compile(
+    r"[\s|]*(?:Caused by: |\[cause\]: )?[\w.$]*(?:Error|Exception)(?: \[\w+\])?(?::|$)"
+)
+_LABEL: Final = re.compile(
+    r"""
+      (?P<error> \b(?:ERROR|FATAL|CRITICAL|SEVERE|PANIC)\b | (?:Error|Exception)(?::|\)$)
+        | (?i: \b(?:error|fatal|panic)(?:\[\w+\])?[:\]] | level\W{1,4}(?:error|fatal) ) )
+    | (?P<warning> \bWARN(?:ING)?\b | (?i: warning[:\]] | level\W{1,4}warn ) )
+    | \b(?:INFO|DEBUG|NOTICE|DETAIL|CONTEXT)\b
+    | (?i: \b(?:info|debug|note|hint|help)[:\]] | level\W{1,4}(?:info|debug) )
+    """,
+    re.VERBOSE,
+)
+_SUMMARY: Final = re.compile(
+    r"""
+      (?:^|[^a-z\s]\ ) (?:[\w.-]+\ ){0,2} (?i:failed|aborted|aborting|giving\ up)
+        (?:\ (?:at|on)\ line\ \d+ | \ \(\w+\))? \W*$
+    | (?i: (?:exit(?:ed)?|failed)\ (?:with\ )?(?:exit\ )?(?:code|status):?\ \d+
+            (?:\ (?:at|on)\ line\ \d+)? \W*$ )
+    | returned\ \d+\ exit\ status
+    | (?i: retrying | giving\ up\ after ) | previous\ error | not\ recoverable
+    | compilation\ (?:aborted|errors) | \*\*\*\ \[ | ^rsync\ error:
+    | Could\ not\ read\ from\ remote\ repository
+    """,
+    re.VERBOSE,
+)
+_SYSTEM_ERROR: Final = re.compile(
+    r"no such file|permission denied|not permitted|no space left|read-only file system"
+    r"|connection (?:refused|reset|timed out)|no route to host|could not resolve|out of memory"
+    r"|command not found|unbound variable|syntax error|segmentation fault|panicked at"
+)
+_NO_PROBLEM: Final = re.compile(
+    r"\b(?:0|no|without) (?:errors?|failures?|failed)\b|\b(?:errors?|failures?|failed)[=:] ?0\b"
+)
+_PROBLEM: Final = re.compile(
+    r"""
+    (?<![\w/.-])  # not in a file name or an option
+    (?: errors? | exception | fatal | fail(?:s|ed|ure)? | denied | refused | rejected | forbidden
+      | cannot | unable | [a-z]+n't | (?:could|does|did|is|are|was)\ not | not\ (?:found|a)
+      | no\ such | invalid | illegal | missing | unknown | wrong | bad | corrupt(?:ed)? | expired
+      | un(?:expected|recognized|defined|supported|authorized|available|reachable) | mismatch
+      | require[ds] | must | exceeded | too\ (?:many|few|large|long|old) | (?:is|disk)\ full
+      | timed\ out | killed | died )
+    (?![\w/-]|\.\w)
+    """,
+    re.VERBOSE,
+)
+_ROUTINE: Final = re.compile(
+    r"^\d+%|\d% ?[|[(]|\.\.\.$|^try '|^node\.js v|\b(?:clean(?:ing|ed)? ?up|done|finished|removed|removing)\b"
+)
+_CLOSING_WORD: Final = re.compile(
+    r"abort(ed|ing)?|exit(ed|ing)?|fail(ed|ure)?|error|fatal|job|script|command|process|run|status"
+    r"|code|with|after|in|at|m?s|seconds|[a-z]"
+)
+"""A line that has only these words, such as "Job failed, exiting", names no cause."""
+
+
+def choose_error(lines: Sequence[LogLine]) -> str:
+    """Return the error as one line of plain text; empty if the lines are blank."""
+    exceptions = set(_traceback_ends(lines))
+    best, best_score = "", -math.inf
+    messages = Counter[bool]()
+    following = {False: "", True: ""}
+    for index, (raw, is_stderr) in reversed(list(enumerate(lines))):
+        if raw.startswith(_IMAGE_PULLED):
+            break
+        distance = messages[is_stderr] + min(messages[not is_stderr], _OTHER_STREAM_MAX)
+        if _Rank.ERROR - distance <= best_score or not (text := plain_line(raw)):
+            continue
+        below, following[is_stderr] = following[is_stderr], text
+        best = best or text
+        if _CARET.match(below):  # the line above a caret is source code
+            continue
+        rank = _rank(text, is_stderr=is_stderr, is_exception=index in exceptions)
+        if rank is None:
+            continue
+        messages[is_stderr] += 1
+        if rank - distance > best_score:
+            best_score = rank - distance
+            best = f"{text} {below.strip()}" if text.endswith(":") else text
+    return shortened(best.lstrip(_INDENT).rstrip())
+
+
+def is_source_of(line: str, error: str) -> bool:
+    """Return whether `choose_error` made the error from this log line."""
+    text = plain_line(line).lstrip(_INDENT)
+    if text.endswith(":") or len(text) > _COMPARED_CHARACTERS:
+        return error.startswith(text[:_COMPARED_CHARACTERS])
+    return bool(text) and text == error
+
+
+def last_line(text: str) -> str:
+    """Return the last line that is not blank, as plain text."""
+    lines = map(plain_line, reversed(text.split("\n")))
+    return next(filter(None, lines), "").lstrip()
+
+
+def plain_line(line: str) -> str:
+    """Return a line as a terminal shows it, shortened, and without the script's temporary path."""
+    text = shortened(readable(line).rstrip())
+    if "/script" in text:
+        text = _SHELL_PREFIX.sub("", _RUN_SCRIPT.sub("script", text))
+    return text
+
+
+def shortened(text: str) -> str:
+    if len(text) <= ERROR_CHARACTERS:
+        return text
+    return f"{text[: ERROR_CHARACTERS - _END_CHARACTERS - 1]}…{text[-_END_CHARACTERS:]}"
+
+
+def names_a_cause(error: str) -> bool:
+    """Return whether the error says more than that something failed."""
+    return not _is_closing(error.lower()) and not _SUMMARY.search(error)
+
+
+def _traceback_ends(lines: Sequence[LogLine]) -> Iterator[int]:
+    """Yield the positions of Python's exceptions, whose classes can have any name."""
+    in_traceback = set()
+    for index, (text, is_stderr) in enumerate(lines):
+        if text.startswith("Traceback ("):
+            in_traceback.add(is_stderr)
+        elif is_stderr in in_traceback and not text.startswith(" "):
+            in_traceback.remove(is_stderr)
+            yield index
+
+
+def _rank(text: str, *, is_stderr: bool, is_exception: bool) -> _Rank | None:
+    """Return None for a line that is no message, such as a stack frame."""
+    text = _NPM_PREFIX.sub("", text)
+    if _NO_MESSAGE.match(text):
+        return None
+    lower = _NO_PROBLEM.sub("", text.lower())
+    is_exception = is_exception or bool(_EXCEPTION.match(text))
+    is_problem = bool(_PROBLEM.search(lower) or _SYSTEM_ERROR.search(lower))
+    if text[0].isspace() and not is_exception:
+        return _Rank.ASIDE if is_problem else None
+    label = _LABEL.search(text)
+    if _is_closing(lower):
+        rank = _Rank.ROUTINE
+    elif label and not label["error"] and not is_exception:
+        rank = _Rank.ASIDE if label["warning"] and is_problem else _Rank.ROUTINE
+    elif _SUMMARY.search(text):
+        rank = _Rank.SUMMARY
+    elif label or is_exception or _SYSTEM_ERROR.search(lower):
+        rank = _Rank.ERROR
+    elif is_problem:
+        rank = _Rank.PROBLEM
+    elif _ROUTINE.search(lower):
+        rank = _Rank.ROUTINE
+    else:
+        rank = _Rank.STDERR if is_stderr else _Rank.STDOUT
+    return rank
+
+
+def _is_closing(lower: str) -> bool:
+    return all(map(_CLOSING_WORD.fullmatch, re.findall(r"[^\W\d_]+", lower)))
