@@ -45,6 +45,7 @@ from croncord.raft.invitation import Invitations
 from croncord.service import Caller, Services
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.cluster.settings import InitCluster
+from croncord.state.failures.recording import record_run
 from croncord.web.app import create_app
 from croncord.web.pages import render_error, setup_pages
 from croncord.web.query import job_path
@@ -106,6 +107,7 @@ class NodeParts:
                 newest.append(row)
             if number >= rows - 10 * jobs:
                 self.replica.state.close_run(row)
+                record_run(self.replica.state, row, row.nominal_time)
             if len(batch) == BATCH:
                 self.ledger.put(batch)
                 await self.ledger.flush()

@@ -1,13 +1,14 @@
-"""`croncord failure`: list current failures by cause, and rerun or acknowledge them."""
+"""`croncord failure`: list open failures by cause, and rerun or acknowledge them."""
 
 import argparse
+from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
 from croncord.cli import format as fmt
 from croncord.cli.calling import add_operation, connected, print_reply
 from croncord.cli.output import Column, echo, note, print_table
-from croncord.cli.parser import Nouns, SingleValue, Verbs, add_noun, add_verb
+from croncord.cli.parser import Nouns, SingleValue, Verbs, add_noun, add_old_name, add_verb
 from croncord.client.http import Transport
 from croncord.errors import NotFound
 from croncord.operations import Operation
@@ -18,7 +19,7 @@ _NONE = "No failures match. Acknowledged failures are listed only with --acknowl
 
 
 def add_parser(nouns: Nouns[Any]) -> None:
-    verbs = add_noun(nouns, "failure", "list current failures by cause; rerun or acknowledge them")
+    verbs = add_noun(nouns, "failure", "list open failures by cause; rerun or acknowledge them")
     groups = add_operation(
         verbs,
         "list",
@@ -56,6 +57,9 @@ def add_parser(nouns: Nouns[Any]) -> None:
         verb.add_argument("group", nargs="?", metavar="GROUP", help="group ID from `failure list`")
     for verb in (groups, show, rerun, acknowledge, undo):
         verb.add_argument("--tag", action="append", help="only jobs with this tag; repeatable")
+    for verb in (groups, show):
+        verb.add_argument("--job", action=SingleValue, metavar="NAME", help="only this job")
+    add_old_name(verbs, "ack", of="acknowledge")
     for verb in (groups, show, rerun):
         verb.add_argument(
             "--acknowledged", action="store_true", help="select the acknowledged failures instead"
@@ -69,6 +73,9 @@ def _add_change(
     handler = connected(partial(_change, operation, done))
     verb = add_verb(verbs, name, handler, about, example=example)
     verb.add_argument("--job", action=SingleValue, metavar="NAME", help="only this job")
+    verb.add_argument(
+        "--run", action=SingleValue, metavar="ID", help="only the failure of this run"
+    )
     return verb
 
 
@@ -77,13 +84,15 @@ async def _change(
 ) -> int:
     """Return the exit status 1 unless the change succeeded for every selected failure."""
     body = {"group": args.group or "", "job": args.job or "", "tags": args.tag or []}
+    if args.run:  # release 0.4.0 rejects the field
+        body["run"] = args.run
     if "acknowledged" in args:
         body["acknowledged"] = args.acknowledged
     reply = await client.call(operation, operation.input(body=body))
     report = reply.value
     if not report.results:
         raise NotFound(
-            "no current failure matches",
+            "no open failure matches",
             hint="List the groups with `croncord failure list`, with or without --acknowledged.",
         )
     print_reply(args, reply, partial(_print_report, done))
@@ -95,9 +104,7 @@ async def _change(
 def _print_groups(found: ops.FailureGroupPage) -> None:
     columns: list[Column[ops.FailureGroup]] = [
         Column("GROUP", lambda it: fmt.cell(it.id)),
-        Column(
-            "JOBS", lambda it: _job(it.failures[0]) if it.runs == 1 else fmt.plural(it.jobs, "job")
-        ),
+        Column("JOBS", _jobs, wraps=True),
         Column(
             "CAUSE",
             lambda it: fmt.cell(it.failures[0].message or it.summary),
@@ -110,18 +117,38 @@ def _print_groups(found: ops.FailureGroupPage) -> None:
 
 def _print_failures(found: ops.FailurePage) -> None:
     columns: list[Column[ops.FailureView]] = [
-        Column("JOB", _job),
+        Column("JOB", _job, wraps=True),
         Column("RUN", lambda it: fmt.cell(it.run)),
+        Column("FAILED", _when, priority="low"),
         Column(
             "CAUSE", lambda it: fmt.cell(it.message or it.state), priority="essential", wraps=True
         ),
     ]
     if any(it.acknowledged_by for it in found.items):
-        columns[2:2] = [
+        columns[3:3] = [
             Column("ACKNOWLEDGED BY", lambda it: fmt.cell(it.acknowledged_by)),
             Column("AT", lambda it: fmt.cell(it.acknowledged_at)),
         ]
     print_table(columns, found.items, _NONE)
+    for it in found.items:
+        if it.cannot_rerun:
+            note(f"{_job(it)}: {fmt.cell(it.cannot_rerun)}")
+
+
+def _when(failure: ops.FailureView) -> str:
+    last = fmt.relative(failure.failed_at, datetime.now(UTC))
+    return last if failure.count == 1 else f"{failure.count} times, last {last}"
+
+
+def _jobs(group: ops.FailureGroup) -> str:
+    first = group.failures[0]
+    if group.runs == 1:
+        return _job(first)
+    return (
+        fmt.cell(f"{first.job} ({group.summary})")
+        if group.jobs == 1
+        else fmt.plural(group.jobs, "job")
+    )
 
 
 def _print_report(done: str, report: ops.FailureReport) -> None:
@@ -131,4 +158,5 @@ def _print_report(done: str, report: ops.FailureReport) -> None:
 
 
 def _job(failure: ops.FailureView | ops.FailureResult) -> str:
-    return fmt.cell(f"{failure.job} on {failure.node}" if failure.node else failure.job)
+    name = f"{failure.job} on {failure.node}" if failure.node else failure.job
+    return fmt.cell(f"{name} ({failure.work})" if failure.work else name)

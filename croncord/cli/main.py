@@ -30,7 +30,7 @@ NOUNS: Nouns = {
         "croncord.cli.runs.commands", "inspect and control runs: logs, artifacts, workflows (DAGs)"
     ),
     "failure": Noun(
-        "croncord.cli.failures", "list current failures by cause; rerun or acknowledge them"
+        "croncord.cli.failures", "list open failures by cause; rerun or acknowledge them"
     ),
     "schedule": Noun("croncord.cli.schedule", "preview the run times of a cron expression"),
     "node": Noun("croncord.cli.cluster.nodes", "list, drain and remove nodes"),

@@ -96,6 +96,8 @@ class Rule(Enum):
     RERUNS_SUPERSEDE = 4, "A rerun replaces the run that it repeats"
 
     SORTED_DIGEST = 5, "The state digest does not depend on the layout of structs"
+    OPEN_FAILURES = 5, "A failure stays open until the same work succeeds"
+    FAILURES_PER_TRIGGER = 5, "The runs of a trigger on all nodes count as one failure"
     ATTEMPT_DETAILS = 5, "Each attempt has its own resource usage, error and execution context"
 
     def __init__(self, level: int, _summary: str) -> None:

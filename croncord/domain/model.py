@@ -290,6 +290,8 @@ class JobSpec(Value, frozen=True, kw_only=True):
     paused: bool = False
     pause_after_failures: Annotated[int, msgspec.Meta(ge=1, le=1000)] | None = None
     """Pause after this many consecutive unsuccessful runs, counted after their retries."""
+    recovery: Annotated[Literal["auto", "any_success", "same_date"], since(5)] = "auto"
+    """Which success closes an open failure; `auto`: one with the same inputs."""
     after: Annotated[tuple[Dependency, ...], msgspec.Meta(max_length=20)] = ()
     after_mode: Annotated[AfterMode, since(2)] = "any"
     """Whether each upstream job starts a run, or all of them together start one."""

@@ -64,9 +64,8 @@ class CatchUp(View, frozen=True, kw_only=True):
 class TroubledJob(View, frozen=True, kw_only=True):
     """A job that is failing.
 
-    One of its runs in the last 24 hours failed, timed out, was lost or was missed, or its runs are
-    being dropped, and no run has succeeded since on that node. `summary` is a text such as "failed
-    on 1 of 4 nodes".
+    It has an open failure, or an acknowledged one that no success has followed. `summary` is a text
+    such as "failed on 1 of 4 nodes".
     """
 
     job: str

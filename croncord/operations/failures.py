@@ -1,4 +1,4 @@
-"""API operations for current failures: grouped by cause, rerun and acknowledged."""
+"""API operations for open failures: grouped by cause, rerun and acknowledged."""
 
 from datetime import datetime
 from typing import Annotated, Final
@@ -15,6 +15,8 @@ CHANGES_MAX: Final = 500
 class FailuresQuery(ReadInput, frozen=True, kw_only=True):
     group: str = ""
     """The ID of a group."""
+    job: str = ""
+    """A job's name or ID."""
     tag: tuple[str, ...] = ()
     """Only jobs that have all of these tags."""
     acknowledged: bool = False
@@ -24,7 +26,7 @@ class FailuresQuery(ReadInput, frozen=True, kw_only=True):
 
 
 class FailureView(View, frozen=True, kw_only=True):
-    """A run that failed, timed out, or was lost, missed or dropped, and that no success followed."""
+    """Work that is still owed, with the last run that failed, timed out, or was lost, missed or dropped."""
 
     run: str
     job: str
@@ -40,6 +42,14 @@ class FailureView(View, frozen=True, kw_only=True):
     """The ID of a rerun that is queued or running."""
     acknowledged_by: str | None
     acknowledged_at: Time | None
+    work: str = ""
+    """The business date, item, file and parameters that a success must share with it, as text."""
+    business_date: str | None = None
+    count: int = 1
+    """How often this work has failed since `first_failed_at`."""
+    first_failed_at: Time | None = None
+    cannot_rerun: str = ""
+    """Why only an acknowledgment or a new run can close it."""
 
 
 class FailurePage(View, frozen=True, kw_only=True):
@@ -72,7 +82,7 @@ class FailureGroupPage(View, frozen=True, kw_only=True):
 
 
 class FailureSelection(Value, frozen=True, kw_only=True):
-    """The failures that meet all conditions. Set `group`, `job` or both.
+    """The failures that meet all conditions. Set at least one of `group`, `job` and `run`.
 
     Set `until` to the newest `failed_at` that you have seen. Later failures are then left alone, and
     the request is safe to repeat.
@@ -80,6 +90,7 @@ class FailureSelection(Value, frozen=True, kw_only=True):
 
     group: str = ""
     job: str = ""
+    run: str = ""
     tags: tuple[str, ...] = ()
     until: Annotated[datetime, msgspec.Meta(tz=True)] | None = None
 
@@ -108,6 +119,7 @@ class FailureResult(View, frozen=True, kw_only=True):
     rerun: str | None = None
     """The ID of the run that repeats it."""
     awaits_approval: bool = False
+    work: str = ""
 
 
 class FailureReport(View, frozen=True, kw_only=True):
@@ -122,19 +134,19 @@ class FailureReport(View, frozen=True, kw_only=True):
 
 
 LIST_FAILURES = Operation(
-    "GET /api/v1/failures", FailuresQuery, FailurePage, "List the current failures"
+    "GET /api/v1/failures", FailuresQuery, FailurePage, "List the open failures"
 )
 LIST_FAILURE_GROUPS = Operation(
     "GET /api/v1/failures/groups",
     FailuresQuery,
     FailureGroupPage,
-    "List the current failures, grouped by cause",
+    "List the open failures, grouped by cause",
 )
 ACKNOWLEDGE_FAILURES = Operation(
     "POST /api/v1/failures:acknowledge",
     FailureChange,
     FailureReport,
-    "Acknowledge failures. Their jobs still count as failing",
+    "Acknowledge failures. Their jobs still count as failing until their next success",
     role="operator",
 )
 UNACKNOWLEDGE_FAILURES = Operation(

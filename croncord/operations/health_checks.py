@@ -404,11 +404,11 @@ def _delay(cluster: ClusterFacts) -> Iterator[HealthCheck]:
 
 
 def _jobs(cluster: ClusterFacts) -> Iterator[HealthCheck]:
-    """Report jobs that failed or missed a run and have not succeeded since."""
+    """Report jobs with open failures."""
     jobs = cluster.troubled_jobs
     if not jobs:
         return
     summaries = (job.summary or job.state.replace("_", " ") for job in jobs)
     summary = named([f"{job.job} ({text})" for job, text in zip(jobs, summaries, strict=True)])
     summary += f" {'has' if len(jobs) == 1 else 'have'} not recovered yet"
-    yield HealthCheck("jobs", "warning", summary, f"croncord job why {shlex.quote(jobs[0].job)}")
+    yield HealthCheck("jobs", "warning", summary, "croncord failure list")

@@ -152,6 +152,7 @@ class JobDefinition(View, frozen=True, kw_only=True, omit_defaults=True):
     ionice: str
     paused: bool
     pause_after_failures: int | None
+    recovery: str = "auto"
     after: list[JobDependency]
     after_mode: str = "any"
     retention: JobRetention

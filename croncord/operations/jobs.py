@@ -214,6 +214,8 @@ class JobAnswer(JobDefinition, frozen=True, kw_only=True):
     """Null in lists."""
     managed_by: ManagedBy | None = None
     """Omitted if no source manages the job."""
+    open_failures: int = 0
+    """The failures that need attention, whatever the state of the last run. Omitted if none."""
 
 
 class JobPage(View, frozen=True, kw_only=True):
@@ -230,8 +232,8 @@ class TagView(View, frozen=True, kw_only=True):
     """A tag, with the number of its jobs that you can see and their worst state.
 
     From worst to best, the states are `failed`, `timed_out`, `lost`, `killed`, `missed`, `paused`,
-    `skipped`, `running`, `pending`, `waiting` (no result yet) and `succeeded`. A failure counts
-    until the job has a new result or is paused.
+    `skipped`, `running`, `pending`, `waiting` (no result yet) and `succeeded`. An open failure
+    counts unless its job is paused.
     """
 
     name: str

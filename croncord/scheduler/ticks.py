@@ -442,6 +442,7 @@ class _JobTicks:
             shard_index=shard[0],
             shard_count=shard[1],
             detail=detail,
+            environment=self._timetable.parameter_values(tick),
         )
 
 

@@ -146,7 +146,7 @@ class Services:
         self.reruns = RerunService(
             state_client, ledger, self.runs, vault, given_files=given_files, patterns=patterns
         )
-        self.failures = FailureService(state_client, ledger, self.cluster.failing_jobs)
+        self.failures = FailureService(state_client, ledger)
         self.failure_actions = FailureActions(state_client, self.failures, self.reruns)
         self.jobs = JobService(
             state_client,
@@ -160,7 +160,7 @@ class Services:
         )
         self.bulk_edit = BulkEditService(state_client, self.jobs)
         self.plans = PlanService(state_client, patterns)
-        self.tags = TagService(state_client, self.cluster.failing_jobs)
+        self.tags = TagService(state_client)
         self.trials = JobTestService(state_client, self.runs, patterns)
         self.why = WhyService(state_client, ledger, node_reports)
         self.metrics = MetricsService(state_client, self.cluster, ledger, name)

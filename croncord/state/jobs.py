@@ -24,6 +24,8 @@ from croncord.state.audit import code_text, container_changes, job_audit, script
 from croncord.state.business_days import OUTDATED, JobMove, calendar_revision
 from croncord.state.cluster.reservations import unassign_refused
 from croncord.state.command import AuditText, Command, Event
+from croncord.state.failures.auto_pause import COUNTED_TRIGGERS
+from croncord.state.failures.recording import close_for_former_nodes
 from croncord.state.notifications.alerts import reset_alerts, unknown_channel
 from croncord.state.runs.after_end import update_next_due
 from croncord.state.runs.endings import set_paused, skip_pending, skip_when_paused
@@ -138,6 +140,8 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
         track_edit(state, old, job.spec, self, self.override)
         job = update_next_due(state, job, self.at)
         reset_alerts(state, job, old, self.at)
+        if old is not None and old.spec.target != job.spec.target:
+            close_for_former_nodes(state, state.failures.of_job(job.id))
         if old is not None and old.trusted_tags != job.trusted_tags:
             unassign_refused(state, state.runs_of_job(job.id))
         if old is not None and old.name != job.name:
@@ -428,6 +432,7 @@ class DeleteJob(Command[Job], frozen=True, kw_only=True, tag="DeleteJob"):
         track_deletion(state, job, self, self.override)
         prune_used_files(state)
         forget_results(state, job.id)
+        COUNTED_TRIGGERS.of(state).pop(job.id, None)
         state.addresses.pop(job.id, None)
         return Outcome(job, rows=tuple(rows))
 

@@ -22,6 +22,7 @@ from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import FILES_FROM, Run
 from croncord.state.cluster.workers import removal_record
 from croncord.state.command import Command
+from croncord.state.failures.recording import close_for_former_nodes, record_run
 from croncord.state.groups.group import GROUPS
 from croncord.state.groups.handover import HANDOVERS
 from croncord.state.groups.results import close_member
@@ -142,6 +143,7 @@ class Restoring:
             close_member(self._state, row, self._beginning.at, is_correction=False)
         else:
             self._state.close_run(row)
+        record_run(self._state, row, self._beginning.at)
 
     def _skip_gap(self, job: Job) -> list[Run]:
         """Record the runs due between the backup and now as skipped, and advance the job."""
@@ -248,6 +250,7 @@ def _take_over(state: ClusterState, beginning: RestoreParameters) -> None:
     for node in beginning.nodes:
         only_for = reservations.get(node.name, ())
         state.nodes[node.name] = msgspec.structs.replace(node, only_for=only_for)
+    close_for_former_nodes(state, state.failures.values())
     state.cluster_id = beginning.cluster_id
     state.session_key = beginning.session_key
     state.join_tokens.clear()

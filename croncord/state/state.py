@@ -425,8 +425,8 @@ class ClusterState(OpenRuns):
         assert self.tagged.contents() == fresh.tagged.contents(), "tags are indexed"
         assert self._ended == fresh._ended, "last runs are indexed"
         assert self._last_due == fresh._last_due, "due times of last runs are indexed"
-        assert self._last_state == fresh._last_state, "last states are indexed"
         assert self.by_last_state == fresh.by_last_state, "jobs are indexed by last state"
+        assert self._last_state == fresh._last_state, "last states are indexed"
         self._check_open_runs()
         assert self._due == fresh._due, "due times are indexed"
         assert all(run.is_open for run in self.open_runs.values()), "open runs are open"

@@ -23,6 +23,7 @@ pytestmark = pytest.mark.cluster
 
 READ = {
     "cluster_status",
+    "list_failures",
     "list_jobs",
     "get_job",
     "why",
@@ -150,7 +151,10 @@ async def test_team_sees_nothing_of_another(node, failed):
     finished(node, "shop", "echo disk fine", tags=["team-a"])
     grants = [{"role": "operator", "tags": ["team-a"], "run_as": ["*"]}]
     async with over_http(node.url, token(node, "team-a", grants=grants)) as client:
-        seen = [await call(client, it) for it in ("cluster_status", "list_jobs", "list_runs")]
+        seen = [
+            await call(client, it)
+            for it in ("cluster_status", "list_failures", "list_jobs", "list_runs")
+        ]
         seen.append(await call(client, "search_output", q="disk"))
         assert (
             seen[0]["jobs"]

@@ -1,7 +1,7 @@
 """Acknowledgment of failures, since feature level 4."""
 
 from croncord.domain.runs.lifecycle import RunState
-from croncord.state.runs.acknowledgments import AcknowledgeFailure
+from croncord.state.failures.acknowledgments import AcknowledgeFailure
 from tests.recording.scene import Scene, scene
 from tests.recording.scenes_of_notifications import listened
 

@@ -15,10 +15,12 @@ from croncord.protocol.vitals import RunningScripts, Vitals
 from croncord.scheduler.node_waits import NodeWaits
 from croncord.scheduler.planner import Plan, plan
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
+from croncord.service.jobs.attention import failing_jobs
 from croncord.state.apply import apply
 from croncord.state.business_days import JobMove, calendar_revision, can_move
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.command import Command
+from croncord.state.failures.recording import record_run
 from croncord.state.jobs import PutJob
 from croncord.state.runs.claims import Claim, ClaimRuns
 from croncord.state.runs.manual import TriggerRun
@@ -78,6 +80,18 @@ def running_scripts(state: ClusterState, now: datetime) -> dict[str, RunningScri
         )
         for name in state.nodes_with_runs()
     }
+
+
+def put_finished(state: ClusterState, run: Run) -> None:
+    """Store a finished run and its open failure, without alerts or downstream runs."""
+    was_lost = run.id in state.lost
+    state.close_run(run)
+    record_run(state, run, run.finished_at or run.decided_at, was_lost=was_lost)
+
+
+def attention(state: ClusterState, name: str = "job") -> str | None:
+    """Describe a job's open failures as the health check does."""
+    return next((it.summary for it in failing_jobs(state, None) if it.job == name), None)
 
 
 class Cluster:

@@ -1,6 +1,7 @@
 """`croncord job`: manage jobs. Larger subcommands have their own modules."""
 
 import argparse
+import shlex
 from datetime import UTC, datetime
 from typing import Any
 
@@ -151,6 +152,11 @@ async def list_jobs(client: Transport, args: argparse.Namespace) -> None:
     reply = await client.call_all(ops.LIST_JOBS, query, at_most=args.limit)
     if any(job.managed_by for job in reply.value):
         columns.append(Column("SOURCE", source_cell))
+    if any(job.open_failures for job in reply.value):
+        failures = Column[ops.JobAnswer](
+            "OPEN FAILURES", lambda j: str(j.open_failures or "-"), priority="high"
+        )
+        columns.insert(4, failures)
     print_reply(args, reply, lambda jobs: print_table(columns, jobs, empty))
 
 
@@ -182,6 +188,9 @@ async def show_job(client: Transport, args: argparse.Namespace) -> None:
         print_with_warnings(reply, warnings)
     else:
         echo(_summary(job, datetime.now(UTC)))
+        if job.open_failures:
+            command = f"croncord failure show --job {shlex.quote(job.name)}"
+            echo(f"It has {fmt.plural(job.open_failures, 'open failure')}: {fmt.cell(command)}")
         print_fields(_facts(job, datetime.now(UTC)))
         if job.managed_by and job.managed_by.diff:
             echo("\nDifferences between the repository (-) and the cluster (+):")

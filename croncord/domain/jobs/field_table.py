@@ -321,6 +321,14 @@ FIELDS: Final = (
         "Pause the job after this many consecutive failed runs. Leave empty to never pause.",
     ),
     JobField(
+        "recovery", "A failure is fixed by", "--recovery", "", "which success closes an open failure", "trouble",
+        "A failure needs attention until then, or until you acknowledge it.",
+        (
+            ("auto", "A later success with the same inputs"), ("any_success", "Any later success"),
+            ("same_date", "A success for the same business date"),
+        ),
+    ),
+    JobField(
         "notify.on", "Notify on", "--notify-on", "|".join(JOB_KINDS), "event that sends a notification; repeatable",
     ),
     JobField("notify.channels", "Channels", "--notify-channel", "NAME", "channel to notify; repeatable"),

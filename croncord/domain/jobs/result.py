@@ -1,8 +1,9 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
-"""A job's result: the outcome of its newest due time, and its unrecovered failures.
+"""A job's result: the outcome of its newest due time, and the last result on each node.
 
-This is `group_outcome`, updated one finished run at a time. The state keeps only a few run records
-per job, and a job may run on hundreds of nodes, so the result holds a short entry per node.
+This is `group_outcome`, which `ResultBuilder` updates one finished run at a time. The state keeps only
+a few run records per job, and a job may run on hundreds of nodes, so the result holds a short entry
+per node. Work that is still owed is in `croncord.domain.jobs.failures`.
 """
 
 from collections import Counter
@@ -15,8 +16,8 @@ import msgspec
 from croncord.domain.jobs.eligibility import EligibilityTables, may_run
 from croncord.domain.model import Job, Value
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.domain.runs.outcome import counted_runs, describe_runs, slots_overlap
-from croncord.domain.runs.placement import cleared_scopes, overlap_scope
+from croncord.domain.runs.outcome import counted_runs, describe_runs
+from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import FAILURE_STATES, status, worst_state
 
@@ -130,12 +131,6 @@ class JobResult(Value, frozen=True, kw_only=True):
         """For example "failed on 1 of 4 nodes"; empty without runs."""
         return describe_runs(self.current) if self.latest else ""
 
-    @property
-    def has_problems(self) -> bool:
-        """Whether any run in it failed or was dropped."""
-        entries = (*self.current, *self.conclusive.values())
-        return bool(self.dropped) or any(it.state in FAILURE_STATES for it in entries)
-
     def failures(self, job: Job, tables: EligibilityTables) -> list[RunEntry]:
         """Return the runs in `FAILURE_STATES` that no success on their node has followed."""
         found = {it.id: it for it in self.current if it.state in FAILURE_STATES}
@@ -177,86 +172,6 @@ def was_never_due(run: Run) -> bool:
     return run.is_later and (run.finished_at or run.decided_at) < run.nominal_time
 
 
-def with_run(result: JobResult, run: Run, job: Job, tables: EligibilityTables) -> JobResult:
-    """Return the result after a run has finished, or after its record was corrected."""
-    if was_never_due(run) or (run.node_left and run.shard_count == 1):
-        return result
-    entry, scope = RunEntry.of(run), overlap_scope(job.spec.target, run.target)
-    conclusive, dropped = result.conclusive, result.dropped
-    latest = _with_latest(result.latest, entry, f"{entry.flow} {run.slot}")
-    if len(latest) == 1:  # once per due time, not once per node
-        conclusive, dropped = (
-            {key: it for key, it in entries.items() if is_current_scope(key, job, tables)}
-            for entries in (conclusive, dropped)
-        )
-    if status(run).job in ("success", "failure"):
-        conclusive = _with_newer(
-            conclusive, scope, entry, replaces=cleared_scopes(job.spec, run.target)
-        )
-        dropped = {
-            key: it
-            for key, it in dropped.items()
-            if key not in ("", scope) or it.nominal_time > run.nominal_time
-        }
-    else:
-        if any(it.id == run.id for it in conclusive.values()):  # a lost run turned out to be killed
-            conclusive = _without(conclusive, run.id)
-        if status(run).job == "dropped":
-            dropped = dropped | {scope: entry}
-    result = msgspec.structs.replace(result, latest=latest, conclusive=conclusive, dropped=dropped)
-    is_counted = conclusive.get(scope) is entry or (
-        status(entry).job == "exempt" and entry in latest.values()
-    )
-    if is_counted and _completes_success(result, entry, job, tables):
-        ended = run.finished_at or run.decided_at
-        return msgspec.structs.replace(
-            result, succeeded_at=max(ended, result.succeeded_at or ended)
-        )
-    return result
-
-
-def _with_latest(latest: dict[str, RunEntry], entry: RunEntry, slot: str) -> dict[str, RunEntry]:
-    other = next(iter(latest.values()), None)
-    if other is None or other.nominal_time < entry.nominal_time:
-        return {slot: entry}
-    if other.nominal_time > entry.nominal_time:
-        return latest
-    same = [
-        key
-        for key, it in latest.items()
-        # A step from below feature level 4 has no lane, and its rerun has one.
-        if slots_overlap(key, slot) or (entry.lane and not it.lane and it.flow == entry.flow)
-    ]
-    return _with_newer(latest, slot, entry, replaces=same)
-
-
-def _with_newer(
-    entries: dict[str, RunEntry], key: str, entry: RunEntry, *, replaces: Iterable[str]
-) -> dict[str, RunEntry]:
-    """Store the entry in place of those under `key` and `replaces`, unless one of them is newer."""
-    rivals = {it for it in (key, *replaces) if it in entries}
-    if any(entries[it].id != entry.id and entries[it].supersedes(entry) for it in rivals):
-        return entries
-    changed = entries | {key: entry}
-    for it in rivals - {key}:
-        del changed[it]
-    return changed
-
-
-def _completes_success(
-    result: JobResult, entry: RunEntry, job: Job, tables: EligibilityTables
-) -> bool:
-    if entry.state is not RunState.SUCCEEDED and status(entry).job != "exempt":
-        return False
-    done = sum(it.nominal_time >= entry.nominal_time for it in result.conclusive.values())
-    left = {
-        it.target
-        for it in result.latest.values()
-        if status(it).job == "exempt" and it.nominal_time == entry.nominal_time
-    }
-    return done >= max(1, entry.shard_count - len(left)) and not result.failures(job, tables)
-
-
 def without_run(result: JobResult, run_id: str) -> JobResult:
     """Return the result without a lost run that is active again."""
     return msgspec.structs.replace(
@@ -277,10 +192,3 @@ def without_nodes(result: JobResult, until: datetime) -> JobResult:
 
 def _without(entries: Mapping[str, RunEntry], run_id: str) -> dict[str, RunEntry]:
     return {key: it for key, it in entries.items() if it.id != run_id}
-
-
-def result_of_runs(runs: Iterable[Run], job: Job, tables: EligibilityTables) -> JobResult:
-    result = JobResult()
-    for run in sorted(runs, key=lambda run: RunEntry.of(run).order):
-        result = with_run(result, run, job, tables)
-    return result

@@ -6,14 +6,15 @@
 
 from collections.abc import Container, Iterable, Sequence
 from datetime import datetime, timedelta
-from typing import Final, cast
+from typing import Final, NamedTuple, cast
 
 import msgspec
 
+from croncord.domain.jobs.failures import is_for_earlier_date
 from croncord.domain.model import Job
 from croncord.domain.notifications.model import JobKind, Watch
 from croncord.domain.notifications.routing import AlertDecision, alert_kind
-from croncord.domain.runs.gates import Gates, Source, gates_of, source_of
+from croncord.domain.runs.gates import Gates, Source, gates_of, may_be_for_the_past, source_of
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.placement import cleared_scopes, overlap_scope
 from croncord.domain.runs.record import Run
@@ -22,8 +23,14 @@ from croncord.domain.runs.status import status, status_of
 STUCK_AFTER: Final = timedelta(hours=1)
 """Scheduled runs that are skipped because of an active run cause an alert once it is this old."""
 _BACKFILLS: Final = frozenset({Source.BACKFILL, Source.BACKFILL_STEP})
-_MAY_BE_OLD: Final = _BACKFILLS | {Source.RERUN, Source.DEPENDENCY}
-"""Sources that can run for any past due time; a step can after a rerun of an earlier step."""
+
+
+class Owed(NamedTuple):
+    """A job's open failures after a run has finished. They keep the job's alert open."""
+
+    failures: int
+    is_reduced: bool
+    """Whether the run has closed one."""
 
 
 def judge_run(
@@ -34,15 +41,17 @@ def judge_run(
     wanted: Sequence[JobKind],
     others: Iterable[Run],
     at: datetime,
+    owed: Owed | None,
 ) -> AlertDecision:
     """Return the notifications for a finished run, and the job's alert state after it.
 
     `others` are the job's active and recent runs. They are read only if the decision needs them.
+    `owed` is None before `Rule.OPEN_FAILURES`, when each node has an alert of its own.
     """
-    scope = overlap_scope(job.spec.target, run.target)
+    scope = "" if owed else overlap_scope(job.spec.target, run.target)
     watch = without_run(watch, run.id)
     if run.state is RunState.SUCCEEDED:
-        return _judge_success(run, watch, job, wanted=wanted, others=others, at=at)
+        return _judge_success(run, watch, job, wanted=wanted, others=others, at=at, owed=owed)
     kind = alert_kind(run)
     if kind is None and status(run).alert != "none":
         if not alerts_once(gates_of(run), run.reason):
@@ -52,8 +61,17 @@ def judge_run(
             watch = msgspec.structs.replace(watch, skipping=(*watch.skipping, scope))
     if kind is None:
         return AlertDecision((), watch)
-    watch = with_alert(watch, scope, kind, due=min(run.nominal_time, at), wanted=wanted)
+    # The open failure knows better than a due time which success ends the alert.
+    due = None if owed and status(run).owed == "always" else min(run.nominal_time, at)
+    watch = with_alert(watch, scope, kind, due=due, wanted=wanted)
     return AlertDecision((kind,) if kind in wanted else (), watch)
+
+
+def is_reported_drop(run: Run, job: Job, others: Iterable[Run], at: datetime) -> bool:
+    """Whether a run was dropped in a way that causes an alert, or that already has."""
+    if status(run).alert != "dropped":
+        return False
+    return not alerts_once(gates_of(run), run.reason) or _is_persistent(run, job, others, at)
 
 
 def without_run(watch: Watch, run_id: str) -> Watch:
@@ -102,11 +120,14 @@ def without_removed_nodes(watch: Watch, nodes: Container[str], wanted: Sequence[
 
 
 def is_outdated(run: Run, others: Iterable[Run]) -> bool:
-    """Whether the run is a backfill, or was created after a run for a later due time had ended."""
-    source = source_of(run)
-    if source in _BACKFILLS:
+    """Whether the run is a backfill, or was created after a run for a later time or date had ended."""
+    if source_of(run) in _BACKFILLS:
         return True
-    return source in _MAY_BE_OLD and any(
+    if run.is_date_given:
+        return any(
+            is_for_earlier_date(run, it.business_date) for it in others if not it.is_date_given
+        )
+    return may_be_for_the_past(run) and any(
         other.nominal_time > run.nominal_time
         and other.finished_at is not None
         and other.nominal_time <= other.finished_at <= run.decided_at
@@ -150,21 +171,26 @@ def _judge_success(
     wanted: Sequence[JobKind],
     others: Iterable[Run],
     at: datetime,
+    owed: Owed | None,
 ) -> AlertDecision:
     scopes = cleared_scopes(job.spec, run.target) & watch.trouble.keys()
     is_current = not is_outdated(run, others)
     ended = {
         scope
         for scope in scopes
-        if _resolves(run, watch.trouble_due.get(scope), at, is_current=is_current)
+        if _resolves(run, watch.trouble_due.get(scope), at, is_current=is_current, owed=owed)
     }
-    was_alerted = any(watch.trouble[scope] in wanted for scope in ended)
+    kinds_ended = [cast("JobKind", watch.trouble[scope]) for scope in sorted(ended)]
+    was_alerted = any(kind in wanted for kind in kinds_ended)
     watch = msgspec.structs.replace(
         watch,
         trouble={scope: it for scope, it in watch.trouble.items() if scope not in ended},
         trouble_due={scope: it for scope, it in watch.trouble_due.items() if scope not in ended},
         skipping=tuple(scope for scope in watch.skipping if scope not in ended),
     )
+    if owed and owed.failures:  # the alert lasts until the last failure closes
+        for kind in kinds_ended:
+            watch = with_alert(watch, "", kind, due=None, wanted=wanted)
     if is_current and run.did_work:
         was_alerted |= watch.is_late and "late" in wanted
         since = watch.since
@@ -172,18 +198,24 @@ def _judge_success(
             finished_at = run.finished_at or run.decided_at
             since = max(since or finished_at, finished_at)
         watch = msgspec.structs.replace(watch, since=since, is_late=False)
-    is_open = any(watch.trouble[scope] in wanted for scope in scopes - ended)
+    is_open = any(
+        watch.trouble.get(scope) in wanted for scope in {*scopes, *([""] if owed else [])}
+    )
     is_open |= watch.is_late and "late" in wanted
     is_recovery = was_alerted and not is_open and "recovery" in wanted
-    kind: JobKind = "recovery" if is_recovery else "success"
+    kind = "recovery" if is_recovery else "success"
     kinds: tuple[JobKind, ...] = (kind,) if kind in wanted else ()
     if run.reason is Reason.WARNING and "warning" in wanted:
         kinds = (*kinds, "warning") if was_alerted else ("warning",)  # a warning closes no incident
     return AlertDecision(kinds, watch, leaves_alert_open=is_open)
 
 
-def _resolves(run: Run, due: datetime | None, at: datetime, *, is_current: bool) -> bool:
+def _resolves(
+    run: Run, due: datetime | None, at: datetime, *, is_current: bool, owed: Owed | None
+) -> bool:
     """Return whether a success resolves an alert about that due time."""
     if due is None or due > at:  # in the future: the clock was set back
-        return is_current
-    return run.nominal_time >= due or source_of(run) not in _MAY_BE_OLD
+        return is_current or bool(owed and owed.is_reduced)
+    if run.is_date_given and not is_current:  # it is due now, but does the work of an earlier date
+        return bool(owed and owed.is_reduced)
+    return run.nominal_time >= due or not may_be_for_the_past(run)

@@ -8,7 +8,7 @@
 """
 
 from collections.abc import Mapping
-from datetime import datetime
+from datetime import date, datetime
 from types import MappingProxyType
 from typing import Annotated, Literal, get_args
 
@@ -256,6 +256,11 @@ class Notice(_Value, frozen=True, kw_only=True):
     """For `missed`: the cause of the run, a value of `Source`."""
     leaves_alert_open: Annotated[bool, feature_level.since(4)] = False
     """For `success`: the run was for an older due time than that of an open alert."""
+    open_failures: Annotated[int, feature_level.since(5)] = 0
+    """For `success`: the failures of other work that keep the alert open."""
+    business_date: Annotated[date | None, feature_level.since(5)] = None
+    work: Annotated[str, feature_level.since(5)] = ""
+    """What sets the run apart from the job's other runs; see `Work.text`."""
     detail: str = ""
     excerpt: str = ""
     """The end of the logs, with secrets masked."""
@@ -311,13 +316,17 @@ class Unmet(_Value, frozen=True, kw_only=True):
     run_id: str
     state: str
     reason: str = ""
+    business_date: Annotated[date | None, since(5)] = None
+    """A success for an earlier date does not meet the deadline."""
+    work: Annotated[str, since(5)] = ""
+    """The `Work.key` of the job's own run. A success of other work does not meet the deadline."""
 
 
 class Watch(_Value, frozen=True, kw_only=True):
     """A job's alert state, which ensures that each alert and recovery is sent once."""
 
     trouble: dict[str, str] = {}
-    """Open alerts: the notification kind by scope (the node of a per-node job, else empty)."""
+    """Open alerts: the notification kind by scope (a node, or empty for the whole job)."""
     long_runs: tuple[str, ...] = ()
     """Active runs that were already reported as `too_long`."""
     deadlines: Annotated[dict[str, bool], feature_level.since(2)] = {}

@@ -10,6 +10,7 @@ from croncord.domain.runs.failure_cause import error_of
 from croncord.domain.runs.gates import GATES, Source
 from croncord.domain.runs.outcome import state_words
 from croncord.text.ansi import readable
+from croncord.text.format import plural
 from croncord.text.timestamps import iso_utc
 
 _HOW = {"failed": "failed", "timed_out": "timed out"}
@@ -76,7 +77,8 @@ def headline(notice: Notice) -> str:
         "report": notice.detail.partition("\n")[0],
         "test": "this is a test notification",
     }
-    return " ".join(sentences[notice.kind].split())
+    work = f": {notice.work}" if notice.work else ""
+    return " ".join(f"{sentences[notice.kind]}{work}".split())
 
 
 def text(notice: Notice, link: str = "") -> str:
@@ -149,6 +151,7 @@ def payload(delivery_id: str, notice: Notice, *, cluster_id: str, url: str) -> d
             "node": notice.node or None,
             "attempt": notice.attempt,
             "nominal_time": _iso(notice.nominal_time),
+            "business_date": str(notice.business_date) if notice.business_date else None,
             "exit_code": notice.exit_code,
             "signal": notice.signal,
             "detail": notice.detail,
@@ -221,6 +224,8 @@ def _is_repeating_skip(notice: Notice) -> bool:
 
 
 def _still(notice: Notice) -> str:
+    if notice.open_failures:
+        return f", but still has {plural(notice.open_failures, 'open failure')}"
     if notice.leaves_alert_open and notice.reason == "nothing_to_do":
         return ", and still has an open alert"
     if notice.leaves_alert_open:

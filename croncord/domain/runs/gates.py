@@ -126,6 +126,12 @@ def source_of(run: Run) -> Source:
     return Source.WEBHOOK if run.by.startswith("address:") else Source.MANUAL
 
 
+def may_be_for_the_past(run: Run) -> bool:
+    """Whether it can be for any past due time. A step can, after a rerun of an earlier step."""
+    sources = (Source.BACKFILL, Source.BACKFILL_STEP, Source.RERUN, Source.DEPENDENCY)
+    return source_of(run) in sources
+
+
 def gates_of(run: Run) -> Gates:
     """Return the run's row. With `wait_for` it queues: several dates can become ready at once."""
     gates = GATES[source_of(run)]

@@ -107,12 +107,17 @@ def newest_in_slots(ordered: Sequence[T], slot_of: Callable[[T], str]) -> list[T
     kept: list[T] = []
     for item in reversed(ordered):
         slot = slot_of(item)
-        above = list(accumulate(slot.split("/")[:-1], "{}/{}".format))
+        above = slots_above(slot)
         if slot not in later and slot not in above_later and later.isdisjoint(above):
             kept.append(item)
         later.add(slot)
         above_later.update(above)
     return kept[::-1]
+
+
+def slots_above(slot: str) -> list[str]:
+    """Return the slots that include this one: `a` and `a/n1` for `a/n1/n2`."""
+    return list(accumulate(slot.split("/")[:-1], "{}/{}".format))
 
 
 def slots_overlap(first: str, second: str) -> bool:

@@ -266,6 +266,8 @@ class Run(Value, frozen=True, kw_only=True):
     nominal_time: datetime
     business_date: Annotated[date | None, since(4)] = None
     """The date that it processes."""
+    is_date_given: Annotated[bool, since(5)] = False
+    """Whether the request for its workflow run named that date."""
     due_at: datetime
     """Earliest start: the scheduled time plus jitter, or the end of the retry delay."""
     trigger: KnownTrigger
@@ -392,6 +394,12 @@ class Run(Value, frozen=True, kw_only=True):
     def never_started(self) -> bool:
         """Whether it was skipped or missed."""
         return self.state in (RunState.SKIPPED, RunState.MISSED)
+
+    @property
+    def returns_file(self) -> bool:
+        """Whether it has left its new file to the next run. A group keeps it to continue."""
+        is_new = self.wait is not None and any(it.takes_new_file for it in self.wait.conditions)
+        return is_new and self.never_started and not self.attempts and not self.group
 
     @property
     def is_open(self) -> bool:

@@ -1,13 +1,14 @@
 """`croncord job backfill`: run a job for past scheduled times."""
 
 import argparse
+import shlex
 from datetime import UTC, datetime
 from typing import Any
 
 from croncord.cli import format as fmt
 from croncord.cli.calling import connected, print_reply
 from croncord.cli.jobs.checks import get_job
-from croncord.cli.output import Column, echo, print_json, print_table
+from croncord.cli.output import Column, echo, note, print_json, print_table, state_colour
 from croncord.cli.parser import SingleValue, Verbs, add_verb, at_least_one
 from croncord.cli.since_until import EXAMPLES, past_time
 from croncord.client.http import Transport
@@ -22,7 +23,7 @@ def add_verbs(verbs: Verbs[Any]) -> None:
         verbs,
         "backfill",
         connected(backfill),
-        "run a job for past scheduled times; without --since and --until, list active backfills",
+        "run a job for past scheduled times; without --since and --until, list backfills and their results",
         example=(
             "croncord job backfill report --since 2026-11-01 --until 2026-11-08 --max-parallel 2\n"
             "croncord job backfill report\n"
@@ -52,6 +53,9 @@ def add_verbs(verbs: Verbs[Any]) -> None:
         help="maximum number of concurrent runs; default: 1",
     )
     verb.add_argument("--dependents", action="store_true", help="also start downstream jobs")
+    verb.add_argument(
+        "--all", action="store_true", help="with --json, also list finished backfills"
+    )
     verb.add_argument("--cancel", metavar="ID", help="cancel the queued runs of this backfill")
     verb.add_argument(
         "--kill", action="store_true", help="with --cancel, also kill the runs in progress"
@@ -87,21 +91,29 @@ async def backfill(client: Transport, args: argparse.Namespace) -> None:
     else:
         reply = await client.call(ops.LIST_BACKFILLS, ops.BackfillQuery(job=args.job))
         if args.json:
-            print_json(reply.json["items"])
+            finished = reply.json.get("finished", []) if args.all else []
+            print_json([*reply.json["items"], *finished])
         else:
-            _print_backfills(reply.value.items)
+            _print_backfills(args.job, [*reply.value.items, *reply.value.finished])
 
 
 def _print_started(started: ops.BackfillView) -> None:
     echo(f"Backfill {started.id}: {fmt.plural(started.waiting + started.running, 'run')}.")
 
 
-def _print_backfills(found: list[ops.BackfillView]) -> None:
+def _print_backfills(job: str, found: list[ops.BackfillView]) -> None:
     columns: list[Column[ops.BackfillView]] = [
         Column("BACKFILL", lambda b: fmt.cell(b.id)),
+        Column("STATE", lambda b: fmt.cell(b.state or "running"), colour=state_colour),
+        Column("SUCCEEDED", lambda b: str(b.succeeded) if b.state else "-", align="right"),
+        Column("FAILED", lambda b: str(b.failed) if b.state else "-", align="right"),
         Column("QUEUED", lambda b: str(b.waiting), align="right"),
         Column("RUNNING", lambda b: str(b.running), align="right"),
-        Column("FROM", lambda b: fmt.cell(b.since)),
-        Column("TO", lambda b: fmt.cell(b.until)),
+        Column("FROM", lambda b: fmt.cell(b.first or b.since)),
+        Column("TO", lambda b: fmt.cell(b.last or b.until)),
     ]
-    print_table(columns, found, "There are no active backfills.")
+    print_table(columns, found, "There are no backfills.")
+    if any(it.failed for it in found):
+        note(
+            f"List the open failures with `croncord failure show --job {fmt.cell(shlex.quote(job))}`."
+        )

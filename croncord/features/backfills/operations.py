@@ -36,7 +36,7 @@ class BackfillCancel(Input, frozen=True, kw_only=True):
 
 
 class BackfillView(View, frozen=True, kw_only=True):
-    """Progress of a backfill: the runs that are still queued or running."""
+    """A backfill's progress and result. The counts include all nodes, items and downstream steps."""
 
     id: str
     job: str
@@ -46,6 +46,19 @@ class BackfillView(View, frozen=True, kw_only=True):
     """Scheduled time of the first unfinished run."""
     until: Time | None
     """Scheduled time of the last unfinished run."""
+    state: str = ""
+    """`running`, `succeeded`, `failed`, or `incomplete` if runs were canceled.
+
+    This field and the following ones are omitted for a backfill from before feature level 5.
+    """
+    succeeded: int = 0
+    failed: int = 0
+    """A failed run counts as succeeded once the same work has succeeded."""
+    canceled: int = 0
+    """Canceled, killed, or skipped on purpose."""
+    first: Time | None = None
+    last: Time | None = None
+    """Its first and last scheduled time."""
 
 
 class BackfillPreview(View, frozen=True, kw_only=True):
@@ -59,9 +72,12 @@ class BackfillPreview(View, frozen=True, kw_only=True):
 
 
 class BackfillList(View, frozen=True, kw_only=True):
-    """The active backfills of a job."""
+    """The backfills of a job."""
 
     items: list[BackfillView]
+    """The active ones."""
+    finished: tuple[BackfillView, ...] = ()
+    """The 20 most recent finished ones, newest first."""
 
 
 START_BACKFILL = Operation(
@@ -81,7 +97,10 @@ PREVIEW_BACKFILL = Operation(
     is_idempotent=True,
 )
 LIST_BACKFILLS = Operation(
-    "GET /api/v1/jobs/{job}/backfill", BackfillQuery, BackfillList, "List a job's active backfills"
+    "GET /api/v1/jobs/{job}/backfill",
+    BackfillQuery,
+    BackfillList,
+    "List a job's active backfills, and the results of recent ones",
 )
 CANCEL_BACKFILL = Operation(
     "DELETE /api/v1/jobs/{job}/backfill/{backfill}",

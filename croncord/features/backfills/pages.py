@@ -117,6 +117,7 @@ class BackfillPages:
             "job": job,
             "job_zone": self._frame.choices(request).zone_for(job.timezone),
             "active": active.items,
+            "finished": active.finished,
             "runs": (await services.runs.list(caller, started)).items,
             "has_downstream": services.jobs.checks.has_downstream(caller, job.name),
             "typed": typed,

@@ -5,6 +5,8 @@ import secrets
 from datetime import datetime
 from itertools import islice
 
+from msgspec.structs import replace
+
 from croncord.domain.feature_level import Rule
 from croncord.domain.fields import utc_milliseconds
 from croncord.domain.jobs.after_end import after_end_delay
@@ -13,6 +15,7 @@ from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
 from croncord.domain.runs.business_date import date_for_command
 from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.record import backfill_key
 from croncord.errors import FieldError, Invalid, NotFound
 from croncord.features.backfills import operations as ops
 from croncord.features.backfills.operations import BackfillView
@@ -21,11 +24,13 @@ from croncord.service.auth.rbac import Caller
 from croncord.service.idempotency import canonical, handling_repetition, key_reused
 from croncord.service.implements import implements
 from croncord.service.lookup import find_job
+from croncord.state.failures.backfill_results import BACKFILLS
 from croncord.state.runs.backfills import TICKS_MAX, Backfill, CancelBackfill, runs_of_backfill
 from croncord.state.state import ClusterState
 from croncord.text.timestamps import iso_utc
 
 PARALLEL_MAX = 100
+_FINISHED_SHOWN = 20
 
 
 class BackfillService:
@@ -103,7 +108,12 @@ class BackfillService:
         keys = (run.inherited.backfill.partition("/") for run in state.open_runs.values())
         names |= {name for job_id, _, name in keys if job_id == job.id}
         views = (self._view(job, name) for name in sorted(names - {""}))
-        return ops.BackfillList(items=[view for view in views if view.since])
+        known = (key.partition("/") for key in reversed(list(BACKFILLS.of(state))))
+        finished = (name for job_id, _, name in known if job_id == job.id and name not in names)
+        return ops.BackfillList(
+            items=[view for view in views if view.since],
+            finished=tuple(self._view(job, name) for name in islice(finished, _FINISHED_SHOWN)),
+        )
 
     @implements(ops.CANCEL_BACKFILL)
     async def cancel(self, caller: Caller, request: ops.BackfillCancel) -> BackfillView:
@@ -166,13 +176,25 @@ class BackfillService:
         runs = runs_of_backfill(state, job.id, backfill_id) if job.id in state.jobs else []
         times = sorted(run.nominal_time for run in runs)
         running = sum(run.state is RunState.RUNNING for run in runs)
-        return BackfillView(
+        view = BackfillView(
             id=backfill_id,
             job=state.jobs[job.id].name if runs else job.name,
             waiting=len(runs) - running,
             running=running,
             since=iso_utc(times[0]) if runs else None,
             until=iso_utc(times[-1]) if runs else None,
+        )
+        result = BACKFILLS.of(state).get(backfill_key(job.id, backfill_id))
+        if result is None:
+            return view
+        return replace(
+            view,
+            state="running" if runs else result.state,
+            succeeded=result.succeeded,
+            failed=result.failed,
+            canceled=result.skipped,
+            first=iso_utc(result.first),
+            last=iso_utc(result.last),
         )
 
 

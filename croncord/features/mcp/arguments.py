@@ -49,6 +49,10 @@ class ListJobs(_Listing, frozen=True, kw_only=True):
     state: States = ()
 
 
+class ListFailures(_Listing, frozen=True, kw_only=True):
+    job: Annotated[str, Meta(max_length=128, description="Only this job")] = ""
+
+
 class GetJob(JobRef, frozen=True, kw_only=True):
     script_offset: Count = 0
 

@@ -12,6 +12,7 @@ from typing import Final
 import msgspec
 
 from croncord.clock import Clock
+from croncord.domain.jobs.failures import describe_failures, worst_failure
 from croncord.domain.notifications.model import WEEKDAYS, ReportPlan
 from croncord.domain.runs.explanation import span
 from croncord.domain.runs.record import Run
@@ -19,7 +20,7 @@ from croncord.domain.runs.status import FAILURE_STATES
 from croncord.errors import CronCordError
 from croncord.protocol.ports import RunFilter, RunHistory
 from croncord.schedule.zones import zone_info
-from croncord.state.failing_jobs import failure_of
+from croncord.state.failures.reading import jobs_with_failures, still_failing
 from croncord.state.leader_task import LeaderTask
 from croncord.state.notifications.deliveries import SendReport
 from croncord.state.port import Replica, ReplicaStatus
@@ -91,13 +92,13 @@ def report_text(week: Week, before: Week, until: datetime, failing: Sequence[str
     return "\n".join(lines)
 
 
-def not_recovered(state: ClusterState, since: datetime) -> list[str]:
-    """Return a line for each job that is still failing, or whose runs are being dropped."""
+def not_recovered(state: ClusterState) -> list[str]:
+    """Return a line for each job that is still failing."""
     lines = []
-    for job_id in state.watches:  # every failure opens an alert
-        job = state.jobs.get(job_id)
-        if job is not None and (failure := failure_of(state, job, state.result_of(job_id), since)):
-            lines.append(f"{job.name}: {failure.text}, {_time(failure.run.nominal_time)}")
+    for job in (state.jobs[job_id] for job_id in jobs_with_failures(state)):
+        if failures := still_failing(state, job):
+            due = worst_failure(failures).run.nominal_time
+            lines.append(f"{job.name}: {describe_failures(failures)}, {_time(due)}")
     return sorted(lines)
 
 
@@ -156,7 +157,7 @@ class WeeklyReport(LeaderTask):
         if due <= rule.reported_at:
             return
         week, before = await self._week(due), await self._week(due - WEEK)
-        text = report_text(week, before, due, not_recovered(self._replica.state, due - WEEK))
+        text = report_text(week, before, due, not_recovered(self._replica.state))
         now = self._clock.now()
         await self._replica.propose(
             SendReport(at=now, by=self._by, term=status.term, due=due, text=text)

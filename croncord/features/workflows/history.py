@@ -5,7 +5,7 @@ from datetime import datetime, timedelta
 from typing import Final
 
 from croncord.clock.pacing import paced
-from croncord.domain.jobs.result import worst_entry
+from croncord.domain.jobs.failures import worst_failure
 from croncord.domain.model import Job
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.outcome import StepOutcome, event_order
@@ -18,6 +18,7 @@ from croncord.protocol.ports import RunFilter
 from croncord.service import Caller, Services
 from croncord.service.auth.visibility import sees_job_id
 from croncord.service.runs.history import list_order, run_page
+from croncord.state.failures.reading import still_failing
 from croncord.text.timestamps import iso_utc
 
 _RECORDS_PER_RUN: Final = 100
@@ -112,12 +113,13 @@ class WorkflowHistory:
         return runs[:1]
 
     def _failure(self, job: Job) -> list[Run]:
-        """Return a job's worst failure that no success on the same node has followed."""
+        """Return a job's worst open failure."""
         state = self._services.replica.state
         if job.id not in state.jobs:
             return []
-        worst = worst_entry(state.result_of(job.id).failures(job, state))
-        run = (self._services.ledger.get(worst.id) or state.run(worst.id)) if worst else None
+        failures = still_failing(state, job)
+        run_id = worst_failure(failures).run.id if failures else ""
+        run = (self._services.ledger.get(run_id) or state.run(run_id)) if run_id else None
         return [run] if run else []
 
 

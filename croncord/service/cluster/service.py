@@ -64,7 +64,7 @@ from croncord.service.cluster.feature_level import level_view
 from croncord.service.cluster.node_filter import ALL_NODES, NodeFilter
 from croncord.service.cluster.node_views import NodeWatch
 from croncord.service.implements import implements
-from croncord.service.jobs.attention import FailingJobs
+from croncord.service.jobs.attention import failing_jobs
 from croncord.service.lookup import open_runs_of
 from croncord.service.runs.overdue import stranded_runs
 from croncord.service.state_client import StateClient
@@ -178,7 +178,6 @@ class ClusterService:
         self._peers = peers
         self._node_reports = node_reports
         self._watch = NodeWatch(state_client, name, node_reports, answers)
-        self.failing_jobs = FailingJobs(state_client)
 
     @implements(GET_CLUSTER)
     async def show(self, caller: Caller, given: ReadInput) -> ClusterView:
@@ -218,7 +217,7 @@ class ClusterService:
                 for job in backlog(state, self._state_client.now())
                 if caller is None or sees_job_id(state, caller, job.job_id)
             ],
-            troubled_jobs=self.failing_jobs.of(caller),
+            troubled_jobs=failing_jobs(state, caller),
             stranded_runs=stranded_runs(self._state_client, caller, self._node_reports()),
             delay=cluster_delay(state, self._state_client.now()),
             nodes=self._watch.views(),

@@ -13,6 +13,7 @@ from croncord.config.security_policy import SecurityPolicy
 from croncord.domain.auth.credentials import Token
 from croncord.domain.calendar_model import Calendar
 from croncord.domain.calendars import preview_days
+from croncord.domain.feature_level import Rule
 from croncord.domain.fields import merge_patch, utc_milliseconds
 from croncord.domain.jobs.eligibility import job_exclusions, may_run
 from croncord.domain.jobs.input_fields import expand_short_forms
@@ -468,6 +469,7 @@ class JobService:
                         run_id=new_id if given else run_id(job.id, run_at or at, key, node),
                         run_at=run_at,
                         business_date=day or date_for_command(state.level, job.spec, run_at or at),
+                        is_date_given=bool(day) and state.has(Rule.OPEN_FAILURES),
                         environment=values.environment,
                         secrets=values.secrets,
                         given=given,

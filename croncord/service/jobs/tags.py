@@ -4,16 +4,17 @@ from collections.abc import Mapping
 from collections.abc import Set as AbstractSet
 
 from croncord.clock.pacing import paced
+from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.status import UNSUCCESSFUL_STATES
 from croncord.operations import jobs as ops
 from croncord.service.auth.rbac import Caller
 from croncord.service.filters import values_of
 from croncord.service.implements import implements
-from croncord.service.jobs.attention import FailingJobs
 from croncord.service.jobs.views import busy_state
 from croncord.service.lookup import job_ids_by_tag, job_ids_with_tags
 from croncord.service.paging import page
 from croncord.service.state_client import StateClient
+from croncord.state.failures.reading import jobs_with_failures, still_failing
 from croncord.state.state import ClusterState
 
 JobIds = AbstractSet[str]
@@ -22,8 +23,7 @@ JobIds = AbstractSet[str]
 class TagService:
     """Counts by intersecting the indexes of the state, because open pages ask on each refresh."""
 
-    def __init__(self, state_client: StateClient, failing: FailingJobs) -> None:
-        self._failing = failing
+    def __init__(self, state_client: StateClient) -> None:
         self._state_client = state_client
 
     @implements(ops.LIST_TAGS)
@@ -32,7 +32,7 @@ class TagService:
         state = await self._state_client.read(stale=bool(query.stale))
         selected = values_of(query.tag)
         among = job_ids_with_tags(state, caller, selected)
-        by_state = await _worst_first(state, self._failing)
+        by_state = await _worst_first(state)
         failing = set[str]().union(*(by_state[it] for it in UNSUCCESSFUL_STATES))
         entries = []
         async for name, ids in paced((await job_ids_by_tag(state, among, query.q)).items()):
@@ -46,19 +46,20 @@ class TagService:
         return ops.TagPage(items=items, next_cursor=next_cursor, total=len(entries))
 
 
-async def _worst_first(state: ClusterState, failing: FailingJobs) -> dict[str, JobIds]:
+async def _worst_first(state: ClusterState) -> dict[str, JobIds]:
     """Return the jobs in each state except `waiting` and `succeeded`. A job can be in several."""
     busy = {it: busy_state(state, it) async for it in paced(list(state.jobs_with_runs()))}
     failed = {str(it): set(state.by_last_state[it]) for it in UNSUCCESSFUL_STATES}
-    # Neither a success on another node nor a skipped run ends a failure.
-    for last_state in ("succeeded", "skipped"):
-        async for job, run in failing.runs(state.by_last_state[last_state]):
-            if run.state in failed:
-                failed[run.state].add(job.id)
+    skipped = set(state.by_last_state["skipped"])
+    async for job_id in paced(list(jobs_with_failures(state))):
+        job = state.jobs.get(job_id)
+        if job is not None and job_id not in failed[RunState.FAILED]:  # no state is worse
+            for failure in still_failing(state, job):
+                failed.get(failure.run.state, skipped).add(job_id)
     return {
         **{it: ids - state.paused_jobs for it, ids in failed.items()},
         "paused": state.paused_jobs,
-        "skipped": state.by_last_state["skipped"],
+        "skipped": skipped,
         "running": {job_id for job_id, it in busy.items() if it == "running"},
         "pending": {job_id for job_id, it in busy.items() if it == "waiting"},
     }

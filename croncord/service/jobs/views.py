@@ -18,6 +18,7 @@ from croncord.operations import Json
 from croncord.operations.job_definition import JobDefinition
 from croncord.operations.jobs import JobAnswer, LastRun, ManagedBy, PlacementView
 from croncord.service.jobs.next_allowed_time import next_manual_run
+from croncord.state.failures.reading import unacknowledged_count
 from croncord.state.state import ClusterState
 from croncord.text.timestamps import iso_or_none, iso_utc
 
@@ -146,4 +147,5 @@ def job_view(
         script_bytes=len(job.spec.script.encode()),
         placement=where,
         managed_by=managed_by,
+        open_failures=unacknowledged_count(state, job),
     )

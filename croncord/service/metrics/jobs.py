@@ -15,6 +15,7 @@ from croncord.metrics import Family, gauge, gauges
 from croncord.protocol.ports import RunFilter, RunHistory
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import visible_job_ids
+from croncord.state.failures.reading import unacknowledged_count
 from croncord.state.state import ClusterState
 
 JOBS_MAX: Final = 1000
@@ -34,6 +35,7 @@ class _Summary(NamedTuple):
     succeeded_at: float | None
     duration: float | None
     failures: int
+    open_failures: int
     is_paused: bool
 
 
@@ -78,6 +80,11 @@ class JobMetrics:
             [(name, it.failures) for name, it in summaries],
         )
         yield gauges(
+            "croncord_job_open_failures",
+            "Number of the job's failures that are neither fixed nor acknowledged",
+            [(name, it.open_failures) for name, it in summaries],
+        )
+        yield gauges(
             "croncord_job_paused",
             "1 if the job is paused",
             [(name, it.is_paused) for name, it in summaries],
@@ -94,6 +101,7 @@ class JobMetrics:
             _timestamp(result.succeeded_at or self._earlier_success(state, job.id)),
             _duration(state.recent.get(job.id, ())),
             max(job.failures, _failed(result.failures(job, state))),
+            unacknowledged_count(state, job),
             job.spec.paused,
         )
 
@@ -130,7 +138,7 @@ class JobMetrics:
 
 
 def _failed(failures: Sequence[RunEntry]) -> int:
-    """Count as `Job.failures` does, which a success on another node resets."""
+    """Count as `Job.failures` does, but each node separately."""
     return sum(it.state is not RunState.MISSED for it in failures)
 
 

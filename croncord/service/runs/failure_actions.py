@@ -1,4 +1,4 @@
-"""Rerunning and acknowledging a selection of current failures."""
+"""Rerunning and acknowledging a selection of open failures."""
 
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -16,7 +16,8 @@ from croncord.service.runs.failures import CurrentFailure, FailureService
 from croncord.service.runs.reruns import RerunService
 from croncord.service.state_client import StateClient
 from croncord.state.cluster.feature_level import NeedsUpgrade
-from croncord.state.runs.acknowledgments import AcknowledgeFailure
+from croncord.state.failures.acknowledgments import AcknowledgeFailure
+from croncord.state.failures.reading import is_still_open
 from croncord.text.timestamps import iso_utc
 
 _Action = Callable[[Caller, CurrentFailure], Awaitable[ops.FailureResult]]
@@ -45,15 +46,28 @@ class FailureActions:
     @implements(ops.RERUN_FAILURES)
     async def rerun(self, caller: Caller, change: ops.FailureRerun) -> ops.FailureReport:
         body = change.body
-        return await self._for_each(caller, body, self._rerun, acknowledged=body.acknowledged)
+        action = partial(self._rerun_once, continued={})
+        return await self._for_each(
+            caller, body, action, acknowledged=body.acknowledged, one_per_group=True
+        )
 
     async def _for_each(
-        self, caller: Caller, wanted: ops.FailureSelection, action: _Action, *, acknowledged: bool
+        self,
+        caller: Caller,
+        wanted: ops.FailureSelection,
+        action: _Action,
+        *,
+        acknowledged: bool,
+        one_per_group: bool = False,
     ) -> ops.FailureReport:
         selected = await self._select(caller, wanted, acknowledged=acknowledged)
         results: list[ops.FailureResult] = []
-        changes = 0
+        changes: set[str] = set()
         async for failure in paced(selected):
+            # One command reruns all members of a run group.
+            change = (one_per_group and failure.entry.group) or failure.run.id
+            if len(changes) == ops.CHANGES_MAX and change not in changes:
+                break
             try:
                 find_job(self._state_client.state, caller, failure.job.id, "run")
                 # A repeated request selects other failures, so its commands must not reuse IDs.
@@ -65,9 +79,8 @@ class FailureActions:
                     if not changes:
                         raise
                     break
-            changes += not results[-1].error
-            if changes == ops.CHANGES_MAX:
-                break
+            if not results[-1].error:
+                changes.add(change)
         return ops.FailureReport(results=results, remaining=len(selected) - len(results))
 
     async def _select(
@@ -75,8 +88,8 @@ class FailureActions:
     ) -> list[CurrentFailure]:
         """Return the failures oldest first, which puts a step before those that depend on it."""
         caller.require_some_job("run")
-        if not (wanted.group or wanted.job):
-            raise Invalid([FieldError("group", "is required unless you specify a job")])
+        if not (wanted.group or wanted.job or wanted.run):
+            raise Invalid([FieldError("group", "is required unless you specify a job or a run")])
         found = await self._failures.current(caller, wanted.tags)
         job_id = wanted.job and find_job(self._state_client.state, caller, wanted.job, "run").id
         return [
@@ -84,6 +97,7 @@ class FailureActions:
             for it in reversed(found)
             if it.matches(wanted.group, acknowledged=acknowledged)
             and job_id in ("", it.job.id)
+            and wanted.run in ("", it.run.id)
             and (wanted.until is None or it.at <= wanted.until)
         ]
 
@@ -97,13 +111,27 @@ class FailureActions:
         )
         return _result(failure)
 
+    async def _rerun_once(
+        self, caller: Caller, failure: CurrentFailure, *, continued: dict[str, ops.FailureResult]
+    ) -> ops.FailureResult:
+        """Rerun a failure, unless this request has already continued its run group."""
+        group = failure.entry.group
+        if (first := continued.get(group)) is not None:
+            return _result(failure, rerun=first.rerun, awaits_approval=first.awaits_approval)
+        result = await self._rerun(caller, failure)
+        if group and not result.error:
+            continued[group] = result
+        return result
+
     async def _rerun(self, caller: Caller, failure: CurrentFailure) -> ops.FailureResult:
         """Resume from the run, which the cluster does only once for each run."""
         state, began = self._state_client.state, iso_utc(self._state_client.now())
         if active := failure.active_rerun(state):
             return _result(failure, rerun=active, error="a rerun is already queued or running.")
-        if failure.run.id not in state.result_of(failure.job.id).entries:
+        if not is_still_open(state, failure.job, failure.run.id):
             return _result(failure, error="the job has run again in the meantime.")
+        if obstacle := self._failures.cannot_rerun(failure.entry):
+            return _result(failure, error=obstacle)
         run = await self._reruns.resume(caller, failure.run.id)
         # An earlier rerun that was canceled, rejected or skipped must not block a new one.
         while run.state in (RunState.KILLED, RunState.SKIPPED) and run.decided_at < began:
@@ -118,4 +146,6 @@ class FailureActions:
 
 def _result(failure: CurrentFailure, **fields: Any) -> ops.FailureResult:
     run = failure.run
-    return ops.FailureResult(run=run.id, job=failure.job.name, node=run.target, **fields)
+    return ops.FailureResult(
+        run=run.id, job=failure.job.name, node=run.target, work=failure.entry.work.text, **fields
+    )

@@ -1,4 +1,4 @@
-"""Current failures, and their groups by cause."""
+"""Open failures, and their groups by cause."""
 
 from collections.abc import Collection, Sequence
 from datetime import datetime
@@ -7,11 +7,11 @@ from typing import Final, NamedTuple
 
 from croncord.clock import to_milliseconds
 from croncord.clock.pacing import paced
-from croncord.domain.jobs.result import Acknowledgment, RunEntry
+from croncord.domain.jobs.failures import OpenFailure, describe_failures
+from croncord.domain.jobs.result import RunEntry
 from croncord.domain.model import Job
 from croncord.domain.runs.failure_cause import Cause, cause_of, unknown_cause
 from croncord.domain.runs.lifecycle import Reason, RunState
-from croncord.domain.runs.outcome import describe_runs
 from croncord.errors import NotFound
 from croncord.operations import failures as ops
 from croncord.protocol.ports import RunHistory
@@ -20,12 +20,13 @@ from croncord.service.auth.redaction import redact_run
 from croncord.service.auth.visibility import sees_all
 from croncord.service.filters import values_of
 from croncord.service.implements import implements
-from croncord.service.jobs.attention import FailingJobs
-from croncord.service.lookup import job_ids_with_tags
+from croncord.service.lookup import find_job, job_ids_with_tags
 from croncord.service.paging import page
 from croncord.service.runs.workflows import run_record
 from croncord.service.state_client import StateClient
+from croncord.state.failures.reading import failures_of, jobs_with_failures
 from croncord.state.state import ClusterState
+from croncord.text.format import plural
 from croncord.text.timestamps import iso_utc
 
 _CAUSES_CACHED: Final = 20_000
@@ -33,20 +34,28 @@ _CAUSES_CACHED: Final = 20_000
 
 class CurrentFailure(NamedTuple):
     job: Job
-    run: RunEntry
+    entry: OpenFailure
     cause: Cause
-    acknowledgment: Acknowledgment | None
-    at: datetime
+
+    @property
+    def run(self) -> RunEntry:
+        return self.entry.run
+
+    @property
+    def at(self) -> datetime:
+        return to_milliseconds(self.entry.failed_at)
 
     def matches(self, group: str, *, acknowledged: bool) -> bool:
-        return group in ("", self.cause.id) and (self.acknowledgment is not None) == acknowledged
+        is_acknowledged = self.entry.acknowledgment is not None
+        return group in ("", self.cause.id) and is_acknowledged == acknowledged
 
     def active_rerun(self, state: ClusterState) -> str | None:
         """Return the ID of the queued or running run that repeats this one."""
         failed = self.run
         for run in state.runs_of_job(self.job.id):
             is_same_step = (run.flow_id, run.inherited.lane) == (failed.flow, failed.lane)
-            if run.rerun_of == failed.id or (is_same_step and run.target == failed.target):
+            is_same_share = run.target == failed.target and self.entry.work.item in ("", run.item)
+            if run.rerun_of == failed.id or (is_same_step and is_same_share):
                 return run.id
         return None
 
@@ -54,15 +63,14 @@ class CurrentFailure(NamedTuple):
 class FailureService:
     """Lists failures. Their causes are cached, so that a refresh reads only new run records."""
 
-    def __init__(self, state_client: StateClient, ledger: RunHistory, failing: FailingJobs) -> None:
+    def __init__(self, state_client: StateClient, ledger: RunHistory) -> None:
         self._state_client = state_client
         self._ledger = ledger
-        self._failing = failing
         self._cached_cause = lru_cache(_CAUSES_CACHED)(self._read_cause)
 
     @implements(ops.LIST_FAILURES)
     async def list(self, caller: Caller, query: ops.FailuresQuery) -> ops.FailurePage:
-        found = await self.current(caller, query.tag, stale=bool(query.stale))
+        found = await self.current(caller, query.tag, job=query.job, stale=bool(query.stale))
         entries = [
             (iso_utc(it.at), it.run.id, it)
             async for it in paced(found)
@@ -74,26 +82,22 @@ class FailureService:
 
     @implements(ops.LIST_FAILURE_GROUPS)
     async def groups(self, caller: Caller, query: ops.FailuresQuery) -> ops.FailureGroupPage:
-        found = await self.current(caller, query.tag, stale=bool(query.stale))
+        found = await self.current(caller, query.tag, job=query.job, stale=bool(query.stale))
         return await self.grouped(caller, found, query)
 
     async def current(
-        self, caller: Caller, tags: Sequence[str], *, stale: bool = False
+        self, caller: Caller, tags: Sequence[str], *, job: str = "", stale: bool = False
     ) -> Sequence[CurrentFailure]:
         """Return the failures of the visible jobs with these tags, newest first."""
         caller.require("viewer")
         state = await self._state_client.read(stale=stale)
         job_ids = job_ids_with_tags(state, caller, values_of(tags))
-        found = [
-            CurrentFailure(
-                job,
-                run,
-                self._cause(caller, job, run),
-                state.acknowledgments.get(job.id, {}).get(run.id),
-                to_milliseconds(max(run.decided_at, run.finished_at or run.decided_at)),
-            )
-            async for job, run in self._failing.runs(job_ids)
-        ]
+        wanted = [find_job(state, caller, job).id] if job else list(jobs_with_failures(state))
+        found = []
+        async for job_id in paced(wanted):
+            if (job_ids is None or job_id in job_ids) and (failing := state.jobs.get(job_id)):
+                entries = failures_of(state, failing)
+                found += [self._with_cause(caller, failing, it) async for it in paced(entries)]
         return sorted(found, key=lambda it: (it.at, it.run.id), reverse=True)
 
     async def grouped(
@@ -115,7 +119,7 @@ class FailureService:
         tag_sets = {it.job.spec.tags for it in members}
         return ops.FailureGroup(
             id=members[0].cause.id,
-            summary=describe_runs([it.run for it in members]) if jobs == 1 else state,
+            summary=describe_failures([it.entry for it in members]) if jobs == 1 else state,
             jobs=jobs,
             runs=len(members),
             may_change=any(caller.may_job("run", tags) for tags in tag_sets),
@@ -123,7 +127,8 @@ class FailureService:
         )
 
     def _view(self, failure: CurrentFailure) -> ops.FailureView:
-        job, run, cause, acknowledgment, at = failure
+        job, entry, cause = failure
+        run, acknowledgment = entry.run, entry.acknowledgment
         return ops.FailureView(
             run=run.id,
             job=job.name,
@@ -132,22 +137,42 @@ class FailureService:
             state=run.state,
             group=cause.id,
             message=cause.message,
-            failed_at=iso_utc(at),
+            failed_at=iso_utc(failure.at),
             rerun=failure.active_rerun(self._state_client.state),
             acknowledged_by=acknowledgment.by if acknowledgment else None,
             acknowledged_at=iso_utc(acknowledgment.at) if acknowledgment else None,
+            work=entry.work.text,
+            business_date=str(entry.business_date) if entry.business_date else None,
+            count=entry.count,
+            first_failed_at=iso_utc(entry.since),
+            cannot_rerun=self.cannot_rerun(entry),
         )
 
-    def _cause(self, caller: Caller, job: Job, entry: RunEntry) -> Cause:
-        state = self._state_client.state
+    def cannot_rerun(self, failure: OpenFailure) -> str:
+        """Return why a failure cannot be rerun; empty if it can."""
+        if failure.is_overflow:
+            return (
+                f"This entry counts {plural(failure.count, 'failure')} beyond the limit of the "
+                "list. Find them in the job's run history, then acknowledge it."
+            )
+        if self._state_client.state.run(failure.run.id) or self._ledger.get(failure.run.id):
+            return ""
+        return (
+            "The run record was deleted with its inputs. Start the job again, or acknowledge this."
+        )
+
+    def _with_cause(self, caller: Caller, job: Job, failure: OpenFailure) -> CurrentFailure:
+        state, entry = self._state_client.state, failure.run
+        if failure.is_overflow:  # its runs can have any cause
+            return CurrentFailure(job, failure, unknown_cause(failure.key, entry.state))
         try:
             cause, may_name_upstream = self._cached_cause(entry.id, entry.state)
             if may_name_upstream and not sees_all(caller):
                 run = run_record(state, self._ledger, entry.id)
                 cause = cause_of(redact_run(state, self._ledger, caller, run))
         except NotFound:
-            return unknown_cause(job.id, entry.state)
-        return cause
+            return CurrentFailure(job, failure, unknown_cause(job.id, entry.state))
+        return CurrentFailure(job, failure, cause)
 
     def _read_cause(self, run_id: str, _state: RunState) -> tuple[Cause, bool]:
         # The state is part of the cache key, because a late result corrects a lost run.

@@ -43,7 +43,6 @@ from croncord.state.groups.repeating import GroupRepetition
 from croncord.state.groups.results import with_group_results
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.state import ClusterState
-from croncord.state.waiting.file_conditions import returns_file
 from croncord.state.workflows.inheritance import private_names
 from croncord.state.workflows.joins import joins_after, unneeded_ends, with_end
 from croncord.state.workflows.reruns import ContinueFlow
@@ -160,6 +159,7 @@ class RerunService:
                     given=given,
                     node=target,
                     business_date=run.business_date,
+                    is_date_given=run.is_date_given,
                 )
             )
             return self._runs.started(caller, value)
@@ -247,6 +247,7 @@ class RerunService:
                 flow=run.flow_id,
                 nominal_time=run.nominal_time,
                 business_date=run.business_date,
+                is_date_given=run.is_date_given,
                 environment=values.environment,
                 secrets=values.secrets,
                 given=given,
@@ -287,7 +288,7 @@ def _new_files(
     return {
         it.id: file
         for it in repeated
-        if it.wait and not returns_file(it) and (file := it.wait.new_file)
+        if it.wait and not it.returns_file and (file := it.wait.new_file)
     }
 
 

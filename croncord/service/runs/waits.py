@@ -1,6 +1,7 @@
 """Views of a run's `wait_for` conditions, with the reason why each is not met."""
 
 from collections.abc import Sequence
+from datetime import date
 from typing import NamedTuple
 
 from croncord.domain.runs.explanation import wait_text, when
@@ -11,8 +12,9 @@ from croncord.domain.runs.wait import Condition
 from croncord.operations.runs import ConditionView, WaitView
 from croncord.protocol.vitals import NodeReport
 from croncord.service.runs.file_status import file_status
+from croncord.state.failures.reading import failure_of_date
 from croncord.state.state import ClusterState
-from croncord.state.waiting.date_results import DateResult, date_result
+from croncord.state.waiting.date_results import date_result
 from croncord.state.waiting.job_conditions import active_run, next_time, upstream_of
 
 
@@ -60,10 +62,14 @@ def obstacle(
     if due := next_time(job, day):
         paused = ", but it is paused" if job.spec.paused else ""
         return Obstacle(f"its next run is scheduled for {when(due)}{paused}")
-    return _of_result(date_result(state, job.id, day.date))
+    return _of_result(state, job.id, day.date)
 
 
-def _of_result(result: DateResult) -> Obstacle:
+def _of_result(state: ClusterState, job_id: str, day: date) -> Obstacle:
+    result = date_result(state, job_id, day)
+    if result.successful_run and (failure := failure_of_date(state, job_id, day, result.flow)):
+        text = "it has an open failure for that date; rerun or acknowledge that failure"
+        return Obstacle(text, failure.run.id)
     if not result.has_history:
         return Obstacle("the leader is reading the run history")
     node, ended = min(result.problems.items(), default=("", result.ignored))

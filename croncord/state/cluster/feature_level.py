@@ -10,6 +10,7 @@ from croncord.domain.model import SavedView, join_names
 from croncord.domain.node_model import Node
 from croncord.errors import Conflict
 from croncord.state.command import AuditText, Command, LeaderCommand
+from croncord.state.failures.recording import start_from_results
 from croncord.state.saved_views import LEVEL_HOLD_OWNER, PutView
 from croncord.state.state import ClusterState, Outcome, refuse
 
@@ -109,6 +110,8 @@ class RaiseLevel(LeaderCommand[int], frozen=True, kw_only=True, tag="RaiseLevel"
                     f"feature level {self.level} is not supported by {join_names(node.name for node in below)}",
                     before=f"{join_names(node.name for node in below)} do not know that level",
                 )
+            if Rule.OPEN_FAILURES.applies_at(self.level) and not state.has(Rule.OPEN_FAILURES):
+                start_from_results(state, self.at)
             state.level = self.level
         return Outcome(state.level)
 

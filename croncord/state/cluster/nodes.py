@@ -20,6 +20,7 @@ from croncord.state.audit import labels_text
 from croncord.state.cluster.reservations import unassign_refused
 from croncord.state.cluster.workers import removal_record
 from croncord.state.command import AuditText, Command, Event, LeaderCommand, node_events
+from croncord.state.failures.recording import close_for_former_nodes
 from croncord.state.runs.endings import end_run
 from croncord.state.runs.starting import new_run, skipped
 from croncord.state.state import ClusterState, Outcome, refuse
@@ -81,6 +82,8 @@ class PutNode(Command[Node], frozen=True, kw_only=True, tag="PutNode"):
                 state.workers.pop(node.name, None)
         state.nodes[node.name] = node
         unassign_refused(state, state.runs_of_node(node.name))
+        if old is not None and old.labels != node.labels:
+            close_for_former_nodes(state, state.failures.of_node(node.name))
         rows: list[Run] = []
         if old is None or old.joining:
             rows = _run_on_join(state, node, self)
@@ -248,6 +251,7 @@ class RemoveNode(Command[Node], frozen=True, kw_only=True, tag="RemoveNode"):
                 before="the node has runs in hand; drain it and wait for them, or force it",
             )
         del state.nodes[self.name]
+        close_for_former_nodes(state, state.failures.of_node(node.name))
         ban_disk(state, node, self, has_deregistered=self.deregisters)
         state.workers.pop(node.name, None)
         if self.revokes_token:

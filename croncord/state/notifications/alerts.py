@@ -14,6 +14,7 @@ import msgspec
 from croncord.domain.feature_level import Rule, reworded
 from croncord.domain.model import Instant, Job
 from croncord.domain.notifications.alert_rules import (
+    Owed,
     judge_run,
     with_alert,
     without_removed_nodes,
@@ -32,6 +33,7 @@ from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run, run_id
 from croncord.state.command import Part
+from croncord.state.failures.reading import work_of_run
 from croncord.state.notifications.deadlines import unmet_after
 from croncord.state.state import ClusterState
 
@@ -46,9 +48,17 @@ _EMPTY_WATCH = Watch()
 
 
 def notify_run_finished(
-    state: ClusterState, row: Run, at: datetime, *, is_tolerated: bool = False
+    state: ClusterState,
+    row: Run,
+    at: datetime,
+    *,
+    is_tolerated: bool = False,
+    repairs: bool = False,
 ) -> None:
-    """Update the job's alert state and queue the notifications for a finished run."""
+    """Update the job's alert state and queue the notifications for a finished run.
+
+    `repairs`: it has closed an open failure.
+    """
     job = state.jobs.get(row.job_id)
     if job is None:
         return
@@ -56,20 +66,28 @@ def notify_run_finished(
     wanted = kinds_of(job, state.notify_rule)
     if is_tolerated and "failure" in wanted:  # the group's failed members sent nothing
         wanted = (*wanted, "warning")
+    owed = _owed(state, row, is_tolerated=is_tolerated, repairs=repairs)
     if state.has(Rule.MISSED_RUN_ALERTS):
         for job_id, unmet in unmet_after(state, job, row):
             watch = state.watches.get(job_id, _EMPTY_WATCH)
             store_watch(state, job_id, watch, msgspec.structs.replace(watch, unmet=unmet))
         before = state.watches.get(job.id, _EMPTY_WATCH)
-        others = chain(state.recent.get(job.id, ()), _blocking_runs(state, job, row))
+        others = chain(state.recent.get(job.id, ()), blocking_runs(state, job, row))
         # A group's result covers all of its nodes.
         current = without_removed_nodes(before, () if row.group else state.nodes, wanted)
-        judged = judge_run(row, current, job, wanted=wanted, others=others, at=at)
+        judged = judge_run(row, current, job, wanted=wanted, others=others, at=at, owed=owed)
     else:
         judged = judge(row, before, job, state.notify_rule)
     store_watch(state, job.id, before, judged.watch)
     for kind in judged.kinds:
         notice = _run_notice(_without_foreign_names(state, job, row), job, at, kind=kind)
+        if owed is not None:
+            notice = msgspec.structs.replace(
+                notice,
+                business_date=row.business_date,
+                work=work_of_run(state, job, row).text[:_DETAIL_CHARACTERS],
+                open_failures=owed.failures if judged.leaves_alert_open else 0,
+            )
         if kind in ("recovery", "success") and state.has(Rule.REMAINING_ALERTS):
             still = sum(trouble in wanted for trouble in judged.watch.trouble.values())
             notice = msgspec.structs.replace(
@@ -85,6 +103,15 @@ def notify_run_finished(
             _notify_dropped(state, job, notice, at, may_merge=bool(before.trouble))
         else:
             notify_job(state, job, notice, at)
+
+
+def _owed(state: ClusterState, row: Run, *, is_tolerated: bool, repairs: bool) -> Owed | None:
+    if not state.has(Rule.OPEN_FAILURES):
+        return None
+    count = state.failures.counts[row.job_id]
+    if is_tolerated:  # or a rollout that always has a failure would never recover
+        count -= sum(it.group == row.group for it in state.failures.of_job(row.job_id))
+    return Owed(count, repairs)
 
 
 def _without_foreign_names(state: ClusterState, job: Job, row: Run) -> Run:
@@ -103,7 +130,7 @@ def end_run_alerts(state: ClusterState, row: Run) -> None:
         store_watch(state, row.job_id, watch, without_run(watch, row.id))
 
 
-def _blocking_runs(state: ClusterState, job: Job, row: Run) -> list[Run]:
+def blocking_runs(state: ClusterState, job: Job, row: Run) -> list[Run]:
     """Return the active runs because of which a run may have been skipped."""
     if row.state is not RunState.SKIPPED or gates_of(row).skip_alert != "persistent":
         return []

@@ -6,9 +6,12 @@ The leader turns due times into deadlines, because that needs time zones: see `c
 """
 
 from collections.abc import Callable, Iterator
-from datetime import datetime
 from typing import Final
 
+from msgspec.structs import replace
+
+from croncord.domain.feature_level import Rule
+from croncord.domain.jobs.failures import covered_keys, is_for_earlier_date
 from croncord.domain.model import Job
 from croncord.domain.notifications.alert_rules import is_outdated
 from croncord.domain.notifications.model import Unmet, Watch
@@ -17,6 +20,7 @@ from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import status
+from croncord.state.failures.reading import work_of_run
 from croncord.state.state import ClusterState
 
 UNMET_MAX: Final = 20
@@ -34,7 +38,8 @@ def unmet_after(state: ClusterState, job: Job, run: Run) -> Iterator[tuple[str, 
             yield each.id, tuple(it for it in unmet if (it.job_id, it.due) != (job.id, due))
     rule = status(run).deadline
     if rule == "met":
-        yield job.id, tuple(it for it in watch.unmet if it.due > due or it.scope not in ("", scope))
+        met = [it for it in watch.unmet if it.scope in ("", scope) and _meets(state, job, run, it)]
+        yield job.id, tuple(it for it in watch.unmet if it not in met)
         return
     if rule == "waived":
         yield job.id, tuple(it for it in watch.unmet if it.due != due)
@@ -46,16 +51,36 @@ def unmet_after(state: ClusterState, job: Job, run: Run) -> Iterator[tuple[str, 
     if not watch.deadlines.get(run.id):  # else it was reported below feature level 4
         late.append((job, scope))
     for each, on in late:
-        if each.spec.must_end_by and not each.spec.paused and not has_success(state, each, due, on):
-            entry = Unmet(
-                due=due,
-                scope=on,
-                job_id=job.id,
-                run_id=run.id,
-                state=str(run.state),
-                reason=str(run.reason or ""),
-            )
+        if each.spec.must_end_by and not each.spec.paused and not has_success(state, each, run, on):
+            entry = _unmet(state, each, run, on)
             yield each.id, _with_entry(state.watches.get(each.id, _EMPTY_WATCH).unmet, entry)
+
+
+def _unmet(state: ClusterState, job: Job, cause: Run, scope: str) -> Unmet:
+    """Return a job's entry for its own run, or an upstream run, that has not succeeded."""
+    entry = Unmet(
+        due=cause.nominal_time,
+        scope=scope,
+        job_id=cause.job_id,
+        run_id=cause.id,
+        state=str(cause.state),
+        reason=str(cause.reason or ""),
+    )
+    if not state.has(Rule.OPEN_FAILURES) or job.spec.recovery == "any_success":
+        return entry
+    work = work_of_run(state, job, cause).key if cause.job_id == job.id else ""
+    return replace(entry, business_date=cause.business_date, work=work)
+
+
+def _meets(state: ClusterState, job: Job, success: Run, unmet: Unmet) -> bool:
+    """Whether a success has done the work, by the rules that close an open failure."""
+    if success.nominal_time <= unmet.due:
+        return success.nominal_time == unmet.due
+    if is_for_earlier_date(success, unmet.business_date):
+        return False
+    return not unmet.work or unmet.work in covered_keys(
+        success, work_of_run(state, job, success), job.spec
+    )
 
 
 def has_deadline(state: ClusterState, run: Run) -> bool:
@@ -63,22 +88,18 @@ def has_deadline(state: ClusterState, run: Run) -> bool:
     return gates_of(run).deadline and not is_outdated(run, state.recent.get(run.job_id, ()))
 
 
-def has_success(state: ClusterState, job: Job, due: datetime, scope: str = "") -> bool:
-    """Whether one of the job's recent runs succeeded for that due time or a later one.
-
-    One member's success says nothing about its group.
-    """
-    runs = state.recent.get(job.id, ())
-    result = state.result_of(job.id).worst if any(run.group for run in runs) else None
-    if result and result.state is RunState.SUCCEEDED and result.nominal_time >= due:
-        return True
-    return any(
-        not run.group
-        and run.state is RunState.SUCCEEDED
-        and run.nominal_time >= due
-        and scope in ("", run.target)
-        for run in runs
-    )
+def has_success(state: ClusterState, job: Job, cause: Run, scope: str = "") -> bool:
+    """Whether one of the job's recent runs has done the work that is due with that run."""
+    runs, unmet = state.recent.get(job.id, ()), _unmet(state, job, cause, scope)
+    successes = [it for it in runs if it.state is RunState.SUCCEEDED and not it.group]
+    successes = [it for it in successes if scope in ("", it.target)]
+    # One member's success says nothing about its group.
+    members = [it for it in runs if it.group]
+    result = state.result_of(job.id).worst if members else None
+    if result and result.state is RunState.SUCCEEDED:
+        member = next((it for it in members if it.flow_id == result.flow), members[-1])
+        successes.append(replace(member, nominal_time=result.nominal_time, target="", item=""))
+    return any(_meets(state, job, it, unmet) for it in successes)
 
 
 def required_after(

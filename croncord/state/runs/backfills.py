@@ -7,13 +7,14 @@ from typing import Annotated
 
 import msgspec
 
-from croncord.domain.feature_level import reworded, since
+from croncord.domain.feature_level import Rule, reworded, since
 from croncord.domain.model import Instant
 from croncord.domain.runs.gates import GATES, Source
 from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import Run, backfill_key, run_id
 from croncord.state.audit import job_audit
 from croncord.state.command import AuditText, Command
+from croncord.state.failures.backfill_results import BackfillResult, add_backfill
 from croncord.state.groups.members import NO_LIST
 from croncord.state.runs.approval_rules import as_requested
 from croncord.state.runs.endings import store_runs
@@ -66,6 +67,9 @@ class Backfill(Command[int], frozen=True, kw_only=True, tag="Backfill"):
             )
         given = dict(zip(self.ticks, self.environments, strict=False))
         dates = dict(zip(self.ticks, self.business_dates, strict=False))
+        if ticks and state.has(Rule.OPEN_FAILURES):
+            result = BackfillResult(first=min(ticks), last=max(ticks))
+            add_backfill(state, backfill_key(job.id, self.backfill_id), result)
         rows: list[Run] = []
         made = 0
         for tick in ticks:

@@ -14,8 +14,9 @@ from croncord.domain.model import Job
 from croncord.domain.runs.gates import gates_of
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
-from croncord.domain.runs.status import status
 from croncord.state.command import Command
+from croncord.state.failures.auto_pause import count_result
+from croncord.state.failures.recording import record_group, record_run
 from croncord.state.groups.results import Ending, close_member
 from croncord.state.notifications.alerts import end_run_alerts, notify_run_finished
 from croncord.state.notifications.delay_alert import record_delay
@@ -46,7 +47,7 @@ def end_run(state: ClusterState, row: Run, command: Command) -> list[Run]:
     while todo or waiting:
         if todo:
             row = todo.popleft()
-            result, notified, is_correction, is_tolerated = _close(state, row, command)
+            (result, notified, is_correction, is_tolerated), repairs = _close(state, row, command)
             rows.append(row)
             if result is None:
                 if notified is not None:
@@ -58,7 +59,9 @@ def end_run(state: ClusterState, row: Run, command: Command) -> list[Run]:
             results += 1
             todo += _count_failures(state, row, command, is_correction=is_correction)
             if notified is not None:
-                notify_run_finished(state, notified, command.at, is_tolerated=is_tolerated)
+                notify_run_finished(
+                    state, notified, command.at, is_tolerated=is_tolerated, repairs=repairs
+                )
             record_delay(state, row, command.at)
             for job_id in note_end(state, row):
                 waiting[row.flow_id, job_id] = row
@@ -75,7 +78,8 @@ def end_run(state: ClusterState, row: Run, command: Command) -> list[Run]:
     return rows
 
 
-def _close(state: ClusterState, row: Run, command: Command) -> Ending:
+def _close(state: ClusterState, row: Run, command: Command) -> tuple[Ending, bool]:
+    """Store the record and its failures. The second value: whether it has closed an open failure."""
     # A late result for a lost run only corrects its record. Its consequences already happened.
     had_ended = row.reconnected is not None and row.reconnected.had_ended
     was_lost = row.id in state.lost
@@ -86,9 +90,12 @@ def _close(state: ClusterState, row: Run, command: Command) -> Ending:
     else:
         state.close_run(row)
         ending = Ending(row, row, is_correction)
+    repairs = record_run(state, row, command.at, was_lost=was_lost)
+    if row.group and ending.result is not None:
+        repairs |= record_group(state, ending.result, command.at)
     if not was_lost:
         start_delay(state, row, command.at)
-    return ending
+    return ending, repairs
 
 
 def store_runs(state: ClusterState, runs: Iterable[Run], command: Command) -> list[Run]:
@@ -183,11 +190,7 @@ def _count_failures(
     job = state.jobs.get(row.job_id)
     if job is None:
         return []
-    failures = job.failures
-    if row.state is RunState.SUCCEEDED:
-        failures = 0
-    elif status(row).broke != "no" and not is_correction:
-        failures += 1
+    failures = count_result(state, job, row, is_correction=is_correction)
     if failures == job.failures:
         return []
     job = msgspec.structs.replace(job, failures=failures)

@@ -57,6 +57,7 @@ class TriggerRun(Command[Run | str], frozen=True, kw_only=True, tag="TriggerRun"
     request_digest: Annotated[str, since(4)] = ""
     """Identifies the request: a known idempotency key with another digest is refused."""
     business_date: Annotated[date | None, since(4)] = None
+    is_date_given: Annotated[bool, since(5)] = False
     is_released: Annotated[bool, since(4)] = False
     """Do not wait for the job's `wait_for` conditions."""
 
@@ -87,6 +88,7 @@ class TriggerRun(Command[Run | str], frozen=True, kw_only=True, tag="TriggerRun"
             given=self.given,
             target=self.node,
             business_date=self.business_date,
+            is_date_given=self.is_date_given,
             fire_dependents=self.fire_dependents,
             respects_pauses=webhook is not None and webhook.respect_pauses,
         )

@@ -15,6 +15,7 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.runs.lifecycle import Reason, RunEvent, RunState, move
 from croncord.domain.runs.record import LogInfo, Reconnected, Run
 from croncord.state.command import Command
+from croncord.state.failures.recording import withdraw_loss
 from croncord.state.groups.group import retract_loss
 from croncord.state.runs.after_end import update_next_due
 from croncord.state.runs.claims import Claim
@@ -59,6 +60,7 @@ class ReconnectRuns(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="Re
             if run is None or state_after is None:
                 continue
             retract_loss(state, run.id)
+            withdraw_loss(state, run.id)
             state.reopen_run(
                 msgspec.structs.replace(
                     as_reconnected(state, run, self.at),

@@ -11,18 +11,19 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.result import (
     Acknowledgment,
     JobResult,
-    result_of_runs,
     was_never_due,
-    with_run,
     without_nodes,
     without_run,
 )
+from croncord.domain.jobs.result_builder import ResultBuilder, result_of_runs
 from croncord.domain.model import Job
 from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
+from croncord.state.tables.failure_table import FailureTable
 from croncord.state.tables.notify_tables import NotifyTables
 from croncord.state.tables.packed_table import PackedTable
+from croncord.state.tables.result_table import ResultTable
 from croncord.state.tables.table import Table
 
 RECENT_KEPT = 5
@@ -43,12 +44,15 @@ class RecentRuns(NotifyTables):
 
         Reading an entry decodes it, which is too slow to do for all jobs in one request.
         """
-        self.results = PackedTable(JobResult)
+        self.results = ResultTable()
         """By job id, for jobs that finished a run at feature level 4 or later."""
         self.acknowledgments = Table(dict[str, Acknowledgment])
-        """By job id and run id, for as long as the run is in the job's result."""
-        self.by_last_state: dict[str, set[str]] = {str(it): set() for it in RunState}
-        """The ids of the jobs with each `last_state`."""
+        """By job id and run id, while the run is in the job's result. Before `Rule.OPEN_FAILURES`."""
+        self.failures = FailureTable()
+        """Read it through `croncord.state.failures.reading`, which also covers earlier levels."""
+        self._by_last_state: dict[str, set[str]] = {str(it): set() for it in RunState}
+        self._unindexed: set[str] = set()
+        """Jobs with a large result that has changed since their last state was indexed."""
         self._last_state: dict[str, str] = {}
         self._last_due: dict[str, datetime] = {}
         self._ended: SortedList[tuple[datetime, str]] = SortedList()
@@ -69,9 +73,23 @@ class RecentRuns(NotifyTables):
         runs = (run for run in self.recent.get(job_id, ()) if not run.group)
         return result_of_runs(runs, job, self)
 
+    def result_builder(self, job_id: str) -> ResultBuilder:
+        if job_id in self.results:
+            return self.results.builder(job_id)
+        return ResultBuilder(self.result_of(job_id))
+
     def last_state(self, job_id: str) -> str | None:
         """Return `result_of(job_id).state`, from an index."""
+        if job_id in self._unindexed:
+            self._index_last_state(job_id)
         return self._last_state.get(job_id)
+
+    @property
+    def by_last_state(self) -> dict[str, set[str]]:
+        """The ids of the jobs with each `last_state`."""
+        for job_id in [*self._unindexed]:
+            self._index_last_state(job_id)
+        return self._by_last_state
 
     def last_due(self, job_id: str) -> datetime | None:
         """Return the scheduled time of the job's last run in `recent`, from an index."""
@@ -95,13 +113,16 @@ class RecentRuns(NotifyTables):
     def add_group_result(self, result: Run) -> None:
         """Store the record that stands for a run group. Its members are not in the job's result."""
         if job := self.jobs.get(result.job_id):
-            before = without_nodes(self.result_of(job.id), result.nominal_time)
-            self.results[job.id] = with_run(before, result, job, self)
+            builder = ResultBuilder(without_nodes(self.result_of(job.id), result.nominal_time))
+            builder.add(result, job, self)
+            self.results.save(job.id, builder)
             self._result_changed(job.id)
 
     def _add_recent(self, job: Job, run: Run) -> None:
         if self.has(Rule.JOB_RESULTS) and not run.group:
-            self.results[job.id] = with_run(self.result_of(job.id), run, job, self)
+            builder = self.result_builder(job.id)
+            builder.add(run, job, self)
+            self.results.save(job.id, builder)
         rows = [row for row in self.recent.get(job.id, ()) if row.id != run.id]
         self._set_recent(job.id, sorted([*rows, run], key=lambda row: row.id)[-RECENT_KEPT:])
 
@@ -117,6 +138,8 @@ class RecentRuns(NotifyTables):
 
     def _forget_recent(self, job_id: str) -> None:
         self.results.pop(job_id, None)
+        for failure in self.failures.of_job(job_id):
+            del self.failures[failure.key]
         self._set_recent(job_id, ())
 
     def _set_recent(self, job_id: str, rows: Sequence[Run]) -> None:
@@ -136,23 +159,27 @@ class RecentRuns(NotifyTables):
         self._result_changed(job_id)
 
     def _result_changed(self, job_id: str) -> None:
-        self._index_last_state(job_id)
+        if self.results.is_unwritten(job_id):
+            self._unindexed.add(job_id)
+        else:
+            self._index_last_state(job_id)
         if job_id in self.acknowledgments:
             self.set_acknowledgments(job_id, self.acknowledgments[job_id])
 
     def _index_last_state(self, job_id: str) -> None:
+        self._unindexed.discard(job_id)
         if (old := self._last_state.pop(job_id, None)) is not None:
-            self.by_last_state[old].remove(job_id)
+            self._by_last_state[old].remove(job_id)
         rows = () if job_id in self.results else self.recent.get(job_id, ())
         state = rows[-1].state if _last_run_decides(rows) else self.result_of(job_id).state
         if state is None:
             return
         self._last_state[job_id] = str(state)
-        self.by_last_state[state].add(job_id)
+        self._by_last_state[state].add(job_id)
 
     def _index_recent(self) -> None:
         self._filed, self._last_due, self._last_state = {}, {}, {}
-        self.by_last_state = {it: set() for it in self.by_last_state}
+        self._by_last_state = {it: set() for it in self._by_last_state}
         for job_id, rows in self.recent.items():
             self._filed |= dict.fromkeys((row.id for row in rows), job_id)
             self._last_due[job_id] = rows[-1].nominal_time

@@ -141,14 +141,8 @@ def _use(state: ClusterState, job: Job, node: str, file: FileId) -> bool:
     return True
 
 
-def returns_file(run: Run) -> bool:
-    """Whether a finished run leaves its new file to the next run. A group keeps it to continue."""
-    is_new = run.wait is not None and any(it.takes_new_file for it in run.wait.conditions)
-    return is_new and run.never_started and not run.attempts and not run.group
-
-
 def return_unused_file(state: ClusterState, run: Run) -> None:
-    file = run.wait.new_file if run.wait and returns_file(run) else None
+    file = run.wait.new_file if run.wait and run.returns_file else None
     if file is None or (job := state.jobs.get(run.job_id)) is None:
         return
     used = used_files(state, job, file.node)

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from croncord.domain.model import Job
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.wait import AwaitedDay, Condition
+from croncord.state.failures.reading import failure_of_date
 from croncord.state.state import ClusterState
 from croncord.state.waiting.date_results import date_result
 from croncord.state.waiting.progress import with_conditions
@@ -70,4 +71,6 @@ def _successful_run(state: ClusterState, job_id: str, day: AwaitedDay) -> str:
     if job is None or next_time(job, day) or active_run(state, job_id, day):
         return ""
     result = date_result(state, job_id, day.date)
-    return result.successful_run if result.has_history else ""
+    if not result.has_history or not result.successful_run:
+        return ""
+    return "" if failure_of_date(state, job_id, day.date, result.flow) else result.successful_run

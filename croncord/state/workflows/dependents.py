@@ -133,6 +133,7 @@ def new_step(
         upstream=ended.id,
         upstream_members=ended.messages.members,
         business_date=ended.business_date,
+        is_date_given=ended.is_date_given,
         flow=ended.flow_id if state.has(Rule.WORKFLOW_IDS) else "",
     )
     return with_inheritance(job, row, inherited) if state.has(Rule.STEP_INHERITANCE) else row

@@ -47,6 +47,7 @@ class ContinueFlow(Command[Run | str], frozen=True, kw_only=True, tag="ContinueF
     flow: str
     nominal_time: Instant
     business_date: Annotated[date | None, since(4)] = None
+    is_date_given: Annotated[bool, since(5)] = False
     environment: dict[str, str] = {}  # noqa: RUF012  # a struct: each gets a copy
     secrets: tuple[GivenSecret, ...] = ()
     given: InputFiles | None = None
@@ -155,6 +156,7 @@ def _repetition(state: ClusterState, job: Job, command: ContinueFlow, new_id: st
         given=command.given,
         target=command.target,
         business_date=command.business_date,
+        is_date_given=command.is_date_given,
         group=command.group.id if command.group else "",
         item=command.group.item if command.group else "",
         shard_index=command.shard_index,

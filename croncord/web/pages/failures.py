@@ -1,4 +1,4 @@
-"""The list of all current failures by cause, and the forms that rerun and acknowledge them."""
+"""The list of all open failures by cause, and the forms that rerun and acknowledge them."""
 
 from typing import Any, Final
 
@@ -42,6 +42,7 @@ class FailurePages:
         group = given.get("group", "")
         query = ops.FailuresQuery(
             group=group,
+            job=given.get("job", ""),
             tag=values_of(given.getall("tag", ())),
             acknowledged=given.get("acknowledged") == "true",
             limit=_FAILURES if group else _GROUPS,
@@ -56,6 +57,7 @@ class FailurePages:
             "rows": await attention(services, caller, groups.items),
             "members": members,
             "tags": query.tag,
+            "only_job": query.job,
             "is_acknowledged": query.acknowledged,
             "tag_bar": await tag_bar(self._frame, request),
             "pages": shown("/failures", given, paged, query.limit),
@@ -102,7 +104,7 @@ class FailurePages:
 
 
 def _selection(form: Form) -> dict[str, Any]:
-    fields = {name: str(form[name]) for name in ("group", "job", "until") if form.get(name)}
+    fields = {name: str(form[name]) for name in ("group", "job", "run", "until") if form.get(name)}
     return {**fields, "tags": [str(it) for it in form.getall("tag", ())]}
 
 

@@ -8,6 +8,7 @@ import msgspec
 from aiohttp import web
 
 from croncord.clock.pacing import checkpoint, paced
+from croncord.domain.feature_level import Rule
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import FAILURE_STATES
@@ -23,11 +24,10 @@ from croncord.schedule import zone_info
 from croncord.service.alert_routing import reports_failures
 from croncord.service.auth.rbac import Caller
 from croncord.service.filters import values_of
-from croncord.service.jobs.attention import FAILURE_WINDOW
 from croncord.service.lookup import job_ids_with_tags, open_runs_of
 from croncord.service.source_status import source_statuses
+from croncord.state.failures.reading import is_failing
 from croncord.state.state import ClusterState
-from croncord.text.timestamps import iso_utc
 from croncord.web import auth
 from croncord.web.charts import Quorum, stacks
 from croncord.web.format import instant, stamp
@@ -40,6 +40,7 @@ from croncord.web.pages.runs.waiting import waiting_runs
 from croncord.web.pages.tag_bar import tag_bar
 
 _LIMIT = 200
+_LAST_DAY = timedelta(hours=24)
 _GROUPS, _RUNNING, _LATEST, _STRIP = 6, 8, 8, 30
 _LOOKED_AT = 50
 """Jobs examined for the latest runs. Paused or blocked jobs keep producing skipped runs."""
@@ -50,7 +51,6 @@ class Failures(NamedTuple):
 
     latest: Run
     runs: int
-    since: str
 
 
 class Overview:
@@ -97,7 +97,7 @@ class Overview:
     async def _attention(self, caller: Caller, tags: tuple[str, ...]) -> dict[str, Any]:
         services, state = self._services, self._services.replica.state
         job_ids = job_ids_with_tags(state, caller, tags)
-        since = services.clock.now() - FAILURE_WINDOW
+        since = services.clock.now() - _LAST_DAY
         runs: list[Run] = []
         async for run_state in paced(FAILURE_STATES):
             where = RunFilter(state=run_state, since=since, job_ids=job_ids)
@@ -105,17 +105,19 @@ class Overview:
         failed = _failures_by_job(runs)
         current = await services.failures.current(caller, tags, stale=True)
         groups = await services.failures.grouped(caller, current, FailuresQuery(limit=_GROUPS))
-        failing = {it.job.id for it in current}
-        others = [it for job_id, it in failed.items() if job_id not in failing]
+        listed = {it.job.id for it in current}
+        others = [it for job_id, it in failed.items() if job_id not in listed]
+        failing = [it.entry for it in current if is_failing(state, it.entry)]
         sources = await source_statuses(state, caller)
         return {
             "sources": [it for it in sources.values() if it.is_failing],
             "rows": await attention(services, caller, groups.items),
             "causes": groups.total,
-            "failing": len(failing),
-            "unacknowledged": len({it.job.id for it in current if not it.acknowledgment}),
-            "acknowledged": len({it.job.id for it in current if it.acknowledgment}),
-            "failed": failed,
+            "failing": len({it.job_id for it in failing}),
+            "unacknowledged": len({it.job_id for it in failing if not it.acknowledgment}),
+            "acknowledged": len({it.job_id for it in failing if it.acknowledgment}),
+            "acknowledged_only": len(listed - {it.job_id for it in failing}),
+            "failed_jobs": len(failed),
             "failed_runs": len(runs),
             "recovered": [it for it in others if _has_recovered(state, it.latest)],
             "partly_failed": [it for it in others if not _has_recovered(state, it.latest)],
@@ -172,14 +174,13 @@ def _failures_by_job(failed: Iterable[Run]) -> dict[str, Failures]:
     groups: dict[str, list[Run]] = {}
     for run in sorted(failed, key=lambda run: (run.nominal_time, run.decided_at), reverse=True):
         groups.setdefault(run.job_id, []).append(run)
-    return {
-        job_id: Failures(runs[0], len(runs), iso_utc(runs[-1].nominal_time))
-        for job_id, runs in groups.items()
-    }
+    return {job_id: Failures(runs[0], len(runs)) for job_id, runs in groups.items()}
 
 
 def _has_recovered(state: ClusterState, failed: Run) -> bool:
     """Return False for a member of a group that is active, or whose failures were tolerated."""
+    if state.has(Rule.OPEN_FAILURES):  # each member has an open failure of its own
+        return True
     last = state.result_of(failed.job_id).worst
     is_tolerated = last is not None and last.reason is Reason.WARNING
     return not failed.group or not (is_tolerated or failed.group in state.group_index.members)

@@ -15,6 +15,7 @@ from croncord.features.secrets.operations import SecretDefinition
 from croncord.features.secrets.service import SecretService
 from tests.support.backend.many_jobs import row
 from tests.support.backend.services import ADMIN
+from tests.support.builders import put_finished
 
 SCRIPT = "#!/bin/sh\n" + "pg_dump --format=custom customers | gzip > /backups/customers.gz\n" * 31
 QUEUED_JOBS = 10
@@ -43,12 +44,11 @@ async def populate(backend, *, jobs, queued, steps, hours):
                 break
             failed = chance.random() < 0.03
             records.append(row(job, due, RunState.FAILED if failed else RunState.SUCCEEDED, None))
-            state.close_run(records[-1])
+            put_finished(state, records[-1])
     _queue(state, first, queued, now)
     workflow = _workflow(state, first, steps, now)
     backend.ledger.put(records + workflow)
     await backend.ledger.flush()
-    services.cluster.failing_jobs._restored()
     return workflow[0].id
 
 
@@ -96,6 +96,6 @@ def _workflow(state, first, steps, now):
         if upstream:
             links = {"upstream": upstream.id, "flow": runs[0].id, "trigger": Trigger.AFTER}
             run = replace(run, id=run_id(job.id, now, upstream.id), **links)
-        state.close_run(run)
+        put_finished(state, run)
         runs.append(run)
     return runs

@@ -8,6 +8,7 @@ from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import LogInfo, Run, run_id
 from croncord.operations.jobs import JobsQuery
 from tests.support.backend.services import ADMIN
+from tests.support.builders import put_finished
 
 LONG = "what copies the invoices of shop %05d to the vault"
 """Fifty characters."""
@@ -39,7 +40,7 @@ async def crowd(backend, count, *, strips):
             state.put_job(job)
         for age in range(30 if number < strips else 0):
             rows.append(row(job, now - timedelta(minutes=30 - age), *ENDS[age % len(ENDS)]))
-            state.close_run(rows[-1])
+            put_finished(state, rows[-1])
     backend.ledger.put(rows)
     await backend.ledger.flush()
     return (await backend.services.jobs.list(ADMIN, JobsQuery())).total

@@ -30,4 +30,4 @@ def test_a_rerun_fails_unless_every_run_was_created(croncord, group):
     assert status == 1
     assert "crm: a rerun is already queued or running." in out
     assert "mail: queued" in out
-    assert "no current failure matches" in croncord("failure", "rerun", "unknown")[2]
+    assert "no open failure matches" in croncord("failure", "rerun", "unknown")[2]

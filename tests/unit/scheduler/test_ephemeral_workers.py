@@ -10,7 +10,7 @@ from croncord.domain.runs.outcome import workflow_outcome
 from croncord.state import state as state_module
 from croncord.state.cluster import nodes
 from croncord.state.cluster.nodes import DrainNode, PutNode, RemoveNode
-from croncord.state.failing_jobs import failure_of
+from croncord.state.failures.reading import failures_of
 from tests.support.builders import NOON, Cluster, at, node
 from tests.support.state.snapshots import snapshot_of
 
@@ -54,7 +54,7 @@ class Pool(Cluster):
         assert all(not it.trouble and not it.unmet for it in self.state.watches.values())
         for job in self.state.jobs.values():
             result = self.state.result_of(job.id)
-            assert failure_of(self.state, job, result, NOON) is None
+            assert failures_of(self.state, job) == []
             assert result.state in (None, RunState.SUCCEEDED)
 
 
@@ -167,7 +167,7 @@ def test_a_running_script_is_lost_and_its_alert_ends_with_the_next_success():
     pool.silent["w2"] = TIMEOUT
     pool.decide()
     assert pool.state.result_of(job.id).text == "lost on 1 of 2 nodes"
-    assert pool.state.watches[job.id].trouble == {"w2": "lost"}
+    assert pool.state.watches[job.id].trouble == {"": "lost"}
     pool.run_until(at(60 + TIMEOUT))
     pool.work("w1")
     assert "w2" not in pool.state.nodes

@@ -162,7 +162,7 @@ def _is_required(  # noqa: PLR0917
     is_stopped = partial(_is_stopped, state, due, at)
     if cause.job_id == job.id:
         return cause.reason != Reason.DEPENDENCY_FAILED or not is_stopped(job)
-    if isinstance(cause, Run) and (now - at > STALE_AFTER or has_success(state, job, due)):
+    if isinstance(cause, Run) and (now - at > STALE_AFTER or has_success(state, job, cause)):
         return False
     origin = state.jobs.get(cause.job_id)
     return origin is not None and any(

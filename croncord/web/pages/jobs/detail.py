@@ -18,6 +18,7 @@ from croncord.service.alert_routing import recipients
 from croncord.service.jobs.next_run import next_run_awaits
 from croncord.service.lookup import external_secrets, find_job
 from croncord.service.runs.views import run_view
+from croncord.state.failures.reading import still_failing
 from croncord.web import auth, charts, format  # noqa: A004  # the module's name says it best
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, Slot, see_other
@@ -145,12 +146,12 @@ class JobPage:
         return None
 
     def _latest_failure(self, caller: Caller, job_id: str) -> RunView | None:
-        """Return the newest failure that no success on its node has followed."""
+        """Return the run of the newest open failure."""
         state = self._frame.services.replica.state
-        failures = state.result_of(job_id).failures(find_job(state, caller, job_id), state)
+        failures = still_failing(state, find_job(state, caller, job_id))
         if not failures:
             return None
-        latest = max(failures, key=lambda it: it.order)
+        latest = max((it.run for it in failures), key=lambda run: run.order)
         try:
             return run_view(self._frame.services.runs.row(state, caller, latest.id))
         except NotFound:

@@ -15,6 +15,7 @@ from croncord.service import Caller
 from croncord.state.tables.table import Table
 from tests.support.backend.many_jobs import ENDS, row
 from tests.support.backend.services import ADMIN
+from tests.support.builders import put_finished
 
 JOBS = 300
 
@@ -37,7 +38,7 @@ async def services(backend):
         for age in rng.sample(range(100), rng.randrange(4)):
             at = now.replace(microsecond=0) - timedelta(minutes=age)
             records.append(row(job, at, *rng.choice(ENDS)))
-            state.close_run(records[-1])
+            put_finished(state, records[-1])
     backend.ledger.put(records)
     await backend.ledger.flush()
     return backend.services

@@ -25,7 +25,11 @@ async def value(backend, name, caller=ADMIN):
 
 async def test_a_job_that_never_ran_has_no_time_of_success(backend):
     await backend.job("new")
-    assert await figures(backend) == {("consecutive_failures", "new"): 0, ("paused", "new"): 0}
+    assert await figures(backend) == {
+        ("consecutive_failures", "new"): 0,
+        ("open_failures", "new"): 0,
+        ("paused", "new"): 0,
+    }
 
 
 async def test_the_last_success_is_told_after_any_number_of_failures(backend):
@@ -38,6 +42,7 @@ async def test_the_last_success_is_told_after_any_number_of_failures(backend):
     told = await figures(backend)
     assert told["last_success_timestamp_seconds", "backup"] == ended_at
     assert told["consecutive_failures", "backup"] == 7
+    assert told["open_failures", "backup"] == 1
     again = backend.ledger.get(await backend.ran(state="succeeded")).finished_at.timestamp()
     assert (await figures(backend))["last_success_timestamp_seconds", "backup"] == again
 

@@ -146,7 +146,7 @@ def test_a_success_for_an_older_due_time_keeps_the_alert_and_the_timer(old_run):
     cluster.record(job, "succeeded", due=LAST_WEEK, **old_run)
     cluster.wait(31)
     assert cluster.kinds() == ["failure", "success", "late"]
-    assert "for an earlier due time, but still has an open alert" in cluster.headlines()[1]
+    assert cluster.headlines()[1] == "load succeeded, but still has 1 open failure"
 
 
 def test_a_rerun_of_the_newest_failure_recovers_and_resets_the_timer():

@@ -11,6 +11,7 @@ from croncord.domain.runs.lifecycle import OPEN_STATES, Reason, RunState, Trigge
 from croncord.domain.runs.record import Attempt, Kill, LogInfo, Run, run_id
 from croncord.operations.runs import RunsQuery
 from tests.support.backend.services import ADMIN
+from tests.support.builders import put_finished
 from tests.support.web.page_client import check_html, open_pages
 from tests.support.web.page_states import PAGES
 
@@ -81,7 +82,7 @@ async def test_no_row_breaks_a_page(page_client, state, fill, capsys):
     job = await backend.job("nightly backup")
     rows = [fill(row) for row in bare_rows(job, state, backend.clock.now())]
     for row in rows:
-        backend.replica.state.close_run(row)
+        put_finished(backend.replica.state, row)
     backend.ledger.put(rows)
     runs = [f"/runs/{row.id}" for row in rows]
     for path in [*PAGES, *runs]:

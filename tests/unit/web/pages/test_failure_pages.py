@@ -14,6 +14,7 @@ from croncord.errors import Conflict, NotFound
 from croncord.operations import failures as ops
 from croncord.operations.runs import RunKill
 from croncord.service import Caller
+from croncord.service.jobs.attention import failing_jobs
 from croncord.state.runs.results import ConcludeRuns, Conclusion
 from tests.support.backend.services import ADMIN, Backend, fast_directory
 from tests.support.manual_clock import ManualClock
@@ -83,7 +84,7 @@ async def test_jobs_with_the_same_error_share_a_row(page_client):
     page = await page_client.text("/")
     assert "3 jobs need attention" in page
     assert re.search(
-        "dump: disk full .* 2 jobs: cannot connect to &lt;db&gt; .* Show 2 jobs mail crm",
+        "dump: disk full .* 2 jobs: cannot connect to &lt;db&gt; .* Show 2 jobs mail WHO crm WHO",
         card(page, "Needs attention"),
     )
 
@@ -180,7 +181,7 @@ async def test_an_acknowledged_failure_stays_failing_and_can_be_restored(page_cl
     assert "<h1>1 job is still failing</h1>" in page
     assert card(page, "Needs attention").endswith("attention 1 job acknowledged and still failing")
     assert (await backend.services.jobs.get(ADMIN, "crm")).state == "failed"
-    assert len(backend.services.cluster.failing_jobs.of(ADMIN)) == 1
+    assert len(failing_jobs(backend.replica.state, ADMIN)) == 1
     assert "Acknowledged by the-admin" in await page_client.text("/failures?acknowledged=true")
     await page_client.post(*await form(page_client, "unacknowledge", "/failures?acknowledged=true"))
     assert "1 job needs attention" in await page_client.text("/")
@@ -233,7 +234,7 @@ async def test_a_snapshot_keeps_acknowledgments(backend):
     await fail(backend, "crm")
     await acknowledge(backend, "crm")
     restored = through_snapshot(backend.replica.state)
-    assert len(restored.acknowledgments) == 1
+    assert restored.failures.acknowledged_counts.total() == 1
     assert restored.digest() == backend.replica.state.digest()
 
 

@@ -10,6 +10,7 @@ from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.operations.failures import FailuresQuery
 from croncord.operations.jobs import JobsQuery
 from croncord.service import Caller
+from croncord.service.jobs.attention import failing_jobs
 from croncord.state.runs.results import ConcludeRuns, Conclusion
 from croncord.web.pages.attention import attention
 from croncord.web.pages.jobs import history
@@ -162,7 +163,7 @@ async def test_the_overview_names_a_broken_workflow_and_retries_it_from_the_step
     backend = page_client.backend
     first = await workflow(backend)
     await finish_workflow(backend, failing="orders")
-    (trouble,) = backend.services.cluster.failing_jobs.of(ADMIN)
+    (trouble,) = failing_jobs(backend.replica.state, ADMIN)
     await page_client.sign_in()
     page = await page_client.text("/")
     check_html(page)

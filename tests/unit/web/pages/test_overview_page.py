@@ -164,7 +164,13 @@ async def end_next_member(backend, state):
     return run.id
 
 
-async def test_a_failure_in_an_active_or_tolerated_group_is_not_called_recovered(page_client):
+@pytest.mark.parametrize(
+    ("level", "expected"), [(4, "Failures in run groups: crm (1 failed)"), (5, "For item a")]
+)
+async def test_a_failure_in_an_active_or_tolerated_group_is_not_called_recovered(
+    page_client, level, expected
+):
+    page_client.backend.replica.state.level = level
     await page_client.backend.job(
         "crm", for_each={"items": ["a", "b"]}, rollout={"max_failures": 1}
     )
@@ -173,7 +179,8 @@ async def test_a_failure_in_an_active_or_tolerated_group_is_not_called_recovered
     for state in ("failed", "succeeded"):
         await end_next_member(page_client.backend, state)
         text = card(await page_client.text("/"), "Needs attention")
-        assert "Failures in run groups: crm (1 failed)" in text
+        assert expected in text
+        assert "Rerun in progress" not in text
         assert "recovered" not in text.lower()
 
 

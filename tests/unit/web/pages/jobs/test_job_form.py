@@ -71,6 +71,7 @@ FULL = {
     "ionice": "best-effort:6",
     "paused": True,
     "pause_after_failures": 3,
+    "recovery": "same_date",
     "retention": {"runs": 10, "failures": 5, "days": 30, "bytes": 2**20},
     "after_mode": "all",
     "after": [

@@ -2,16 +2,23 @@
 """Acknowledgment of failures. It changes no run, job state or alert."""
 
 from collections.abc import Iterable
+from typing import Final
 
+from msgspec.structs import replace
+
+from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.result import Acknowledgment
 from croncord.domain.runs.lifecycle import RunState
 from croncord.state.audit import job_audit
 from croncord.state.command import AuditText, Command, Event
+from croncord.state.failures.recording import store
 from croncord.state.state import ClusterState, Outcome, refuse
+
+_NOT_OPEN: Final = "the run is not a current failure of the job"
 
 
 class AcknowledgeFailure(Command[None], frozen=True, kw_only=True, tag="AcknowledgeFailure"):
-    """Acknowledge a run in a job's result, or undo that. The first acknowledgment is kept."""
+    """Acknowledge an open failure by its run, or undo that. The first acknowledgment is kept."""
 
     needs_level = 4
 
@@ -20,9 +27,20 @@ class AcknowledgeFailure(Command[None], frozen=True, kw_only=True, tag="Acknowle
     undo: bool = False
 
     def apply(self, state: ClusterState) -> Outcome[None]:
+        if not state.has(Rule.OPEN_FAILURES):
+            return self._apply_to_result(state)
+        failure = state.failures.of_run(self.run_id)
+        if failure is None or failure.job_id != self.job_id:
+            return refuse("conflict", _NOT_OPEN)
+        new = Acknowledgment(state=failure.run.state, by=self.by, at=self.at)
+        acknowledgment = None if self.undo else failure.acknowledgment or new
+        store(state, replace(failure, acknowledgment=acknowledgment))
+        return Outcome()
+
+    def _apply_to_result(self, state: ClusterState) -> Outcome[None]:
         entry = state.result_of(self.job_id).entries.get(self.run_id)
         if entry is None or entry.state is RunState.SUCCEEDED:
-            return refuse("conflict", "the run is not a current failure of the job")
+            return refuse("conflict", _NOT_OPEN)
         known = dict(state.acknowledgments.get(self.job_id, {}))
         if self.undo:
             known.pop(entry.id, None)

@@ -1,0 +1,269 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Open failures: work that should have been done and was not. Pure.
+
+An entry stays until the same work succeeds or a user acknowledges it. `Work` says what "the same"
+means. docs/failures.md prints these rules.
+"""
+
+import datetime as dt
+import hashlib
+from collections.abc import Collection, Iterable
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from croncord.domain.jobs.result import Acknowledgment, RunEntry, was_never_due
+from croncord.domain.model import Job, JobSpec, Value
+from croncord.domain.runs.gates import may_be_for_the_past
+from croncord.domain.runs.outcome import describe_runs, state_words
+from croncord.domain.runs.placement import cleared_scopes, overlap_scope
+from croncord.domain.runs.record import Run
+from croncord.domain.runs.status import status
+
+JOB_MAX: Final = 2000
+CLUSTER_MAX: Final = 20_000
+"""Beyond either limit, a job's further failures are counted in one entry."""
+ANY: Final = "any"
+"""As `Work.values`: a later success on the same node and item closes it, whatever its inputs."""
+OVERFLOW: Final = "overflow"
+"""As `Work.values`: the entry that counts the failures beyond a limit. No success closes it."""
+_PARAMETERS_SHOWN: Final = 5
+_VALUE_CHARACTERS: Final = 80
+
+
+class Work(Value, frozen=True, kw_only=True):
+    """What a run had to do. Each field is empty where it makes no difference."""
+
+    node: str = ""
+    item: str = ""
+    values: str = ""
+    """A digest of the inputs that differ from the job's defaults."""
+    parameters: tuple[str, ...] = ()
+    """The first of those inputs, for display."""
+    files: tuple[str, ...] = ()
+    date: dt.date | None = None
+    time: dt.datetime | None = None
+    """The scheduled time of a backfill run: an hourly job has 24 for one date."""
+
+    @property
+    def key(self) -> str:
+        """The same for the same work. Related work has a common prefix."""
+        return f"{self.date_key}{self.time.isoformat() if self.time else ''}/"
+
+    @property
+    def date_key(self) -> str:
+        return f"{self.item_key}{self.values}/{_digest(self.files)}/{self.date or ''}/"
+
+    @property
+    def item_key(self) -> str:
+        return f"{self.node}/{'#' if self.item else ''}{_digest(self.item)}/"
+
+    @property
+    def has_inputs(self) -> bool:
+        """Whether the job's next plain run will do something else."""
+        return self.values not in ("", ANY) or bool(self.files or self.time)
+
+    @property
+    def text(self) -> str:
+        """For example "business date 2027-01-31, REGION=eu". Without the node."""
+        parts = [f"business date {self.date}"] if self.date else []
+        parts += [f"item {self.item}"] if self.item else []
+        parts += [f"file {path}" for path in self.files]
+        return ", ".join([*parts, *self.parameters])
+
+
+class OpenFailure(Value, frozen=True, kw_only=True):
+    """One piece of work that is still owed, however often it has failed."""
+
+    job_id: str
+    work: Work
+    run: RunEntry
+    """The failed run that a rerun repeats: that for the latest due time."""
+    business_date: dt.date | None = None
+    is_date_given: bool = False
+    group: str = ""
+    backfill: str = ""
+    """As `backfill_key` names it."""
+    count: int = 1
+    since: dt.datetime
+    """When the work first failed."""
+    before_loss: RunEntry | None = None
+    """The run that a lost one has replaced, in case the node returns."""
+    acknowledgment: Acknowledgment | None = None
+
+    @property
+    def key(self) -> str:
+        """Steps on several paths of one workflow run have other inputs, so each lane has an entry."""
+        return f"{self.job_id}/{self.work.key}{'' if self.is_overflow else self.run.lane}"
+
+    @property
+    def slot(self) -> tuple[str, ...]:
+        """The same for a run and its reruns, whatever their inputs."""
+        return self.job_id, self.run.flow, self.run.lane, self.work.node, self.work.item
+
+    @property
+    def failed_at(self) -> dt.datetime:
+        return max(self.run.decided_at, self.run.finished_at or self.run.decided_at)
+
+    @property
+    def is_overflow(self) -> bool:
+        return self.work.values == OVERFLOW
+
+
+def work_of(run: Run, job: Job, *, defined: JobSpec, is_awaited: bool) -> Work:
+    """Return what a run had to do. `defined` is the job's definition when the run was created."""
+    node = overlap_scope(job.spec.target, run.target)
+    if job.spec.recovery == "any_success":
+        return Work(node=node, item=run.item, values=ANY)
+    is_backfill = bool(run.backfill) or run.inherited.is_backfill
+    is_dated = is_backfill or run.is_date_given or is_awaited or _processes_dates(job.spec)
+    inputs, shown = _inputs(run, defined)
+    return Work(
+        node=node,
+        item=run.item,
+        values=_digest(inputs),
+        parameters=tuple(shown[:_PARAMETERS_SHOWN]),
+        files=_files(run),
+        date=run.business_date if is_dated else None,
+        time=run.nominal_time if is_backfill else None,
+    )
+
+
+def _processes_dates(spec: JobSpec) -> bool:
+    waits_for_dates = any(it.job or "{date" in it.file for it in spec.wait_for)
+    return spec.recovery == "same_date" or waits_for_dates
+
+
+def _inputs(run: Run, defined: JobSpec) -> tuple[list[str], list[str]]:
+    """Return the given inputs as they are compared, and as they are shown."""
+    defaults = defined.default_parameter_values()
+    inputs, shown = [], []
+    for name, value in sorted(run.environment.items()):
+        if defaults.get(name) != value:
+            inputs.append(f"{name}={value}")
+            # An undeclared variable may hold a secret.
+            shown.append(f"{name}={value[:_VALUE_CHARACTERS]}" if name in defaults else name)
+    # Secrets are encrypted with a new nonce each time, so only their names can be compared.
+    inputs += sorted(secret.name for secret in run.secrets)
+    if run.given is not None:
+        uploads = [f"{name}={file}" for name, file in sorted(run.given.names.items())]
+        inputs, shown = inputs + uploads, shown + uploads
+    return inputs, shown
+
+
+def _files(run: Run) -> tuple[str, ...]:
+    """Return the awaited files that the next run would not get anyway."""
+    if run.wait is None or run.returns_file:
+        return ()
+    varying = (it for it in run.wait.files if it.is_new or "*" in it.file)
+    return tuple(filter(None, (it.file if it.is_repeated else it.met_by for it in varying)))
+
+
+def _digest(value: str | Iterable[str]) -> str:
+    if not value:
+        return ""
+    return hashlib.blake2b(msgspec.msgpack.encode(value), digest_size=10).hexdigest()
+
+
+def is_owed(run: Run, work: Work, *, is_reported: bool) -> bool:
+    """Whether a finished run opens a failure. `is_reported`: dropping it is cause for an alert."""
+    rule = status(run).owed
+    if rule == "never" or was_never_due(run):
+        return False
+    if rule == "always":
+        return True
+    has_inputs = work.has_inputs or run.is_date_given
+    if rule == "if_lost":  # an overlap now and then loses nothing: the next run does the work
+        return has_inputs or is_reported
+    # A pause is meant to stop scheduled runs, but not to discard what someone has asked for.
+    return has_inputs and bool(run.by or run.inherited.request)
+
+
+def covered_keys(run: Run, work: Work, spec: JobSpec) -> set[str]:
+    """Return the keys of the work that a success may have done, if `stands_in` agrees."""
+    day = run.business_date
+    return {
+        it.key
+        for node in cleared_scopes(spec, run.target)
+        for it in (
+            Work(node=node, item=work.item, values=ANY),
+            *(
+                replace(work, node=node, files=files, date=date, time=time)
+                for files in {work.files, ()}  # a run whose wait expired had no file
+                for date, time in ((None, None), (day, None), (day, run.nominal_time))
+            ),
+        )
+    }
+
+
+def stands_in(run: Run, failure: OpenFailure, job: Job, at: dt.datetime) -> bool:
+    """Whether a success is late enough to close a failure of the same work. Reruns always are."""
+    failed, work = failure.run, failure.work
+    if failed.flow == run.flow_id:
+        # Another path or another member of the same workflow run had other inputs.
+        is_other_member = bool(run.group) and failure.group == run.group
+        return failed.lane in ("", run.inherited.lane) and not is_other_member
+    if failed.nominal_time > at:  # the clock was set back
+        return True
+    if job.spec.recovery == "any_success" or work.values == ANY:
+        return run.nominal_time >= failed.nominal_time or _was_blocker(run, failed)
+    if is_for_earlier_date(run, failure.business_date):
+        return False
+    if work.date is not None and (run.is_date_given or failure.is_date_given):
+        return True  # a run for a given date is due when it is requested, which says nothing
+    return run.nominal_time >= failed.nominal_time or _was_blocker(run, failed)
+
+
+def _was_blocker(run: Run, failed: RunEntry) -> bool:
+    """Whether the run may be the active one because of which the other was dropped."""
+    return status(failed).job == "dropped" and not may_be_for_the_past(run)
+
+
+def is_for_earlier_date(run: Run, day: dt.date | None) -> bool:
+    return day is not None and run.business_date is not None and run.business_date < day
+
+
+def with_failure(known: OpenFailure, new: OpenFailure, at: dt.datetime) -> OpenFailure:
+    """Return an entry after its work has failed again, which needs attention again."""
+    is_same_run = new.run.id == known.run.id  # a late result corrects its record
+    count = known.count + (not is_same_run)
+    is_older = new.run.nominal_time < known.run.nominal_time <= at
+    hides_cause = status(new.run).job == "dropped" and status(known.run).job == "failure"
+    if is_older or (hides_cause and known.acknowledgment is None):
+        return replace(known, count=count, acknowledgment=None)
+    before_loss = known.run if status(new.run).broke == "unknown" and not is_same_run else None
+    return replace(
+        new,
+        work=known.work,
+        backfill=new.backfill or known.backfill,
+        count=count,
+        since=min(known.since, new.since),
+        before_loss=before_loss,
+    )
+
+
+def worst_failure(failures: Iterable[OpenFailure]) -> OpenFailure:
+    """Return the newest of those with the worst state."""
+    return max(failures, key=lambda it: (-status(it.run).rank, it.run.order, it.run.id))
+
+
+def describe_failures(failures: Collection[OpenFailure]) -> str:
+    """For example "failed on 1 of 4 nodes", or "failed for 3 files". Quotes no input."""
+    runs, works = [it.run for it in failures], [it.work for it in failures]
+    nodes = {it.node for it in works} - {""}
+    if len(nodes) == len(works):
+        return describe_runs(runs)
+    worst = worst_failure(failures).run
+    words = state_words(worst.state, worst.reason)
+    if len(works) == 1:
+        return words
+    if all(it.state is worst.state for it in runs):
+        for noun, values in (
+            ("item", {it.item for it in works}),
+            ("file", {it.files for it in works}),
+            ("date", {it.date for it in works}),
+        ):
+            if len(values) == len(works) and all(values):
+                return f"{words} for {len(works)} {noun}s"
+    return f"{words} in {sum(it.state is worst.state for it in runs)} of {len(runs)} runs"

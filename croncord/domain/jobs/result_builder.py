@@ -1,0 +1,210 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Updates a job's result, one finished run at a time.
+
+A result has entries for each node. The indexes here keep the cost of a run independent of their number.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Mapping
+from datetime import datetime
+from typing import TypeVar
+
+from croncord.domain.jobs.eligibility import EligibilityTables
+from croncord.domain.jobs.result import JobResult, RunEntry, is_current_scope, was_never_due
+from croncord.domain.model import Job
+from croncord.domain.runs.outcome import slots_above
+from croncord.domain.runs.placement import cleared_scopes, overlap_scope
+from croncord.domain.runs.record import Run
+from croncord.domain.runs.status import status
+
+_Key = TypeVar("_Key")
+
+
+class _Latest:
+    """`JobResult.latest`."""
+
+    def __init__(self, entries: Mapping[str, RunEntry]) -> None:
+        self.entries: dict[str, RunEntry] = {}
+        self.failures = 0
+        self.exempt_nodes: Counter[str] = Counter()
+        self._due: datetime | None = None
+        self._below: defaultdict[str, set[str]] = defaultdict(set)
+        self._without_lane: defaultdict[str, set[str]] = defaultdict(set)
+        for slot, entry in entries.items():
+            self._put(slot, entry)
+
+    @property
+    def due(self) -> datetime | None:
+        return self._due if self.entries else None
+
+    def offer(self, slot: str, entry: RunEntry) -> None:
+        """Store the entry in place of those in overlapping slots, unless one of them is newer."""
+        rivals = {it for it in (slot, *slots_above(slot)) if it in self.entries}
+        rivals |= self._below.get(slot, set())
+        if entry.lane:  # a step from below feature level 4 has no lane, and its rerun has one
+            rivals |= self._without_lane.get(entry.flow, set())
+        if not _has_newer((self.entries[it] for it in rivals), entry):
+            for rival in rivals:
+                self._remove(rival)
+            self._put(slot, entry)
+
+    def _put(self, slot: str, entry: RunEntry) -> None:
+        self.entries[slot], self._due = entry, entry.nominal_time
+        for slots in self._sets_of(slot, entry):
+            slots.add(slot)
+        self._count(entry, 1)
+
+    def _remove(self, slot: str) -> None:
+        entry = self.entries.pop(slot)
+        for slots in self._sets_of(slot, entry):
+            slots.remove(slot)
+        self._count(entry, -1)
+
+    def _sets_of(self, slot: str, entry: RunEntry) -> list[set[str]]:
+        sets = [self._below[it] for it in slots_above(slot)]
+        return sets if entry.lane else [*sets, self._without_lane[entry.flow]]
+
+    def _count(self, entry: RunEntry, change: int) -> None:
+        if status(entry).job == "failure":
+            self.failures += change
+        elif status(entry).job == "exempt":
+            _add(self.exempt_nodes, entry.target, change)
+
+
+class _Conclusive:
+    """`JobResult.conclusive`."""
+
+    def __init__(self, entries: Mapping[str, RunEntry]) -> None:
+        self.entries: dict[str, RunEntry] = {}
+        self.failed: dict[str, RunEntry] = {}
+        self.broken: dict[str, RunEntry] = {}
+        self.run_ids: Counter[str] = Counter()
+        self.due_times: Counter[datetime] = Counter()
+        for scope, entry in entries.items():
+            self._put(scope, entry)
+
+    def offer(self, scope: str, entry: RunEntry, replaces: Iterable[str]) -> None:
+        """Store the entry in place of those of these scopes, unless one of them is newer."""
+        rivals = {it for it in (scope, *replaces) if it in self.entries}
+        if not _has_newer((self.entries[it] for it in rivals), entry):
+            for rival in rivals:
+                self.remove(rival)
+            self._put(scope, entry)
+
+    def remove(self, scope: str) -> None:
+        entry = self.entries.pop(scope)
+        self.failed.pop(scope, None)
+        self.broken.pop(scope, None)
+        _add(self.run_ids, entry.id, -1)
+        _add(self.due_times, entry.nominal_time, -1)
+
+    def _put(self, scope: str, entry: RunEntry) -> None:
+        self.entries[scope] = entry
+        if status(entry).job == "failure":
+            self.failed[scope] = entry
+        if status(entry).broke != "no":
+            self.broken[scope] = entry
+        self.run_ids[entry.id] += 1
+        self.due_times[entry.nominal_time] += 1
+
+
+class ResultBuilder:
+    """A mutable `JobResult`."""
+
+    def __init__(self, result: JobResult) -> None:
+        self._latest = _Latest(result.latest)
+        self._conclusive = _Conclusive(result.conclusive)
+        self._dropped = dict(result.dropped)
+        self._succeeded_at = result.succeeded_at
+
+    def __len__(self) -> int:
+        return len(self._latest.entries) + len(self._conclusive.entries) + len(self._dropped)
+
+    def result(self) -> JobResult:
+        return JobResult(
+            latest=dict(self._latest.entries),
+            conclusive=dict(self._conclusive.entries),
+            dropped=dict(self._dropped),
+            succeeded_at=self._succeeded_at,
+        )
+
+    def add(self, run: Run, job: Job, tables: EligibilityTables) -> None:
+        """Add a run that has finished, or whose record was corrected."""
+        if was_never_due(run) or (run.node_left and run.shard_count == 1):
+            return
+        entry, scope = RunEntry.of(run), overlap_scope(job.spec.target, run.target)
+        slot = f"{entry.flow} {run.slot}"
+        self._add_to_latest(slot, entry)
+        if len(self._latest.entries) == 1:  # once per due time, not once per node
+            self._forget_former_nodes(job, tables)
+        meaning = status(run).job
+        if meaning in ("success", "failure"):
+            self._conclusive.offer(scope, entry, cleared_scopes(job.spec, run.target))
+            for key in {"", scope} & self._dropped.keys():
+                if self._dropped[key].nominal_time <= run.nominal_time:
+                    del self._dropped[key]
+        elif run.id in self._conclusive.run_ids:  # a lost run turned out to be killed
+            for key in [key for key, it in self._conclusive.entries.items() if it.id == run.id]:
+                self._conclusive.remove(key)
+        if meaning == "dropped":
+            self._dropped[scope] = entry
+        is_new_success = meaning == "success" and self._conclusive.entries.get(scope) is entry
+        is_new_exemption = meaning == "exempt" and self._latest.entries.get(slot) == entry
+        if (is_new_success or is_new_exemption) and self._is_complete(entry, job, tables):
+            ended = run.finished_at or run.decided_at
+            self._succeeded_at = max(ended, self._succeeded_at or ended)
+
+    def ran_without_errors(self, nodes: int, job: Job, tables: EligibilityTables) -> bool:
+        """Whether that many nodes have finished the newest due time, and no script went wrong."""
+        has_errors = _concerns_job(self._conclusive.broken.values(), job, tables)
+        return len(self._latest.entries) >= nodes and not has_errors
+
+    def _add_to_latest(self, slot: str, entry: RunEntry) -> None:
+        due = self._latest.due
+        if due is None or due < entry.nominal_time:
+            self._latest = _Latest({slot: entry})
+        elif due == entry.nominal_time:
+            self._latest.offer(slot, entry)
+
+    def _forget_former_nodes(self, job: Job, tables: EligibilityTables) -> None:
+        for scope in [*self._conclusive.entries]:
+            if not is_current_scope(scope, job, tables):
+                self._conclusive.remove(scope)
+        for scope in [*self._dropped]:
+            if not is_current_scope(scope, job, tables):
+                del self._dropped[scope]
+
+    def _is_complete(self, entry: RunEntry, job: Job, tables: EligibilityTables) -> bool:
+        """Whether all nodes have succeeded for the entry's due time or a later one."""
+        latest, conclusive = self._latest, self._conclusive
+        done = sum(
+            count for due, count in conclusive.due_times.items() if due >= entry.nominal_time
+        )
+        exempt = len(latest.exempt_nodes) if latest.due == entry.nominal_time else 0
+        if done < max(1, entry.shard_count - exempt):
+            return False
+        if _concerns_job(conclusive.failed.values(), job, tables):
+            return False
+        return not latest.failures or not self.result().failures(job, tables)
+
+
+def _has_newer(rivals: Iterable[RunEntry], entry: RunEntry) -> bool:
+    return any(it.id != entry.id and it.supersedes(entry) for it in rivals)
+
+
+def _concerns_job(entries: Iterable[RunEntry], job: Job, tables: EligibilityTables) -> bool:
+    scopes = (overlap_scope(job.spec.target, it.target) for it in entries)
+    return any(is_current_scope(scope, job, tables) for scope in scopes)
+
+
+def _add(counts: Counter[_Key], key: _Key, change: int) -> None:
+    counts[key] += change
+    if not counts[key]:
+        del counts[key]
+
+
+def result_of_runs(runs: Iterable[Run], job: Job, tables: EligibilityTables) -> JobResult:
+    builder = ResultBuilder(JobResult())
+    for run in sorted(runs, key=lambda run: RunEntry.of(run).order):
+        builder.add(run, job, tables)
+    return builder.result()

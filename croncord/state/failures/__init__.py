@@ -1,0 +1,1 @@
+"""Open failures: the replicated record of work that is still owed."""

@@ -1,0 +1,38 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Counts a job's consecutive failures, for `pause_after_failures` and notifications."""
+
+from typing import Final
+
+from croncord.domain.feature_level import Rule
+from croncord.domain.model import Job
+from croncord.domain.runs.record import Run
+from croncord.domain.runs.status import status
+from croncord.state.state import ClusterState, FeatureTable
+
+_TRIGGERS_KEPT: Final = 10
+"""Slow nodes can report on an earlier trigger after others have reported on a later one."""
+COUNTED_TRIGGERS = FeatureTable("counted_triggers", tuple[str, ...])
+"""By ID of an every-node job, the workflow runs whose failure is already counted."""
+
+
+def count_result(state: ClusterState, job: Job, run: Run, *, is_correction: bool) -> int:
+    """Return `Job.failures` after a run. The runs of one trigger on all nodes count once."""
+    is_per_node = state.has(Rule.FAILURES_PER_TRIGGER) and job.spec.target.every_node
+    counted = COUNTED_TRIGGERS.of(state)
+    if status(run).job == "success":
+        if is_per_node and job.failures and not _ran_without_errors(state, job, run):
+            return job.failures
+        counted.pop(job.id, None)
+        return 0
+    if status(run).broke == "no" or is_correction:
+        return job.failures
+    if is_per_node and run.shard_count > 1:
+        known, trigger = counted.get(job.id, ()), f"{run.flow_id}/{run.inherited.generation}"
+        if trigger in known:
+            return job.failures
+        counted[job.id] = (*known, trigger)[-_TRIGGERS_KEPT:]
+    return job.failures + 1
+
+
+def _ran_without_errors(state: ClusterState, job: Job, run: Run) -> bool:
+    return state.result_builder(job.id).ran_without_errors(run.shard_count, job, state)

@@ -1,0 +1,146 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""The open failures of a job, for every page, command and alert that reports them.
+
+Before `Rule.OPEN_FAILURES` they are derived from the job's result. The table starts with those.
+"""
+
+from collections.abc import Iterable, Sequence
+from datetime import date
+
+from msgspec.structs import replace
+
+from croncord.domain.feature_level import Rule
+from croncord.domain.jobs.failures import ANY, OpenFailure, Work, work_of
+from croncord.domain.jobs.result import JobResult, RunEntry, is_current_scope
+from croncord.domain.model import Job
+from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.placement import overlap_scope
+from croncord.domain.runs.record import Run, backfill_key
+from croncord.domain.runs.status import status
+from croncord.state.state import ClusterState
+
+
+def failures_of(state: ClusterState, job: Job) -> list[OpenFailure]:
+    """Return the job's entries, including the acknowledged ones."""
+    if state.has(Rule.OPEN_FAILURES):
+        return state.failures.of_job(job.id)
+    return _failures_in_result(state, job)
+
+
+def unacknowledged_count(state: ClusterState, job: Job) -> int:
+    if state.has(Rule.OPEN_FAILURES):
+        return state.failures.counts[job.id] - state.failures.acknowledged_counts[job.id]
+    if not _may_have_failures(state, job.id):
+        return 0
+    return sum(it.acknowledgment is None for it in _failures_in_result(state, job))
+
+
+def is_still_open(state: ClusterState, job: Job, run_id: str) -> bool:
+    if state.has(Rule.OPEN_FAILURES):
+        return state.failures.of_run(run_id) is not None
+    return run_id in state.result_of(job.id).entries
+
+
+def still_failing(state: ClusterState, job: Job) -> list[OpenFailure]:
+    """Return the job's entries without those that are acknowledged and followed by a success."""
+    return [it for it in failures_of(state, job) if is_failing(state, it)]
+
+
+def is_failing(state: ClusterState, failure: OpenFailure) -> bool:
+    if failure.acknowledgment is None or not state.has(Rule.OPEN_FAILURES):
+        return True
+    succeeded_at = state.result_of(failure.job_id).succeeded_at
+    return succeeded_at is None or succeeded_at < failure.failed_at
+
+
+def jobs_with_failures(state: ClusterState) -> Iterable[str]:
+    """Return the IDs of the jobs for which `failures_of` may return something, newest first."""
+    if state.has(Rule.OPEN_FAILURES):
+        return state.failures.job_ids()
+    found = (it for it in state.jobs if _may_have_failures(state, it))
+    return sorted(found, key=lambda it: (state.last_due(it) or state.jobs[it].anchor, it))[::-1]
+
+
+def failure_of_date(state: ClusterState, job_id: str, day: date, flow: str) -> OpenFailure | None:
+    """Return a failure because of which a date is incomplete, although `flow` has succeeded."""
+    for it in state.failures.of_job(job_id):
+        # The failures of the successful run itself are those that its rollout tolerates.
+        if it.business_date != day or it.acknowledgment is not None or it.run.flow == flow:
+            continue
+        rule = status(it.run).date
+        if rule == "counts" or (rule == "ignored" and it.work.has_inputs):
+            return it
+    return None
+
+
+def work_of_run(state: ClusterState, job: Job, run: Run) -> Work:
+    defined = job if run.job_version == job.version else state.job_version(job.id, run.job_version)
+    return work_of(run, job, defined=(defined or job).spec, is_awaited=state.has_waiters(job.name))
+
+
+def new_failure(state: ClusterState, job: Job, run: Run) -> OpenFailure:
+    return OpenFailure(
+        job_id=job.id,
+        work=work_of_run(state, job, run),
+        run=RunEntry.of(run),
+        business_date=run.business_date,
+        is_date_given=run.is_date_given,
+        group=run.group,
+        backfill=backfill_of(run),
+        since=run.finished_at or run.decided_at,
+    )
+
+
+def backfill_of(run: Run) -> str:
+    return run.inherited.backfill or backfill_key(run.job_id, run.backfill)
+
+
+def _may_have_failures(state: ClusterState, job_id: str) -> bool:
+    return job_id in state.watches or state.last_state(job_id) not in (None, RunState.SUCCEEDED)
+
+
+def _failures_in_result(state: ClusterState, job: Job) -> list[OpenFailure]:
+    result, acknowledged = state.result_of(job.id), state.acknowledgments.get(job.id, {})
+    entries = [*result.failures(job, state), *_steps_skipped_in_vain(state, result)]
+    if all(it.id in acknowledged for it in entries):  # else they are the cause to show
+        entries += _dropped_runs(state, job, result)
+    return [
+        replace(_from_entry(state, job, it), acknowledgment=acknowledged.get(it.id))
+        for it in sorted(entries, key=lambda it: it.id)
+    ]
+
+
+def _from_entry(state: ClusterState, job: Job, entry: RunEntry) -> OpenFailure:
+    if (run := state.run(entry.id)) is None:  # its inputs are unknown
+        work = Work(node=overlap_scope(job.spec.target, entry.target), values=ANY)
+        since = entry.finished_at or entry.decided_at
+        return OpenFailure(job_id=job.id, work=work, run=entry, since=since)
+    if run.group:  # the entry stands for the whole group
+        run = replace(run, target="", item="")
+    return replace(new_failure(state, job, run), run=entry, backfill="")
+
+
+def _steps_skipped_in_vain(state: ClusterState, result: JobResult) -> Sequence[RunEntry]:
+    """Return the steps that were skipped for a lost run that turned out to have succeeded."""
+    skipped = ((it, state.run(it.id)) for it in result.current if it.state is RunState.SKIPPED)
+    return [
+        entry
+        for entry, run in skipped
+        if run
+        and run.reason is Reason.DEPENDENCY_FAILED
+        and (upstream := state.run(run.upstream))
+        and upstream.did_work
+    ]
+
+
+def _dropped_runs(state: ClusterState, job: Job, result: JobResult) -> list[RunEntry]:
+    """Return the unintended skips that caused an alert. A paused job has none."""
+    watch = state.watches.get(job.id)
+    if watch is None or job.spec.paused or not state.has(Rule.MISSED_RUN_ALERTS):
+        return []
+    return [
+        entry
+        for scope, entry in result.dropped.items()
+        if (watch.trouble.get(scope) == "missed" or scope in watch.skipping)
+        and is_current_scope(scope, job, state)
+    ]

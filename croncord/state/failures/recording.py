@@ -1,0 +1,242 @@
+# Replicated state: CONTRIBUTING.md says how to change it.
+"""Opens and closes failures in the command that ends a run, so that all members agree."""
+
+from collections.abc import Iterable, Iterator
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from croncord.domain.feature_level import Rule
+from croncord.domain.jobs.failures import (
+    CLUSTER_MAX,
+    JOB_MAX,
+    OVERFLOW,
+    OpenFailure,
+    Work,
+    covered_keys,
+    is_owed,
+    stands_in,
+    with_failure,
+)
+from croncord.domain.model import Job
+from croncord.domain.notifications.alert_rules import is_reported_drop
+from croncord.domain.runs.lifecycle import Reason
+from croncord.domain.runs.placement import cleared_scopes, matches, overlap_scope
+from croncord.domain.runs.record import Run
+from croncord.domain.runs.status import status
+from croncord.state.failures.backfill_results import count_in_backfill
+from croncord.state.failures.reading import (
+    backfill_of,
+    failures_of,
+    jobs_with_failures,
+    new_failure,
+    work_of_run,
+)
+from croncord.state.notifications.alerts import blocking_runs
+from croncord.state.state import LOST_KEPT, ClusterState, FeatureTable
+
+HELD_STEPS = FeatureTable("held_steps", tuple[OpenFailure, ...])
+"""By lost run or its group, the steps skipped for it. They are owed if it turns out to have succeeded."""
+
+
+def record_run(state: ClusterState, run: Run, at: datetime, *, was_lost: bool = False) -> bool:
+    """Open or close the failures of a finished run or group member. Return whether it closed any."""
+    job = state.jobs.get(run.job_id)
+    if job is None or not state.has(Rule.OPEN_FAILURES):
+        return False
+    if status(run).job == "success":
+        return _close(state, job, run, at, is_first_result=not (was_lost or run.rerun_of))
+    if was_lost:
+        _correct(state, job, run, at)
+    elif run.reason is Reason.DEPENDENCY_FAILED:
+        _hold(state, job, run)
+    elif is_owed(run, work_of_run(state, job, run), is_reported=_is_reported(state, job, run, at)):
+        _open(state, new_failure(state, job, run), at, repeats=run.rerun_of)
+    elif status(run).job != "exempt" and not run.rerun_of:
+        count_in_backfill(state, backfill_of(run), skipped=1)
+    return False
+
+
+def record_group(state: ClusterState, result: Run, at: datetime) -> bool:
+    """Do the same for the record that stands for a finished run group."""
+    job = state.jobs.get(result.job_id)
+    if job is None or not state.has(Rule.OPEN_FAILURES):
+        return False
+    if status(result).job == "success":
+        return _close(state, job, result, at, is_first_result=False)
+    if any(it.group == result.group for it in state.failures.of_job(job.id)):
+        return False
+    is_reported = is_reported_drop(result, job, blocking_runs(state, job, result), at)
+    if is_owed(result, work_of_run(state, job, result), is_reported=is_reported):
+        _open(state, new_failure(state, job, result), at)
+    return False
+
+
+def _is_reported(state: ClusterState, job: Job, run: Run, at: datetime) -> bool:
+    # A group is reported as a whole.
+    return not run.group and is_reported_drop(run, job, blocking_runs(state, job, run), at)
+
+
+def _open(state: ClusterState, new: OpenFailure, at: datetime, *, repeats: str = "") -> None:
+    if _is_for_former_node(state, new):  # the runs of a removed node are declared lost afterward
+        count_in_backfill(state, new.backfill, skipped=1)
+        return
+    table = state.failures
+    known = table.of_run(new.run.id) or table.in_slot(new.slot)
+    is_repetition = known is not None
+    # The rerun of a run that reached no node has a run for each node or item.
+    if known is None and (whole := table.of_run(repeats)) and not whole.is_overflow:
+        _remove(state, whole)
+        count_in_backfill(state, whole.backfill, failed=-1)
+    known = known or table.get(new.key)
+    if known is None and _is_full(state, new.job_id):
+        new = replace(new, work=Work(values=OVERFLOW))
+        known = table.get(new.key)
+    if not is_repetition:
+        count_in_backfill(state, new.backfill, failed=1)
+    if known is not None:
+        _remove(state, known)
+        new = with_failure(known, new, at)
+    store(state, new)
+
+
+def _is_full(state: ClusterState, job_id: str) -> bool:
+    # A job's first entry always fits, so that a plain job recovers by itself in a full cluster.
+    count = state.failures.counts[job_id]
+    return count >= JOB_MAX or (count > 0 and len(state.failures) >= CLUSTER_MAX)
+
+
+def _close(state: ClusterState, job: Job, run: Run, at: datetime, *, is_first_result: bool) -> bool:
+    table = state.failures
+    if run.did_work and not run.item:
+        _release_steps(state, run, at)
+    own = None
+    closed: dict[str, OpenFailure] = {}
+    if job.id in table.counts:
+        done = new_failure(state, job, run)
+        own = table.in_slot(done.slot)
+        others = (
+            it for it in _candidates(state, job, run, done.work) if stands_in(run, it, job, at)
+        )
+        found = filter(None, (own, table.of_run(run.rerun_of), *others))
+        closed = {it.key: it for it in found if not it.is_overflow}
+    for failure in closed.values():
+        _remove(state, failure)
+        if failure.run.nominal_time == run.nominal_time or run.is_date_given:
+            count_in_backfill(state, failure.backfill, failed=-1, succeeded=1)
+    if is_first_result and own is None:
+        count_in_backfill(state, backfill_of(run), succeeded=1)
+    if job.id in table.acknowledged_counts and not run.item:
+        # They stayed only so that the acknowledgment could be undone.
+        for node in cleared_scopes(job.spec, run.target):
+            for failure in table.acknowledged(job.id, node):
+                _remove(state, failure)
+    return bool(closed)
+
+
+def _candidates(state: ClusterState, job: Job, run: Run, work: Work) -> Iterator[OpenFailure]:
+    table, keys = state.failures, covered_keys(run, work, job.spec)
+    prefixes = set(keys)
+    if job.spec.recovery == "any_success":  # including the entries from before that setting
+        prefixes.add(work.item_key)
+    if run.is_date_given:  # it stands for all scheduled times of that date
+        prefixes.add(work.date_key)
+    for prefix in sorted(prefixes):
+        yield from table.of_job(job.id, prefix)
+    if not run.item:  # a complete group: items that it lacks are no longer on the job's list
+        for failure in table.of_job(job.id, "/#"):
+            if replace(failure.work, item="").key in keys:
+                yield failure
+
+
+def _correct(state: ClusterState, job: Job, run: Run, at: datetime) -> None:
+    """Apply the late result of a lost run, unless a success or a later failure has replaced it."""
+    known = state.failures.of_run(run.id)
+    if known is None:
+        return
+    if status(run).owed == "always":
+        _open(state, new_failure(state, job, run), at)
+    else:
+        withdraw_loss(state, run.id)
+        count_in_backfill(state, known.backfill, skipped=1)
+
+
+def withdraw_loss(state: ClusterState, run_id: str) -> None:
+    """Take back the failure of a lost run that is running again, or that a user had killed."""
+    failure = state.failures.of_run(run_id)
+    if failure is None or failure.is_overflow:
+        return
+    _remove(state, failure)
+    earlier = failure.before_loss
+    if earlier is None or earlier.flow != failure.run.flow:
+        count_in_backfill(state, failure.backfill, failed=-1)
+    if failure.count > 1:
+        restored = replace(
+            failure, run=earlier or failure.run, count=failure.count - 1, before_loss=None
+        )
+        if not (state.failures.of_run(restored.run.id) or state.failures.in_slot(restored.slot)):
+            store(state, restored)
+
+
+def _hold(state: ClusterState, job: Job, step: Run) -> None:
+    lost = state.lost.get(step.upstream)
+    if lost is None:
+        return
+    held, key = HELD_STEPS.of(state), lost.group or lost.id
+    held[key] = (*held.get(key, ()), new_failure(state, job, step))
+    while len(held) > LOST_KEPT:
+        del held[next(iter(held))]
+
+
+def _release_steps(state: ClusterState, run: Run, at: datetime) -> None:
+    is_member = bool(run.group and run.target)
+    if is_member or run.rerun_of:  # a rerun starts the steps itself
+        return
+    for step in HELD_STEPS.of(state).pop(run.group or run.id, ()):
+        if step.job_id in state.jobs and not _has_succeeded_since(state, step):
+            _open(state, step, at)
+
+
+def _has_succeeded_since(state: ClusterState, step: OpenFailure) -> bool:
+    last = state.result_of(step.job_id).conclusive.get(step.work.node)
+    if last is None or status(last).job != "success":
+        return False
+    is_plain = not step.work.has_inputs and step.work.date is None
+    return last.flow == step.run.flow or (is_plain and last.order > step.run.order)
+
+
+def close_for_former_nodes(state: ClusterState, failures: Iterable[OpenFailure]) -> None:
+    """Close those whose node was removed, or is no longer in the job's target."""
+    for failure in [it for it in failures if _is_for_former_node(state, it)]:
+        _remove(state, failure)
+
+
+def _is_for_former_node(state: ClusterState, failure: OpenFailure) -> bool:
+    name, target = failure.work.node, state.jobs[failure.job_id].spec.target
+    if not name:
+        return False
+    node = state.nodes.get(name)
+    return node is None or not overlap_scope(target, name) or not matches(target, node)
+
+
+def start_from_results(state: ClusterState, at: datetime) -> None:
+    """Fill the table, just before the cluster reaches `Rule.OPEN_FAILURES`. Sends no alerts."""
+    for job_id in sorted(jobs_with_failures(state)):
+        for failure in failures_of(state, state.jobs[job_id]):
+            _open(state, failure, at)
+    state.acknowledgments.clear()
+
+
+def store(state: ClusterState, failure: OpenFailure) -> None:
+    state.failures[failure.key] = failure
+    _mark_date(state, failure)
+
+
+def _remove(state: ClusterState, failure: OpenFailure) -> None:
+    del state.failures[failure.key]
+    _mark_date(state, failure)
+
+
+def _mark_date(state: ClusterState, failure: OpenFailure) -> None:
+    if failure.business_date is not None:
+        state.waits.mark(failure.job_id, failure.business_date)
