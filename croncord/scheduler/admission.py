@@ -1,6 +1,6 @@
 """Admission rules: whether a node can take a run. Pure.
 
-The planner acts on these rules. `croncord why`, the health check and the job pages print them.
+The planner acts on these rules. `croncord.scheduler.obstacles` explains their results.
 """
 
 from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
@@ -18,6 +18,10 @@ from croncord.protocol.unix_users import UnixUsers, UserFault
 from croncord.protocol.vitals import NodeReport, users_by_node
 from croncord.state.cluster.reservations import tags_of
 from croncord.state.state import ClusterState
+
+CLOCK_TOLERANCE_MS: Final = 5000
+"""A node with more clock skew gets no new runs."""
+DOWN: Final = "down"
 
 
 class Blocked(msgspec.Struct, frozen=True):
@@ -55,13 +59,15 @@ class Conditions(msgspec.Struct, frozen=True, kw_only=True):
     leader: str = ""
     quiet: Container[str] = frozenset()
     """The nodes that may be down."""
+    clock_offsets_ms: Mapping[str, int] = {}
     users: Mapping[str, UnixUsers] = {}
     faults: Mapping[str, Collection[str]] = {}
     """By node, the capabilities that fail their health check."""
 
 
 _NO_TARGET: Final = Blocked(Reason.NO_TARGET)
-_NO_CAPACITY: Final = Blocked(Reason.NO_CAPACITY)
+_DOWN: Final = Blocked(Reason.NODE_DOWN, DOWN)
+_AT_RUN_LIMIT: Final = Blocked(Reason.NO_CAPACITY, "at the run limit (max_runs)")
 
 
 def check_target(node: Node, needs: Requirements, _nodes: "Admission") -> Blocked | None:
@@ -73,15 +79,25 @@ def check_target(node: Node, needs: Requirements, _nodes: "Admission") -> Blocke
 def check_limits(node: Node, needs: Requirements, nodes: "Admission") -> Blocked | None:
     """Require cgroups for a CPU limit, unless a container runtime enforces it."""
     needs_cgroups = needs.spec.limits.cpu_percent is not None and not needs.spec.container.image
-    if needs_cgroups and node.name in nodes.known.without_cpu_limits:
-        return Blocked(Reason.LIMIT_UNSUPPORTED)
-    return None
+    if not needs_cgroups or node.name not in nodes.known.without_cpu_limits:
+        return None
+    if node.name in nodes.known.down:  # a new leader has no report of its cgroups
+        return None
+    details = "unable to use cgroups, which limits.cpu_percent requires"
+    return Blocked(Reason.LIMIT_UNSUPPORTED, details)
 
 
 def check_availability(node: Node, _needs: Requirements, nodes: "Admission") -> Blocked | None:
+    is_down = node.name in nodes.known.down
     if node.draining:
-        return Blocked(Reason.NODE_DOWN, "drained")
-    return Blocked(Reason.NODE_DOWN) if node.name in nodes.known.down else None
+        details = "down and drained" if is_down else "drained"
+        return Blocked(Reason.NODE_DOWN, f"{details} (see `croncord node undrain`)")
+    if is_down:
+        return _DOWN
+    if abs(nodes.known.clock_offsets_ms.get(node.name, 0)) > CLOCK_TOLERANCE_MS:
+        details = f"more than {CLOCK_TOLERANCE_MS // 1000} s off the cluster's clock"
+        return Blocked(Reason.NODE_DOWN, details)
+    return None
 
 
 def check_pressure(node: Node, _needs: Requirements, nodes: "Admission") -> Blocked | None:
@@ -92,10 +108,10 @@ def check_pressure(node: Node, _needs: Requirements, nodes: "Admission") -> Bloc
 def check_capacity(node: Node, _needs: Requirements, nodes: "Admission") -> Blocked | None:
     """Apply `max_runs` and the label limits. `ClusterState.has_room` checks again on commit."""
     if node.max_runs and nodes.loads[node.name] >= node.max_runs:
-        return _NO_CAPACITY
-    slots = nodes.label_slots
-    if slots and any(slots.get(label, 1) <= 0 for label in _labels(node)):
-        return _NO_CAPACITY
+        return _AT_RUN_LIMIT
+    for label in _labels(node) if nodes.label_slots else ():
+        if nodes.label_slots.get(label, 1) <= 0:
+            return Blocked(Reason.NO_CAPACITY, f"at the run limit of the label {label}")
     return None
 
 
@@ -110,7 +126,7 @@ RULES: Final[Sequence[Rule]] = (
 )
 """A run's reason for waiting is that of the rule that rejects its last candidate.
 
-Only the last rule may depend on the load. The results of the others are cached by `Admission._key`.
+Only the last rule may depend on the load. The results of the others are cached by `Admission.key`.
 """
 
 
@@ -125,7 +141,9 @@ class Admission:
         self.loads = dict.fromkeys(state.nodes, 0)
         self.label_slots = dict(state.label_limits.items())
         """How many more runs each label with a concurrency limit allows."""
-        self._state = state
+        self.state = state
+        self.explanations: dict[tuple[object, ...], str] = {}
+        """By `key`, why no node takes such a run. The load only grows, so they stay true."""
         self._eligible: dict[tuple[object, ...], list[Node]] = {}
         self._candidates: dict[tuple[object, ...], list[Node] | Blocked] = {}
         for node in filter(None, map(state.nodes.get, state.nodes_with_runs())):
@@ -142,6 +160,7 @@ class Admission:
             without_cpu_limits={it.name for it in vitals if not it.holds_cpu},
             pressure={it.name: it.pressure for it in vitals if it.pressure},
             leader=leader,
+            clock_offsets_ms={it.vitals.name: it.clock_offset_ms for it in reports},
             users=users_by_node(reports),
             faults={it.name: it.faults for it in vitals if it.faults},
         )
@@ -155,7 +174,7 @@ class Admission:
 
     def eligible(self, needs: Requirements) -> list[Node]:
         """Return the nodes that pass the first rule, up or not, in name order."""
-        key = self._key(needs)
+        key = self.key(needs)
         if key not in self._eligible:
             found = (it for it in self._nodes(needs) if not check_target(it, needs, self))
             self._eligible[key] = sorted(found, key=lambda node: node.name)
@@ -186,12 +205,12 @@ class Admission:
         Quiet nodes, those with a faulty capability that the run needs, the leader and `avoid` are
         candidates only if there is no other.
         """
-        if needs.node and (node := self._state.nodes.get(needs.node)):
+        if needs.node and (node := self.state.nodes.get(needs.node)):
             for rule in RULES[:-1]:  # faster than `_filter`, for jobs that run on every node
                 if blocked := rule(node, needs, self):
                     return Blocked(blocked.reason)
             return [node]
-        key = (avoid, *self._key(needs))
+        key = (avoid, *self.key(needs))
         if key not in self._candidates:
             found = self._filter(self.suitable(needs), needs, RULES[1:-1])
             self._candidates[key] = (
@@ -202,15 +221,6 @@ class Admission:
     def refusals(self, node: Node, needs: Requirements) -> list[Blocked]:
         """Return the result of every rule that rejects the node."""
         return [blocked for rule in RULES if (blocked := rule(node, needs, self))]
-
-    def details(self, needs: Requirements, reason: Reason) -> dict[str, str]:
-        """Return, by name, the details of the suitable nodes that are rejected for this reason."""
-        return {
-            node.name: blocked.details
-            for node in self.suitable(needs)
-            for blocked in self.refusals(node, needs)
-            if blocked.reason is reason and blocked.details
-        }
 
     def exclusions(self, needs: Requirements) -> str:
         """Name the nodes that match the target but do not accept the job; empty if none do."""
@@ -224,10 +234,10 @@ class Admission:
 
     def _nodes(self, needs: Requirements) -> list[Node]:
         if needs.node:
-            return [node] if (node := self._state.nodes.get(needs.node)) else []
-        return list(self._state.nodes.values())
+            return [node] if (node := self.state.nodes.get(needs.node)) else []
+        return list(self.state.nodes.values())
 
-    def _key(self, needs: Requirements) -> tuple[object, ...]:
+    def key(self, needs: Requirements) -> tuple[object, ...]:
         """Return all that the rules read of the requirements."""
         target, has_cpu_limit = needs.spec.target, needs.spec.limits.cpu_percent is not None
         tags = self.reserved_tags.intersection(needs.tags)

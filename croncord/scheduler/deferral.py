@@ -4,6 +4,7 @@ from collections.abc import Iterable, Sequence
 from datetime import datetime, timedelta
 from typing import Final
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.deferral import (
     ScriptTime,
@@ -12,11 +13,13 @@ from croncord.domain.runs.deferral import (
     ready_at,
     script_time,
     skip_for,
+    true_cause,
 )
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.start_window import LATE_AFTER_SECONDS
+from croncord.scheduler.obstacles import Obstacle
 from croncord.scheduler.placement import Placer
 from croncord.scheduler.planner_input import PlannerInput
 from croncord.state.runs.concurrency import overlapping_runs
@@ -52,7 +55,7 @@ class Deferrals:
             Conclusion(
                 run_id=run.id,
                 attempt=run.attempt,
-                state=RunState.SKIPPED,
+                state=skip.state,
                 reason=skip.reason,
                 detail=skip.detail,
             )
@@ -65,9 +68,9 @@ class Deferrals:
     def known_skip(self, job: Job, scheduled_at: datetime, earlier: Iterable[Run]) -> Skip | None:
         """Return the skip that one of these active runs is already known to cause."""
         for run in earlier:
-            if run.is_queued and self._has_no_target(job, run):
-                return overlap_with(run.id)
-            if skip := skip_for(scheduled_at, run, job, self.script_of(run), self._facts.now):
+            skip = skip_for(scheduled_at, run, job, self.script_of(run), self._facts.now)
+            # A run that lacks a node is no overlap, even if it also has locks or was requested.
+            if skip and not (run.state is RunState.PENDING and self.obstacle(job, [run])):
                 return skip
         return None
 
@@ -96,9 +99,26 @@ class Deferrals:
             return None
         return ScriptTime(report.at - timedelta(seconds=seconds), timedelta(seconds=seconds))
 
+    def obstacle(self, job: Job, earlier: Sequence[Run]) -> Obstacle | None:
+        """Return the obstacle of a scheduled run that is in line behind these runs."""
+        first = _first(earlier) if earlier else None
+        if (
+            first is None or first.due_at > self._facts.now
+        ):  # its jitter or retry delay is the cause
+            return None
+        obstacle = self._placer.obstacle_of(first)
+        if obstacle is None or first.node is not None:
+            return obstacle
+        # The first run may need other nodes: it was requested for one, or the job was edited since.
+        return self._placer.obstacle_for(job, overlap_scope(job.spec.target, first.target))
+
     def delayed_by(self, job: Job, earlier: Sequence[Run]) -> Skip:
         """Return the skip for a run that cannot wait longer, with the cause of the delay."""
-        run = min(earlier, key=lambda it: (not it.is_active, it.nominal_time, it.id))
+        if obstacle := self.obstacle(job, earlier):
+            return without_node(self._state, obstacle, Reason.OVERLAP)
+        run = _first(earlier)
+        if run.job_version != job.version and self._placer.obstacle_of(run):
+            return overlap_with(run.id)  # only the job's earlier definition lacks a node
         if script := self.script_of(run):
             late = script.started_at - ready_at(run, job, self._facts.now)
             is_current = run.node not in self._facts.quiet
@@ -121,14 +141,22 @@ class Deferrals:
         )
         skip = self.known_skip(job, run.nominal_time, earlier)
         waited = self._facts.now - max(run.due_at, run.decided_at)
-        if skip is not None or not earlier or waited <= DEFERRED_FOR:
-            return skip
+        if skip is not None:
+            return true_cause(skip, [run])
+        if not earlier or waited <= DEFERRED_FOR:
+            return None
         blocker = self._state.lock_blocker(run.id, run.locks)
         if blocker and not any(other.is_active for other in earlier):
             return Skip(Reason.LOCK_HELD, blocker)
-        return self.delayed_by(job, earlier)
+        return true_cause(self.delayed_by(job, earlier), [run])
 
-    def _has_no_target(self, job: Job, run: Run) -> bool:
-        """Whether a run waits because of the job's own definition, which no node satisfies."""
-        version = self._state.job_version(run.job_id, run.job_version) or job
-        return run.reason is Reason.LIMIT_UNSUPPORTED or not self._placer.matching(version)
+
+def without_node(state: ClusterState, obstacle: Obstacle, policy_reason: Reason) -> Skip:
+    """Return the end of a run that the concurrency policy drops only because nodes are lacking."""
+    if state.has(Rule.NODE_OUTAGES):
+        return Skip(obstacle.reason, obstacle.text, RunState.MISSED)
+    return Skip(policy_reason, obstacle.text)
+
+
+def _first(runs: Sequence[Run]) -> Run:
+    return min(runs, key=lambda it: (not it.is_active, it.nominal_time, it.id))

@@ -6,17 +6,20 @@ from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs import start_window
 from croncord.domain.runs.business_date import date_for_command
+from croncord.domain.runs.deferral import Skip, is_scheduled
 from croncord.domain.runs.gates import gates_of, queues
 from croncord.domain.runs.group_verdict import NODE_UNAVAILABLE
-from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.lifecycle import WITHOUT_NODE, Reason, RunState, Trigger
 from croncord.domain.runs.outcome import event_order
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
 from croncord.errors import ScheduleError
+from croncord.scheduler.deferral import without_node
 from croncord.scheduler.ephemeral import Departures
 from croncord.scheduler.lock_queue import LockQueue
 from croncord.scheduler.misfire import Lateness, waits_for_its_turn, was_caught_up
 from croncord.scheduler.node_waits import NodeWaitClock, NodeWaits
+from croncord.scheduler.obstacles import Obstacle
 from croncord.scheduler.placement import Placed, Placer
 from croncord.scheduler.planner_input import PlannerInput, PlannerTimeouts
 from croncord.scheduler.queue_scan import QueueScan
@@ -33,7 +36,7 @@ from croncord.state.runs.kills import RequestKill
 from croncord.state.runs.results import ConcludeRuns, Conclusion
 from croncord.state.runs.scheduling import Assignment, AssignRuns
 from croncord.state.state import ClusterState
-from croncord.state.tables.run_queues import WITHOUT_NODE, Grouping, is_in_scope
+from croncord.state.tables.run_queues import Grouping, is_in_scope
 
 
 class BackfillTurns:
@@ -143,7 +146,7 @@ class PendingRuns:
                 if self._ends_with_its_worker(run):
                     continue
                 if self._is_too_late(run):
-                    self._conclude(run, RunState.MISSED, Reason.NODE_DOWN)
+                    self._miss(run, Reason.NODE_DOWN)
                 else:
                     self._place(run)
             elif lost:
@@ -153,9 +156,12 @@ class PendingRuns:
         """End a pending run for an ephemeral worker that has left; returns whether it did."""
         is_too_late = bool(run.required_node) and self._is_too_late(run)
         end = self._departures.end_of(run, is_too_late=is_too_late)
-        if end is not None:
-            self._conclude(run, *end)
-        return end is not None
+        if end is None:
+            return False
+        state, reason = end
+        obstacle = self._placer.obstacle_of(run) if state is RunState.MISSED else None
+        self._conclude(run, state, reason, obstacle.text if obstacle else "")
+        return True
 
     def _relieve(self, name: str) -> None:
         """Reassign the unclaimed runs of a node that is under resource pressure."""
@@ -170,9 +176,7 @@ class PendingRuns:
         """Handle a reachable node's unclaimed runs; those past their window are missed."""
         for run in self._state.unclaimed_runs(name):
             if self._is_too_late(run):
-                self._conclude(
-                    run, RunState.MISSED, Reason.LATE, f"node {name} did not accept the run in time"
-                )
+                self._miss(run, Reason.LATE, f"node {name} did not accept the run in time")
             else:
                 self._skip_overlapping(run)
                 if was_given_to_worker(run, self._state.nodes[name]):
@@ -300,7 +304,10 @@ class PendingRuns:
             others = overlapping_runs(self._state, job, run.id, run.target)
             self._newest[key] = _newest_queued([run, *others])
         if self._newest[key] != run.id:
-            self._conclude(run, RunState.SKIPPED, Reason.REPLACED)
+            skip = Skip(Reason.REPLACED, "")
+            if is_scheduled(run) and (obstacle := self._obstacle_before(run, active)):
+                skip = without_node(self._state, obstacle, Reason.REPLACED)
+            self._conclude(run, skip.state, skip.reason, skip.detail)
             return
         for other in active:
             if other.is_active and other.kill is None and gates_of(other).overlap != "always_queue":
@@ -313,6 +320,11 @@ class PendingRuns:
                     )
                 )
 
+    def _obstacle_before(self, run: Run, active: list[Run]) -> Obstacle | None:
+        """Return the obstacle of the run that this one waits for, or else its own."""
+        first = min(active, key=event_order, default=run)
+        return None if first.id in self._started else self._placer.obstacle_of(first)
+
     def _place(self, run: Run) -> None:
         job = self._state.job_version(run.job_id, run.job_version)
         if job is None:
@@ -320,7 +332,7 @@ class PendingRuns:
             return
         if run.reason in WITHOUT_NODE and self._is_too_late(run):
             # No plan ran when its window ended, and a node that has appeared since is too late.
-            self._miss(run, job, run.reason)
+            self._miss(run, run.reason, run.detail)
             return
         avoid = run.attempts[-1].node if run.attempts and job.spec.retries.other_node else ""
         placed = self._placer.place(job, run.id, target=run.required_node, avoid=avoid)
@@ -344,18 +356,18 @@ class PendingRuns:
             )
             return
         if placed in NODE_UNAVAILABLE and run.is_node_of_group and not run.attempts:
-            self._miss(run, job, placed)  # the rollout continues with the next node
+            self._miss(run, placed)  # the rollout continues with the next node
             return
         self._scan.found_no_node(run)
         if run.trigger is not Trigger.BACKFILL:
             window = timedelta(seconds=job.spec.misfire.window_seconds)
             if self._facts.now > self._needs_node_since(run) + window:
-                self._miss(run, job, placed)
+                self._miss(run, placed)
 
-    def _miss(self, run: Run, job: Job, reason: Reason) -> None:
-        detail = (
-            self._placer.exclusions(job, run.required_node) if reason is Reason.NO_TARGET else ""
-        )
+    def _miss(self, run: Run, reason: Reason, detail: str = "") -> None:
+        """End a run as missed, because of its obstacle if it still has one."""
+        if obstacle := self._placer.obstacle_of(run):
+            reason, detail = obstacle
         self._conclude(run, RunState.MISSED, reason, detail)
 
     def _needs_node_since(self, run: Run) -> datetime:

@@ -1,7 +1,6 @@
 """Placement: selection of a run's node from those that the admission rules allow. Pure."""
 
 from collections import Counter
-from typing import Final
 
 import msgspec
 
@@ -10,6 +9,7 @@ from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.log_replicas import choose_replicas
 from croncord.domain.runs.placement import choose_node, spread_loads
+from croncord.domain.runs.record import Run
 from croncord.scheduler.admission import (
     Admission,
     Blocked,
@@ -17,12 +17,10 @@ from croncord.scheduler.admission import (
     Requirements,
     check_availability,
 )
+from croncord.scheduler.obstacles import Obstacle, obstacle_for, obstacle_of
 from croncord.scheduler.planner_input import PlannerInput
 from croncord.state.cluster.worker_orders import is_worker, members_of
 from croncord.state.state import ClusterState
-
-CLOCK_TOLERANCE_MS: Final = 5000
-"""A node with more clock skew counts as down for new runs."""
 
 
 class Placed(msgspec.Struct, frozen=True):
@@ -41,13 +39,13 @@ class Placer:
         self._state = state
         self._facts = facts
         self._unreachable = unreachable
-        skewed = (name for name, ms in facts.offsets_ms.items() if abs(ms) > CLOCK_TOLERANCE_MS)
         known = Conditions(
-            down=unreachable.union(skewed),
+            down=unreachable,
             without_cpu_limits=set(state.nodes) - facts.holding_cpu,
             pressure=facts.pressed,
             leader=facts.leader,
             quiet=facts.quiet,
+            clock_offsets_ms=facts.offsets_ms,
             users=facts.users,
             faults=facts.faults,
         )
@@ -61,9 +59,13 @@ class Placer:
         """Return the nodes that are eligible for the job, up or not, in name order."""
         return self._admission.eligible(Requirements.of(self._state, job))
 
-    def exclusions(self, job: Job, target: str = "") -> str:
-        """Explain why the matching nodes, or only `target`, do not accept the job."""
-        return self._admission.exclusions(Requirements.of(self._state, job, target))
+    def obstacle_for(self, job: Job, target: str = "") -> Obstacle | None:
+        """Return why no node, or not `target`, can take a run of the job now."""
+        return obstacle_for(self._admission, Requirements.of(self._state, job, target))
+
+    def obstacle_of(self, run: Run) -> Obstacle | None:
+        """Return why nodes keep an active run from starting or ending."""
+        return obstacle_of(self._admission, run)
 
     def is_leaving(self, node: Node) -> bool:
         """Return `croncord.domain.jobs.eligibility.is_leaving` as it will be after this plan."""

@@ -156,10 +156,10 @@ def _mark_nodes(
     state: ClusterState, facts: PlannerInput, unreachable: frozenset[str]
 ) -> Iterator[MarkNodes]:
     down = tuple(n.name for n in state.nodes.values() if n.up and n.name in unreachable)
+    # A new leader gives every node time to report. That does not show that a node is back.
+    unheard = unreachable | (facts.quiet - {facts.leader})
     up = tuple(
-        n.name
-        for n in state.nodes.values()
-        if not n.up and not n.joining and n.name not in unreachable
+        n.name for n in state.nodes.values() if not n.up and not n.joining and n.name not in unheard
     )
     if down or up:
         yield MarkNodes(at=facts.now, by=facts.by, term=facts.term, up=up, down=down)

@@ -21,14 +21,14 @@ from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
 from croncord.domain.node_model import Node
 from croncord.domain.runs.business_date import date_for_command
-from croncord.domain.runs.deferral import Skip, is_scheduled
+from croncord.domain.runs.deferral import Skip, is_scheduled, true_cause
 from croncord.domain.runs.gates import GATES, Gates, Source, gates_of, outside_dates, stopping_pause
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.wait import WAITING_MAX
 from croncord.errors import ScheduleError
-from croncord.scheduler.deferral import DEFERRED_MAX, Deferrals
+from croncord.scheduler.deferral import DEFERRED_MAX, Deferrals, without_node
 from croncord.scheduler.lock_queue import LockQueue
 from croncord.scheduler.misfire import (
     Lateness,
@@ -38,6 +38,7 @@ from croncord.scheduler.misfire import (
     waits_for_its_turn,
     was_caught_up,
 )
+from croncord.scheduler.obstacles import Obstacle
 from croncord.scheduler.placement import Placed, Placer
 from croncord.state.business_days import calendar_revision
 from croncord.state.runs.scheduling import Decision, JobDecisions
@@ -231,12 +232,22 @@ class _JobTicks:
         if not job.spec.wait_for:  # otherwise it queues after the wait
             verdict = self._overlap("", waits=waits_for_its_turn(job, is_late=is_late))
             if isinstance(verdict, Reason):
-                detail = f"the group of run {self._blocking_run['']} was still active"
-                return self._final(tick, RunState.SKIPPED, verdict, trigger, detail=detail)
+                skip = self._group_skip(verdict)
+                return self._final(tick, skip.state, skip.reason, trigger, detail=skip.detail)
             is_first = not self._active[""] + self._queued[""]
             (self._active if is_first else self._queued)[""] += 1
             self._blocking_run.setdefault("", run)
         return self._pending(tick, starts_at, trigger, None, target="", shard=(0, 1))
+
+    def _group_skip(self, verdict: Reason) -> Skip:
+        is_idle = not self._state.active_runs(self._job.id)
+        if is_idle and (obstacle := self._placer.obstacle_for(self._job)):
+            return without_node(self._state, obstacle, verdict)
+        return Skip(verdict, f"the group of run {self._blocking_run['']} was still active")
+
+    def _obstacle_text(self, target: str) -> str:
+        obstacle = self._placer.obstacle_for(self._job, target)
+        return obstacle.text if obstacle else ""
 
     def _has_too_many_waiting(self) -> bool:
         """Count one more trigger, and check the limits of a job with `wait_for`."""
@@ -249,7 +260,7 @@ class _JobTicks:
         present = [it for it in placer.matching(self._job) if not placer.is_leaving(it)]
         nodes = [it for it in present if not self._has_stalled(it)] or present
         if not nodes:
-            detail = placer.exclusions(self._job)
+            detail = self._obstacle_text("")
             yield self._final(
                 tick, RunState.MISSED, Reason.NO_TARGET, Trigger.EVERY_NODE, detail=detail
             )
@@ -265,6 +276,7 @@ class _JobTicks:
                     Trigger.EVERY_NODE,
                     target=node.name,
                     shard=shard,
+                    detail=self._obstacle_text(node.name),
                 )
 
     def _has_stalled(self, node: Node) -> bool:
@@ -301,23 +313,25 @@ class _JobTicks:
             else ""
         )
         placed: Placed | Reason | None = None
-        is_deferred = False
+        is_deferred, state = False, RunState.SKIPPED
         blocker = self._locks.blocker(run, self._job.spec.locks)
         if blocker and self._has_lock_waiter(target, verdict=verdict, is_late=is_late):
             verdict, detail = Reason.LOCK_HELD, blocker
         elif skip := self._skip(tick, target, verdict=verdict, is_late=is_late):
-            verdict, detail = skip
+            verdict, detail, state = true_cause(skip, self._earlier[target])
         elif verdict is Reason.OVERLAP and self._state.has(Rule.OVERLAP_BY_SCRIPT_TIMES):
             verdict, is_deferred = False, True
+            placed, detail = self._deferred_for(target) or (None, detail)
         elif verdict is True and blocker:
             placed, detail = Reason.LOCK_HELD, blocker
             self._locks.wait(run, self._job.spec.locks)
         elif verdict is True:
-            placed, detail = self._placer.place(self._job, run, target=target), ""
+            placed = self._placer.place(self._job, run, target=target)
+            detail = "" if isinstance(placed, Placed) else self._obstacle_text(target)
         if isinstance(verdict, Reason):
             return self._final(
                 tick,
-                RunState.SKIPPED,
+                state,
                 verdict,
                 trigger,
                 target=target,
@@ -336,6 +350,12 @@ class _JobTicks:
         )
         return msgspec.structs.replace(decision, is_deferred=True) if is_deferred else decision
 
+    def _deferred_for(self, target: str) -> Obstacle | None:
+        """Return the obstacle that a deferred run records; see `true_cause`."""
+        if not self._state.has(Rule.NODE_OUTAGES):
+            return None
+        return self._deferrals.obstacle(self._job, self._earlier[target])
+
     def _skip(
         self, tick: datetime, target: str, *, verdict: bool | Reason, is_late: bool
     ) -> Skip | None:
@@ -344,6 +364,8 @@ class _JobTicks:
         if not self._state.has(Rule.OVERLAP_BY_SCRIPT_TIMES):
             return None
         if verdict is Reason.QUEUE_FULL:
+            if obstacle := deferrals.obstacle(job, self._earlier[target]):
+                return without_node(self._state, obstacle, verdict)
             return self._delay(target) if self._is_queue_delayed(target) else None
         if job.spec.overlap != "skip" or verdict is False:
             return None

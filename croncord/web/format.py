@@ -64,7 +64,7 @@ REASONS = MappingProxyType(
         "late": "too late to start under the misfire policy",
         "no_target": "no node matched the job's target",
         "no_capacity": "all matching nodes were at capacity",
-        "node_down": "the node became unreachable",
+        "node_down": "the node was unavailable",
         "node_left": "the ephemeral worker left the cluster",
         "node_restarted": "the node restarted and lost track of the run",
         "start_failed": "the script could not be started",

@@ -245,6 +245,8 @@ def _what_is_wrong(scenario, verdict: Verdict) -> str:  # noqa: C901, PLR0911, P
             return "it was not late"
         case Reason.LATE | Reason.NO_QUORUM if _catches_all(spec.misfire) and in_window:
             return "it was to be caught up"
+        case Reason.NODE_DOWN if row.is_deferred:
+            return ""  # it keeps the reason for which it was deferred
         case Reason.NODE_DOWN if row.target in verdict.up and not excludes_nodes(scenario):
             return f"{row.target} was up"
         case Reason.NO_TARGET if matching(scenario, spec, row.target):

@@ -39,6 +39,8 @@ Kind = Literal[
     "quorum",
     "delayed",
     "on_time",
+    "node_down",
+    "node_up",
     "clock",
     "calendar",
     "source_failure",
@@ -49,6 +51,10 @@ Kind = Literal[
 DEFAULT_KINDS: tuple[JobKind, ...] = ("failure", "recovery", "missed", "lost", "late", "too_long")
 """The job events that send notifications by default."""
 JOB_KINDS: tuple[JobKind, ...] = (*DEFAULT_KINDS, "warning", "success")
+RESOLVING_KINDS: frozenset[Kind] = frozenset(
+    {"recovery", "success", "quorum", "on_time", "node_up", "source_recovery", "test"}
+)
+"""The notifications that report no problem."""
 CHANNEL_SEAL = "channel:"
 """Prefix of the name under which a channel's credentials are encrypted."""
 CALENDAR_SEAL = "calendar:"
@@ -216,6 +222,19 @@ class NotifySettings(_Value, frozen=True, kw_only=True):
         return self.public_url or self.url
 
 
+class Outage(_Value, frozen=True, kw_only=True):
+    """The nodes that one `node_down` or `node_up` notification is about."""
+
+    id: str
+    """The same from the alert to its last recovery."""
+    nodes: tuple[str, ...] = ()
+    removed: tuple[str, ...] = ()
+    """For `node_up`: the nodes that were removed instead of coming back."""
+    jobs: tuple[str, ...] = ()
+    """For `node_down`: the first jobs that no other node can run."""
+    more_jobs: int = 0
+
+
 class Notice(_Value, frozen=True, kw_only=True):
     """A notification about an event."""
 
@@ -226,6 +245,7 @@ class Notice(_Value, frozen=True, kw_only=True):
         feature_level.since(
             4, "delayed", "on_time", "warning", "source_failure", "source_recovery"
         ),
+        feature_level.since(5, "node_down", "node_up"),
     ]
     at: _Moment
     job_id: str = ""
@@ -245,7 +265,7 @@ class Notice(_Value, frozen=True, kw_only=True):
     failures: int = 0
     """Consecutive unsuccessful runs."""
     still: Annotated[int, feature_level.since(2)] = 0
-    """For `recovery` and `success`: the number of other nodes on which an alert is still open."""
+    """For `recovery`, `success` and `node_up`: the number of other nodes with the alert still open."""
     must_end_by: Annotated[_Moment | None, feature_level.since(2)] = None
     """For `too_long`: the run's deadline, if the notification is about it."""
     since: _Moment | None = None
@@ -261,6 +281,7 @@ class Notice(_Value, frozen=True, kw_only=True):
     business_date: Annotated[date | None, feature_level.since(5)] = None
     work: Annotated[str, feature_level.since(5)] = ""
     """What sets the run apart from the job's other runs; see `Work.text`."""
+    outage: Annotated[Outage | None, feature_level.since(5)] = None
     detail: str = ""
     excerpt: str = ""
     """The end of the logs, with secrets masked."""

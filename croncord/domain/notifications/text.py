@@ -4,8 +4,11 @@ import re
 from datetime import datetime, timedelta
 from typing import Any
 
+from msgspec.structs import asdict
+
 from croncord.domain.notifications.alert_rules import alerts_once
 from croncord.domain.notifications.model import Notice
+from croncord.domain.notifications.outage_text import outage_headline, outage_lines
 from croncord.domain.runs.failure_cause import error_of
 from croncord.domain.runs.gates import GATES, Source
 from croncord.domain.runs.outcome import state_words
@@ -47,6 +50,8 @@ _BROADCAST_MENTION = re.compile(r"@(?=(?:all|channel|everyone|here)\b)", re.IGNO
 
 def headline(notice: Notice) -> str:
     """Return one sentence without a final period, suitable as an email subject."""
+    if notice.outage is not None:
+        return outage_headline(notice, notice.outage)
     job = notice.job or "a job"
     sentences = {
         "failure": f"{job} {_HOW.get(notice.state, 'failed')}{_ending(notice)}{_streak(notice)}",
@@ -95,6 +100,8 @@ def circumstances(notice: Notice) -> list[str]:
     """Return the lines other than the headline, the link and the log excerpt."""
     if notice.kind == "report":
         return readable(notice.detail).split("\n")[1:]
+    if notice.outage is not None:
+        return [readable(line) for line in outage_lines(notice, notice.outage)]
     lines = []
     if (error := error_of(notice)) and error not in notice.detail:
         lines.append(f"Cause: {error}")
@@ -121,9 +128,11 @@ def output(notice: Notice) -> str:
 
 
 def link_to(url: str, notice: Notice) -> str:
-    """Return the URL of the run's page, or else the job's or source's; empty if there is none."""
+    """Return the URL of the run's page, or else that of the subject; empty if there is none."""
     if not url:
         return ""
+    if notice.outage is not None:
+        return f"{url.rstrip('/')}/nodes"
     if notice.git_source and notice.reason != "deleted":
         return f"{url.rstrip('/')}/sources/{notice.git_source}"
     has_no_record_yet = notice.state == "running" and not notice.node  # an external run
@@ -158,7 +167,7 @@ def payload(delivery_id: str, notice: Notice, *, cluster_id: str, url: str) -> d
             "error": error_of(notice),
             "excerpt": notice.excerpt,
         }
-    return {
+    body: dict[str, Any] = {
         "text": slack_escaped(text(notice, link)),
         "id": delivery_id,
         "event": notice.kind,
@@ -171,6 +180,9 @@ def payload(delivery_id: str, notice: Notice, *, cluster_id: str, url: str) -> d
         "more": notice.more,
         "link": link or None,
     }
+    if notice.outage is not None:
+        body["outage"] = asdict(notice.outage) | {"still_down": notice.still}
+    return body
 
 
 def disable_mentions(words: str) -> str:

@@ -7,13 +7,14 @@ commit of its result. With `overlap = "skip"`, a scheduled run that finds an act
 overlapped on time.
 """
 
+from collections.abc import Iterable
 from datetime import datetime, timedelta
 from typing import Final, NamedTuple
 
 from croncord.domain.model import Job
 from croncord.domain.runs.gates import gates_of
 from croncord.domain.runs.jitter import jitter_seconds
-from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.lifecycle import WITHOUT_NODE, Reason, RunState
 from croncord.domain.runs.record import Run, milliseconds
 
 ON_TIME: Final = timedelta(seconds=1)
@@ -25,6 +26,7 @@ class Skip(NamedTuple):
 
     reason: Reason
     detail: str
+    state: RunState = RunState.SKIPPED
 
 
 class ScriptTime(NamedTuple):
@@ -37,6 +39,18 @@ class ScriptTime(NamedTuple):
 def overlap_with(run_id: str) -> Skip:
     """Return the skip for a real overlap."""
     return Skip(Reason.OVERLAP, f"run {run_id} was still active")
+
+
+def true_cause(skip: Skip, waiting: Iterable[Run]) -> Skip:
+    """Replace a cluster delay by the lack of a node, if that is why one of the runs was deferred.
+
+    Deferred runs have such a reason from feature level 5 on.
+    """
+    if skip.reason is Reason.CLUSTER_DELAY:
+        for run in waiting:
+            if run.is_deferred and run.reason is not None and run.reason in WITHOUT_NODE:
+                return Skip(run.reason, run.detail, RunState.MISSED)
+    return skip
 
 
 def script_time(run: Run) -> ScriptTime | None:

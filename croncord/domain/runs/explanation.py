@@ -207,7 +207,7 @@ def _current_attempt(run: Run, spec: JobSpec | None) -> Iterator[Step]:
         yield Step(at=run.started_at, text=f"{text}.", node=run.node)
     if run.reconnected is not None:
         text = f"{run.node} was unreachable, so the run was marked as lost."
-        yield Step(at=run.reconnected.lost_at, text=text, rule="node silence")
+        yield Step(at=run.reconnected.lost_at, text=text, rule=RULES[Reason.NODE_DOWN])
         text = (
             f"{run.node} reconnected and reported the run's status, so the run is no longer lost."
         )
@@ -368,9 +368,7 @@ REASONS: MappingProxyType[Reason, Sentence] = MappingProxyType(
         Reason.NO_CAPACITY: _plain(
             "every matching node was at its run limit, or low on memory, disk or processes"
         ),
-        Reason.NODE_DOWN: _plain(
-            "no matching node was reachable, or the assigned node became unreachable"
-        ),
+        Reason.NODE_DOWN: _plain("its node was unavailable"),
         Reason.NODE_LEFT: _plain(
             "its ephemeral worker left before it started; the runs on the other nodes decide the result"
         ),
@@ -427,8 +425,8 @@ RULES: MappingProxyType[Reason, str] = MappingProxyType(
         Reason.LATE: "misfire",
         Reason.NO_QUORUM: "misfire",
         Reason.NO_TARGET: "target",
-        Reason.NO_CAPACITY: "max_runs of the nodes",
-        Reason.NODE_DOWN: "node silence",
+        Reason.NO_CAPACITY: "node capacity",
+        Reason.NODE_DOWN: "node availability",
         Reason.NODE_LEFT: "ephemeral worker",
         Reason.NODE_RESTARTED: "delivery",
         Reason.DEPENDENCY_FAILED: "after",

@@ -171,6 +171,12 @@ class Reason(StrEnum):
     """Too many other runs of its group failed. Since level 4."""
 
 
+WITHOUT_NODE = frozenset(
+    {Reason.NO_TARGET, Reason.LIMIT_UNSUPPORTED, Reason.NODE_DOWN, Reason.NO_CAPACITY}
+)
+"""The reasons why a run gets no node."""
+
+
 _SINCE_2 = since(2, "clock_set_back", "refused")
 _SINCE_4 = since(
     4,

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from croncord.config.settings import Settings
 from croncord.domain.notifications.model import Channel, Delivery
 from croncord.features.notifications.alerts.anomalies import UnusualRuns
+from croncord.features.notifications.alerts.node_outages import NodeOutages
 from croncord.features.notifications.alerts.quorum import QuorumAlarm
 from croncord.features.notifications.channels.alertmanager import Alertmanagers
 from croncord.features.notifications.channels.dispatch import Senders
@@ -40,4 +41,5 @@ def tasks(services: Services, settings: Settings) -> Tasks:
     yield "weekly-report", report.run
     unusual = UnusualRuns(name=name, replica=replica, clock=clock, ledger=ledger)
     yield "unusual-runs", unusual.run
+    yield "node-outages", NodeOutages(name=name, replica=replica, clock=clock).run
     yield "quorum-alarm", QuorumAlarm(name=name, replica=replica, clock=clock, send=send).run

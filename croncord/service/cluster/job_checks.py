@@ -8,9 +8,11 @@ from typing import Final, NamedTuple
 from croncord.clock.pacing import paced
 from croncord.domain.health import HealthCheck, named
 from croncord.domain.model import Job
+from croncord.domain.runs.lifecycle import Reason
 from croncord.operations import ReadInput
 from croncord.operations.cluster import GET_JOB_CHECKS, JobChecksView
 from croncord.scheduler.admission import Admission, Requirements
+from croncord.scheduler.obstacles import obstacle_for
 from croncord.service.auth.rbac import Caller
 from croncord.service.implements import implements
 from croncord.service.jobs.matching_nodes import user_failures
@@ -63,9 +65,9 @@ def _causes(job: Job, needs: Requirements, admission: Admission) -> Iterator[_Ca
         yield from (_Cause("job users", *it) for it in user_failures(admission, needs))
     if spec.paused:
         return
-    if not admission.eligible(needs):
-        reason = admission.exclusions(needs) or "no node matches the target"
-        yield _Cause("job targets", f"cannot run on any node, because {reason}")
+    obstacle = obstacle_for(admission, needs)
+    if obstacle and obstacle.reason is not Reason.NO_CAPACITY:  # that ends when other runs do
+        yield _Cause("job targets", f"cannot run on any node, because {obstacle.text}")
     elif spec.target.every_node and (missing := admission.missing_settings(needs)):
         advice = "Configure and restart those nodes, or narrow the job's target."
         yield _Cause("job targets", f"does not run on every node, because {missing}", advice)

@@ -8,10 +8,12 @@ from croncord.domain.capabilities import required_capabilities
 from croncord.domain.jobs.eligibility import is_leaving
 from croncord.domain.model import Job, JobSpec, join_names
 from croncord.domain.node_model import Node
+from croncord.domain.runs.lifecycle import Reason
 from croncord.operations.jobs import NO_MATCHING_NODE, PlacementView
 from croncord.protocol.unix_users import UserFault
 from croncord.protocol.vitals import NodeReport
-from croncord.scheduler.admission import Admission, Requirements, check_availability, check_limits
+from croncord.scheduler.admission import Admission, Requirements
+from croncord.scheduler.obstacles import obstacle_for
 from croncord.service.auth.rbac import Caller
 from croncord.service.lookup import may_use_secret
 from croncord.state.state import ClusterState
@@ -78,19 +80,12 @@ def user_warnings(admission: Admission, needs: Requirements) -> list[str]:
 def node_warnings(admission: Admission, needs: Requirements) -> Iterator[str]:
     """Explain why the nodes would not run a job, or not everywhere that it must run."""
     nodes = eligible_nodes(admission, needs)
-    suitable = [it for it in nodes if not admission.user_fault(it, needs)] or nodes
     if not nodes and (excluded := admission.exclusions(needs)):
         yield f"No node currently accepts this job, so its runs would be missed: {excluded}."
     elif not nodes:
         yield NO_MATCHING_NODE
-    elif all(check_availability(node, needs, admission) for node in suitable):
-        which = "" if len(suitable) == len(nodes) else f" that can run as {needs.spec.user}"
-        yield f"All matching nodes{which} are currently down or draining."
-    elif all(check_limits(node, needs, admission) for node in suitable):
-        yield (
-            "No matching node can currently enforce limits.cpu_percent, so runs would "
-            "not start. Run `croncord node show` to see what a node is missing."
-        )
+    elif (obstacle := obstacle_for(admission, needs)) and obstacle.reason is not Reason.NO_CAPACITY:
+        yield obstacle.sentence
     if nodes and needs.spec.target.every_node and (missing := admission.missing_settings(needs)):
         yield (
             f"This job does not run on every node of its target: {missing}. Configure and "

@@ -5,13 +5,14 @@ from datetime import datetime
 
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.model import Job
-from croncord.domain.runs.explanation import Step, actor, span, when
+from croncord.domain.runs.explanation import RULES, Step, actor, span, when
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.outcome import conditions
 from croncord.domain.runs.record import Run
 from croncord.operations.jobs import NextView
 from croncord.protocol.vitals import NodeReport
 from croncord.scheduler.admission import Admission, Requirements
+from croncord.scheduler.obstacles import Obstacle, obstacle_for
 from croncord.service.jobs.matching_nodes import placement, user_warnings
 from croncord.service.jobs.next_allowed_time import OpenTicks, next_manual_run
 from croncord.service.runs.pending_reason import waits_for
@@ -73,7 +74,7 @@ def explain_job_status(
         if leader
         else [_plain("The cluster has no leader or has lost quorum, so no runs can start.")]
     )
-    steps += _rules(state, job, node_reports)
+    steps += _rules(state, job, leader, node_reports)
     runs = sorted(open_runs, key=lambda run: (run.lacks_turn, run.group or run.id, run.shard_index))
     steps += [_run(state, run, now, leader, node_reports) for run in runs[:_RUNS_SHOWN]]
     if len(runs) > _RUNS_SHOWN:
@@ -84,7 +85,20 @@ def explain_job_status(
     return steps
 
 
-def _rules(state: ClusterState, job: Job, node_reports: Sequence[NodeReport]) -> Iterator[Step]:
+def node_obstacle(
+    state: ClusterState, job: Job, leader: str | None, node_reports: Sequence[NodeReport]
+) -> Obstacle | None:
+    """Return why no node can run the job, unless the job's own runs fill its nodes."""
+    admission = Admission.from_reports(state, node_reports, leader or "")
+    obstacle = obstacle_for(admission, Requirements.of(state, job))
+    if obstacle and obstacle.reason is Reason.NO_CAPACITY and state.active_runs(job.id):
+        return None
+    return obstacle
+
+
+def _rules(
+    state: ClusterState, job: Job, leader: str | None, node_reports: Sequence[NodeReport]
+) -> Iterator[Step]:
     if job.spec.paused:
         by = f" by {actor(job.paused_by)}" if job.paused_by else ""
         text = f"The job has been paused{by}"
@@ -98,8 +112,8 @@ def _rules(state: ClusterState, job: Job, node_reports: Sequence[NodeReport]) ->
     yield from (_plain(text, "user") for text in failures)
     if state.paused:
         yield _plain("The cluster is paused.", "cluster pause")
-    elif not failures and not (where := placement(state, node_reports, job.spec, job)).available:
-        yield _plain(f"No node can run the job: {where.text}.", "target")
+    elif obstacle := node_obstacle(state, job, leader, node_reports):
+        yield _plain(obstacle.sentence, RULES[obstacle.reason])
 
 
 def _run(

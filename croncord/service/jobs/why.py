@@ -22,10 +22,11 @@ from croncord.protocol.ports import RunFilter, RunHistory
 from croncord.protocol.vitals import NodeReport
 from croncord.schedule import ClockChange, clock_changes, zone_info
 from croncord.schedule.relative import expand_relative
+from croncord.scheduler.obstacles import Obstacle
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.redaction import redact_job, redact_run, redact_text
 from croncord.service.implements import implements
-from croncord.service.jobs.next_run import explain_job_status, next_view
+from croncord.service.jobs.next_run import explain_job_status, next_view, node_obstacle
 from croncord.service.lookup import find_job
 from croncord.service.runs.views import run_view, with_business_date
 from croncord.service.state_client import StateClient
@@ -117,9 +118,10 @@ class WhyService:
     async def explain(self, caller: Caller, query: WhyQuery) -> WhyAnswer:
         """Explain the outcome of the scheduled time nearest to `at`, and what happens next.
 
-        An empty `at` means now and selects the latest run record. A time without an offset is in
-        the job's time zone. `reason` is the rule or failure that prevented the run, even if the
-        schedule never produced that time. Raises NotFound, or Invalid if `at` cannot be parsed.
+        An empty `at` means now and selects the latest run record, but the summary is about the
+        nodes if none can run the job. A time without an offset is in the job's time zone. `reason`
+        is the rule or failure that prevented the run, even if the schedule never produced that
+        time. Raises NotFound, or Invalid if `at` cannot be parsed.
         """
         state, at = await self._state_client.read(stale=bool(query.stale)), query.at
         job = redact_job(state, caller, find_job(state, caller, query.job))
@@ -149,6 +151,9 @@ class WhyService:
             msgspec.structs.replace(step, text=redact_text(state, self._ledger, caller, step.text))
             for step in steps
         ]
+        summary = _summary(explanation.steps, explanation.runs)
+        if not at and (obstacle := self._obstacle(state, job)):
+            summary = obstacle.sentence
         reasons = (explanation.reason, *(run.reason for run in explanation.runs))
         return WhyAnswer(
             job=job.name,
@@ -157,12 +162,19 @@ class WhyService:
             tick=iso_or_none(explanation.tick),
             kind=explanation.kind,
             reason=next((str(reason) for reason in reasons if reason), None),
-            summary=_summary(explanation.steps, explanation.runs),
+            summary=summary,
             sentences=[Sentence.of(step) for step in explanation.steps],
             runs=[run_view(with_business_date(state, run)) for run in _explained(explanation.runs)],
             now=[Sentence.of(step) for step in visible_steps],
             next=next_view(state, job, self._node_reports()),
         )
+
+    def _obstacle(self, state: ClusterState, job: Job) -> Obstacle | None:
+        """Return the job's obstacle, unless it would not run with a node either."""
+        leader = self._state_client.leader()
+        if leader is None or state.paused or job.spec.paused:
+            return None
+        return node_obstacle(state, job, leader, self._node_reports())
 
 
 class _Explanation(NamedTuple):

@@ -7,15 +7,15 @@ from typing import Final
 
 from croncord.domain.jobs.eligibility import is_leaving
 from croncord.domain.model import Job
-from croncord.domain.runs.explanation import REASONS
-from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.lifecycle import RunState, Trigger
 from croncord.domain.runs.record import Run
 from croncord.operations.cluster import StrandedRun
 from croncord.protocol.vitals import NodeReport
 from croncord.scheduler.admission import Admission, Blocked, Requirements
+from croncord.scheduler.obstacles import obstacle_for, obstacle_of
 from croncord.service.auth.rbac import Caller
 from croncord.service.auth.visibility import sees_job_id
-from croncord.service.runs.pending_reason import held_up, node_details
+from croncord.service.runs.pending_reason import held_up
 from croncord.service.state_client import StateClient
 from croncord.state.state import ClusterState
 from croncord.text.timestamps import iso_utc
@@ -93,9 +93,10 @@ class _Reasons:
         if run.target and _is_for_leaving_worker(state, run):
             return ""
         if run.node is not None:
-            is_known = state.job_version(run.job_id, run.job_version) is not None
-            is_free = is_known and not held_up(state, run)
-            return f"node {run.node} has not started the run" if is_free else ""
+            if state.job_version(run.job_id, run.job_version) is None or held_up(state, run):
+                return ""
+            obstacle = obstacle_of(self._admission, run)
+            return obstacle.text if obstacle else f"node {run.node} has not started the run"
         key = run.job_id, run.job_version, run.target
         if key not in self._by_version:
             job = state.job_version(run.job_id, run.job_version)
@@ -104,7 +105,7 @@ class _Reasons:
 
     def _without_node(self, run: Run, job: Job) -> str:
         needs = Requirements.of(self._state, job, run.required_node)
-        found = self._admission.candidates(needs)
-        if not isinstance(found, Blocked) or found.reason is Reason.NO_CAPACITY:
+        if not isinstance(self._admission.candidates(needs), Blocked):  # at most a full node
             return ""
-        return node_details(self._admission, needs, found.reason) or REASONS[found.reason](job.spec)
+        obstacle = obstacle_for(self._admission, needs)
+        return obstacle.text if obstacle else ""

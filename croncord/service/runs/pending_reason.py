@@ -4,14 +4,15 @@ from collections.abc import Sequence
 from datetime import datetime
 
 from croncord.domain.jobs.timetable import Timetable
-from croncord.domain.model import Job, join_names
-from croncord.domain.runs.explanation import REASONS, RULES, Step, approver, wait_text, when
+from croncord.domain.model import Job
+from croncord.domain.runs.explanation import RULES, Step, approver, wait_text, when
 from croncord.domain.runs.gates import pause_when_due
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.outcome import event_order
 from croncord.domain.runs.record import Run
 from croncord.protocol.vitals import NodeReport
-from croncord.scheduler.admission import Admission, Blocked, Requirements
+from croncord.scheduler.admission import Admission
+from croncord.scheduler.obstacles import obstacle_of
 from croncord.service.runs.waits import obstacle
 from croncord.state.groups.group import group_of
 from croncord.state.groups.overlap import groups_ahead
@@ -29,7 +30,7 @@ def waits_for(  # noqa: PLR0911 - one for each gate
 ) -> Step:
     """Explain why a queued run has not started.
 
-    Checks in the leader's order: due time, claim, concurrency policy, locks, node availability.
+    A missing node comes before the concurrency policy and locks, because it holds up those runs too.
     """
     if leader is None:
         return _step(run, "is waiting because the cluster has no leader or has lost quorum")
@@ -42,14 +43,14 @@ def waits_for(  # noqa: PLR0911 - one for each gate
         return step
     if run.node is not None:
         text = f"is waiting for {run.node} to start it at {when(run.due_at)}"
-        return held_up(state, run) or _step(run, text, node=run.node)
+        return _blocked(state, run, leader, node_reports) or _step(run, text, node=run.node)
     if run.is_later:
         return _step(run, f"is queued until {when(run.due_at)}{_then(state, run)}")
     if run.due_at > now:
         rule = "misfire.per_minute" if run.trigger is Trigger.CATCH_UP else "jitter_seconds"
         rule = "retries" if run.attempts else rule
         return _step(run, f"is queued until {when(run.due_at)}", rule=rule)
-    found = held_up(state, run) or _node(state, run, leader, node_reports)
+    found = _blocked(state, run, leader, node_reports)
     return found or _step(run, "is waiting for the leader to assign it to a node")
 
 
@@ -121,39 +122,15 @@ def _turn(state: ClusterState, run: Run, job: Job) -> Step | None:
     return _step(run, text, rule=f"overlap {job.spec.overlap}")
 
 
-def _node(
+def _blocked(
     state: ClusterState, run: Run, leader: str, node_reports: Sequence[NodeReport]
 ) -> Step | None:
-    job = state.job_version(run.job_id, run.job_version)
-    if job is None:
-        return None
-    admission = Admission.from_reports(state, node_reports, leader)
-    needs = Requirements.of(state, job, run.required_node)
-    if not isinstance(blocked := admission.admit(needs), Blocked):
-        return None
-    reason = blocked.reason
-    details = node_details(admission, needs, reason)
-    if not details:
-        return _step(run, f"is waiting: {REASONS[reason](job.spec)}", rule=RULES.get(reason))
-    if reason is Reason.NO_TARGET:
-        return _step(run, f"is waiting for a node that accepts the job: {details}", rule="target")
-    if reason is Reason.NODE_DOWN:
-        return _step(run, f"is waiting: {details}", rule="drain")
-    return _step(run, f"is waiting for a node with free resources: {details}")
-
-
-def node_details(admission: Admission, needs: Requirements, reason: Reason) -> str:
-    """Name the nodes that reject a run for this reason; empty if there is only the reason."""
-    if reason is Reason.NO_TARGET:
-        return admission.exclusions(needs)
-    details = admission.details(needs, reason)
-    if reason is Reason.NODE_DOWN and details:
-        verb = "is" if len(details) == 1 else "are"
-        return (
-            f"{join_names(details)} {verb} drained (see `croncord node undrain`), and no other "
-            "matching node is available"
-        )
-    return ", ".join(f"{name} is {cause}" for name, cause in details.items())
+    found = obstacle_of(Admission.from_reports(state, node_reports, leader), run)
+    other_run = held_up(state, run)
+    # A full node may be full with the run that this one waits for.
+    if found is None or (other_run and found.reason is Reason.NO_CAPACITY):
+        return other_run
+    return _step(run, f"is waiting: {found.text}", node=run.node, rule=RULES[found.reason])
 
 
 def _step(run: Run, text: str, *, node: str | None = None, rule: str | None = None) -> Step:

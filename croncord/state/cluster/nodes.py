@@ -175,7 +175,10 @@ class DrainNode(Command[Node], frozen=True, kw_only=True, tag="DrainNode"):
         node = state.nodes.get(self.name)
         if node is None:
             return refuse("not_found", f"no node named {self.name!r}")
-        node = msgspec.structs.replace(node, draining=self.draining, changed_at=self.at)
+        # A node that is down keeps the time at which it went down.
+        is_kept = not node.up and state.has(Rule.NODE_OUTAGES)
+        changed_at = node.changed_at if is_kept else self.at
+        node = msgspec.structs.replace(node, draining=self.draining, changed_at=changed_at)
         state.nodes[node.name] = node
         return Outcome(node)
 

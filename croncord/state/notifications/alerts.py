@@ -21,6 +21,7 @@ from croncord.domain.notifications.alert_rules import (
     without_run,
 )
 from croncord.domain.notifications.model import Delivery, Kind, Notice, Watch
+from croncord.domain.notifications.repeated_misses import repeats_miss
 from croncord.domain.notifications.routing import (
     channels_of,
     judge,
@@ -96,6 +97,9 @@ def notify_run_finished(
         if kind == "warning" and row.messages.warnings and not is_tolerated:
             detail = "; ".join(row.messages.warnings)[:_DETAIL_CHARACTERS]
             notice = msgspec.structs.replace(notice, detail=detail)
+        is_miss = kind == "missed" and state.has(Rule.NODE_OUTAGES)
+        if is_miss and repeats_miss(row, before, state.recent.get(job.id, ())):
+            continue
         if kind == "missed" and state.has(Rule.MISSED_RUN_ALERTS):
             # The upstream job may belong to a team that this job's channels are not for.
             detail = "" if notice.detail.startswith(f"run {row.upstream} of ") else notice.detail

@@ -15,7 +15,7 @@ from croncord.state.tables.notify_tables import NOTIFY_KEY
 def record_delay(state: ClusterState, run: Run, now: datetime) -> None:
     """Count a finished run if the cluster delayed it."""
     at = delayed_at(run) if state.has(Rule.DELAY_ALERTS) else None
-    if at is None:
+    if at is None or _waited_for_its_node(state, run):
         return
     before = state.cluster_delays
     after = before.with_delay(at, now)
@@ -25,6 +25,14 @@ def record_delay(state: ClusterState, run: Run, now: datetime) -> None:
         notify_cluster(
             state, Notice(kind="delayed", at=now, since=after.minutes[0]), "delayed", now
         )
+
+
+def _waited_for_its_node(state: ClusterState, run: Run) -> bool:
+    """Whether the run's node came back after the run was due, as in a rolling restart."""
+    node = state.nodes.get(run.node or "")
+    if node is None or run.started_at is None or not state.has(Rule.NODE_OUTAGES):
+        return False
+    return run.due_at < node.changed_at <= run.started_at
 
 
 def end_delay_alert(state: ClusterState, now: datetime) -> None:

@@ -4,8 +4,7 @@
 This happens with the result because the state does not keep the times of every finished run.
 """
 
-from croncord.domain.runs.deferral import script_time, skip_for
-from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.deferral import script_time, skip_for, true_cause
 from croncord.domain.runs.record import Run
 from croncord.state.command import Command
 from croncord.state.runs.concurrency import overlapping_runs
@@ -25,6 +24,7 @@ def skip_overlapped(state: ClusterState, ended: Run, command: Command) -> list[R
     for run in state.in_order(it for it in others if it.waits_deferred):
         skip = skip_for(run.nominal_time, ended, job, script, command.at)
         if skip is not None and run.id in state.open_runs:
-            skipped = not_launched(run, RunState.SKIPPED, skip.reason, command, skip.detail)
+            skip = true_cause(skip, [run])
+            skipped = not_launched(run, skip.state, skip.reason, command, skip.detail)
             rows += end_run(state, skipped, command)
     return rows

@@ -196,8 +196,11 @@ def _for_each_node(state: ClusterState, job: Job, run: Run) -> list[Run]:
             shard_index=index,
             shard_count=len(nodes),
         )
-        may_start = node.up or row.awaits_approval
-        rows.append(row if may_start else missed(row, Reason.NODE_DOWN))
+        if not node.up and not row.awaits_approval:
+            row = missed(row, Reason.NODE_DOWN)
+            if state.has(Rule.NODE_OUTAGES):
+                row = msgspec.structs.replace(row, detail=f"{node.name} is down")
+        rows.append(row)
     return rows
 
 

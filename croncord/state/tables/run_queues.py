@@ -16,7 +16,7 @@ from croncord.domain.auth.credentials import Secret
 from croncord.domain.capabilities import required_capabilities
 from croncord.domain.model import Job
 from croncord.domain.runs.gates import GATES, Source, gates_of, queues, source_of
-from croncord.domain.runs.lifecycle import Reason, Trigger
+from croncord.domain.runs.lifecycle import WITHOUT_NODE, Trigger
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
 from croncord.state.tables.table import Table
@@ -24,10 +24,6 @@ from croncord.state.tables.table import Table
 Position = tuple[datetime, datetime, str]
 """A run's place in the order of the queue. It ends with the run's id."""
 queue_order: Final = attrgetter("nominal_time", "decided_at", "id")
-WITHOUT_NODE: Final = frozenset(
-    {Reason.NO_TARGET, Reason.LIMIT_UNSUPPORTED, Reason.NODE_DOWN, Reason.NO_CAPACITY}
-)
-"""The reasons why a scheduled run that was to start at once got no node."""
 
 
 class Tables(Protocol):

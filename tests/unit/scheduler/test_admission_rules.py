@@ -48,10 +48,12 @@ def test_each_rule_reports_its_reason_and_details_in_order():
     required = needs(cluster, target=Target(nodes=("n1",)), limits=CPU_LIMIT)
     assert [rule(n2, required, nodes) for rule in RULES] == [
         Blocked(Reason.NO_TARGET),
-        Blocked(Reason.LIMIT_UNSUPPORTED),
-        Blocked(Reason.NODE_DOWN, "drained"),
+        Blocked(
+            Reason.LIMIT_UNSUPPORTED, "unable to use cgroups, which limits.cpu_percent requires"
+        ),
+        Blocked(Reason.NODE_DOWN, "drained (see `croncord node undrain`)"),
         Blocked(Reason.NO_CAPACITY, "low on memory"),
-        Blocked(Reason.NO_CAPACITY),
+        Blocked(Reason.NO_CAPACITY, "at the run limit (max_runs)"),
     ]
 
 
@@ -100,15 +102,6 @@ def test_a_label_limit_counts_the_runs_on_all_nodes_with_the_label():
     assert names(nodes.admit(required)) == ["n2", "n3", "n4"]
     nodes.add_load(cluster.state.nodes["n2"])
     assert names(nodes.admit(required)) == ["n4"]
-
-
-def test_details_name_only_eligible_nodes():
-    cluster = Cluster()
-    drain(cluster, "n2")
-    drain(cluster, "n3")
-    nodes = admission(cluster, down={"n1"})
-    required = needs(cluster, target=Target(nodes=("n1", "n2")))
-    assert nodes.details(required, Reason.NODE_DOWN) == {"n2": "drained"}
 
 
 @pytest.mark.parametrize(

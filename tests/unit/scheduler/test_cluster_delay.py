@@ -118,8 +118,8 @@ def test_a_deferred_run_with_a_lock_does_not_pass_its_lateness_off_as_a_wait_for
 def test_a_job_without_a_matching_node_is_not_the_clusters_delay():
     cluster = Cluster()
     cluster.add_job(schedule="*/10 * * * * *", target=Target(nodes=("absent",)))
-    cluster.run_until(at(20))
-    assert skips(cluster) == [(20, "overlap")]
+    cluster.run_until(at(51))
+    assert skips(cluster) == [(20, "no_target")]
 
 
 def test_one_late_node_does_not_hold_up_the_others():

@@ -11,6 +11,7 @@ from croncord.domain.model import Job
 from croncord.domain.notifications.model import Kind, Notice, Watch
 from croncord.domain.notifications.routing import kinds_of
 from croncord.state.calendars import ALERT_AFTER_FAILURES
+from croncord.state.notifications.node_alerts import NODE_ALERTS
 from croncord.state.sources.table import SOURCES
 from croncord.state.state import ClusterState
 
@@ -24,6 +25,7 @@ _NAME_AND_SEVERITY: Final[dict[Kind, tuple[str, str]]] = {
     "too_long": _LATE,
     "approval": ("CronCordApprovalPending", "info"),
     "no_quorum": ("CronCordNoQuorum", "critical"),
+    "node_down": ("CronCordNodeDown", "critical"),
     "delayed": ("CronCordRunsDelayed", "warning"),
     "calendar": ("CronCordCalendarUnavailable", "warning"),
     "source_failure": ("CronCordSourceFailed", "warning"),
@@ -56,6 +58,7 @@ def labels_of(state: ClusterState, notice: Notice) -> Labels:
         "tags": f",{','.join(tags)}," if tags else "",
         "run": notice.run_id if notice.kind == "approval" else "",
         "node": "" if notice.job_id else notice.node,
+        "outage": notice.outage.id if notice.outage else "",
         "calendar": notice.calendar,
         "source": notice.git_source,
     }
@@ -101,6 +104,7 @@ def cluster_alerts(state: ClusterState, now: datetime) -> Iterator[Notice]:
     """Yield the cluster's active alerts, except for a loss of quorum, which cannot be in the state."""
     if (alerted_at := state.cluster_delays.alerted_at) is not None:
         yield Notice(kind="delayed", at=alerted_at)
+    yield from NODE_ALERTS.of(state).values()
     for name, calendar in state.calendars.items():
         if calendar.source is not None and calendar.source.failures >= ALERT_AFTER_FAILURES:
             yield Notice(kind="calendar", at=now, calendar=name, detail=calendar.source.error)

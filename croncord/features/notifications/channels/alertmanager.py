@@ -75,11 +75,13 @@ class _Destination:
         alerts = self.alerts.pop(subject, {})
         for labels, basic in active.items():
             known = alerts.get(labels)
+            # The state has the nodes that are still down, and the first notification has them all.
+            newer = basic if basic.outage else recent.get(labels)
             if known is None or known.resolved_at is not None:
-                notice = recent.get(labels, basic)
+                notice = newer or basic
                 alerts[labels] = _Alert(notice, starts_at=notice.at)
             else:
-                known.notice = recent.get(labels, known.notice)
+                known.notice = newer or known.notice
         for labels in alerts.keys() - active.keys():
             resolved_at = alerts[labels].resolved_at = alerts[labels].resolved_at or now
             if abs(now - resolved_at) > RESEND_RESOLVED_FOR:
@@ -121,6 +123,10 @@ class Alertmanagers:
             destination.alerts[subject] = {
                 labels_of(state, it): _Alert(notice, starts_at=notice.at) for it in possible
             }
+        if notice.kind == "node_up":  # as above
+            alerts = destination.alerts.setdefault(subject, {})
+            alert_labels = labels_of(state, replace(notice, kind="node_down"))
+            alerts.setdefault(alert_labels, _Alert(notice, starts_at=notice.at))
         self._update(subject, {labels: notice})
         return await self._send_subjects(destination, [subject])
 

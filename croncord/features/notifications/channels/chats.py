@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 from urllib.parse import parse_qsl, urlencode, urlsplit, urlunsplit
 
-from croncord.domain.notifications.model import Notice
+from croncord.domain.notifications.model import RESOLVING_KINDS, Notice
 from croncord.domain.notifications.text import (
     circumstances,
     disable_mentions,
@@ -163,14 +163,7 @@ def _ran_or_will_run(answer: Answer) -> str | None:
 async def ntfy(to: Address, outbound: OutboundNotification) -> Receipt:
     """Publish as JSON, which is posted to the server root with the topic in the body."""
     server, _, topic = to.url.rstrip("/").rpartition("/")
-    is_good = outbound.notice.kind in (
-        "recovery",
-        "success",
-        "quorum",
-        "on_time",
-        "source_recovery",
-        "test",
-    )
+    is_good = outbound.notice.kind in RESOLVING_KINDS
     lines = _first_lines(circumstances(outbound.notice), 3900, _utf8)
     said = _longest_suffix(output(outbound.notice), 3900 - _utf8(lines), _utf8)
     body: dict[str, Any] = {

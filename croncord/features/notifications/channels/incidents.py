@@ -6,6 +6,7 @@ An alert opens an incident and its recovery closes it. Each job has at most one 
 from typing import Any, Final
 from urllib.parse import quote
 
+from croncord.domain.notifications.model import RESOLVING_KINDS
 from croncord.domain.notifications.text import circumstances, headline, output
 from croncord.features.notifications.channels.chats import (
     Address,
@@ -15,9 +16,8 @@ from croncord.features.notifications.channels.chats import (
 )
 from croncord.features.notifications.channels.webhook import Answer, Receipt, post_json
 
-_ENDS: Final = frozenset({"recovery", "success", "quorum", "on_time", "source_recovery", "test"})
-_URGENT: Final = frozenset({"failure", "lost", "no_quorum"})
-_NOT_SENT: Final = "not sent: warnings and notifications about unusual runs do not open incidents"
+_URGENT: Final = frozenset({"failure", "lost", "no_quorum", "node_down"})
+_NOT_SENT: Final = "not sent: this notification neither opens nor closes an incident"
 
 
 async def pagerduty(to: Address, outbound: OutboundNotification) -> Receipt:
@@ -82,6 +82,8 @@ async def opsgenie(to: Address, outbound: OutboundNotification) -> Receipt:
 def incident(outbound: OutboundNotification) -> str:
     """Return the incident's deduplication key, which is the same from alert to recovery."""
     notice = outbound.notice
+    if notice.outage is not None:
+        return f"croncord/{outbound.cluster_id}/nodes/{notice.outage.id}"
     about = {
         "no_quorum": f"quorum/{notice.node}",
         "quorum": f"quorum/{notice.node}",
@@ -107,11 +109,13 @@ def _steps(
     notice = outbound.notice
     if notice.kind in ("unusual", "warning"):
         return []
+    if notice.kind == "node_up" and notice.still:  # the incident is open for the other nodes
+        return []
     if notice.kind == "test":
         return [opened, closed]
-    is_over = (notice.kind in _ENDS and not (notice.still or notice.leaves_alert_open)) or (
-        notice.kind == "calendar" and not notice.detail
-    )
+    is_over = (
+        notice.kind in RESOLVING_KINDS and not (notice.still or notice.leaves_alert_open)
+    ) or (notice.kind == "calendar" and not notice.detail)
     return [closed if is_over else opened]
 
 

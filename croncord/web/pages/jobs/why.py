@@ -33,13 +33,13 @@ class WhyPage:
         except Invalid as error:
             problem = error.message
         asked = instant(explanation.asked) if explanation else None
+        warnings = (await services.jobs.checks.warnings(caller, JobQuery(job=job.id))).warnings
+        explained = {it.text for it in explanation.now} if explanation else set()
         context: dict[str, Any] = {
             "job": job,
             "job_zone": self._frame.choices(request).zone_for(job.timezone),
             "explanation": explanation,
-            "warnings": (
-                await services.jobs.checks.warnings(caller, JobQuery(job=job.id))
-            ).warnings,
+            "warnings": [it for it in warnings if it not in explained],
             "problem": problem,
             "is_now": not at,
             "typed": _local_time(asked, job.timezone) if asked and at else "",

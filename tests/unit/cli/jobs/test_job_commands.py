@@ -90,9 +90,9 @@ def test_what_no_node_can_hold_is_told_on_creation_and_by_why(croncord, node, sc
     options = ["--script", script, "--cpu-percent", "50"]
     status, _, err = croncord("job", "create", "cpu", *options)
     assert status == 0
-    assert "No matching node can currently enforce limits.cpu_percent" in err
+    assert "unable to use cgroups, which limits.cpu_percent requires" in err
     assert croncord("job", "run", "cpu")[0] == 0
-    assert "no matching node can use cgroups" in croncord("job", "why", "cpu")[1]
+    assert "unable to use cgroups" in croncord("job", "why", "cpu")[1]
 
 
 def test_a_script_may_come_from_standard_input(croncord, node, script, monkeypatch):

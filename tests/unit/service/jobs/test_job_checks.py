@@ -163,4 +163,4 @@ async def test_a_run_that_waits_for_a_drained_node_says_so(backend):
     await backend.job(target={"nodes": ["n2"]})
     await backend.do(DrainNode(at=backend.clock.now(), name="n2", draining=True))
     run = await backend.services.runs.get(ADMIN, (await backend.run()).id)
-    assert "is waiting: n2 is drained (see `croncord node undrain`)" in run.waits_for
+    assert "is waiting: n2, the only node for this job, is drained" in run.waits_for

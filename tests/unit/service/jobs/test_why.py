@@ -68,7 +68,10 @@ async def test_a_pending_tick_says_what_it_waits_for():
     told = await cluster.why(at(60))
     assert told.runs[0].state == "pending"
     assert told.reason == "no_target"
-    assert told.summary == "The run is queued: no node of the cluster matches the job's target."
+    assert told.summary == (
+        "The run is queued: no node of the cluster matches the job's target "
+        "(no node is labeled gpu=yes)."
+    )
 
 
 async def test_an_assigned_tick_waits_for_its_node():
@@ -235,7 +238,7 @@ async def test_no_capacity():
         cluster.trigger(hog, key=key)
     cluster.add_job(schedule="1 12 * * *", misfire=Misfire(window_seconds=60))
     cluster.run_until(at(130))
-    await reason_told(cluster, "no_capacity", "max_runs of the nodes")
+    await reason_told(cluster, "no_capacity", "node capacity")
 
 
 async def test_limit_unsupported():
@@ -255,7 +258,7 @@ async def test_node_down_for_the_row_of_a_node_that_is_silent():
     cluster.add_job(target=Target(every_node=True))
     cluster.silent = {"n2": 10}
     cluster.run_until(at(61))
-    told = await reason_told(cluster, "node_down", "node silence")
+    told = await reason_told(cluster, "node_down", "node availability")
     assert told.summary == "2 runs: 1 pending, 1 missed."
     assert "for n2 (shard 2 of 2)" in text_of(told)
 
@@ -264,7 +267,7 @@ async def test_node_down_for_a_run_that_was_lost():
     cluster, run = launched()
     cluster.silent = {run.node: 100}
     cluster.decide()
-    told = await reason_told(cluster, "node_down", "node silence")
+    told = await reason_told(cluster, "node_down", "node availability")
     assert "lost, and may or may not have finished" in told.summary
 
 

@@ -22,8 +22,8 @@ async def test_a_queued_run_names_the_nodes_that_refuse_it():
     cluster.run_until(at(61))
     job, run = (step.text for step in (await cluster.why()).now)
     causes = f"{RESERVED}; n1 is configured to run no jobs"
-    assert job == f"No node can run the job: 0 of 2 nodes match ({causes})."
-    assert run.endswith(f"is waiting for a node that accepts the job: {causes}.")
+    assert job == f"{causes}."
+    assert run.endswith(f"is waiting: {causes}.")
 
 
 async def test_the_run_of_an_ephemeral_worker_that_left_says_so():

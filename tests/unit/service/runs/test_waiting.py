@@ -60,9 +60,13 @@ def test_a_run_asked_for_by_hand_waits_for_a_lock():
 @pytest.mark.parametrize(
     ("nodes", "text", "rule"),
     [
-        ("none match", "no node of the cluster matches the job's target", "target"),
-        ("all drain", "n1, n2 are drained (see `croncord node undrain`)", "drain"),
-        ("all full", "every matching node was at its run limit", "max_runs of the nodes"),
+        ("none match", "n9 is not in the cluster", "target"),
+        ("all drain", "n1, n2 are drained (see `croncord node undrain`)", "node availability"),
+        (
+            "all full",
+            "n1 is the leader, which leaves runs to the other nodes; n2 is at",
+            "node capacity",
+        ),
     ],
 )
 def test_a_run_asked_for_by_hand_waits_for_a_node(nodes, text, rule):
@@ -93,7 +97,7 @@ def test_a_run_with_limited_cpu_waits_for_a_node_that_can_hold_it():
     cluster.decide()
     waits = partial(waits_for, cluster.state, cluster.state.open_runs[run.id], cluster.now, "n1")
     answer = waits([report("n1"), report("n2")])
-    assert "no matching node can use cgroups" in answer.text
+    assert "n1, n2 are unable to use cgroups" in answer.text
     assert answer.rule == "limits.cpu_percent"
     assert "cgroups" not in waits([report("n1"), report("n2", holds_cpu=True)]).text
 
@@ -107,7 +111,7 @@ def test_a_run_whose_nodes_are_short_of_something_says_of_what():
         report("n2", pressure=short),
     ]
     answer = waits_for(cluster.state, run, cluster.now, "n1", reports)
-    assert answer.text.endswith(f"is waiting for a node with free resources: n2 is {short}.")
+    assert answer.text.endswith(f"is waiting: n2, the only node for this job, is {short}.")
 
 
 def test_a_backfill_waits_for_its_own_runs():

@@ -16,13 +16,15 @@ from croncord.features.notifications.channels.alertmanager import (
 )
 from croncord.features.notifications.channels.chats import Address
 from croncord.features.notifications.channels.webhook import DeliveryError
+from croncord.state.cluster.nodes import PutNode
 from croncord.state.jobs import DeleteJob
 from croncord.state.notifications.channels import DeleteChannel, SetNotifySettings
+from croncord.state.notifications.node_alerts import RaiseNodeAlert, RecoverNodes
 from croncord.state.notifications.timed_alerts import RaiseAlarms
 from croncord.state.runs.approvals import DecideApproval
 from croncord.state.runs.manual import TriggerRun
 from croncord.state.tables.notify_tables import NOTIFY_KEY
-from tests.support.builders import NOON
+from tests.support.builders import NOON, node
 from tests.support.servers.notification_sinks import http_sink
 from tests.support.state.notifier_cluster import Seat
 
@@ -88,8 +90,8 @@ class Cluster:
 
     async def resend(self, seconds=RESEND_SECONDS):
         await self.harness.clock.advance(seconds)
-        for node in self.nodes.values():
-            await node.resend()
+        for each in self.nodes.values():
+            await each.resend()
         return self.names()
 
     async def succeeds(self):
@@ -242,6 +244,24 @@ async def test_cluster_alerts_follow_the_state(cluster, harness):
     assert cluster.names() == ["CronCordCalendarUnavailable"]
     del state.calendars["holidays"]
     assert await cluster.resend() == []
+
+
+async def test_a_node_alert_fires_until_its_last_node_is_back(cluster, harness):
+    for name in ("w1", "w2"):
+        await harness.do(PutNode(at=NOON, node=node(name, up=False)))
+    await harness.do(RaiseNodeAlert(at=NOON, term=1, nodes=("w1", "w2"), jobs=("backup",)))
+    assert await cluster.deliver() == ["CronCordNodeDown"]
+    (alert,) = cluster.firing()
+    assert "can run: backup" in alert["annotations"]["description"]
+    recover = RecoverNodes(at=NOON, term=1, outage_id=alert["labels"]["outage"])
+    await harness.do(PutNode(at=NOON, node=node("w1")))
+    await harness.do(recover)
+    assert await cluster.deliver() == await cluster.resend() == ["CronCordNodeDown"]
+    assert cluster.firing()[0]["annotations"]["summary"] == "node w2 is down"
+    cluster.start("n1")
+    await harness.do(PutNode(at=NOON, node=node("w2")))
+    await harness.do(recover)
+    assert await cluster.deliver() == []
 
 
 async def test_a_node_without_quorum_resends_only_its_own_alert(failing):

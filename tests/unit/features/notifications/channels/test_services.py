@@ -12,6 +12,7 @@ from croncord.domain.notifications.model import (
     Delivery,
     Notice,
     NotifySettings,
+    Outage,
 )
 from croncord.domain.runs.approval_text import input_lines
 from croncord.features.notifications.channels.dispatch import SERVICES, Senders
@@ -26,7 +27,8 @@ from tests.support.servers.service_mocks import CHAT, KEY, RULES, odd_output, se
 
 VAULT = SecretVault(CLUSTER_SECRET)
 TROUBLE = ("failure", "missed", "lost", "late", "too_long", "no_quorum", "clock", "delayed")
-GOOD = ("recovery", "quorum", "on_time", "test")
+TROUBLE += ("node_down",)
+GOOD = ("recovery", "quorum", "on_time", "node_up", "test")
 
 
 @pytest.fixture
@@ -61,6 +63,8 @@ def delivery(kind="failure", **fields):
     }
     if kind in ("no_quorum", "quorum", "test", "clock", "delayed", "on_time"):
         about = {"node": "n1"}
+    if kind in ("node_down", "node_up"):
+        about = {"outage": Outage(id="o1", nodes=("n2",))}
     notice = Notice(kind=kind, at=NOON + timedelta(seconds=90), **about | fields)
     return Delivery(id=f"id-{kind}", channel="ops", notice=notice, created_at=NOON, next_at=NOON)
 
@@ -121,6 +125,11 @@ async def test_one_incident_of_a_job_is_opened_and_closed(senders, kind):
         assert await tell("quorum") == 1
         assert await tell("delayed") == 2
         assert await tell("on_time") == 1
+        assert await tell("node_down") == 2
+        assert await tell("node_down", outage=Outage(id="o2", nodes=("w1", "w2"))) == 3
+        assert await tell("node_up", outage=Outage(id="o2", nodes=("w1",)), still=1) == 3
+        assert await tell("node_up", outage=Outage(id="o2", removed=("w2",))) == 2
+        assert await tell("node_up") == 1
         assert await tell("test") == 1
         assert await tell("calendar", calendar="de", detail="404") == 2
         assert await tell("calendar", calendar="de") == 1
