@@ -1,24 +1,26 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """One alert for a series of scheduled runs that get no node, from feature level 5 on."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from datetime import timedelta
 from typing import Final
 
 from croncord.domain.notifications.model import Watch
 from croncord.domain.runs.deferral import is_scheduled
-from croncord.domain.runs.lifecycle import WITHOUT_NODE
+from croncord.domain.runs.lifecycle import WITHOUT_NODE, RunState
 from croncord.domain.runs.record import Run
 
 SERIES_GAP: Final = timedelta(hours=1)
 """Runs that are further apart each cause an alert, so a daily job reports every day that it misses."""
 
 
-def repeats_miss(run: Run, watch: Watch, recent: Sequence[Run]) -> bool:
+def repeats_miss(run: Run, watch: Watch, recent: Mapping[str, Sequence[Run]]) -> bool:
     """Whether the job's open alert is about the run before this one, which lacked a node too."""
-    if run.reason not in WITHOUT_NODE or not is_scheduled(run):
+    if run.state is not RunState.MISSED or run.reason not in WITHOUT_NODE or not is_scheduled(run):
         return False
-    others = [it for it in recent if it.id != run.id and it.target == run.target]
+    others = [
+        it for it in recent.get(run.job_id, ()) if it.id != run.id and it.target == run.target
+    ]
     if not others or "missed" not in watch.trouble.values():
         return False
     last = others[-1]

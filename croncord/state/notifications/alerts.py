@@ -80,7 +80,8 @@ def notify_run_finished(
     else:
         judged = judge(row, before, job, state.notify_rule)
     store_watch(state, job.id, before, judged.watch)
-    for kind in judged.kinds:
+    is_repeat = state.has(Rule.NODE_OUTAGES) and repeats_miss(row, before, state.recent)
+    for kind in () if is_repeat else judged.kinds:
         notice = _run_notice(_without_foreign_names(state, job, row), job, at, kind=kind)
         if owed is not None:
             notice = msgspec.structs.replace(
@@ -97,9 +98,6 @@ def notify_run_finished(
         if kind == "warning" and row.messages.warnings and not is_tolerated:
             detail = "; ".join(row.messages.warnings)[:_DETAIL_CHARACTERS]
             notice = msgspec.structs.replace(notice, detail=detail)
-        is_miss = kind == "missed" and state.has(Rule.NODE_OUTAGES)
-        if is_miss and repeats_miss(row, before, state.recent.get(job.id, ())):
-            continue
         if kind == "missed" and state.has(Rule.MISSED_RUN_ALERTS):
             # The upstream job may belong to a team that this job's channels are not for.
             detail = "" if notice.detail.startswith(f"run {row.upstream} of ") else notice.detail

@@ -12,6 +12,7 @@ from croncord.scheduler.obstacles import obstacle_for
 from croncord.service.jobs.next_run import explain_job_status
 from croncord.state.cluster.nodes import DrainNode, PutNode, RemoveNode
 from croncord.state.cluster.settings import SetLabelLimits
+from croncord.state.failures.reading import failures_of
 from croncord.state.runs.results import FinishRuns, RunResult
 from tests.support.builders import NOON, Cluster, at, node, vitals
 from tests.support.state.why_cluster import WhyCluster
@@ -197,6 +198,18 @@ def test_a_short_outage_loses_no_run_and_is_no_cluster_delay():
         cluster.decide()
     assert [run.state for run in cluster.rows] == ["succeeded"] * 2
     assert not cluster.state.delays
+
+
+def test_missed_runs_leave_no_open_failure_once_the_job_has_run_again():
+    cluster = with_fault("down")
+    job = cluster.add_job(target=N2)
+    decide_at(cluster, 60, 120, 151)
+    assert len(failures_of(cluster.state, job)) == 1
+    cluster.silent = {}
+    for second in (160, 180):
+        decide_at(cluster, second)
+        cluster.finish(*cluster.claim_all())
+    assert failures_of(cluster.state, job) == []
 
 
 def test_below_feature_level_5_the_run_is_skipped_with_the_same_text():

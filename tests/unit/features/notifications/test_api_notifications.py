@@ -3,7 +3,9 @@
 import pytest
 
 from croncord.domain.notifications.model import Notify
+from croncord.state.cluster.nodes import MarkNodes
 from croncord.state.notifications.deliveries import DeliveryResult, RecordDeliveries
+from croncord.state.notifications.node_alerts import RaiseNodeAlert
 
 API = "/api/v1/notifications"
 OPS = f"{API}/channels/ops"
@@ -201,6 +203,20 @@ async def test_settings_that_cannot_be_are_refused(api, body, fields):
 async def test_a_job_that_tells_nobody_who_exists_is_refused(api, fields, wrong):
     job = {"name": "odd", "script": "true\n"} | fields
     assert await api.wrong_fields("POST", "/api/v1/jobs", json=job) == wrong
+
+
+async def test_a_node_alert_is_hidden_from_users_who_are_limited_to_tags(api):
+    await webhook(api)
+    await settings(api, channels=["ops"])
+    made = {"at": api.backend.clock.now(), "term": api.backend.replica.state.term}
+    await api.backend.do(MarkNodes(**made, down=("n2",)))
+    await api.backend.do(RaiseNodeAlert(**made, nodes=("n2",), jobs=("payroll",)))
+    (item,) = (await api.get(API, role="viewer"))["items"]
+    assert (item["kind"], item["text"]) == ("node_down", "node n2 is down")
+    body = {"name": "b", "grants": [{"role": "operator", "tags": ["team-b"]}]}
+    token = await (await api.ask("POST", "/api/v1/tokens", json=body)).json()
+    api.tokens["other"] = token["token"]
+    assert (await api.get(API, role="other"))["items"] == []
 
 
 async def test_each_attempt_is_seen_and_only_by_those_who_see_the_job(api):
