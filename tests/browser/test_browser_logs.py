@@ -105,7 +105,7 @@ async def test_progress_bar_is_one_row_live_after_a_reload_and_in_a_search(desk_
         for at in range(0, len(bar), 50_000):
             await backend.write(run, bar[at : at + 50_000])
 
-    rows = "document.querySelector('.log').textContent.match(/\\d+\\/3000.*/g)?.join()"
+    rows = "document.querySelector('.log').textContent.match(/\\d{1,4}\\/3000.*/g)?.join()"
     run = await started(backend)
     await draw(0, 1000)
     await desk_tab.go(f"/runs/{run}")
