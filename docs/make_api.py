@@ -53,7 +53,7 @@ responded, and `Croncord-Leader` is the current leader.
 While the cluster has no leader:
 
 - Reads are served from the node's local copy of the replicated state, which may be out of date. The response has the
-  header `Croncord-Stale: SECONDS`, the time since the node last heard from a leader.
+  header `Croncord-Stale: SECONDS`, the time since the node last heard from a leader or, as the leader, from a quorum.
 - Writes fail with status 503 and a `Retry-After` header.
 
 To read a node's local copy even when there is a leader, add `?stale=allow` to the URL.

@@ -179,7 +179,7 @@ class ClusterView(ClusterFacts, frozen=True, kw_only=True):
 
 
 class Paused(View, frozen=True, kw_only=True):
-    """Whether the cluster is paused. A paused cluster starts no runs."""
+    """Whether the cluster is paused. A paused cluster skips scheduled runs."""
 
     paused: bool
 
@@ -222,11 +222,15 @@ SET_LABEL_LIMITS = Operation(
     "Replace the concurrency limits for node labels",
     role="admin",
 )
+PAUSE_EFFECT = (
+    "Scheduled, delayed and dependent runs are skipped until the cluster is resumed. "
+    "Manual runs, webhook triggers and backfills still start."
+)
 PAUSE_CLUSTER = Operation(
     "POST /api/v1/cluster/pause",
     Input,
     Paused,
-    "Pause the cluster. No runs start until you resume it",
+    f"Pause the cluster. {PAUSE_EFFECT}".removesuffix("."),
     role="admin",
     is_idempotent=True,
 )

@@ -62,6 +62,7 @@ class _PublishedStatus(msgspec.Struct, frozen=True):
     term: int
     commit_index: int
     contact_at: float
+    """When this node last heard from a leader, or as the leader from a quorum."""
     has_quorum: bool
     members: tuple[str, ...]
     reachable: tuple[str, ...]
@@ -419,7 +420,7 @@ class EngineThread:
         if refusal is not None or not self.is_running:
             known = msgspec.structs.replace(known, role="follower", leader=None, has_quorum=False)
         age = 0.0
-        if known.role != "leader":
+        if not known.has_quorum:
             # Count from startup if no leader has been in contact yet.
             since = known.contact_at or self._began_at
             age = max(self._engine.now() - since, 0.0) if self._engine else 0.0
@@ -515,13 +516,17 @@ class EngineThread:
         if self._name not in members:
             role = "observer"
         rival = engine.superseded_by
+        has_quorum = role == "leader" and engine.hears_majority()
+        contact_at = max(before.contact_at, engine.last_contact)
+        if has_quorum:
+            contact_at = engine.majority_heard_at()
         known = _PublishedStatus(
             role,
             None if engine.leader is None else engine.leader.id,
             engine.term,
             engine.commit_index,
-            engine.last_contact,
-            role == "leader" and engine.hears_majority(),
+            contact_at,
+            has_quorum,
             members,
             reachable,
             learners,

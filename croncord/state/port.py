@@ -51,7 +51,7 @@ class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True):
     """On the leader: a quorum responded within an election timeout. Elsewhere: a leader is
     known."""
     contact_age_seconds: float
-    """Since this node last heard from a leader (0 on the leader)."""
+    """Since this node last heard from a leader, or as the leader from a quorum."""
     members: tuple[str, ...]
     reachable: tuple[str, ...]
     """Members this node has a working Raft connection to, itself included."""

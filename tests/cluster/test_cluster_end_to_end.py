@@ -2,12 +2,13 @@
 
 import hashlib
 import random
+import time
 from datetime import UTC, datetime
 
 import psutil
 import pytest
 
-from tests.support.nodes.fleet import wait_for
+from tests.support.nodes.fleet import TOKEN, run_cli, wait_for
 from tests.support.script_probes import EverySecond, Gate
 
 pytestmark = [pytest.mark.cluster, pytest.mark.smoke]
@@ -242,8 +243,9 @@ def test_everything_acknowledged_survives_kill_9_of_all_nodes_at_once(reused_fle
 
 def test_with_no_majority_reads_are_answered_as_stale_and_changes_refused(reused_fleet):
     fleet = reused_fleet
+    had_quorum_at = time.monotonic()
     create(fleet["n1"], "seen", "true\n", schedule="@daily")
-    last, *gone = fleet.nodes
+    last, *gone = fleet.leader_first()
     wait_for(lambda: last.get("/api/v1/jobs")["total"] == 1, what="the copy")
     for node in gone:
         node.kill()
@@ -253,13 +255,25 @@ def test_with_no_majority_reads_are_answered_as_stale_and_changes_refused(reused
     answer = last.call("GET", "/api/v1/jobs")
     assert answer.status == 200
     assert answer.json()["total"] == 1
-    assert float(answer.headers["Croncord-Stale"]) > 0
+    # Its time as the leader is not stale. The header is rounded to 0.1 s.
+    assert 0 < float(answer.headers["Croncord-Stale"]) <= time.monotonic() - had_quorum_at + 0.1
     refused = last.call("POST", "/api/v1/jobs", {"name": "x", "script": "true\n"})
     assert refused.status == 503
     assert refused.headers["Retry-After"]
     gone[0].start()
     wait_for(last.is_ready, what="a quorum")
     last.post("/api/v1/jobs", {"name": "y", "script": "true\n"}, expect=(201,))
+
+
+def test_cluster_pause_names_the_runs_that_still_start(reused_fleet):
+    node = reused_fleet["n1"]
+    create(node, "by-hand", "true\n")
+    try:
+        printed = run_cli("--url", node.url, "--token", TOKEN, "cluster", "pause").stdout
+        assert "Manual runs, webhook triggers and backfills still start" in printed
+        assert reused_fleet.wait_run(run_now(node, "by-hand")["id"])["state"] == "succeeded"
+    finally:
+        node.post("/api/v1/cluster/resume")
 
 
 def test_a_node_that_is_asked_to_stop_hands_over_and_leaves_its_script_running(reused_fleet):

@@ -274,7 +274,7 @@ async def test_pages_show_terminal_output_and_cut_no_escape_sequence(node):
     async with over_http(node.url) as client:
         whole = await call(client, "read_output", run=run)
         assert whole["untrusted_output"] == "100%\n€1\n€2\n€3\n"
-        (match,) = (await call(client, "search_output", q="€1"))["matches"]
+        (match,) = (await call(client, "search_output", q="€1", run=run))["matches"]
         text, page = "", {"next_offset": match["offset"] + 2}
         while "next_offset" in page:
             page = await call(client, "read_output", run=run, offset=page["next_offset"], limit=5)

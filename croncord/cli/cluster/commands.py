@@ -30,6 +30,7 @@ from croncord.operations.cluster import (
     GET_LABEL_LIMITS,
     HOLD_LEVEL,
     PAUSE_CLUSTER,
+    PAUSE_EFFECT,
     RELEASE_LEVEL,
     RESUME_CLUSTER,
     SET_LABEL_LIMITS,
@@ -113,14 +114,14 @@ def _add_changes(verbs: Verbs[Any]) -> None:
     add(
         "pause",
         PAUSE_CLUSTER,
-        "pause the cluster: no runs start until you resume it",
-        "Cluster paused. No runs start until you resume it.",
+        "pause the cluster: skip scheduled runs until you resume it",
+        f"Cluster paused. {PAUSE_EFFECT}",
     )
     add(
         "resume",
         RESUME_CLUSTER,
         "resume a paused cluster",
-        "Cluster resumed. Runs start again when they are due.",
+        "Cluster resumed. Scheduled runs start again when they are due.",
     )
     add(
         "hold-level",

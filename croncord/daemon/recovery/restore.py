@@ -121,7 +121,7 @@ def add_restore(verbs: Verbs[Any]) -> None:
     add(
         "--paused",
         action="store_true",
-        help="restore the cluster paused: no runs start until `croncord cluster resume`",
+        help="restore the cluster paused: skip scheduled runs until `croncord cluster resume`",
     )
     add("--json", action="store_true", help="print the result as JSON")
 

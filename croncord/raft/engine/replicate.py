@@ -166,6 +166,10 @@ class Replicate(PySyncObjBase):
 
     def hears_majority(self) -> bool:
         """Check whether a quorum responded within an election timeout."""
-        since = self.now() - self.conf.raftMaxTimeout
-        heard = 1 + sum(self.last_response.get(node, 0.0) > since for node in self.peers)
-        return self.majority(heard)
+        since: float = self.now() - self.conf.raftMaxTimeout
+        return self.majority_heard_at() > since
+
+    def majority_heard_at(self) -> float:
+        """Return the latest time since which a quorum, including this node, has responded."""
+        times = [self.now(), *(self.last_response.get(node, 0.0) for node in self.peers)]
+        return sorted(times, reverse=True)[len(times) // 2]

@@ -121,7 +121,7 @@ class MetricsService:
         if next_due is not None:
             lag = max(0.0, (self._state_client.now() - next_due).total_seconds())
         yield gauge(
-            "croncord_paused", "1 if the cluster is paused and starts no runs", state.paused
+            "croncord_paused", "1 if the cluster is paused and skips scheduled runs", state.paused
         )
         yield gauge(
             "croncord_jobs",

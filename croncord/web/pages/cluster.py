@@ -6,6 +6,7 @@ from typing import Any
 from aiohttp import web
 
 from croncord.operations import Input, ReadInput
+from croncord.operations.cluster import PAUSE_EFFECT
 from croncord.operations.health_checks import CLOCK_WARNING_MS, voters_in
 from croncord.service.auth.rbac import Caller
 from croncord.text.timestamps import iso_utc
@@ -23,6 +24,7 @@ async def cluster_context(frame: Frame, caller: Caller) -> dict[str, Any]:
     voters = voters_in(cluster.nodes)
     answering = sum(1 for node in voters if node.state != "down")
     return {
+        "pause_effect": PAUSE_EFFECT,
         "cluster": cluster,
         "nodes": nodes,
         "voters": voters,
@@ -60,7 +62,7 @@ class ClusterPage:
 
     async def pause(self, request: web.Request) -> web.Response:
         await self._frame.services.cluster.pause(auth.caller(request), Input())
-        return see_other("/cluster", "Cluster paused. No new runs start until you resume it.")
+        return see_other("/cluster", f"Cluster paused. {PAUSE_EFFECT}")
 
     async def hold_level(self, request: web.Request) -> web.Response:
         await self._frame.services.level.hold(auth.caller(request), Input())

@@ -64,7 +64,7 @@ FORMS = {
     "POST /nodes/undrain": "/nodes?q=n2 | press Resume all | press Resume | see Resumed 1 node",
     "POST /nodes/{name}/accept": "/nodes | worker w1 | go /nodes | press Accept labels: w1 | press Accept | see Accepted the labels of w1",
     "POST /join-tokens/{id}/revoke": "/nodes | press Revoke: * | press Revoke | see Join token revoked",
-    "POST /cluster/pause": "/cluster | press Pause | press Pause | see No new runs start until you resume it",
+    "POST /cluster/pause": "/cluster | press Pause | press Pause | see Cluster paused",
     "POST /cluster/hold-level": "/cluster | level 1 | go /cluster | press Hold feature level | see Feature level held.",
     "POST /cluster/release-level": f"/cluster | press Finish upgrade | see Hold released. | level {LEVEL}",
     "POST /cluster/resume": "/cluster | press Resume | see Cluster resumed",

@@ -82,7 +82,9 @@ async def test_the_drain_and_pause_buttons_do_what_they_say(page_client):
     assert 'action="/nodes/n2/undrain"' in page
     await page_client.post("/nodes/n2/undrain")
     await page_client.post("/cluster/pause")
-    assert "The cluster is paused: no new runs start." in await page_client.text("/cluster")
+    assert "The cluster is paused: scheduled runs are skipped." in await page_client.text(
+        "/cluster"
+    )
     await page_client.post("/cluster/resume")
     assert "The cluster is paused" not in await page_client.text("/cluster")
 
