@@ -117,6 +117,8 @@ async def test_client_finds_why_a_script_failed(node, failed, connect, mode, ver
             "runs"
         ]
         details = await call(client, "get_run", run=run["id"])
+        assert run["untrusted_error"] == details["untrusted_error"] == "disk full"
+        assert details["earlier_attempts"][0]["untrusted_error"] == "disk full"
         assert (details["exit_code"], details["attempt"]) == (3, 2)
         assert "correct-horse" not in str(details)
         errors = await call(client, "read_output", run=run["id"], stream="stderr")

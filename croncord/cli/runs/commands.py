@@ -260,9 +260,9 @@ async def show_run(client: Transport, args: argparse.Namespace) -> None:
 
 def _print_run(run: RunWithOutcome, change: ImageChange | None) -> None:
     echo(summary(run))
-    if run.error:
+    if run.error and run.error != run.detail:
         echo(f"  {fmt.printable(run.error)}")
-    if run.execution and run.exit_code in (126, 127):
+    if run.execution and run.exit_code == 127:
         echo(f"  Use the command's absolute path, or set PATH: croncord job edit {run.job}")
     if len(run.outcome.runs) > 1:
         echo(f"Overall: {run.outcome.summary}.")

@@ -12,6 +12,7 @@ from croncord.__main__ import main
 from croncord.cli.runs import log_stream
 from croncord.cli.runs.log_stream import Piece
 from croncord.cli.runs.logs import last_lines
+from croncord.domain.runs.record import Execution
 from croncord.errors import NoLeader
 from tests.support.backend.services import STDERR
 from tests.support.waiting import HANG_SECONDS, eventually
@@ -485,3 +486,15 @@ def test_somebody_else_approves_a_run(croncord, node):
     approved = f"Run {run} of load was approved.\n"
     assert croncord("run", "approve", run) == (0, request + inputs + approved, "")
     assert croncord("run", "reject", own, "--note", "no")[1] == f"Run {own} of load was rejected.\n"
+
+
+@pytest.mark.usefixtures("job")
+def test_list_and_show_print_the_error_and_the_execution_context(croncord, node):
+    run = node.do(node.backend.run("backup")).id
+    node.do(node.backend.launch(run))
+    execution = Execution(user="pg", directory="/srv", path="/bin")
+    node.do(node.backend.finish(run, "failed", error="no route", execution=execution))
+    assert croncord("run", "list")[1].rstrip().endswith("no route")
+    shown = " ".join(croncord("run", "show", run)[1].split())
+    assert "exit code 1. no route" in shown
+    assert "user pg directory /srv interpreter /bin/bash PATH /bin" in shown

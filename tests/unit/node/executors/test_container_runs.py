@@ -511,3 +511,9 @@ async def test_removal_by_an_admin_is_no_success(node, podman):
     podman("rm", "--force", "--time=0", container_name(key))
     end = await node.end(key)
     assert (end.outcome, end.exit_code) in (("runner_killed", None), ("exited", 137))
+
+
+async def test_failed_container_reports_its_error_and_directory(node):
+    end = await node.run("set -e; trap 'seq 50' EXIT; pg_dumpx", working_directory="/bin")
+    assert (end.exit_code, end.error) == (127, "line 1: pg_dumpx: not found")
+    assert end.execution.directory == "/bin"

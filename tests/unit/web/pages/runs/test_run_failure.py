@@ -13,10 +13,12 @@ from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Attempt, AttemptDetails, Execution, run_id
 from croncord.errors import Unreachable
 from croncord.operations.runs import RunRead
+from croncord.protocol.vitals import NodeReport
 from croncord.service import Caller
 from croncord.service.runs.context import RunContextService
 from tests.support.backend.many_jobs import row
 from tests.support.backend.services import ADMIN, OPERATOR, STDERR, VIEWER
+from tests.support.builders import vitals
 from tests.support.web.page_client import check_html, open_pages
 
 START = datetime(2026, 1, 1, tzinfo=UTC)
@@ -272,3 +274,12 @@ async def test_errors_do_not_reveal_a_hidden_upstream_job(backend):
     limited = Caller("user:bob", "viewer", "", grants=(Grant(role="viewer", tags=("mine",)),))
     assert repr(await backend.services.runs.get(ADMIN, run.id)).count("payroll") == 2
     assert "payroll" not in repr(await backend.services.runs.get(limited, run.id))
+
+
+async def test_the_job_page_names_the_user_of_the_script(page_client, backend):
+    assert "<dd>the daemon&#39;s user</dd>" in await page_client.text("/jobs/backup")
+    own = replace(vitals("n1", START), daemon_user="root")
+    backend.node_reports = (NodeReport(vitals=own, age_seconds=0, clock_offset_ms=0),)
+    assert "<dd>root (the daemon&#39;s user)</dd>" in await page_client.text("/jobs/backup")
+    await backend.services.jobs.patch(ADMIN, "backup", {"user": "pg"})
+    assert "<dt>Runs as</dt><dd>pg</dd>" in await page_client.text("/jobs/backup")
