@@ -160,7 +160,10 @@ class ResultQueue:
 
     async def _supported(self, batch: tuple[RunResult, ...]) -> tuple[RunResult, ...]:
         """Remove what the cluster's feature level does not support. Raises CronCordError."""
-        if not self._replica.state.has(Rule.ATTEMPT_DETAILS) and not self._has_read_level:
+        has_details = any(it.error or it.execution for it in batch)
+        if has_details and not (
+            self._has_read_level or self._replica.state.has(Rule.ATTEMPT_DETAILS)
+        ):
             await self._replica.barrier()  # after a restart, this node may not know the level yet
             self._has_read_level = True
         if self._replica.state.has(Rule.ATTEMPT_DETAILS):
