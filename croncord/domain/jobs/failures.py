@@ -230,7 +230,9 @@ def with_failure(known: OpenFailure, new: OpenFailure, at: dt.datetime) -> OpenF
     count = known.count + (not is_same_run)
     is_older = new.run.nominal_time < known.run.nominal_time <= at
     hides_cause = status(new.run).job == "dropped" and status(known.run).job == "failure"
-    if is_older or (hides_cause and known.acknowledgment is None):
+    # A rerun repeats the entry's run, which would not do the work of a later date.
+    is_same_date = new.business_date == known.business_date
+    if is_older or (hides_cause and is_same_date and known.acknowledgment is None):
         return replace(known, count=count, acknowledgment=None)
     before_loss = known.run if status(new.run).broke == "unknown" and not is_same_run else None
     return replace(

@@ -64,6 +64,9 @@ def record_group(state: ClusterState, result: Run, at: datetime) -> bool:
         return False
     if status(result).job == "success":
         return _close(state, job, result, at, is_first_result=False)
+    # Such members have opened their own entries, which may have closed or merged by now.
+    if is_owed(result, work_of_run(state, job, result), is_reported=False):
+        return False
     if any(it.group == result.group for it in state.failures.of_job(job.id)):
         return False
     is_reported = is_reported_drop(result, job, blocking_runs(state, job, result), at)
@@ -143,9 +146,11 @@ def _candidates(state: ClusterState, job: Job, run: Run, work: Work) -> Iterator
         prefixes.add(work.date_key)
     for prefix in sorted(prefixes):
         yield from table.of_job(job.id, prefix)
-    if not run.item:  # a complete group: items that it lacks are no longer on the job's list
+    # Items that a complete group lacks are no longer on the job's list. A continued or overlapping
+    # group says nothing: it may have done the item before that failed in another group.
+    if not run.item and not run.rerun_of:
         for failure in table.of_job(job.id, "/#"):
-            if replace(failure.work, item="").key in keys:
+            if replace(failure.work, item="").key in keys and failure.failed_at <= run.decided_at:
                 yield failure
 
 
