@@ -153,11 +153,10 @@ async def test_team_sees_nothing_of_another(node, failed):
     finished(node, "shop", "echo disk fine", tags=["team-a"])
     grants = [{"role": "operator", "tags": ["team-a"], "run_as": ["*"]}]
     async with over_http(node.url, token(node, "team-a", grants=grants)) as client:
-        seen = [
-            await call(client, it)
-            for it in ("cluster_status", "list_failures", "list_jobs", "list_runs")
-        ]
+        seen = [await call(client, it) for it in ("cluster_status", "list_jobs", "list_runs")]
         seen.append(await call(client, "search_output", q="disk"))
+        seen.append(await call(client, "list_failures"))
+        assert seen[4]["total"] == 0
         assert (
             seen[0]["jobs"]
             == seen[1]["total"]
