@@ -82,6 +82,13 @@ groups:
         annotations:
           summary: Job {{ $labels.job_name }} failed {{ $value }} times in a row
 
+      - alert: CronCordOpenFailures
+        expr: max by (job, job_name) (croncord_job_open_failures) > 0
+        for: 24h
+        labels: {severity: warning}
+        annotations:
+          summary: Job {{ $labels.job_name }} has had open failures for a day
+
       # Add one rule per schedule interval. This rule is for jobs that should succeed once a day.
       - alert: CronCordNoSuccess
         expr: >-

@@ -1,0 +1,42 @@
+"""The cost of one result does not depend on the number of nodes or open failures."""
+
+import pytest
+
+from croncord.domain.model import Target
+from croncord.domain.runs.lifecycle import RunState
+from tests.guard.test_run_group_costs import UncheckedCluster
+from tests.support.builders import at
+from tests.support.linear_cost import assert_linear
+
+pytestmark = pytest.mark.guard
+
+
+@pytest.mark.parametrize("level", [4, 5])
+def test_every_node_results_take_linear_time(level):
+    # Below feature level 5, each failing node is in the job's alert state.
+    states = [RunState.SUCCEEDED] if level == 4 else [RunState.FAILED, RunState.SUCCEEDED]
+
+    def work(size):
+        cluster = UncheckedCluster(*(f"n{number}" for number in range(size)))
+        cluster.state.level = level
+        job = cluster.add_job(schedule="@manual", target=Target(every_node=True))
+        for second, state in enumerate(states):
+            cluster.now = at(second)
+            cluster.trigger(job)
+            cluster.run_assigned(job, state)
+        assert cluster.state.last_state(job.id) == "succeeded"
+
+    assert_linear(work, 1600)
+
+
+def test_open_failures_of_one_job_take_linear_time():
+    def work(size):
+        cluster = UncheckedCluster()
+        job = cluster.add_job(schedule="@manual")
+        for state, expected in ((RunState.FAILED, size), (RunState.SUCCEEDED, 0)):
+            for number in range(size):
+                cluster.trigger(job, key=f"{state}{number}", environment={"FILE": str(number)})
+                cluster.run_assigned(job, state)
+            assert len(cluster.state.failures) == expected
+
+    assert_linear(work, 1600)
