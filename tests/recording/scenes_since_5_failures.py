@@ -14,7 +14,9 @@ TODAY, LAST_WEEK = date(2026, 11, 24), date(2026, 11, 17)
 
 
 def _end_all(cluster: Scene, job_id: str, *states: RunState) -> None:
-    for run, state in zip(cluster.state.in_order(cluster.state.runs_of_job(job_id)), states, strict=True):
+    for run, state in zip(
+        cluster.state.in_order(cluster.state.runs_of_job(job_id)), states, strict=True
+    ):
         cluster.wait(1)
         cluster.finish(cluster.start(cluster.look(run.id), run.target or "n2"), state)
 
@@ -43,6 +45,7 @@ def nodes_items_and_backfill_times_have_entries_of_their_own() -> Scene:
     cluster = listened("chat")
     results = (RunState.FAILED, RunState.SUCCEEDED, RunState.FAILED)
     nodes = cluster.job("nodes", target=Target(every_node=True), pause_after_failures=2)
+    cluster.job("join", after=(Dependency(job="nodes"),), after_mode="all")
     items = cluster.job("items", for_each=ForEach(items=("a", "b", "c")))
     for job in (nodes, items):
         for states in (results, results[1:] + results[:1]):

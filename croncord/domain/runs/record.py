@@ -506,6 +506,8 @@ class WorkflowState(Value, frozen=True, kw_only=True):
     """IDs of the joins that were started or skipped, which happens only once."""
     waiting: Annotated[tuple[str, ...], since(4)] = ()
     """Ids of the joins that wait only because a step further upstream is active."""
+    unmerged: Annotated[int, since(5)] = 0
+    """The number of per-node results that are not in `ends` yet; see `UNMERGED_ENDS`."""
 
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)

@@ -19,7 +19,7 @@ from croncord.domain.runs.status import RESULTS_WORST_FIRST, Result, status
 from croncord.state.command import Command
 from croncord.state.groups.handover import combined, handover_of
 from croncord.state.runs.starting import skipped
-from croncord.state.state import ClusterState
+from croncord.state.state import ClusterState, FeatureTable
 from croncord.state.workflows.dependents import (
     decide_step,
     downstream_result,
@@ -32,6 +32,8 @@ FLOWS_KEPT = 10_000
 """Beyond this, the oldest inactive workflow run is evicted. A resume restores it."""
 _LANES_MAX: Final = 100
 """Paths can multiply with each step. Results in further lanes stay until newer ones replace them."""
+UNMERGED_ENDS = FeatureTable("unmerged_ends", dict[str, UpstreamResult])
+"""By workflow run and number, one node's result by job ID. Merging each would cost as much as all."""
 _EARLIEST: Final = datetime.min.replace(tzinfo=UTC)
 
 
@@ -45,15 +47,39 @@ def note_end(state: ClusterState, ended: Run) -> list[str]:
     upstream, flow = state.jobs.get(ended.job_id), state.flows.get(ended.flow_id, WorkflowState())
     joins = joins_after(state, upstream) if upstream and ended.fire_dependents else []
     if joins and (state.has(Rule.JOIN_LANES) or status(ended).dependents != "skipped"):
-        before = flow.ends.get(ended.job_id)
-        end = with_end(before, [ended]) if state.has(Rule.JOIN_LANES) else _old_end(before, ended)
-        ends = {**flow.ends, ended.job_id: end}
-        remember(state, ended.flow_id, msgspec.structs.replace(flow, ends=ends))
+        remember(state, ended.flow_id, _with_result(state, flow, ended))
+    if not state.runs_of_flow(ended.flow_id):
+        _merge_ends(state, ended.flow_id)
+    flow = state.flows.get(ended.flow_id, flow)
     if omitted := unneeded_ends(state, flow.ends, ended):
-        flow = state.flows.get(ended.flow_id, flow)
         remember(state, ended.flow_id, msgspec.structs.replace(flow, ends=flow.ends | omitted))
         joins += [join for job_id in omitted for join in joins_after(state, state.jobs[job_id])]
     return [*flow.waiting, *(job.id for job in joins)]
+
+
+def _with_result(state: ClusterState, flow: WorkflowState, ended: Run) -> WorkflowState:
+    before = flow.ends.get(ended.job_id)
+    if before is not None and ended.shard_count > 1 and state.has(Rule.JOINS_MERGE_ONCE):
+        key = f"{ended.flow_id}/{flow.unmerged}"
+        UNMERGED_ENDS.of(state)[key] = {ended.job_id: with_end(None, [ended])}
+        return msgspec.structs.replace(flow, unmerged=flow.unmerged + 1)
+    end = with_end(before, [ended]) if state.has(Rule.JOIN_LANES) else _old_end(before, ended)
+    return msgspec.structs.replace(flow, ends={**flow.ends, ended.job_id: end})
+
+
+def _merge_ends(state: ClusterState, flow_id: str) -> None:
+    flow = state.flows.get(flow_id)
+    if flow is None or not flow.unmerged:
+        return
+    by_job: dict[str, list[UpstreamResult]] = {}
+    for number in range(flow.unmerged):
+        for job_id, end in UNMERGED_ENDS.of(state).pop(f"{flow_id}/{number}").items():
+            by_job.setdefault(job_id, []).append(end)
+    ends = dict(flow.ends)
+    for job_id, found in by_job.items():
+        steps = [step for end in found for step in end.steps]
+        ends[job_id] = _with_steps(ends.get(job_id), steps, [end.inherited for end in found])
+    state.flows[flow_id] = msgspec.structs.replace(flow, ends=ends, unmerged=0)
 
 
 def unneeded_ends(
@@ -134,6 +160,7 @@ def remember(state: ClusterState, flow_id: str, flow: WorkflowState) -> None:
         oldest = next((it for it in inactive if it != flow_id), None)
         if oldest is None:
             return
+        _merge_ends(state, oldest)
         del state.flows[oldest]
 
 
@@ -150,6 +177,8 @@ def rows_of_join(state: ClusterState, job_id: str, ended: Run, command: Command)
         if state.has(Rule.JOIN_LANES) and job.id not in flow.waiting:
             state.flows[ended.flow_id] = msgspec.structs.replace(flow, waiting=(*others, job.id))
         return []
+    _merge_ends(state, ended.flow_id)
+    flow = state.flows[ended.flow_id]
     steps = {each.name: _steps(flow.ends[each.id]) for each in upstream}
     results = {name: _worst(found) for name, found in steps.items()}
     if "skipped" in results.values():  # until the skipped step is resumed
@@ -199,8 +228,12 @@ def _worst(steps: Iterable[StepEnd]) -> Result:
 
 def _is_active(state: ClusterState, upstream: Collection[Job], flow_id: str) -> bool:
     """Whether one of these jobs has an active run in the workflow run, or can still get one."""
-    active = {run.job_id for run in state.runs_of_flow(flow_id)}
     seen, todo = {job.id for job in upstream}, [*upstream]
+    if any(
+        run.job_id in seen for run in state.runs_of_flow(flow_id)
+    ):  # without reading all nodes' runs
+        return True
+    active = {run.job_id for run in state.runs_of_flow(flow_id)}
     while active and todo:
         job = todo.pop()
         if job.id in active:
@@ -228,6 +261,7 @@ def _with_joined(state: ClusterState, row: Run, ends: Sequence[UpstreamResult]) 
 
 def reopen(state: ClusterState, job: Job, run: Run) -> None:
     """Reset the joins downstream of a repeated run, dropping the results that followed it."""
+    _merge_ends(state, run.flow_id)
     flow = state.flows.get(run.flow_id)
     if flow is None:
         return

@@ -107,7 +107,7 @@ class ContinueFlow(Command[Run | str], frozen=True, kw_only=True, tag="ContinueF
                 )
             rows += _supersede(state, job, step, self) if supersedes else []
         if self.ends is not None and self.flow not in state.flows:
-            remember(state, self.flow, self.ends)
+            remember(state, self.flow, msgspec.structs.replace(self.ends, unmerged=0))
         if supersedes:
             reopen(state, job, step)
         runs = admit(state, job, run, self.by, self.listed)

@@ -88,9 +88,7 @@ async def test_a_later_plain_run_leaves_nothing_to_acknowledge(backend):
 )
 @pytest.mark.parametrize("succeeds_first", [False, True])
 async def test_other_work_keeps_the_failure_and_its_deadline(backend, other_work, succeeds_first):
-    await backend.job(
-        "load", parameters=[REGION], must_end_by="1h", overlap="allow", tags=["db"]
-    )
+    await backend.job("load", parameters=[REGION], must_end_by="1h", overlap="allow", tags=["db"])
     today = await backend.start("load")
     other = await backend.start("load", **other_work)
     results = [(today, "failed"), (other, "succeeded")]
