@@ -146,7 +146,7 @@ ACKNOWLEDGE_FAILURES = Operation(
     "POST /api/v1/failures:acknowledge",
     FailureChange,
     FailureReport,
-    "Acknowledge failures. Their jobs still count as failing until their next success",
+    "Acknowledge failures. Their jobs still count as failing until they succeed, for at most 24 hours",
     role="operator",
 )
 UNACKNOWLEDGE_FAILURES = Operation(

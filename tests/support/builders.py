@@ -89,9 +89,9 @@ def put_finished(state: ClusterState, run: Run) -> None:
     record_run(state, run, run.finished_at or run.decided_at, was_lost=was_lost)
 
 
-def attention(state: ClusterState, name: str = "job") -> str | None:
+def attention(state: ClusterState, name: str = "job", now: datetime = NOON) -> str | None:
     """Describe a job's open failures as the health check does."""
-    return next((it.summary for it in failing_jobs(state, None) if it.job == name), None)
+    return next((it.summary for it in failing_jobs(state, None, now) if it.job == name), None)
 
 
 class Cluster:

@@ -92,11 +92,11 @@ def report_text(week: Week, before: Week, until: datetime, failing: Sequence[str
     return "\n".join(lines)
 
 
-def not_recovered(state: ClusterState) -> list[str]:
+def not_recovered(state: ClusterState, now: datetime) -> list[str]:
     """Return a line for each job that is still failing."""
     lines = []
     for job in (state.jobs[job_id] for job_id in jobs_with_failures(state)):
-        if failures := still_failing(state, job):
+        if failures := still_failing(state, job, now):
             due = worst_failure(failures).run.nominal_time
             lines.append(f"{job.name}: {describe_failures(failures)}, {_time(due)}")
     return sorted(lines)
@@ -157,7 +157,7 @@ class WeeklyReport(LeaderTask):
         if due <= rule.reported_at:
             return
         week, before = await self._week(due), await self._week(due - WEEK)
-        text = report_text(week, before, due, not_recovered(self._replica.state))
+        text = report_text(week, before, due, not_recovered(self._replica.state, due))
         now = self._clock.now()
         await self._replica.propose(
             SendReport(at=now, by=self._by, term=status.term, due=due, text=text)

@@ -7,7 +7,7 @@ from typing import Final
 from croncord.clock.pacing import paced
 from croncord.domain.jobs.failures import worst_failure
 from croncord.domain.model import Job
-from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.outcome import StepOutcome, event_order
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import shown_state
@@ -73,22 +73,17 @@ class WorkflowHistory:
 
         The newest one alone could hide a failure: it may cover only one step, or one of two first
         steps. So each job's last run counts until a job upstream of it starts the workflow again.
-        A start with nothing to do does not hide the failures of the steps that it omits.
+        An open failure always counts.
         """
         current: list[Run] = []
         restarted: dict[str, tuple[datetime, datetime]] = {}
-        idle: set[str] = set()
         async for job in paced(jobs):
-            if not idle.isdisjoint(upstream_names(job)):
-                idle.add(job.name)
-                current += self._failure(job)
+            current += self._failure(job)
             starts = [restarted[name] for name in upstream_names(job) if name in restarted]
             for run in await self._last_runs(job):
                 at = (run.nominal_time, run.decided_at)
                 if at >= max(starts, default=at):
-                    current += [run, *(self._failure(job) if job.spec.target.every_node else ())]
-                if run.reason is Reason.NOTHING_TO_DO:
-                    idle.add(job.name)
+                    current.append(run)
                 if run.fire_dependents:
                     starts.append(at)
             if starts:
@@ -117,7 +112,7 @@ class WorkflowHistory:
         state = self._services.replica.state
         if job.id not in state.jobs:
             return []
-        failures = still_failing(state, job)
+        failures = still_failing(state, job, self._services.clock.now())
         run_id = worst_failure(failures).run.id if failures else ""
         run = (self._services.ledger.get(run_id) or state.run(run_id)) if run_id else None
         return [run] if run else []

@@ -217,7 +217,7 @@ class ClusterService:
                 for job in backlog(state, self._state_client.now())
                 if caller is None or sees_job_id(state, caller, job.job_id)
             ],
-            troubled_jobs=failing_jobs(state, caller),
+            troubled_jobs=failing_jobs(state, caller, self._state_client.now()),
             stranded_runs=stranded_runs(self._state_client, caller, self._node_reports()),
             delay=cluster_delay(state, self._state_client.now()),
             nodes=self._watch.views(),

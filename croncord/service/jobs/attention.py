@@ -1,5 +1,6 @@
 """Failing jobs, for the cluster's health."""
 
+from datetime import datetime
 from itertools import islice
 from typing import Final
 
@@ -15,15 +16,15 @@ from croncord.text.timestamps import iso_utc
 _SHOWN: Final = 100
 
 
-def failing_jobs(state: ClusterState, caller: Caller | None) -> list[TroubledJob]:
+def failing_jobs(state: ClusterState, caller: Caller | None, now: datetime) -> list[TroubledJob]:
     """Return the newest 100 that the caller may see. None stands for the node, which sees all."""
     jobs = (state.jobs[job_id] for job_id in jobs_with_failures(state))
-    views = (_view(state, job) for job in jobs if caller is None or sees(caller, job))
+    views = (_view(state, job, now) for job in jobs if caller is None or sees(caller, job))
     return list(islice(filter(None, views), _SHOWN))
 
 
-def _view(state: ClusterState, job: Job) -> TroubledJob | None:
-    failures = still_failing(state, job)
+def _view(state: ClusterState, job: Job, now: datetime) -> TroubledJob | None:
+    failures = still_failing(state, job, now)
     if not failures:
         return None
     run = worst_failure(failures).run

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from collections.abc import Set as AbstractSet
+from datetime import datetime
 
 from croncord.clock.pacing import paced
 from croncord.domain.runs.lifecycle import RunState
@@ -32,7 +33,7 @@ class TagService:
         state = await self._state_client.read(stale=bool(query.stale))
         selected = values_of(query.tag)
         among = job_ids_with_tags(state, caller, selected)
-        by_state = await _worst_first(state)
+        by_state = await _worst_first(state, self._state_client.now())
         failing = set[str]().union(*(by_state[it] for it in UNSUCCESSFUL_STATES))
         entries = []
         async for name, ids in paced((await job_ids_by_tag(state, among, query.q)).items()):
@@ -46,7 +47,7 @@ class TagService:
         return ops.TagPage(items=items, next_cursor=next_cursor, total=len(entries))
 
 
-async def _worst_first(state: ClusterState) -> dict[str, JobIds]:
+async def _worst_first(state: ClusterState, now: datetime) -> dict[str, JobIds]:
     """Return the jobs in each state except `waiting` and `succeeded`. A job can be in several."""
     busy = {it: busy_state(state, it) async for it in paced(list(state.jobs_with_runs()))}
     failed = {str(it): set(state.by_last_state[it]) for it in UNSUCCESSFUL_STATES}
@@ -54,7 +55,7 @@ async def _worst_first(state: ClusterState) -> dict[str, JobIds]:
     async for job_id in paced(list(jobs_with_failures(state))):
         job = state.jobs.get(job_id)
         if job is not None and job_id not in failed[RunState.FAILED]:  # no state is worse
-            for failure in still_failing(state, job):
+            for failure in still_failing(state, job, now):
                 failed.get(failure.run.state, skipped).add(job_id)
     return {
         **{it: ids - state.paused_jobs for it, ids in failed.items()},

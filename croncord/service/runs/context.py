@@ -45,6 +45,7 @@ class RunContextService:
             node=node,
             previous=_related(await runs().before(run)),
             next=_related(await runs().after(run)),
+            is_failure_open=state.failures.of_run(run.id) is not None,
         )
         if run.state not in BROKEN_STATES or run.item:  # another item's success says nothing
             return context

@@ -5,7 +5,8 @@ Before `Rule.OPEN_FAILURES` they are derived from the job's result. The table st
 """
 
 from collections.abc import Iterable, Sequence
-from datetime import date
+from datetime import date, datetime, timedelta
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -18,6 +19,9 @@ from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run, backfill_key
 from croncord.domain.runs.status import status
 from croncord.state.state import ClusterState
+
+ACKNOWLEDGED_WINDOW: Final = timedelta(hours=24)
+"""How long an acknowledged failure counts, so that a job that never runs again can be settled."""
 
 
 def failures_of(state: ClusterState, job: Job) -> list[OpenFailure]:
@@ -41,14 +45,16 @@ def is_still_open(state: ClusterState, job: Job, run_id: str) -> bool:
     return run_id in state.result_of(job.id).entries
 
 
-def still_failing(state: ClusterState, job: Job) -> list[OpenFailure]:
-    """Return the job's entries without those that are acknowledged and followed by a success."""
-    return [it for it in failures_of(state, job) if is_failing(state, it)]
+def still_failing(state: ClusterState, job: Job, now: datetime) -> list[OpenFailure]:
+    """Return the entries because of which the job counts as failing."""
+    return [it for it in failures_of(state, job) if is_failing(state, it, now)]
 
 
-def is_failing(state: ClusterState, failure: OpenFailure) -> bool:
-    if failure.acknowledgment is None or not state.has(Rule.OPEN_FAILURES):
+def is_failing(state: ClusterState, failure: OpenFailure, now: datetime) -> bool:
+    if failure.acknowledgment is None:
         return True
+    if now - failure.failed_at > ACKNOWLEDGED_WINDOW:
+        return False
     succeeded_at = state.result_of(failure.job_id).succeeded_at
     return succeeded_at is None or succeeded_at < failure.failed_at
 

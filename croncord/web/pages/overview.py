@@ -107,7 +107,7 @@ class Overview:
         groups = await services.failures.grouped(caller, current, FailuresQuery(limit=_GROUPS))
         listed = {it.job.id for it in current}
         others = [it for job_id, it in failed.items() if job_id not in listed]
-        failing = [it.entry for it in current if is_failing(state, it.entry)]
+        failing = [it.entry for it in current if is_failing(state, it.entry, services.clock.now())]
         sources = await source_statuses(state, caller)
         return {
             "sources": [it for it in sources.values() if it.is_failing],

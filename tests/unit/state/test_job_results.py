@@ -47,7 +47,7 @@ def finished(state, target="", *, due=0, decided=0, nodes=1, **fields):
 
 
 def attention(cluster, name="job"):
-    return builders.attention(cluster.state, name)
+    return builders.attention(cluster.state, name, cluster.now)
 
 
 def finish_all(cluster, failing=()):
@@ -210,7 +210,7 @@ def test_a_job_whose_lock_is_never_free_needs_attention_until_it_succeeds():
     cluster.add_job(locks=("db",))
     cluster.run_until(at(181))
     assert attention(cluster) == "skipped"
-    assert not_recovered(cluster.state)[0].startswith("job: skipped, ")
+    assert not_recovered(cluster.state, NOON)[0].startswith("job: skipped, ")
     cluster.finish(holder)
     cluster.decide()
     finish_all(cluster)

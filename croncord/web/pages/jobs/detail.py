@@ -18,7 +18,7 @@ from croncord.service.alert_routing import recipients
 from croncord.service.jobs.next_run import next_run_awaits
 from croncord.service.lookup import external_secrets, find_job
 from croncord.service.runs.views import run_view
-from croncord.state.failures.reading import still_failing
+from croncord.state.failures.reading import failures_of
 from croncord.web import auth, charts, format  # noqa: A004  # the module's name says it best
 from croncord.web.forms import form_of
 from croncord.web.pages.frame import Frame, Slot, see_other
@@ -148,7 +148,7 @@ class JobPage:
     def _latest_failure(self, caller: Caller, job_id: str) -> RunView | None:
         """Return the run of the newest open failure."""
         state = self._frame.services.replica.state
-        failures = still_failing(state, find_job(state, caller, job_id))
+        failures = failures_of(state, find_job(state, caller, job_id))
         if not failures:
             return None
         latest = max((it.run for it in failures), key=lambda run: run.order)

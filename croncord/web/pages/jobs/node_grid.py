@@ -5,12 +5,13 @@ from itertools import groupby
 from typing import Final, NamedTuple
 
 from croncord.clock.pacing import paced
-from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.outcome import event_order, newest_in_slots
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import UNSUCCESSFUL_STATES, worst_state
 from croncord.protocol.ports import RunFilter
 from croncord.service import Caller, Services
+from croncord.service.lookup import find_job
+from croncord.state.failures.reading import still_failing
 from croncord.text.timestamps import iso_utc
 
 NODES_MAX: Final = 20
@@ -39,7 +40,8 @@ async def node_grid(services: Services, caller: Caller, job_id: str) -> NodeGrid
     columns = [_by_node(group) async for group in paced(groups)]
     names = sorted({name for column in columns for name in column})
     rows = [(name, [column.get(name) for column in columns]) for name in names]
-    failing = {name for name, cells in rows if _is_failing(cells)}
+    failures = still_failing(state, find_job(state, caller, job_id), services.clock.now())
+    failing = {it.work.node for it in failures}.intersection(names)
     failed = {
         run.target for it in columns for run in it.values() if run.state in UNSUCCESSFUL_STATES
     }
@@ -56,10 +58,3 @@ def _by_node(runs: Sequence[Run]) -> dict[str, Run]:
         if run.target and worst_state((run.state, other.state)) is run.state:
             found[run.target] = run
     return found
-
-
-def _is_failing(cells: Sequence[Run | None]) -> bool:
-    results = (
-        it.state for it in cells if it and it.state in (RunState.SUCCEEDED, *UNSUCCESSFUL_STATES)
-    )
-    return next(results, None) in UNSUCCESSFUL_STATES

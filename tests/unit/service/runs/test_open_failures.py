@@ -9,8 +9,9 @@ from croncord.features.backfills.operations import BackfillCancel, BackfillQuery
 from croncord.features.backfills.service import BackfillService
 from croncord.operations import failures as ops
 from croncord.operations.jobs import TagsQuery
-from croncord.operations.runs import RunKill
+from croncord.operations.runs import RunKill, RunRead
 from croncord.scheduler.file_watches import watches_of
+from croncord.service.runs.context import RunContextService
 from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.cluster.nodes import RemoveNode
 from croncord.state.failures import recording
@@ -62,12 +63,14 @@ def kinds(backend, name="load"):
     return [it.kind for it in backend.notifications(name)]
 
 
-async def test_time_does_not_clear_a_failure(backend):
+async def test_time_alone_does_not_clear_a_failure(backend):
     await backend.job("load", tags=["db"])
     await ran(backend, "failed")
     await backend.clock.advance(40 * 86400)
     assert await owed(backend) == ["plain"]
-    assert attention(backend.state, "load") == "failed"
+    assert attention(backend.state, "load", backend.clock.now()) == "failed"
+    await acknowledge(backend, job="load")
+    assert attention(backend.state, "load", backend.clock.now()) is None
 
 
 async def test_a_later_plain_run_leaves_nothing_to_acknowledge(backend):
@@ -96,6 +99,9 @@ async def test_other_work_keeps_the_failure_and_its_deadline(backend, other_work
         await backend.finish(run_id, state, node=backend.state.open_runs[run_id].node)
     job = await backend.services.jobs.get(ADMIN, "load")
     assert (job.state, job.open_failures) == ("succeeded", 1)
+    assert (
+        await RunContextService(backend.services).get(ADMIN, RunRead(run=today))
+    ).is_failure_open
     assert (await backend.services.tags.list(ADMIN, TagsQuery())).items[0].state == "failed"
     await backend.clock.advance(3700)
     await backend.raise_alarms()

@@ -181,7 +181,7 @@ async def test_an_acknowledged_failure_stays_failing_and_can_be_restored(page_cl
     assert "<h1>1 job is still failing</h1>" in page
     assert card(page, "Needs attention").endswith("attention 1 job acknowledged and still failing")
     assert (await backend.services.jobs.get(ADMIN, "crm")).state == "failed"
-    assert len(failing_jobs(backend.replica.state, ADMIN)) == 1
+    assert len(failing_jobs(backend.replica.state, ADMIN, backend.clock.now())) == 1
     assert "Acknowledged by the-admin" in await page_client.text("/failures?acknowledged=true")
     await page_client.post(*await form(page_client, "unacknowledge", "/failures?acknowledged=true"))
     assert "1 job needs attention" in await page_client.text("/")

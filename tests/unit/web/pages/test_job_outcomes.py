@@ -163,7 +163,7 @@ async def test_the_overview_names_a_broken_workflow_and_retries_it_from_the_step
     backend = page_client.backend
     first = await workflow(backend)
     await finish_workflow(backend, failing="orders")
-    (trouble,) = failing_jobs(backend.replica.state, ADMIN)
+    (trouble,) = failing_jobs(backend.replica.state, ADMIN, backend.clock.now())
     await page_client.sign_in()
     page = await page_client.text("/")
     check_html(page)
