@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import run_id
+from croncord.state.failures.recording import record_run
 from tests.support.backend.many_jobs import row
 from tests.support.backend.services import ADMIN, Backend, fast_directory
 from tests.support.web.page_client import check_html, open_pages
@@ -27,6 +28,8 @@ async def store(backend, nodes, hours, failures):
                 target=node,
                 shard_count=len(nodes),
             )
+    for run in runs.values():
+        record_run(backend.replica.state, run, run.nominal_time)
     backend.ledger.put(list(runs.values()))
     await backend.ledger.flush()
     return {key: run.id for key, run in runs.items()}

@@ -215,7 +215,7 @@ async def test_closing_a_lost_run(page_client, backend):
     run = await launched(backend)
     await backend.lose(run)
     path = f"/runs/{run}"
-    assert "unreachable The result is unknown" in await cause(page_client, path)
+    assert "unavailable The result is unknown" in await cause(page_client, path)
     assert "Close run" in await page_client.text(path)
     assert not backend.services.runs.may_resolve(VIEWER, run)
     assert (await page_client.post(f"{path}/resolve", state="killed")).status == 422
