@@ -1,12 +1,12 @@
 """What a decision costs, from a small table of jobs to a large one, and from a young ledger to an old one.
 
-    python benchmarks/planner/decisions.py [--jobs 1000 10000 100000] [--rows 10 1000 100000]
+    python benchmarks/planner/decisions.py [--jobs 1000 10000 100000] [--rows 10 1000 100000] [--nodes 20 1000]
 
 In one process, with the product's own planner, state and ledger, without network and disk flushes
 between nodes: 20 jobs are due each second, the others once a day. A round is what is computed for one
 second: plan, apply the decisions, the claims and the results. Every node applies, only the leader
 plans, so the two are told apart. Then rows are put into ledgers of several sizes, 20 at a time and
-durable each time, as that second leaves them.
+durable each time, as that second leaves them. Last, one job runs on every node of clusters of several sizes.
 """
 
 import argparse
@@ -22,7 +22,10 @@ from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
-from croncord.domain.model import JobSpec
+from msgspec.structs import replace
+
+from croncord.domain.feature_level import LEVEL
+from croncord.domain.model import JobSpec, Target
 from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import RunState
 from croncord.logs.history.run_history import RunHistoryStore
@@ -76,6 +79,19 @@ def state_of(jobs: int) -> ClusterState:
         due = NOON + (timedelta(seconds=1) if often else timedelta(hours=14, minutes=30))
         job_id = f"{number:016x}"
         apply(state, PutJob(at=NOON, by="user:ada", job_id=job_id, spec=spec, next_due=due))
+    return state
+
+
+def state_of_nodes(nodes: int) -> ClusterState:
+    """Return a state with three members, workers, and a job that is due on all of them each minute."""
+    state = state_of(0)
+    state.level = LEVEL
+    for name in (f"w{number}" for number in range(nodes - len(NODES))):
+        state.nodes[name] = replace(state.nodes["n1"], name=name, role="worker")
+    spec = JobSpec(
+        name="all", script="true\n", schedule=("1 * * * * *",), target=Target(every_node=True)
+    )
+    apply(state, PutJob(at=NOON, job_id="all", spec=spec, next_due=NOON + timedelta(seconds=1)))
     return state
 
 
@@ -155,6 +171,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     parser.add_argument("--jobs", nargs="+", type=int, default=[1000, 10_000, 100_000])
     parser.add_argument("--rows", nargs="+", type=int, default=[10, 1000, 100_000])
+    parser.add_argument("--nodes", nargs="+", type=int, default=[20, 1000])
     parser.add_argument("--rounds", type=int, default=200)
     wanted = parser.parse_args()
     print(f"{'milliseconds per decision':<40}{'rounds':>6}{'p50':>9}{'p90':>9}{'ratio':>8}")
@@ -175,6 +192,15 @@ def main() -> None:
             times = asyncio.run(ledger_times(Path(place) / "ledger", size, wanted.rounds))
         base = base or statistics.median(times)
         tell(f"{size:,} rows: a further row, durable", times, base)
+    base = 0.0
+    for nodes in wanted.nodes:
+        leader = Leader(state_of_nodes(nodes))
+        times = []
+        for _ in range(max(1, wanted.rounds * DUE_EACH_SECOND // nodes)):
+            times.append(leader.round().total)
+            leader.now += timedelta(seconds=59)
+        base = base or statistics.median(times)
+        tell(f"{nodes:,} nodes: plan and apply", times, base)
 
 
 if __name__ == "__main__":

@@ -8,7 +8,7 @@ from typing import Any
 from croncord.cli import format as fmt
 from croncord.cli.calling import add_operation, connected, print_reply
 from croncord.cli.output import Column, echo, note, print_table
-from croncord.cli.parser import Nouns, SingleValue, Verbs, add_noun, add_old_name, add_verb
+from croncord.cli.parser import Nouns, SingleValue, Verbs, add_noun, add_verb
 from croncord.client.http import Transport
 from croncord.errors import NotFound
 from croncord.operations import Operation
@@ -59,7 +59,6 @@ def add_parser(nouns: Nouns[Any]) -> None:
         verb.add_argument("--tag", action="append", help="only jobs with this tag; repeatable")
     for verb in (groups, show):
         verb.add_argument("--job", action=SingleValue, metavar="NAME", help="only this job")
-    add_old_name(verbs, "ack", of="acknowledge")
     for verb in (groups, show, rerun):
         verb.add_argument(
             "--acknowledged", action="store_true", help="select the acknowledged failures instead"
