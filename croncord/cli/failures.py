@@ -92,7 +92,7 @@ async def _change(
     if not report.results:
         raise NotFound(
             "no open failure matches",
-            hint="List the groups with `croncord failure list`, with or without --acknowledged.",
+            hint="It may be fixed, or this may be done already. Check with `croncord failure list`, with and without --acknowledged.",
         )
     print_reply(args, reply, partial(_print_report, done))
     if report.remaining:
@@ -106,7 +106,7 @@ def _print_groups(found: ops.FailureGroupPage) -> None:
         Column("JOBS", _jobs, wraps=True),
         Column(
             "CAUSE",
-            lambda it: fmt.cell(it.failures[0].message or it.summary),
+            lambda it: _cause(it.failures[0]),
             priority="essential",
             wraps=True,
         ),
@@ -119,19 +119,24 @@ def _print_failures(found: ops.FailurePage) -> None:
         Column("JOB", _job, wraps=True),
         Column("RUN", lambda it: fmt.cell(it.run)),
         Column("FAILED", _when, priority="low"),
-        Column(
-            "CAUSE", lambda it: fmt.cell(it.message or it.state), priority="essential", wraps=True
-        ),
+        Column("CAUSE", _cause, priority="essential", wraps=True),
     ]
     if any(it.acknowledged_by for it in found.items):
         columns[3:3] = [
             Column("ACKNOWLEDGED BY", lambda it: fmt.cell(it.acknowledged_by)),
-            Column("AT", lambda it: fmt.cell(it.acknowledged_at)),
+            Column("AT", lambda it: fmt.relative(it.acknowledged_at, datetime.now(UTC))),
         ]
     print_table(columns, found.items, _NONE)
     for it in found.items:
         if it.cannot_rerun:
             note(f"{_job(it)}: {fmt.cell(it.cannot_rerun)}")
+
+
+def _cause(failure: ops.FailureView) -> str:
+    exit_text = f"exit code {failure.exit_code}" if failure.exit_code else ""
+    why = failure.detail or exit_text or (failure.reason or "").replace("_", " ")
+    state = failure.state.replace("_", " ")
+    return fmt.cell(failure.message or (f"{state}: {why}" if why else state))
 
 
 def _when(failure: ops.FailureView) -> str:

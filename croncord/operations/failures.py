@@ -42,6 +42,10 @@ class FailureView(View, frozen=True, kw_only=True):
     """The ID of a rerun that is queued or running."""
     acknowledged_by: str | None
     acknowledged_at: Time | None
+    reason: str | None = None
+    exit_code: int | None = None
+    detail: str = ""
+    """Why the run was missed, lost or dropped, such as which node was down."""
     work: str = ""
     """The business date, item, file and parameters that a success must share with it, as text."""
     business_date: str | None = None

@@ -142,6 +142,8 @@ class LastRun(View, frozen=True, kw_only=True):
     nominal_time: Time
     finished_at: Time | None
     exit_code: int | None
+    open_failures: int = 0
+    """The job's failures that need attention, including those of earlier runs."""
 
 
 class PlacementView(View, frozen=True, kw_only=True):
@@ -214,8 +216,11 @@ class JobAnswer(JobDefinition, frozen=True, kw_only=True):
     """Null in lists."""
     managed_by: ManagedBy | None = None
     """Omitted if no source manages the job."""
-    open_failures: int = 0
-    """The failures that need attention, whatever the state of the last run. Omitted if none."""
+
+    @property
+    def open_failures(self) -> int:
+        # Not a field: older CLIs take an unknown field for a part of the definition.
+        return self.last_run.open_failures if self.last_run else 0
 
 
 class JobPage(View, frozen=True, kw_only=True):

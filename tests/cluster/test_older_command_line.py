@@ -27,8 +27,10 @@ def test_jobs_are_made_exported_and_applied_as_before(tmp_path, release):
             return ended.stdout
 
         script, jobs = tmp_path / "script", tmp_path / "jobs.toml"
-        script.write_text("echo done\n")
+        script.write_text("echo done; exit ${STATUS:-0}\n")
         croncord("job", "create", "backup", "--schedule", "0 2 * * *", "--script", str(script))
+        failing = node.post("/api/v1/jobs/backup/run", {"environment": {"STATUS": "1"}})
+        assert fleet.wait_run(failing["id"])["state"] == "failed"  # adds to the job's status
         jobs.write_text(croncord("job", "export", "backup").replace("0 2 * * *", "0 3 * * *"))
         croncord("job", "apply", "-f", str(jobs), "--yes")
         assert "0 3 * * *" in croncord("job", "show", "backup")

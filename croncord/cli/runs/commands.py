@@ -263,7 +263,9 @@ def _print_run(run: RunWithOutcome, change: ImageChange | None) -> None:
     if run.error and run.error != run.detail:
         echo(f"  {fmt.printable(run.error)}")
     if run.execution and run.exit_code == 127:
-        echo(f"  Use the command's absolute path, or set PATH: croncord job edit {run.job}")
+        echo(
+            f"  Use the command's absolute path, or set the directory or PATH: croncord job edit {run.job}"
+        )
     if len(run.outcome.runs) > 1:
         echo(f"Overall: {run.outcome.summary}.")
         for line in failed_members(run) if run.group else ():

@@ -20,6 +20,7 @@ from croncord.domain.runs.outcome import describe_runs, state_words
 from croncord.domain.runs.placement import cleared_scopes, overlap_scope
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import status
+from croncord.text.format import plural
 
 JOB_MAX: Final = 2000
 CLUSTER_MAX: Final = 20_000
@@ -143,7 +144,7 @@ def _inputs(run: Run, defined: JobSpec) -> tuple[list[str], list[str]]:
         if defaults.get(name) != value:
             inputs.append(f"{name}={value}")
             # An undeclared variable may hold a secret.
-            shown.append(f"{name}={value[:_VALUE_CHARACTERS]}" if name in defaults else name)
+            shown.append(f"{name}={value[:_VALUE_CHARACTERS]}" if name in defaults else f"{name}=…")
     # Secrets are encrypted with a new nonce each time, so only their names can be compared.
     inputs += sorted(secret.name for secret in run.secrets)
     if run.given is not None:
@@ -260,12 +261,13 @@ def describe_failures(failures: Collection[OpenFailure]) -> str:
     words = state_words(worst.state, worst.reason)
     if len(works) == 1:
         return words
-    if all(it.state is worst.state for it in runs):
-        for noun, values in (
-            ("item", {it.item for it in works}),
-            ("file", {it.files for it in works}),
-            ("date", {it.date for it in works}),
-        ):
-            if len(values) == len(works) and all(values):
-                return f"{words} for {len(works)} {noun}s"
-    return f"{words} in {sum(it.state is worst.state for it in runs)} of {len(runs)} runs"
+    if others := sum(it.state is not worst.state for it in runs):
+        return f"{words} in {plural(len(runs) - others, 'run')}, and {others} more not done"
+    for noun, values in (
+        ("item", {it.item for it in works}),
+        ("file", {it.files for it in works}),
+        ("date", {it.date for it in works}),
+    ):
+        if len(values) == len(works) and all(values):
+            return f"{words} for {len(works)} {noun}s"
+    return f"{words} in {len(runs)} runs"

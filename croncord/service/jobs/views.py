@@ -64,16 +64,16 @@ def _last_state(state: ClusterState, job_id: str) -> str:
     return state.last_state(job_id) or "waiting"
 
 
-def _last_run(result: JobResult, active: Iterable[Run]) -> LastRun | None:
+def _last_run(result: JobResult, active: Iterable[Run], open_failures: int) -> LastRun | None:
     worst = result.worst
     if worst is None:
         return None
     others = [run for run in active if run.target and run.nominal_time == worst.nominal_time]
     if worst.state is not RunState.SUCCEEDED or not others:
-        return LastRun.of(worst, summary=result.text)
+        return LastRun.of(worst, summary=result.text, open_failures=open_failures)
     group = group_outcome(others)
     summary = describe_states([run.state for run in others], group.run.shard_count)
-    return LastRun.of(group.run, summary=summary)
+    return LastRun.of(group.run, summary=summary, open_failures=open_failures)
 
 
 def count_states(state: ClusterState, job_ids: frozenset[str] | None) -> dict[str, int]:
@@ -138,7 +138,7 @@ def job_view(
         next_run=iso_or_none(
             min(filter(None, (next_run, next_manual_run(state, job))), default=None)
         ),
-        last_run=_last_run(state.result_of(job.id), runs),
+        last_run=_last_run(state.result_of(job.id), runs, unacknowledged_count(state, job)),
         running=len(runs),
         created_at=iso_utc(job.created_at),
         updated_at=iso_utc(job.updated_at),
@@ -147,5 +147,4 @@ def job_view(
         script_bytes=len(job.spec.script.encode()),
         placement=where,
         managed_by=managed_by,
-        open_failures=unacknowledged_count(state, job),
     )

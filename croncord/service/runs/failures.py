@@ -12,6 +12,7 @@ from croncord.domain.jobs.result import RunEntry
 from croncord.domain.model import Job
 from croncord.domain.runs.failure_cause import Cause, cause_of, unknown_cause
 from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.status import status
 from croncord.errors import NotFound
 from croncord.operations import failures as ops
 from croncord.protocol.ports import RunHistory
@@ -36,14 +37,11 @@ class CurrentFailure(NamedTuple):
     job: Job
     entry: OpenFailure
     cause: Cause
+    at: datetime
 
     @property
     def run(self) -> RunEntry:
         return self.entry.run
-
-    @property
-    def at(self) -> datetime:
-        return to_milliseconds(self.entry.failed_at)
 
     def matches(self, group: str, *, acknowledged: bool) -> bool:
         is_acknowledged = self.entry.acknowledgment is not None
@@ -58,6 +56,25 @@ class CurrentFailure(NamedTuple):
             if run.rerun_of == failed.id or (is_same_step and is_same_share):
                 return run.id
         return None
+
+
+def _with_stop_causes(found: Sequence[CurrentFailure]) -> list[CurrentFailure]:
+    """List the runs that a stopped rollout has skipped with the newest failure of that rollout."""
+    causes = {
+        it.entry.group: it
+        for it in sorted(found, key=lambda it: it.at)
+        if it.entry.group and status(it.run).broke != "no"
+    }
+    return [
+        it._replace(cause=first.cause, at=first.at)
+        if _was_stopped(it) and (first := causes.get(it.entry.group))
+        else it
+        for it in found
+    ]
+
+
+def _was_stopped(failure: CurrentFailure) -> bool:
+    return status(failure.run).group == "stopped"
 
 
 class FailureService:
@@ -77,7 +94,7 @@ class FailureService:
             if it.matches(query.group, acknowledged=query.acknowledged)
         ]
         shown, cursor = page(entries, descending=True, limit=query.limit, cursor=query.cursor)
-        items = [self._view(it) async for it in paced(shown)]
+        items = [self._view(caller, it) async for it in paced(shown)]
         return ops.FailurePage(items=items, next_cursor=cursor, total=len(entries))
 
     @implements(ops.LIST_FAILURE_GROUPS)
@@ -97,8 +114,15 @@ class FailureService:
         async for job_id in paced(wanted):
             if (job_ids is None or job_id in job_ids) and (failing := state.jobs.get(job_id)):
                 entries = failures_of(state, failing)
-                found += [self._with_cause(caller, failing, it) async for it in paced(entries)]
-        return sorted(found, key=lambda it: (it.at, it.run.id), reverse=True)
+                found += _with_stop_causes(
+                    [
+                        CurrentFailure(
+                            failing, it, self._cause(caller, it), to_milliseconds(it.failed_at)
+                        )
+                        async for it in paced(entries)
+                    ]
+                )
+        return sorted(found, key=lambda it: (it.at, not _was_stopped(it), it.run.id), reverse=True)
 
     async def grouped(
         self, caller: Caller, found: Collection[CurrentFailure], query: ops.FailuresQuery
@@ -123,11 +147,13 @@ class FailureService:
             jobs=jobs,
             runs=len(members),
             may_change=any(caller.may_job("run", tags) for tags in tag_sets),
-            failures=[self._view(it) async for it in paced(members[: ops.FAILURES_IN_GROUP])],
+            failures=[
+                self._view(caller, it) async for it in paced(members[: ops.FAILURES_IN_GROUP])
+            ],
         )
 
-    def _view(self, failure: CurrentFailure) -> ops.FailureView:
-        job, entry, cause = failure
+    def _view(self, caller: Caller, failure: CurrentFailure) -> ops.FailureView:
+        job, entry, cause, _ = failure
         run, acknowledgment = entry.run, entry.acknowledgment
         return ops.FailureView(
             run=run.id,
@@ -141,12 +167,20 @@ class FailureService:
             rerun=failure.active_rerun(self._state_client.state),
             acknowledged_by=acknowledgment.by if acknowledgment else None,
             acknowledged_at=iso_utc(acknowledgment.at) if acknowledgment else None,
+            reason=run.reason,
+            exit_code=run.exit_code,
+            detail="" if cause.message else self._detail(caller, run.id),
             work=entry.work.text,
             business_date=str(entry.business_date) if entry.business_date else None,
             count=entry.count,
             first_failed_at=iso_utc(entry.since),
             cannot_rerun=self.cannot_rerun(entry),
         )
+
+    def _detail(self, caller: Caller, run_id: str) -> str:
+        state = self._state_client.state
+        run = state.run(run_id) or self._ledger.get(run_id)
+        return redact_run(state, self._ledger, caller, run).detail if run else ""
 
     def cannot_rerun(self, failure: OpenFailure) -> str:
         """Return why a failure cannot be rerun; empty if it can."""
@@ -161,18 +195,18 @@ class FailureService:
             "The run record was deleted with its inputs. Start the job again, or acknowledge this."
         )
 
-    def _with_cause(self, caller: Caller, job: Job, failure: OpenFailure) -> CurrentFailure:
+    def _cause(self, caller: Caller, failure: OpenFailure) -> Cause:
         state, entry = self._state_client.state, failure.run
         if failure.is_overflow:  # its runs can have any cause
-            return CurrentFailure(job, failure, unknown_cause(failure.key, entry.state))
+            return unknown_cause(failure.key, entry.state)
         try:
             cause, may_name_upstream = self._cached_cause(entry.id, entry.state)
             if may_name_upstream and not sees_all(caller):
                 run = run_record(state, self._ledger, entry.id)
                 cause = cause_of(redact_run(state, self._ledger, caller, run))
         except NotFound:
-            return CurrentFailure(job, failure, unknown_cause(job.id, entry.state))
-        return CurrentFailure(job, failure, cause)
+            return unknown_cause(failure.job_id, entry.state)
+        return cause
 
     def _read_cause(self, run_id: str, _state: RunState) -> tuple[Cause, bool]:
         # The state is part of the cache key, because a late result corrects a lost run.

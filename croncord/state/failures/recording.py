@@ -133,6 +133,7 @@ def _close(state: ClusterState, job: Job, run: Run, at: datetime, *, is_first_re
         # They stayed only so that the acknowledgment could be undone.
         for node in cleared_scopes(job.spec, run.target):
             for failure in table.acknowledged(job.id, node):
+                closed[failure.key] = failure
                 _remove(state, failure)
     return bool(closed)
 

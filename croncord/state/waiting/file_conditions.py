@@ -8,6 +8,7 @@ from typing import Annotated, Final
 import msgspec
 from msgspec.structs import replace
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.eligibility import may_run
 from croncord.domain.jobs.file_pattern import path_matches, with_date
 from croncord.domain.model import Job, Value
@@ -103,8 +104,12 @@ class ReportFiles(Command[None], frozen=True, kw_only=True, tag="ReportFiles"):
             return []
         runs = list(alike.values())
         for condition, file in zip(wanted, finding.files, strict=True):
+            if condition.is_repeated and state.has(Rule.RERUNS_USE_FILES):
+                _use(state, job, node.name, file)  # the sender may have replaced it since
             if condition.takes_new_file:
-                if not _use(state, job, node.name, file):
+                if _is_for_rerun(state, job, node.name, file) or not _use(
+                    state, job, node.name, file
+                ):
                     return []
                 runs = [it for it in runs if it.group == run.group] if run.group else [run]
         return state.in_order(runs)
@@ -126,6 +131,18 @@ class ReportFiles(Command[None], frozen=True, kw_only=True, tag="ReportFiles"):
 def _fits(condition: Condition, file: FileId) -> bool:
     _, path = file
     return path == condition.file if condition.is_repeated else path_matches(condition.file, path)
+
+
+def _is_for_rerun(state: ClusterState, job: Job, node: str, file: FileId) -> bool:
+    """Whether a rerun lacks only a file with that path, which must not be processed twice."""
+    if not state.has(Rule.RERUNS_USE_FILES):
+        return False
+    for run in state.runs_of_job(job.id):
+        if run.wait is not None and run.is_waiting and run.required_node in ("", node):
+            missing = [(it.is_repeated, it.file) for it in run.wait.conditions if not it.met_at]
+            if missing == [(True, file[1])]:
+                return True
+    return False
 
 
 def _use(state: ClusterState, job: Job, node: str, file: FileId) -> bool:

@@ -156,6 +156,41 @@ async def test_each_failed_file_is_rerun_once(backend):
     assert kinds(backend) == ["failure"] * 5 + ["recovery"]
 
 
+@pytest.mark.parametrize("is_rerun_first", [False, True])
+async def test_a_file_that_is_sent_again_goes_only_to_its_waiting_rerun(backend, is_rerun_first):
+    async def find(run_id, ctime):
+        finding = Finding(run_id=run_id, files=((ctime, "/in/a"),))
+        await backend.do(ReportFiles(at=backend.clock.now(), node="n1", findings=(finding,)))
+        await backend.schedule()
+
+    await backend.job("load", wait_for=[{"file": "/in/*", "new": True}])
+    await find(await backend.start("load"), 1)
+    await backend.end("load", "failed")
+    await rerun(backend, job="load")
+    (repeated,) = backend.state.open_runs
+    following = await backend.start("load")
+    for run_id in (repeated, following) if is_rerun_first else (following, repeated, following):
+        await find(run_id, 2)
+    assert [it.id for it in await backend.end_all()] == [repeated]
+
+
+async def test_a_stopped_rollout_is_one_cause(backend):
+    await backend.job("load", for_each={"items": ["a", "b", "c"]}, rollout={"first": 1})
+    await backend.start("load")
+    await backend.end("load", "failed", excerpt="disk full")
+    (group,) = (await backend.services.failures.groups(ADMIN, ops.FailuresQuery())).items
+    assert group.summary == "failed in 1 run, and 2 more not done"
+    assert (group.failures[0].work, group.failures[0].message) == ("item a", "disk full")
+
+
+async def test_dropping_an_acknowledged_failure_ends_its_alert(backend):
+    await backend.job("load")
+    await ran(backend, "failed")
+    await acknowledge(backend, job="load")
+    await ran(backend, "succeeded", business_date=LAST_WEEK)
+    assert kinds(backend) == ["failure", "recovery"]
+
+
 async def backfill(backend, schedule, period, results):
     await backend.job("load", schedule=schedule, paused=True)
     service = backend.services.get(BackfillService)
@@ -253,7 +288,7 @@ async def test_a_rerun_with_corrected_values_closes_the_failure(backend):
 async def test_the_value_of_an_undeclared_variable_is_not_shown(backend):
     await backend.job("load")
     await ran(backend, "failed", environment={"TOKEN": "s3cret"})
-    assert await owed(backend) == ["TOKEN"]
+    assert await owed(backend) == ["TOKEN=…"]
 
 
 async def test_a_double_click_and_a_kill_leave_nothing(backend):

@@ -84,7 +84,7 @@ async def test_jobs_with_the_same_error_share_a_row(page_client):
     page = await page_client.text("/")
     assert "3 jobs need attention" in page
     assert re.search(
-        "dump: disk full .* 2 jobs: cannot connect to &lt;db&gt; .* Show 2 jobs mail WHO crm WHO",
+        "dump: disk full .* 2 jobs: cannot connect to &lt;db&gt; .* Show 2 jobs mail WHO=… crm WHO=…",
         card(page, "Needs attention"),
     )
 

@@ -190,5 +190,6 @@ async def test_a_stopped_rollout_is_continued_as_a_whole(page_client):
     canary = await end_next_member(page_client.backend, "failed")
     await page_client.sign_in()
     page = await page_client.text("/")
-    assert "Continue group" in card(page, "Needs attention")
-    assert f"/runs/{canary}/continue" in page
+    assert "crm Failed in 1 run, and 1 more not done · exit 1" in card(page, "Needs attention")
+    assert "run groups continue as a whole" in page
+    assert f'class="cause" href="/runs/{canary}"' in page
