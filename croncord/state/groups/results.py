@@ -155,10 +155,13 @@ def _result(group: Group, last: Run) -> Run | None:
     if verdict == "tolerated":
         run = replace(run, state=RunState.SUCCEEDED, reason=Reason.WARNING)
     elif verdict == "success" and run.reason is Reason.NOTHING_TO_DO:
+        # The members that did work ran before the group was continued.
         run = replace(run, state=RunState.SUCCEEDED, reason=None)
     elif verdict == "failure" and run.state is RunState.SKIPPED:
+        # No member failed, but the rollout stopped or all workers left.
         run = replace(run, state=RunState.MISSED, reason=Reason.ROLLOUT_STOPPED)
     elif verdict == "skipped" and run.state is not RunState.SKIPPED:
+        # A member was skipped before the group was continued, and was not repeated.
         run = replace(run, state=RunState.SKIPPED, reason=Reason.ROLLOUT_STOPPED)
     request = last.inherited.request or run.inherited.request or group.request
     run = replace(

@@ -98,7 +98,7 @@ def forget_results(state: ClusterState, job_id: str) -> None:
 def with_run(state: ClusterState, job: Job, known: DateResult, run: Run) -> DateResult:
     """Add a finished run of the date."""
     if known.last_scheduled is not None and run.nominal_time < known.last_scheduled:
-        return known
+        return known  # a rerun of the morning's run, after the evening's has ended
     node = run.target if job.spec.target.every_node else ""
     # A run that was skipped as a whole has no results by node for a repetition to add to.
     begins_nodes = run.shard_count > 1 and (
@@ -107,6 +107,7 @@ def with_run(state: ClusterState, job: Job, known: DateResult, run: Run) -> Date
     is_partial = bool(node) and not begins_nodes and _is_partial(state, job, run)
     if _is_ignored(run) or (is_partial and not known.flow):
         return replace(known, ignored=_ended(run))
+    # A repair on one node, or another node's share of the same trigger.
     if is_partial or (node and run.flow_id == known.flow and "" not in known.problems):
         return _with_node(known, node, run)
     created_at = run.nominal_time if source_of(run) is Source.DELAYED else run.decided_at
@@ -114,7 +115,7 @@ def with_run(state: ClusterState, job: Job, known: DateResult, run: Run) -> Date
         is_later_time = _is_for_scheduled_time(run) and run.nominal_time > (
             known.last_scheduled or known.created_at
         )
-        if not is_later_time:
+        if not is_later_time:  # a slow run ends after one that was requested later
             return known
     newest = DateResult(
         flow=run.flow_id,

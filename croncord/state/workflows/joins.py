@@ -201,9 +201,9 @@ def _decide(
     for name, result in results.items():
         if "always" in wanted[name] or meets_condition(wanted[name], result):
             continue
-        if "success" not in wanted[name]:
+        if "success" not in wanted[name]:  # a failure handler whose job did not fail
             return []
-        if result != "failure":
+        if result != "failure":  # an upstream job had nothing to do
             is_needed = False
             continue
         starts = False
