@@ -236,10 +236,11 @@ def with_failure(known: OpenFailure, new: OpenFailure, at: dt.datetime) -> OpenF
     if is_older or (hides_cause and is_same_date and known.acknowledgment is None):
         return replace(known, count=count, acknowledgment=None)
     before_loss = known.run if status(new.run).broke == "unknown" and not is_same_run else None
+    is_same_time = new.run.nominal_time == known.run.nominal_time
     return replace(
         new,
         work=known.work,
-        backfill=new.backfill or known.backfill,
+        backfill=new.backfill or (known.backfill if is_same_time else ""),
         count=count,
         since=min(known.since, new.since),
         before_loss=before_loss,

@@ -125,7 +125,9 @@ def _close(state: ClusterState, job: Job, run: Run, at: datetime, *, is_first_re
         closed = {it.key: it for it in found if not it.is_overflow}
     for failure in closed.values():
         _remove(state, failure)
-        if failure.run.nominal_time == run.nominal_time or run.is_date_given:
+        is_same_date = run.is_date_given and run.business_date == failure.business_date
+        # With `any_success`, a run for another time closes the entry without doing its work.
+        if failure.run.nominal_time == run.nominal_time or is_same_date:
             count_in_backfill(state, failure.backfill, failed=-1, succeeded=1)
     if is_first_result and own is None:
         count_in_backfill(state, backfill_of(run), succeeded=1)

@@ -1,10 +1,15 @@
 """Failed and dropped runs open one entry for each piece of work, and none is lost in a merge."""
 
+from datetime import timedelta
+
 import pytest
 
+from croncord.features.backfills.operations import BackfillQuery
+from croncord.features.backfills.service import BackfillService
 from croncord.operations import failures as ops
 from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
+from tests.support.builders import NOON
 
 ITEMS = {"items": ["a", "b"]}
 
@@ -64,3 +69,20 @@ async def test_the_entry_moves_on_to_a_dropped_run_of_a_later_date(backend):
     await backend.wait(30)
     found = [(it.state, it.business_date) for it in await failures(backend)]
     assert found == [("skipped", "2026-11-25")]
+
+
+@pytest.mark.parametrize("fails_first", [False, True])
+async def test_other_work_does_not_repair_a_backfill_with_any_success(backend, fails_first):
+    await backend.job("load", schedule="0 3 * * *", recovery="any_success")
+    backfills = backend.services.get(BackfillService)
+    await backfills.start(ADMIN, "load", since=NOON - timedelta(days=1), until=NOON)
+    await backend.schedule()
+    await backend.end("load", "failed")
+    await backend.start("load", business_date="2026-11-17")
+    if fails_first:
+        await backend.services.reruns.resume(ADMIN, (await backend.end("load", "failed")).id)
+        await backend.schedule()
+    await backend.end("load")
+    assert await failures(backend) == []
+    listed = await backfills.list_active(ADMIN, BackfillQuery(job="load"))
+    assert [it.state for it in listed.finished] == ["failed"]
