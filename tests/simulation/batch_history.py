@@ -93,6 +93,8 @@ class Process:
     began: float
     ended: float
     exit_code: int | None
+    value: str
+    """The value of `PARAMETER` in its environment."""
 
 
 @dataclass(frozen=True)

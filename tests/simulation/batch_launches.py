@@ -66,10 +66,11 @@ class Launch:
         return is_down and not self._has_failed(run.slot)
 
     def _has_failed(self, slot: str) -> bool:
-        state = self.members[slot].state
-        if state == "missed" and self.previous:
-            return self.previous._has_failed(slot)
-        return state in (*FAILED, "killed")
+        run = self.members[slot]
+        has_started = any(it.run_id == run.id for it in self.processes)
+        if run.state in FAILED or (run.state == "killed" and has_started):
+            return True
+        return run.state != "succeeded" and bool(self.previous) and self.previous._has_failed(slot)
 
     @cached_property
     def result(self) -> str:

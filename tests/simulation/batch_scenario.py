@@ -27,6 +27,7 @@ from tests.simulation.cluster_loop import simulate
 from tests.simulation.cluster_machine import Witness
 from tests.simulation.cluster_world import Habits
 from tests.simulation.workflow_checker import Report
+from tests.simulation.workflow_history import DEFAULT_VALUE, PARAMETER
 from tests.simulation.workflow_scenario import act_during_faults, main, wait_until
 
 _ACTIVE_SECONDS = 80
@@ -61,7 +62,7 @@ async def _simulate(seed: int) -> tuple[BatchHistory, BatchWorld]:
     await users.create_channel()
     await (_month_end if is_month_end else _busy_minutes)(world, users, history, rng)
     await users.read_run_history()
-    history.executions = [_process(witness) for witness in world.witnesses]
+    history.executions = [process_of(witness) for witness in world.witnesses]
     world.is_over = True
     return history, world
 
@@ -159,7 +160,7 @@ def _leftovers(state: ClusterState) -> list[str]:
     return [f"{name}: {list(table)}" for name, table in tables.items() if table]
 
 
-def _process(witness: Witness) -> Process:
+def process_of(witness: Witness) -> Process:
     environment = witness.environment
     return Process(
         run_id=environment["CRONCORD_RUN_ID"],
@@ -173,6 +174,7 @@ def _process(witness: Witness) -> Process:
         began=witness.began,
         ended=NEVER if witness.ended is None else witness.ended,
         exit_code=int(witness.how.split()[1]) if witness.how.startswith("exited") else None,
+        value=environment.get(PARAMETER, DEFAULT_VALUE),
     )
 
 

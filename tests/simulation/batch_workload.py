@@ -31,10 +31,11 @@ _ACTIONS = {
 
 class BatchUsers(Users):
     actions = _ACTIONS
+    _api_fields = staticmethod(api_fields)
 
     async def create_jobs(self, schedules_end: float) -> None:
         for job in self._history.jobs.values():
-            fields = api_fields(job, self._format(schedules_end))
+            fields = self._api_fields(job, self._format(schedules_end))
             await self._world.call(lambda it, fields=fields: it.jobs.create(USER, fields))
         self._history.schedules_began = self._world.time
         self._history.schedules_ended = schedules_end

@@ -109,8 +109,8 @@ class Account:
         self._open_timing: dict[str, Timing] = {}
         self.is_calm = False
         """Whether nothing has been broken for a while."""
-        self._watches = [kind(self) for kind in WATCHES]
-        self.dependents = next(w for w in self._watches if isinstance(w, Dependents))
+        self.watches = [kind(self) for kind in WATCHES]
+        self.dependents = next(w for w in self.watches if isinstance(w, Dependents))
 
     @property
     def time(self) -> float:
@@ -147,7 +147,7 @@ class Account:
     def _apply(self, index: int, request_id: bytes, command: Command) -> None:
         state, before = self.state, self._facts(command)
         jobs = dict(state.jobs) if isinstance(command, PutJob | DeleteJob | RescheduleJobs) else {}
-        for watch in self._watches:
+        for watch in self.watches:
             watch.before(command)
         outcome = applier.apply(state, command)
         now = self._world.time
@@ -165,7 +165,7 @@ class Account:
         if outcome.refusal is not None:
             return
         self._note(command, outcome, jobs, now)
-        for watch in self._watches:
+        for watch in self.watches:
             self.problems += watch.after(command, outcome)
 
     def _note(  # noqa: C901, PLR0912 - one branch per kind of command

@@ -221,6 +221,9 @@ class Faults:
         await SimulatedUsers(self._world, self._rng).change(build)
 
     async def _member(self) -> None:
+        await self.replace_node()
+
+    async def replace_node(self) -> None:
         """Replace one node for good by a new one with an empty disk.
 
         Only when another node has on disk all that is lost.

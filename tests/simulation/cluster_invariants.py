@@ -4,12 +4,14 @@ Each watch sees every entry, keeps books of its own, and says what is wrong; wha
 indexes and counters say is not used.
 """
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from datetime import timedelta
 from itertools import pairwise
+from typing import NamedTuple
 
 from croncord.domain.calendar_model import CalendarSpec
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job, SetBack
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.placement import matches
@@ -185,38 +187,64 @@ class Dependents(Watch):
                     yield "after", f"{wishes} of {told(row)} made {told(made_row)}"
 
 
+class _Streak(NamedTuple):
+    """A job's consecutive failures, and the last triggers of an every-node job among them."""
+
+    count: int = 0
+    triggers: tuple[tuple[str, int], ...] = ()
+
+    def with_failure(self, trigger: tuple[str, int] | None) -> "_Streak":
+        if trigger is None:
+            return self._replace(count=self.count + 1)
+        if trigger in self.triggers:
+            return self
+        return _Streak(self.count + 1, (*self.triggers, trigger)[-10:])
+
+
 class Failures(Watch):
-    """A job that fails as often in a row as it may is paused by that very end."""
+    """A job that fails as often in a row as it may is paused by that very end.
+
+    An every-node job counts once per trigger. Its success on one node need not end the streak.
+    """
 
     def __init__(self, account) -> None:
         super().__init__(account)
-        self._counts: Counter[str] = Counter()
+        self._possible: dict[str, set[_Streak]] = defaultdict(lambda: {_Streak()})
         self._paused: dict[str, bool] = {}
         self._closed: set[str] = set()
 
     def after(self, command, outcome) -> Found:
         for row in outcome.rows:
-            is_correction = row.id in self._closed
+            if job := self.state.jobs.get(row.job_id):
+                yield from self._count(job, row)
             self._closed.add(row.id)
-            job = self.state.jobs.get(row.job_id)
-            if row.state is RunState.SUCCEEDED:
-                self._counts[row.job_id] = 0
-            elif row.state in _FAILED and not is_correction and job is not None:
-                self._counts[row.job_id] += 1
-                limit = job.spec.pause_after_failures
-                if limit and self._counts[row.job_id] >= limit and not job.spec.paused:
-                    yield "runaway", f"{job.id} goes on after {self._counts[job.id]} failures"
         if isinstance(command, PutJob | PauseJob):
             job = self.state.jobs[command.job_id]
             if self._paused.get(job.id) and not job.spec.paused:
-                self._counts[job.id] = 0
+                self._possible[job.id] = {it._replace(count=0) for it in self._possible[job.id]}
         if isinstance(command, DeleteJob):
-            self._counts.pop(command.job_id, None)
+            self._possible.pop(command.job_id, None)
         for row in outcome.rows:
-            job = self.state.jobs.get(row.job_id)
-            if job is not None and job.failures != self._counts[job.id]:
-                yield "runaway", f"{job.id} counts {job.failures}, not {self._counts[job.id]}"
+            if job := self.state.jobs.get(row.job_id):
+                possible = self._possible[job.id]
+                if matching := {it for it in possible if it.count == job.failures}:
+                    self._possible[job.id] = matching
+                else:
+                    yield "runaway", f"{job.id} counts {job.failures}, not {min(possible).count}"
         self._paused = {job.id: job.spec.paused for job in self.state.jobs.values()}
+
+    def _count(self, job: Job, row: Run) -> Found:
+        possible = self._possible[job.id]
+        is_per_node = job.spec.target.every_node and self.state.has(Rule.FAILURES_PER_TRIGGER)
+        if row.state is RunState.SUCCEEDED:
+            self._possible[job.id] = {_Streak(), *(possible if is_per_node else ())}
+        elif row.state in _FAILED and row.id not in self._closed:
+            is_shared = is_per_node and row.shard_count > 1
+            trigger = (row.flow_id, row.inherited.generation) if is_shared else None
+            self._possible[job.id] = {it.with_failure(trigger) for it in possible}
+            count, limit = min(self._possible[job.id]).count, job.spec.pause_after_failures
+            if limit and count >= limit and not job.spec.paused:
+                yield "runaway", f"{job.id} goes on after {count} failures"
 
 
 class Calendars(Watch):

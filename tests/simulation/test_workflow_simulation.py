@@ -105,6 +105,7 @@ def test_the_checkers_do_not_import_the_product():
     own = {"workflow_checker", "workflow_steps", "workflow_history"}
     own |= {"batch_checker", "batch_launches", "batch_history", "batch_days"}
     own |= {"batch_group_rules", "batch_wait_rules"}
+    own |= {"failure_checker", "failure_work", "failure_history"}
     imported = set()
     for name in own:
         for node in ast.walk(ast.parse(Path(__file__).with_name(f"{name}.py").read_text())):

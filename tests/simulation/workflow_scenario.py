@@ -95,7 +95,7 @@ async def _simulate(seed: int) -> tuple[History, int]:
 
 
 async def act_during_faults(
-    world: ServiceWorld, users: Users, rng, seconds: float
+    world: ServiceWorld, users: Users, rng, seconds: float, action_seconds: float = _ACTION_SECONDS
 ) -> list[asyncio.Task]:
     kinds = frozenset({"leader", *rng.sample(["crash", "cut", "freeze", "transfer"], 1)})
     faults = Faults(world, random.Random(f"faults {world.seed}"), kinds, _OUTAGES_SECONDS)
@@ -103,7 +103,7 @@ async def act_during_faults(
     actions, until = [], world.time + seconds
     while world.time < until:
         actions.append(asyncio.create_task(users.act()))
-        await asyncio.sleep(min(rng.expovariate(1 / _ACTION_SECONDS), 10))
+        await asyncio.sleep(min(rng.expovariate(1 / action_seconds), 10))
     await breaking
     faults.heal()
     return actions

@@ -1,0 +1,355 @@
+"""Derives the owed work from requests and scripts, and compares it with the failure list.
+
+It follows docs/failures.md and uses no code of the product. The steps say when the cluster learned of
+each result. Unlike the product, it keeps each failed run, and groups them only for the comparison.
+"""
+
+from collections import Counter, defaultdict
+from dataclasses import dataclass, replace
+from itertools import dropwhile
+
+from tests.simulation.batch_days import DAY_SECONDS
+from tests.simulation.batch_history import SKEW_SECONDS, SUCCESS_REASONS
+from tests.simulation.batch_launches import Launch
+from tests.simulation.failure_history import Ending, FailureHistory, FailureRequest, Listed, Step
+from tests.simulation.failure_work import Task, Work, task_of
+from tests.simulation.workflow_checker import Report
+from tests.simulation.workflow_history import DEFAULT_VALUE
+
+_ALERTS = {"failure", "lost", "missed"}
+
+
+@dataclass(eq=False)
+class Debt:
+    """A run that has left work undone."""
+
+    task: Task
+    work: Work
+    is_held: bool = False
+    """A step that was skipped for a lost run. It is owed if that run turns out to have succeeded."""
+    is_acknowledged: bool = False
+    may_be_gone: bool = False
+    """The cluster may forget it, for example when its job has succeeded after the acknowledgment."""
+
+
+def check(history: FailureHistory) -> Report:
+    """Check the history of a simulation that has ended. The report counts each use of a rule."""
+    checker = _Checker(history)
+    for step in history.steps:
+        checker.follow(step)
+        if checker.report.violations:  # all later steps would repeat it
+            break
+    return checker.report
+
+
+class _Checker:
+    def __init__(self, history: FailureHistory) -> None:
+        self.report = Report()
+        self._history = history
+        self._debts: list[Debt] = []
+        self._tasks: dict[str, Task] = {}
+        """By run ID, in the order in which they last ended."""
+        self._members: dict[str, dict[str, Ending]] = defaultdict(dict)
+        """By group, the newest run of each item or node."""
+        self._alerted: set[str] = set()
+        """The jobs that have sent an alert, and no recovery since."""
+        self._step = self._previous = history.steps[0]
+
+    def follow(self, step: Step) -> None:
+        self._previous, self._step = self._step, step
+        self._apply(step)
+        self._compare(step.listed)
+        for job, run in {it.job: it for it in step.endings}.items():
+            self._check_notifications(job, self._tasks[run.id])
+        if step.shown is not None:
+            self._compare(step.shown)
+        for request in self._history.requests:
+            if request.kind == "backfill" and request.backfill in step.backfills:
+                self._check_backfill(request, step.backfills[request.backfill])
+
+    def _apply(self, step: Step) -> None:
+        for debt in self._debts[:]:
+            if debt.task.run.state == "lost" and debt.task.run.id in step.active:
+                self._close(debt, "a reconnect")
+        for run in step.endings:
+            self._end(task_of(self._history, run))
+        for debt in self._debts[:]:
+            if debt.work.node not in ("", *step.nodes):
+                self._close(debt, "the removal of its node")
+        for run_id, is_acknowledged in step.acknowledged.items():
+            for debt in self._with_work(self._work_of(self._tasks[run_id])):
+                debt.is_acknowledged, debt.may_be_gone = is_acknowledged, False
+            self.report.counts["acknowledgments" if is_acknowledged else "undos"] += 1
+
+    def _end(self, task: Task) -> None:
+        run = task.run
+        self._check_script(task)
+        is_late = run.id in self._tasks and run.id not in self._previous.active
+        self._tasks.pop(run.id, None)
+        self._tasks[run.id] = task
+        if run.state == "succeeded":
+            self._succeed(task)
+        elif is_late:
+            self._correct(task)
+        elif task.is_owed:
+            self._open(task)
+        elif run.reason == "dependency_failed" and self._is_lost(run.upstream):
+            self._debts.append(Debt(task, task.work, is_held=True))
+        if run.group:
+            self._end_member(task)
+        elif task.job.takes_items and run.state == "succeeded":  # its list is empty
+            self._complete_group(task)
+
+    def _check_script(self, task: Task) -> None:
+        run, until = task.run, self._step.time + SKEW_SECONDS
+        processes = (it for it in reversed(self._history.executions) if it.run_id == run.id)
+        process = next(
+            (it for it in processes if run.created - SKEW_SECONDS < it.began < until), None
+        )
+        if process is None:
+            is_empty_list = task.job.takes_items and not run.item
+            self._require(run.state != "succeeded" or is_empty_list, "a success has run", task)
+            return
+        seen = process.value, process.business_date, process.item, process.file
+        given = task.value, task.day, run.item, task.file
+        is_right = seen == given and run.node in ("", process.node)
+        self._require(is_right, "a script gets the inputs of its request", f"{task}, got {seen}")
+        if run.state in ("succeeded", "failed") and process.attempt == run.attempt:
+            is_true = (run.state == "succeeded") == (process.exit_code in SUCCESS_REASONS)
+            self._require(is_true, "a result is that of its script", task)
+
+    def _open(self, task: Task) -> None:
+        own = (it for it in self._owed() if task.repeats(it.task) and self._was_listed(it))
+        known = next(own, None)
+        work = task.work
+        if known and known.task.run.slot == task.run.slot:  # even with other values
+            work = known.work
+        elif known:  # it had reached no node or item, and its rerun has
+            self._debts = [it for it in self._debts if it.work != known.work]
+        for debt in self._with_work(work):
+            self.report.counts["failures after an acknowledgment"] += debt.is_acknowledged
+            debt.is_acknowledged = debt.may_be_gone = False
+        self._debts.append(Debt(task, work))
+        self.report.counts[f"opened as {task.run.state}"] += 1
+
+    def _correct(self, task: Task) -> None:
+        for debt in self._debts[:]:
+            if debt.task.run.id == task.run.id:
+                debt.task = task
+                if task.run.state != "failed":
+                    self._close(debt, "a late kill")
+
+    def _succeed(self, task: Task) -> None:
+        run = task.run
+        # A failure without a node is closed on any node, except in a group.
+        nodes = {run.node} if run.group else {run.node, ""}
+        debts = [it for it in self._debts if it.work.job == run.job]
+        own = [it for it in debts if task.repeats(it.task)]
+        # A run that reached no node or item is replaced by the runs of its rerun.
+        replaced = {it.work for it in own if it.task.run.slot != run.slot and self._was_listed(it)}
+        for debt in debts:
+            is_same_share = debt.work.node in nodes and debt.work.item == run.item
+            if debt in own or debt.work in replaced:
+                self._close(debt, "a late success" if debt.task.run.id == run.id else "its rerun")
+                self.report.counts["reruns with other values"] += debt.work.value != task.work.value
+            elif is_same_share and self._stands_in(task, debt, own):
+                self._supersede(debt)
+            elif not debt.is_held:
+                debt.may_be_gone |= debt.is_acknowledged
+                self.report.counts[f"kept without {_rule_of(debt)}"] += 1
+        for debt in debts:
+            if debt not in self._debts and self._was_listed(debt):
+                self._close_dropped_runs(debt)
+        if not run.group and run.reason != "nothing_to_do":
+            self._release_steps(run)
+
+    def _close_dropped_runs(self, closed: Debt) -> None:
+        """An entry shows its failed run rather than later dropped runs of the same date."""
+        for debt in self._with_work(closed.work):
+            if debt.task.was_dropped and debt.task.day == closed.task.day:
+                self._close(debt, "the end of its entry")
+
+    def _release_steps(self, run: Ending) -> None:
+        for debt in self._debts[:]:
+            if debt.is_held and debt.task.run.upstream == run.id:
+                self._debts.remove(debt)
+                self._open(debt.task)
+                self.report.counts["steps skipped in vain"] += 1
+
+    def _supersede(self, debt: Debt) -> None:
+        others = (it for it in self._with_work(debt.work) if it is not debt)
+        if any(it.task.run.state == "lost" and self._was_listed(it) for it in others):
+            debt.may_be_gone = True  # it returns to the list if that loss is withdrawn
+        else:
+            self._close(debt, _rule_of(debt))
+
+    def _stands_in(self, task: Task, debt: Debt, own: list[Debt]) -> bool:
+        """A rerun also closes the earlier failures of its entry, even with other values."""
+        if any(it.work == debt.work for it in own):
+            task = replace(task, value=debt.work.value)
+        return task.does(debt.work, debt.task)
+
+    def _end_member(self, task: Task) -> None:
+        run, members = task.run, self._members[task.run.group]
+        if run.slot not in members or members[run.slot].created <= run.created:
+            members[run.slot] = run
+        if run.rerun_of:
+            for debt in self._with_work(self._work_of(_for_group(task))):
+                debt.may_be_gone = True
+        last = [it for it in self._step.endings if it.group == run.group][-1]
+        if run is not last or run.group in self._step.active.values():
+            return
+        result = Launch(task.job, [*members.values()], [], None).result
+        if result in ("success", "nothing"):
+            self._complete_group(_for_group(task))
+        elif all(it.task.run.group != run.group for it in self._owed()):
+            # A dropped group without inputs of its own is one failure.
+            problems = [self._tasks[it.id] for it in members.values() if it.state != "succeeded"]
+            if all(it.causes_drop_alert and not it.is_owed for it in problems):
+                self._open(_for_group(problems[0]))
+
+    def _complete_group(self, group: Task) -> None:
+        debts = [it for it in self._debts if it.work.job == group.job.name and not it.work.node]
+        own = [it for it in debts if group.repeats(it.task)]
+        for debt in debts:
+            is_absent = debt.work.item not in self._members[group.run.group]
+            if debt.work.item and (group.run.rerun_of or debt.task.run.ended > group.run.created):
+                continue  # the group's list is older than the failure
+            if debt in own or (is_absent and self._stands_in(group, debt, own)):
+                self._close(debt, "a group without its item")
+
+    def _compare(self, listed: frozenset[Listed]) -> None:
+        works = {it: self._work_of(self._tasks[it.run_id]) for it in listed}
+        self._debts = [it for it in self._debts if not it.may_be_gone or it.work in works.values()]
+        owed = {it.work: it for it in self._owed()}
+        for work, debt in owed.items():
+            self._require(work in works.values(), "all owed work is listed", debt.task)
+            is_old = self._step.time - debt.task.run.ended > DAY_SECONDS
+            self.report.counts["listed for over a day"] += is_old
+        numbers = Counter(works.values())
+        for entry, work in works.items():
+            task = self._tasks[entry.run_id]
+            self._require(work in owed, "only owed work is listed", task)
+            self._require(numbers[work] == 1, "the same work is one entry", task)
+            is_right = work not in owed or owed[work].is_acknowledged == entry.is_acknowledged
+            self._require(is_right, "only users acknowledge", task)
+
+    def _check_notifications(self, job: str, last: Task) -> None:
+        """`last` is the job's last run that this step has ended."""
+        sent = (it for it in self._history.notifications if it.raised == self._step.time)
+        kinds = {it.kind for it in sent if it.job == job}
+        debts = [it for it in self._owed() if it.work.job == job]
+        if "recovery" in kinds:
+            # The failures of the successful group itself are those that it tolerates.
+            tolerated = {it.work for it in debts if it.task.run.group == last.run.group != ""}
+            left = [str(it.task) for it in debts if it.work not in tolerated]
+            self._require(not left, "no recovery while work is owed", left)
+        if job in self._alerted and not debts and self._is_recovery(last):
+            self._require("recovery" in kinds, "a recovery follows the last fix", last)
+        if "recovery" in kinds:
+            self._alerted.discard(job)
+        elif kinds & _ALERTS:
+            self._alerted.add(job)
+
+    def _is_recovery(self, task: Task) -> bool:
+        """Whether a run ends its job's alert, if nothing is owed any more."""
+        run = task.run
+        if run.group in {*self._step.active.values()} - {""}:
+            return False
+        results = self._members[run.group].values() if run.group else [run]
+        if any(it.state != "succeeded" for it in results):
+            return False
+        if not (task.is_for_the_past or task.is_date_given):
+            return True
+        # A success for the past says nothing about a newer run that was dropped with an alert.
+        others = (it for it in self._tasks.values() if it.job is task.job and it.was_dropped)
+        is_older = any(it.run.nominal_time > run.nominal_time or it.day > task.day for it in others)
+        was_owed = any(it.job == run.job and not it.is_acknowledged for it in self._previous.listed)
+        return was_owed and not is_older
+
+    def _check_backfill(self, request: FailureRequest, state: str) -> None:
+        tasks = [it for it in self._tasks.values() if it.request is request]
+        missing = {*request.times} - {it.run.nominal_time for it in tasks}
+        undone = [
+            str(it)
+            for it in tasks
+            if it.run.reason not in ("dependency_failed", "nothing_to_do") and not self._is_done(it)
+        ]
+        subject = f"{request.backfill} is {state}: {[*missing, *undone]}"
+        if state == "succeeded":
+            self._require(
+                not (missing or undone), "a succeeded backfill has done all work", subject
+            )
+            self.report.counts["repaired backfills"] += any(
+                it.run.state == "failed" for it in tasks
+            )
+        elif state == "failed" and all(map(self._is_repairable, tasks)):
+            self._require(undone, "a failed backfill has work left", subject)
+
+    def _is_repairable(self, task: Task) -> bool:
+        """A backfill is repaired only through an entry that belongs to it alone, and is still open."""
+        others = (it for it in self._tasks.values() if it.request is not task.request)
+        is_shared = task.job.recovery == "any_success" or any(it.work == task.work for it in others)
+        return not (is_shared or any(task.run.id in it.acknowledged for it in self._history.steps))
+
+    def _is_done(self, task: Task) -> bool:
+        """Whether it or a later script has succeeded for its time, or for its date on request."""
+        run = task.run
+        for it in dropwhile(lambda it: it is not task, self._tasks.values()):
+            is_same_share = run.slot in ("", it.run.slot) or self._lacks_item(it.run, run.item)
+            if it.job is task.job and it.run.state == "succeeded" and is_same_share:
+                is_for_date = it.is_date_given and it.day == task.day
+                has_values = it.work.value == task.work.value or it.repeats(task)
+                if has_values and (it.run.nominal_time == run.nominal_time or is_for_date):
+                    return True
+        return False
+
+    def _lacks_item(self, run: Ending, item: str) -> bool:
+        return bool(item) and item not in self._members[run.group]
+
+    def _is_lost(self, run_id: str) -> bool:
+        return self._tasks[run_id].run.state == "lost"
+
+    def _was_listed(self, debt: Debt) -> bool:
+        """Whether its run stood for its entry before this step."""
+        return any(it.run_id == debt.task.run.id for it in self._previous.listed)
+
+    def _owed(self) -> list[Debt]:
+        return [it for it in self._debts if not it.is_held]
+
+    def _with_work(self, work: Work | None) -> list[Debt]:
+        return [it for it in self._owed() if it.work == work]
+
+    def _work_of(self, task: Task) -> Work | None:
+        """Return the owed work for which a run on the list stands. Any member stands for its group."""
+        works = {it.task.run.id: it.work for it in self._owed()}
+        return works.get(task.run.id) or works.get(_for_group(task).run.id)
+
+    def _close(self, debt: Debt, cause: str) -> None:
+        self._debts.remove(debt)
+        self.report.counts[f"closed by {cause}"] += not debt.is_held
+
+    def _require(self, holds: object, rule: str, subject: object) -> None:
+        self.report.counts[rule] += 1
+        if not holds:
+            self.report.violations.append((rule, f"at {self._step.time:.2f}, {subject}"))
+
+
+def _for_group(member: Task) -> Task:
+    run = member.run
+    return replace(member, run=replace(run, id=f"group {run.group}", node="", item="", slot=""))
+
+
+def _rule_of(debt: Debt) -> str:
+    """Name the most specific row of the manual that applies."""
+    work, recovery = debt.work, debt.task.job.recovery
+    rows = (
+        (recovery != "auto", f"a run that suits {recovery}"),
+        (work.file, "the same file"),
+        (work.time is not None, "the same time"),
+        (work.value != DEFAULT_VALUE, "the same values"),
+        (work.item, "the same item"),
+        (work.node, "the same node"),
+        (work.day, "the same date"),
+    )
+    return next((name for applies, name in rows if applies), "a later run")
