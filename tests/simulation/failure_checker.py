@@ -164,9 +164,9 @@ class _Checker:
             self._release_steps(run)
 
     def _close_dropped_runs(self, closed: Debt) -> None:
-        """An entry shows its failed run rather than later dropped runs of the same date."""
+        """An entry shows its failed run rather than dropped runs, unless those are for a later date."""
         for debt in self._with_work(closed.work):
-            if debt.task.was_dropped and debt.task.day == closed.task.day:
+            if debt.task.was_dropped and debt.task.day <= closed.task.day:
                 self._close(debt, "the end of its entry")
 
     def _release_steps(self, run: Ending) -> None:

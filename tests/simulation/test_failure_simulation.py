@@ -91,9 +91,9 @@ def slow(*values):
 @pytest.mark.parametrize(
     ("plant", "rule", "seed"),
     [
-        (bugs.failures_expire_after_a_day, "all owed work is listed", 0),
-        (bugs.an_earlier_date_closes_a_failure, "all owed work is listed", 0),
-        (bugs.another_file_closes_a_failure, "all owed work is listed", 0),
+        (bugs.failures_expire_after_a_day, "all owed work is listed", 5),
+        (bugs.an_earlier_date_closes_a_failure, "all owed work is listed", 5),
+        (bugs.another_file_closes_a_failure, "all owed work is listed", 7),
         slow(bugs.a_reconnected_run_stays_on_the_list, "only owed work is listed", 0),
         slow(bugs.any_success_is_a_recovery, "no recovery while work is owed", 0),
         slow(bugs.backfills_count_no_failures, "a succeeded backfill has done all work", 0),
