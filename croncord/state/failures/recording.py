@@ -178,6 +178,10 @@ def withdraw_loss(state: ClusterState, run_id: str) -> None:
     earlier = failure.before_loss
     if earlier is None or earlier.flow != failure.run.flow:
         count_in_backfill(state, failure.backfill, failed=-1)
+    # A node that returns can report on both losses, and on the earlier one first.
+    current = state.run(earlier.id) if earlier else None
+    if current and (status(current).job == "success" or (current.is_open and failure.count <= 2)):
+        return
     if failure.count > 1:
         restored = replace(
             failure, run=earlier or failure.run, count=failure.count - 1, before_loss=None

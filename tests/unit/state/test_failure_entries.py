@@ -7,6 +7,8 @@ import pytest
 from croncord.features.backfills.operations import BackfillQuery
 from croncord.features.backfills.service import BackfillService
 from croncord.operations import failures as ops
+from croncord.state.runs.claims import Claim
+from croncord.state.runs.reconnecting import ReconnectRuns
 from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
 from tests.support.builders import NOON
@@ -86,3 +88,20 @@ async def test_other_work_does_not_repair_a_backfill_with_any_success(backend, f
     assert await failures(backend) == []
     listed = await backfills.list_active(ADMIN, BackfillQuery(job="load"))
     assert [it.state for it in listed.finished] == ["failed"]
+
+
+@pytest.mark.parametrize("has_succeeded", [False, True])
+async def test_a_reconnect_does_not_bring_back_a_loss_that_is_over(backend, has_succeeded):
+    await backend.job("load", overlap="allow")
+    first, second = await backend.start("load"), await backend.start("load")
+    nodes = {it.id: it.node for it in backend.running()}
+
+    async def reconnect(run_id):
+        claims = (Claim(run_id=run_id, attempt=1),)
+        await backend.do(ReconnectRuns(at=backend.clock.now(), node=nodes[run_id], claims=claims))
+
+    await backend.lose(first)
+    await backend.lose(second)
+    await (backend.finish(first, node=nodes[first]) if has_succeeded else reconnect(first))
+    await reconnect(second)
+    assert await failures(backend) == []
