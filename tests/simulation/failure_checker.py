@@ -212,9 +212,12 @@ class _Checker:
         debts = [it for it in self._debts if it.work.job == group.job.name and not it.work.node]
         own = [it for it in debts if group.repeats(it.task)]
         for debt in debts:
+            debt.may_be_gone |= debt.is_acknowledged
             is_absent = debt.work.item not in self._members[group.run.group]
             if debt.work.item and (group.run.rerun_of or debt.task.run.ended > group.run.created):
                 continue  # the group's list is older than the failure
+            if debt.work.item and debt.work.time not in (None, group.run.nominal_time):
+                continue  # another time of that date can have another list
             if debt in own or (is_absent and self._stands_in(group, debt, own)):
                 self._close(debt, "a group without its item")
 
