@@ -136,7 +136,7 @@ class _Checker:
         for debt in self._debts[:]:
             if debt.task.run.id == task.run.id:
                 debt.task = task
-                if task.run.state != "failed":
+                if task.run.state not in ("failed", "lost"):
                     self._close(debt, "a late kill")
 
     def _succeed(self, task: Task) -> None:
@@ -245,7 +245,9 @@ class _Checker:
         if "recovery" in kinds:
             # The failures of the successful group itself are those that it tolerates.
             tolerated = {it.work for it in debts if it.task.run.group == last.run.group != ""}
-            left = [str(it.task) for it in debts if it.work not in tolerated]
+            # One command can report a success and then a failure.
+            earlier = (it for it in debts if it.task.run not in self._step.endings)
+            left = [str(it.task) for it in earlier if it.work not in tolerated]
             self._require(not left, "no recovery while work is owed", left)
         if job in self._alerted and not debts and self._is_recovery(last):
             self._require("recovery" in kinds, "a recovery follows the last fix", last)

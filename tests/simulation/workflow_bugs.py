@@ -76,5 +76,9 @@ def dropped_request_is_not_notified(patch) -> None:
 
 
 def _without_alert(patch, is_silent) -> None:
-    is_dropped = alert_rules._is_dropped
-    patch(alert_rules, "_is_dropped", lambda run: is_dropped(run) and not is_silent(run))
+    status = alert_rules.status
+
+    def silenced(run):
+        return status(run)._replace(alert="none") if is_silent(run) else status(run)
+
+    patch(alert_rules, "status", silenced)
