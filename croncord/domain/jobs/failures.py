@@ -234,6 +234,8 @@ def with_failure(known: OpenFailure, new: OpenFailure, at: dt.datetime) -> OpenF
     # A rerun repeats the entry's run, which would not do the work of a later date.
     is_same_date = new.business_date == known.business_date
     if is_older or (hides_cause and is_same_date and known.acknowledgment is None):
+        if status(known.run).broke == "unknown" and known.before_loss is None:
+            known = replace(known, before_loss=new.run)  # it is left if the lost run reconnects
         return replace(known, count=count, acknowledgment=None)
     before_loss = known.run if status(new.run).broke == "unknown" and not is_same_run else None
     is_same_time = new.run.nominal_time == known.run.nominal_time

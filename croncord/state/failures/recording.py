@@ -152,8 +152,11 @@ def _candidates(state: ClusterState, job: Job, run: Run, work: Work) -> Iterator
     # Items that a complete group lacks are no longer on the job's list. A continued or overlapping
     # group says nothing: it may have done the item before that failed in another group.
     if not run.item and not run.rerun_of:
-        for failure in table.of_job(job.id, "/#"):
-            if replace(failure.work, item="").key in keys and failure.failed_at <= run.decided_at:
+        items = table.of_job(job.id, "/#")
+        tolerated = {it.work.item for it in items if it.group == run.group}
+        for failure in items:
+            is_absent = failure.failed_at <= run.decided_at and failure.work.item not in tolerated
+            if is_absent and replace(failure.work, item="").key in keys:
                 yield failure
 
 
@@ -202,7 +205,7 @@ def _hold(state: ClusterState, job: Job, step: Run) -> None:
 
 def _release_steps(state: ClusterState, run: Run, at: datetime) -> None:
     is_member = bool(run.group and run.target)
-    if is_member or run.rerun_of:  # a rerun starts the steps itself
+    if is_member or (run.group and run.rerun_of):  # a continued group starts the steps itself
         return
     for step in HELD_STEPS.of(state).pop(run.group or run.id, ()):
         if step.job_id in state.jobs and not _has_succeeded_since(state, step):
@@ -214,7 +217,9 @@ def _has_succeeded_since(state: ClusterState, step: OpenFailure) -> bool:
     if last is None or status(last).job != "success":
         return False
     is_plain = not step.work.has_inputs and step.work.date is None
-    return last.flow == step.run.flow or (is_plain and last.order > step.run.order)
+    # A success in the same workflow run can be from before the lost run, if that is a rerun.
+    is_repeated = last.flow == step.run.flow and last.decided_at >= step.run.decided_at
+    return is_repeated or (is_plain and last.order > step.run.order)
 
 
 def close_for_former_nodes(state: ClusterState, failures: Iterable[OpenFailure]) -> None:

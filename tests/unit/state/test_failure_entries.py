@@ -105,3 +105,38 @@ async def test_a_reconnect_does_not_bring_back_a_loss_that_is_over(backend, has_
     await (backend.finish(first, node=nodes[first]) if has_succeeded else reconnect(first))
     await reconnect(second)
     assert await failures(backend) == []
+
+
+async def test_a_step_is_owed_after_the_late_success_of_a_rerun(backend):
+    await backend.job("load")
+    await backend.job("report", schedule="@manual", after=[{"job": "load"}])
+    first = await backend.start("load")
+    await backend.end_all()
+    await backend.wait(1)
+    await backend.services.reruns.rerun(ADMIN, first)
+    await backend.schedule()
+    (rerun,) = backend.running()
+    await backend.lose(rerun.id)
+    await backend.finish(rerun.id, node=rerun.node)
+    assert [(it.job, it.state) for it in await failures(backend)] == [("report", "skipped")]
+
+
+async def test_a_tolerated_failure_does_not_close_its_item(backend):
+    rollout = {"max_failures": 1}
+    await backend.job("load", for_each=ITEMS, rollout=rollout)
+    for options in ({}, {"business_date": "2026-11-24"}):
+        group = await backend.start("load", **options)
+        await end(backend, group, "a", "failed")
+        await end(backend, group, "b", "succeeded")
+    assert len(await failures(backend)) == 2
+
+
+async def test_a_reconnect_leaves_an_older_run_that_failed_after_the_loss(backend):
+    await backend.job("load", overlap="allow")
+    older, newer = await backend.start("load"), await backend.start("load")
+    nodes = {it.id: it.node for it in backend.running()}
+    await backend.lose(newer)
+    await backend.finish(older, "failed", node=nodes[older])
+    claims = (Claim(run_id=newer, attempt=1),)
+    await backend.do(ReconnectRuns(at=backend.clock.now(), node=nodes[newer], claims=claims))
+    assert [it.run for it in await failures(backend)] == [older]
