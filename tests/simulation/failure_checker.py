@@ -85,7 +85,8 @@ class _Checker:
         run = task.run
         self._check_script(task)
         is_late = run.id in self._tasks and run.id not in self._previous.active
-        self._tasks.pop(run.id, None)
+        if not is_late or run.state == "succeeded":  # a late failure undoes no rerun since the loss
+            self._tasks.pop(run.id, None)
         self._tasks[run.id] = task
         if run.state == "succeeded":
             self._succeed(task)
@@ -138,6 +139,9 @@ class _Checker:
                 debt.task = task
                 if task.run.state not in ("failed", "lost"):
                     self._close(debt, "a late kill")
+                elif self._was_listed(debt):  # the true result needs attention again
+                    for it in self._with_work(debt.work):
+                        it.is_acknowledged = it.may_be_gone = False
 
     def _succeed(self, task: Task) -> None:
         run = task.run
