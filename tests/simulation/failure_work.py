@@ -43,6 +43,8 @@ class Task:
     file: str
     day: date
     is_awaited: bool
+    is_repair: bool
+    """Whether it is a rerun, or a step that follows one."""
 
     def __str__(self) -> str:
         run = self.run
@@ -90,7 +92,7 @@ class Task:
         if run.reason in _CONFLICTS:
             return self.has_own_inputs or (self.causes_drop_alert and not run.group)
         if run.reason in _DELIBERATE:
-            return self.has_own_inputs and bool(self.request or run.rerun_of)
+            return self.is_repair or (self.has_own_inputs and bool(self.request))
         return run.reason == "rollout_stopped"
 
     @property
@@ -139,7 +141,13 @@ def task_of(history: FailureHistory, run: Ending) -> Task:
         file=_file(history, run),
         day=given_day or business_date(first.nominal_time),
         is_awaited=any(it.awaited_job == job.name for it in history.jobs.values()),
+        is_repair=_is_repair(history, run),
     )
+
+
+def _is_repair(history: FailureHistory, run: Ending) -> bool:
+    upstream = history.runs.get(run.upstream)
+    return bool(run.rerun_of) or (upstream is not None and _is_repair(history, upstream))
 
 
 def _began(request: FailureRequest, first: Ending) -> bool:

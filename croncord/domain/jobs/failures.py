@@ -178,7 +178,8 @@ def is_owed(run: Run, work: Work, *, is_reported: bool) -> bool:
     if rule == "if_lost":  # an overlap now and then loses nothing: the next run does the work
         return has_inputs or is_reported
     # A pause is meant to stop scheduled runs, but not to discard what someone has asked for.
-    return has_inputs and bool(run.by or run.inherited.request)
+    is_repair = run.inherited.generation > 0  # a rerun, or a step that follows one
+    return is_repair or (has_inputs and bool(run.by or run.inherited.request))
 
 
 def covered_keys(run: Run, work: Work, spec: JobSpec) -> set[str]:

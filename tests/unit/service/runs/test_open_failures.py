@@ -377,6 +377,17 @@ async def test_a_step_is_owed_once_its_lost_upstream_run_has_succeeded(backend):
     assert await owed(backend) == []
 
 
+async def test_a_paused_step_is_owed_only_after_a_rerun(backend):
+    await backend.job("extract")
+    await backend.job("load", after=["extract"], paused=True)
+    await ran(backend, "succeeded", "extract")
+    assert await owed(backend) == []
+    await ran(backend, "failed", "extract")
+    await rerun(backend, job="extract")
+    await backend.end("extract")
+    assert [(it.job, it.reason) for it in await failures(backend)] == [("load", "paused")]
+
+
 async def test_failures_beyond_the_limit_need_an_acknowledgment(backend, monkeypatch):
     monkeypatch.setattr(recording, "JOB_MAX", 2)
     await backend.job("load", parameters=[REGION])
