@@ -100,6 +100,7 @@ class Rule(Enum):
     FAILURES_PER_TRIGGER = 5, "The runs of a trigger on all nodes count as one failure"
     JOINS_MERGE_ONCE = 5, "A join merges the results of all nodes at once"
     RERUNS_USE_FILES = 5, "A file that a rerun waits for is not new to other runs"
+    GROUPS_CONTINUE_ONCE = 5, "A request with an outdated run history cannot continue a group"
     ATTEMPT_DETAILS = 5, "Each attempt has its own resource usage, error and execution context"
     NODE_OUTAGES = 5, "A node that stays down causes an alert, and is the cause of its late runs"
 

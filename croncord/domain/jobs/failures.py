@@ -82,7 +82,8 @@ class OpenFailure(Value, frozen=True, kw_only=True):
     run: RunEntry
     """The failed run that a rerun repeats: that for the latest due time."""
     business_date: dt.date | None = None
-    is_date_given: bool = False
+    last_due: dt.datetime | None = None
+    """The latest due time of its runs. A run for a given date is due when requested, so it has none."""
     group: str = ""
     backfill: str = ""
     """As `backfill_key` names it."""
@@ -212,9 +213,10 @@ def stands_in(run: Run, failure: OpenFailure, job: Job, at: dt.datetime) -> bool
         return run.nominal_time >= failed.nominal_time or _was_blocker(run, failed)
     if is_for_earlier_date(run, failure.business_date):
         return False
-    if work.date is not None and (run.is_date_given or failure.is_date_given):
-        return True  # a run for a given date is due when it is requested, which says nothing
-    return run.nominal_time >= failed.nominal_time or _was_blocker(run, failed)
+    due: dt.datetime | None = failed.nominal_time
+    if work.date is not None:
+        due = None if run.is_date_given else failure.last_due
+    return due is None or run.nominal_time >= due or _was_blocker(run, failed)
 
 
 def _was_blocker(run: Run, failed: RunEntry) -> bool:
@@ -230,6 +232,8 @@ def with_failure(known: OpenFailure, new: OpenFailure, at: dt.datetime) -> OpenF
     """Return an entry after its work has failed again, which needs attention again."""
     is_same_run = new.run.id == known.run.id  # a late result corrects its record
     count = known.count + (not is_same_run)
+    due_times = (it for it in (known.last_due, new.last_due) if it is not None and it <= at)
+    last_due = max(due_times, default=new.last_due)
     is_older = new.run.nominal_time < known.run.nominal_time <= at
     hides_cause = status(new.run).job == "dropped" and status(known.run).job == "failure"
     # A rerun repeats the entry's run, which would not do the work of a later date.
@@ -237,12 +241,13 @@ def with_failure(known: OpenFailure, new: OpenFailure, at: dt.datetime) -> OpenF
     if is_older or (hides_cause and is_same_date and known.acknowledgment is None):
         if status(known.run).broke == "unknown" and known.before_loss is None:
             known = replace(known, before_loss=new.run)  # it is left if the lost run reconnects
-        return replace(known, count=count, acknowledgment=None)
+        return replace(known, count=count, last_due=last_due, acknowledgment=None)
     before_loss = known.run if status(new.run).broke == "unknown" and not is_same_run else None
     is_same_time = new.run.nominal_time == known.run.nominal_time
     return replace(
         new,
         work=known.work,
+        last_due=last_due,
         backfill=new.backfill or (known.backfill if is_same_time else ""),
         count=count,
         since=min(known.since, new.since),

@@ -90,7 +90,7 @@ def new_failure(state: ClusterState, job: Job, run: Run) -> OpenFailure:
         work=work_of_run(state, job, run),
         run=RunEntry.of(run),
         business_date=run.business_date,
-        is_date_given=run.is_date_given,
+        last_due=None if run.is_date_given else run.nominal_time,
         group=run.group,
         backfill=backfill_of(run),
         since=run.finished_at or run.decided_at,

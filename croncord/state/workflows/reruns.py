@@ -90,8 +90,8 @@ class ContinueFlow(Command[Run | str], frozen=True, kw_only=True, tag="ContinueF
         run = as_requested(state, _repetition(state, job, self, new_id), self.by)
         if refusal := refuse_request(state, job, run, has_list=self.listed is not None):
             return refusal
-        if run.group in state.group_index.members:
-            return refuse("conflict", f"{STILL_ACTIVE}; wait for it, or kill it")
+        if obstacle := _group_obstacle(state, run):
+            return refuse("conflict", obstacle)
         return self._repeat(state, job, run, key)
 
     def _repeat(self, state: ClusterState, job: Job, run: Run, key: str) -> Outcome[Run | str]:
@@ -116,6 +116,8 @@ class ContinueFlow(Command[Run | str], frozen=True, kw_only=True, tag="ContinueF
         runs = [with_same_file(state, job, it, self.new_files.get(it.rerun_of)) for it in runs]
         rows += store_runs(state, runs, self)
         state.remember_key(key, run.id)
+        if run.group and state.has(Rule.GROUPS_CONTINUE_ONCE):
+            state.remember_key(_group_key(run), run.id)
         return Outcome(runs[0], rows=tuple(rows))
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
@@ -132,6 +134,19 @@ class ContinueFlow(Command[Run | str], frozen=True, kw_only=True, tag="ContinueF
 
     def created_runs(self, state: ClusterState) -> Iterable[Run]:
         return (run for run in state.runs_of_job(self.job_id) if run.decided_at == self.at)
+
+
+def _group_obstacle(state: ClusterState, run: Run) -> str:
+    if run.group in state.group_index.members:
+        return f"{STILL_ACTIVE}; wait for it, or kill it"
+    # The sender's run history lacks the last repetition, whose members would run again.
+    if run.group and state.has(Rule.GROUPS_CONTINUE_ONCE) and _group_key(run) in state.keys:
+        return "the group has just been continued; check its runs before you try again"
+    return ""
+
+
+def _group_key(run: Run) -> str:
+    return f"{run.job_id}/continue:{run.group}/{run.inherited.generation}"
 
 
 def _supersede(state: ClusterState, job: Job, run: Run, command: ContinueFlow) -> list[Run]:

@@ -5,12 +5,14 @@ from datetime import timedelta
 import pytest
 
 from croncord.domain.notifications.text import headline
+from croncord.errors import Conflict
 from croncord.features.backfills.operations import BackfillCancel, BackfillQuery
 from croncord.features.backfills.service import BackfillService
 from croncord.operations import failures as ops
 from croncord.operations.jobs import TagsQuery
 from croncord.operations.runs import RunKill, RunRead
 from croncord.scheduler.file_watches import watches_of
+from croncord.service.runs import reruns
 from croncord.service.runs.context import RunContextService
 from croncord.state.cluster.feature_level import RaiseLevel
 from croncord.state.cluster.nodes import RemoveNode
@@ -338,6 +340,20 @@ async def test_rerun_all_continues_a_group_once(backend):
     assert [it.item for it in await backend.end_all()] == ["a", "c"]
     assert await owed(backend) == []
     assert kinds(backend) == ["failure", "recovery"]
+
+
+async def test_a_node_with_an_outdated_history_cannot_continue_a_group_again(backend, monkeypatch):
+    await backend.job("load", for_each={"items": ["a", "b"]})
+    await backend.start("load")
+    failed = [await backend.end("load", "failed") for _ in range(2)]
+    await backend.services.reruns.resume(ADMIN, failed[0].id)
+    await backend.schedule()
+    assert len(await backend.end_all()) == 2
+    monkeypatch.setattr(
+        reruns, "workflow_runs", lambda *_: [backend.ledger.get(it.id) for it in failed]
+    )
+    with pytest.raises(Conflict, match="just been continued"):
+        await backend.services.reruns.resume(ADMIN, failed[1].id)
 
 
 async def test_a_complete_group_closes_an_item_that_left_the_list(backend):
