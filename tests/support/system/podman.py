@@ -72,7 +72,12 @@ class Podman:
 
     def containers(self) -> dict[str, str]:
         """Return the state of every container by name, including stopped and half-created ones."""
-        listed = json.loads(self("ps", "--all", "--external", "--format", "json"))
+        try:
+            listed = json.loads(self("ps", "--all", "--external", "--format", "json"))
+        except AssertionError as error:
+            if "container not known" not in str(error):
+                raise
+            return self.containers()  # Podman fails if a container is removed while it lists them
         return {it["Names"][0]: it["State"] for it in listed}
 
     def build(self, name: str, *changes: str, files: Files | None = None) -> str:
