@@ -90,13 +90,13 @@ class FailureActions:
         caller.require_some_job("run")
         if not (wanted.group or wanted.job or wanted.run):
             raise Invalid([FieldError("group", "is required unless you specify a job or a run")])
-        found = await self._failures.current(caller, wanted.tags)
-        job_id = wanted.job and find_job(self._state_client.state, caller, wanted.job, "run").id
+        found = await self._failures.current(caller, wanted.tags, job=wanted.job)
+        if wanted.job:
+            find_job(self._state_client.state, caller, wanted.job, "run")
         return [
             it
             for it in reversed(found)
             if it.matches(wanted.group, acknowledged=acknowledged)
-            and job_id in ("", it.job.id)
             and wanted.run in ("", it.run.id)
             and (wanted.until is None or it.at <= wanted.until)
         ]

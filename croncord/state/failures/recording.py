@@ -30,7 +30,6 @@ from croncord.state.failures.reading import (
     failures_of,
     jobs_with_failures,
     new_failure,
-    work_of_run,
 )
 from croncord.state.notifications.alerts import blocking_runs
 from croncord.state.state import LOST_KEPT, ClusterState, FeatureTable
@@ -50,10 +49,8 @@ def record_run(state: ClusterState, run: Run, at: datetime, *, was_lost: bool = 
         _correct(state, job, run, at)
     elif run.reason is Reason.DEPENDENCY_FAILED:
         _hold(state, job, run)
-    elif is_owed(run, work_of_run(state, job, run), is_reported=_is_reported(state, job, run, at)):
-        _open(state, new_failure(state, job, run), at, repeats=run.rerun_of)
-    elif status(run).job != "exempt" and not run.rerun_of:
-        count_in_backfill(state, backfill_of(run), skipped=1)
+    else:
+        _open_if_owed(state, job, run, at)
     return False
 
 
@@ -64,20 +61,26 @@ def record_group(state: ClusterState, result: Run, at: datetime) -> bool:
         return False
     if status(result).job == "success":
         return _close(state, job, result, at, is_first_result=False)
+    whole = new_failure(state, job, result)
     # Such members have opened their own entries, which may have closed or merged by now.
-    if is_owed(result, work_of_run(state, job, result), is_reported=False):
+    if is_owed(result, whole.work, is_reported=False):
         return False
     if any(it.group == result.group for it in state.failures.of_job(job.id)):
         return False
     is_reported = is_reported_drop(result, job, blocking_runs(state, job, result), at)
-    if is_owed(result, work_of_run(state, job, result), is_reported=is_reported):
-        _open(state, new_failure(state, job, result), at)
+    if is_owed(result, whole.work, is_reported=is_reported):
+        _open(state, whole, at)
     return False
 
 
-def _is_reported(state: ClusterState, job: Job, run: Run, at: datetime) -> bool:
+def _open_if_owed(state: ClusterState, job: Job, run: Run, at: datetime) -> None:
+    new = new_failure(state, job, run)
     # A group is reported as a whole.
-    return not run.group and is_reported_drop(run, job, blocking_runs(state, job, run), at)
+    is_reported = not run.group and is_reported_drop(run, job, blocking_runs(state, job, run), at)
+    if is_owed(run, new.work, is_reported=is_reported):
+        _open(state, new, at, repeats=run.rerun_of)
+    elif status(run).job != "exempt" and not run.rerun_of:
+        count_in_backfill(state, new.backfill, skipped=1)
 
 
 def _open(state: ClusterState, new: OpenFailure, at: datetime, *, repeats: str = "") -> None:
