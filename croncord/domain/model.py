@@ -8,7 +8,7 @@ millisecond resolution.
 
 import hashlib
 from collections.abc import Collection, Iterable, Mapping
-from datetime import date, datetime
+from datetime import date, datetime, timedelta
 from typing import Annotated, Final, Literal
 
 import msgspec
@@ -377,6 +377,10 @@ class JobSpec(Value, frozen=True, kw_only=True):
         return {
             it.name: it.default_value for it in self.parameters if it.kind not in ("secret", "file")
         }
+
+
+AHEAD: Final = timedelta(seconds=15)
+"""Greater than the normal clock skew and the scheduler's lookahead. Beyond it, the clock was set back."""
 
 
 class SetBack(Value, frozen=True, kw_only=True):

@@ -14,7 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from croncord.domain.jobs.result import Acknowledgment, RunEntry, was_never_due
-from croncord.domain.model import Job, JobSpec, Value
+from croncord.domain.model import AHEAD, Job, JobSpec, Value
 from croncord.domain.runs.gates import may_be_for_the_past
 from croncord.domain.runs.outcome import describe_runs, state_words
 from croncord.domain.runs.placement import cleared_scopes, overlap_scope
@@ -207,7 +207,7 @@ def stands_in(run: Run, failure: OpenFailure, job: Job, at: dt.datetime) -> bool
         # Another path or another member of the same workflow run had other inputs.
         is_other_member = bool(run.group) and failure.group == run.group
         return failed.lane in ("", run.inherited.lane) and not is_other_member
-    if failed.nominal_time > at:  # the clock was set back
+    if failed.nominal_time > at + AHEAD:  # the clock was set back
         return True
     if job.spec.recovery == "any_success" or work.values == ANY:
         return run.nominal_time >= failed.nominal_time or _was_blocker(run, failed)
@@ -232,9 +232,9 @@ def with_failure(known: OpenFailure, new: OpenFailure, at: dt.datetime) -> OpenF
     """Return an entry after its work has failed again, which needs attention again."""
     is_same_run = new.run.id == known.run.id  # a late result corrects its record
     count = known.count + (not is_same_run)
-    due_times = (it for it in (known.last_due, new.last_due) if it is not None and it <= at)
+    due_times = (it for it in (known.last_due, new.last_due) if it is not None and it <= at + AHEAD)
     last_due = max(due_times, default=new.last_due)
-    is_older = new.run.nominal_time < known.run.nominal_time <= at
+    is_older = new.run.nominal_time < known.run.nominal_time <= at + AHEAD
     hides_cause = status(new.run).job == "dropped" and status(known.run).job == "failure"
     # A rerun repeats the entry's run, which would not do the work of a later date.
     is_same_date = new.business_date == known.business_date

@@ -5,13 +5,13 @@ Every timestamp in the state matched the leader's clock when it was committed. O
 in the future than the allowed clock skew came from a wrong clock.
 """
 
-from datetime import datetime, timedelta
+from datetime import datetime
 from typing import Annotated, ClassVar, Final
 
 import msgspec
 
 from croncord.domain.feature_level import reworded, since
-from croncord.domain.model import Instant, Job, ScheduleState, SetBack, script_sha256
+from croncord.domain.model import AHEAD, Instant, Job, ScheduleState, SetBack, script_sha256
 from croncord.domain.notifications.model import Notice
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Run, run_id
@@ -21,8 +21,6 @@ from croncord.state.notifications.alerts import notify_cluster, store_watch
 from croncord.state.runs.endings import end_run, skip_pending
 from croncord.state.state import ClusterState, Outcome
 
-AHEAD: Final = timedelta(seconds=15)
-"""Greater than the normal clock skew and the scheduler's lookahead."""
 TICKS: Final = frozenset({Trigger.SCHEDULE, Trigger.CATCH_UP, Trigger.EVERY_NODE})
 
 

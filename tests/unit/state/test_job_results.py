@@ -251,3 +251,13 @@ def test_a_lost_run_leaves_the_result_when_it_is_active_again():
     assert cluster.state.result_of("id-job").succeeded_at is None
     put_finished(cluster.state, msgspec.structs.replace(lost, state=FAILED))
     assert attention(cluster) == "failed on 1 of 2 nodes"
+
+
+@pytest.mark.parametrize("earlier", [SUCCEEDED, FAILED])
+def test_a_miss_that_is_decided_ahead_is_not_taken_for_a_clock_change(earlier):
+    cluster = Cluster()
+    cluster.add_job()
+    missed = msgspec.structs.replace(finished(RunState.MISSED, due=60), finished_at=at(59))
+    for run in (missed, finished(earlier, due=59)):
+        put_finished(cluster.state, run)
+    assert [it.run.id for it in cluster.state.failures.values()] == [missed.id]
