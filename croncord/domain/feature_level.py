@@ -103,6 +103,17 @@ class Rule(Enum):
     GROUPS_CONTINUE_ONCE = 5, "A request with an outdated run history cannot continue a group"
     ATTEMPT_DETAILS = 5, "Each attempt has its own resource usage, error and execution context"
     NODE_OUTAGES = 5, "A node that stays down causes an alert, and is the cause of its late runs"
+    PAUSES_HOLD = 5, "A pause holds the runs that exist"
+    CALENDARS_HOLD = 5, "A run waits for the end of a blackout that began after its trigger"
+    FILES_AT_LAUNCH = 5, "A run waits again if its file has changed before it starts"
+    DATE_OF_FILE = 5, "A run that waits for any new file gets the date on which it is found"
+    ROLLOUT_EVIDENCE = 5, "A rollout counts absent nodes, and needs a canary that worked and is up"
+    UNABLE_NODES_MISS = 5, "A node that lacks a capability misses its run of an every-node job"
+    JOBS_AT_LAUNCH = 5, "A run waits again if an awaited job runs again before it starts"
+    COMPLETE_DATES = 5, "A date is complete when nothing upstream is active, due or failed"
+    DATES_QUEUE = 5, "A run with a given business date queues"
+    EMPTY_BRANCHES = 5, "An empty list ends only its own branch"
+    OUTDATED_STEPS = 5, "Later steps run again when a continued group has new results"
 
     def __init__(self, level: int, _summary: str) -> None:
         self.level = level

@@ -41,3 +41,9 @@ def with_wait_ended(run: Run, end: WaitEnd, at: datetime, released_by: str = "")
         return run
     wait = replace(run.wait, end=end, ended_at=at, released_by=released_by)
     return replace(run, wait=wait, due_at=max(run.due_at, at))
+
+
+def with_wait_reopened(run: Run, wait: Wait) -> Run:
+    """Return an unclaimed run as waiting again. The leader then sets the end of the wait anew."""
+    wait = replace(wait, end=None, ended_at=None, since=None, until=None)
+    return replace(run.unassigned(), wait=wait, turn=None)
