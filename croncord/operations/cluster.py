@@ -223,7 +223,8 @@ SET_LABEL_LIMITS = Operation(
     role="admin",
 )
 PAUSE_EFFECT = (
-    "Scheduled, delayed and dependent runs are skipped until the cluster is resumed. "
+    "Scheduled and delayed runs that fall due are skipped. Pending scheduled runs and workflow "
+    "steps are held until the cluster is resumed. "
     "Manual runs, webhook triggers and backfills still start."
 )
 PAUSE_CLUSTER = Operation(

@@ -16,6 +16,7 @@ from croncord.domain.runs.record import Run
 from croncord.errors import ScheduleError
 from croncord.scheduler.deferral import without_node
 from croncord.scheduler.ephemeral import Departures
+from croncord.scheduler.holds import CHECKED_AHEAD, Holds
 from croncord.scheduler.lock_queue import LockQueue
 from croncord.scheduler.misfire import Lateness, waits_for_its_turn, was_caught_up
 from croncord.scheduler.node_waits import NodeWaitClock, NodeWaits
@@ -32,6 +33,7 @@ from croncord.state.runs.concurrency import (
     running_beside,
 )
 from croncord.state.runs.delayed import BeginLaterRuns
+from croncord.state.runs.holds import Hold, HoldRuns
 from croncord.state.runs.kills import RequestKill
 from croncord.state.runs.results import ConcludeRuns, Conclusion
 from croncord.state.runs.scheduling import Assignment, AssignRuns
@@ -90,6 +92,8 @@ class PendingRuns:
         self._backfills = BackfillTurns(state)
         self._departures = Departures(state, placer)
         self._unreachable = unreachable
+        self._holds = Holds(state, facts, unreachable)
+        self._held: dict[str, Hold] = {}
         self._lateness = Lateness(now=facts.now, after=timedelta(seconds=limits.late_after_seconds))
         self._started: set[str] = set()
         self._dequeued: dict[tuple[str, str, bool], list[Run]] = {}
@@ -129,6 +133,8 @@ class PendingRuns:
         by = self._facts.by
         if self._begun:
             found.append(BeginLaterRuns(at=at, by=by, term=term, run_ids=tuple(self._begun)))
+        if holds := (*self._holds.changes(), *self._held.values()):
+            found.append(HoldRuns(at=at, by=by, term=term, holds=holds))
         if self._conclusions:
             ends = tuple(self._conclusions)
             found.append(ConcludeRuns(at=at, by=by, term=term, conclusions=ends))
@@ -175,6 +181,8 @@ class PendingRuns:
     def _give_up_unclaimed(self, name: str) -> None:
         """Handle a reachable node's unclaimed runs; those past their window are missed."""
         for run in self._state.unclaimed_runs(name):
+            if run.due_at - CHECKED_AHEAD <= self._facts.now and self._hold(run):
+                continue
             if self._is_too_late(run):
                 self._miss(run, Reason.LATE, f"node {name} did not accept the run in time")
             else:
@@ -258,9 +266,29 @@ class PendingRuns:
             cause = skip_cause(self._state, job, gates, self._facts.now)
         except ScheduleError as error:  # a time zone that this node does not know
             cause = Reason.CALENDAR, error.message
-        if cause is not None:
-            self._conclude(run, RunState.SKIPPED, *cause)
-        return cause is None
+        if cause is None or (cause[0] is Reason.CALENDAR and self._was_allowed(run)):
+            return True
+        self._conclude(run, RunState.SKIPPED, *cause)
+        return False
+
+    def _was_allowed(self, run: Run) -> bool:
+        """Whether the blackout began after the run was triggered, so that it holds the run."""
+        if not self._state.has(Rule.CALENDARS_HOLD):
+            return False
+        allowed = self._holds.allowed_from(run, run.decided_at)
+        return allowed is not None and allowed <= self._facts.now
+
+    def _hold(self, run: Run) -> bool:
+        """Hold a run that may not start now, or end it if it never may. Returns whether it did."""
+        cause = self._holds.cause_of(run)
+        if cause is None:
+            return False
+        if cause.reason is Reason.CALENDAR and self._holds.is_endless(run):
+            detail = f"{cause.detail} allows no later start"
+            self._conclude(run, RunState.MISSED, cause.reason, detail)
+        else:
+            self._held[run.id] = Hold(run_id=run.id, reason=cause.reason, detail=cause.detail)
+        return True
 
     def _may_start(self, run: Run, job: Job) -> bool:
         """Apply the concurrency policy to a queued run, including a manual run.
@@ -330,6 +358,8 @@ class PendingRuns:
         if job is None:
             self._conclude(run, RunState.MISSED, Reason.DELETED)
             return
+        if self._hold(run) or self._holds.is_in_doubt(run):
+            return
         if run.reason in WITHOUT_NODE and self._is_too_late(run):
             # No plan ran when its window ended, and a node that has appeared since is too late.
             self._miss(run, run.reason, run.detail)
@@ -356,7 +386,7 @@ class PendingRuns:
             )
             return
         if placed in NODE_UNAVAILABLE and run.is_node_of_group and not run.attempts:
-            self._miss(run, placed)  # the rollout continues with the next node
+            self._miss(run, placed)  # a rollout does not wait for a node
             return
         self._scan.found_no_node(run)
         if run.trigger is not Trigger.BACKFILL:

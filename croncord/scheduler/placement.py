@@ -4,6 +4,8 @@ from collections import Counter
 
 import msgspec
 
+from croncord.domain.capabilities import required_capabilities
+from croncord.domain.jobs.eligibility import is_expected, may_run
 from croncord.domain.model import Job
 from croncord.domain.node_model import Node
 from croncord.domain.runs.lifecycle import Reason
@@ -58,6 +60,14 @@ class Placer:
     def matching(self, job: Job) -> list[Node]:
         """Return the nodes that are eligible for the job, up or not, in name order."""
         return self._admission.eligible(Requirements.of(self._state, job))
+
+    def unable(self, job: Job) -> list[Node]:
+        """Return the nodes on which an every-node job must run, but that lack a capability."""
+        state = self._state
+        if not required_capabilities(job.spec, state.secrets):
+            return []
+        expected = (it for it in state.nodes.values() if is_expected(job, it, state))
+        return [it for it in expected if not may_run(job, it, state.secrets)]
 
     def obstacle_for(self, job: Job, target: str = "") -> Obstacle | None:
         """Return why no node, or not `target`, can take a run of the job now."""

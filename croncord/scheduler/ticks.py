@@ -264,15 +264,18 @@ class _JobTicks:
             yield self._final(
                 tick, RunState.MISSED, Reason.NO_TARGET, Trigger.EVERY_NODE, detail=detail
             )
+            return
+        unable = {it.name: it for it in placer.unable(self._job) if not placer.is_leaving(it)}
+        nodes = sorted([*nodes, *unable.values()], key=lambda it: it.name)
         for index, node in enumerate(nodes):
             shard = (index, len(nodes))
-            if placer.is_up(node, self._job):
+            if node.name not in unable and placer.is_up(node, self._job):
                 yield self._launch(tick, Trigger.EVERY_NODE, target=node.name, shard=shard)
             else:
                 yield self._final(
                     tick,
                     RunState.MISSED,
-                    Reason.NODE_DOWN,
+                    Reason.NO_TARGET if node.name in unable else Reason.NODE_DOWN,
                     Trigger.EVERY_NODE,
                     target=node.name,
                     shard=shard,
@@ -301,7 +304,7 @@ class _JobTicks:
         if self._lateness.is_late(tick):
             starts_at = max(starts_at, next(self._starts))
         is_paced = starts_at > self._lateness.now and self._lateness.is_late(tick)
-        if is_paced or self._job.spec.wait_for:
+        if is_paced or self._job.spec.wait_for or self._starts_in_blackout(starts_at):
             # It starts later, and the concurrency policy is applied then.
             return self._pending(tick, starts_at, trigger, None, target=target, shard=shard)
         is_late = trigger is Trigger.CATCH_UP or self._lateness.is_late(tick)
@@ -349,6 +352,12 @@ class _JobTicks:
             tick, starts_at, trigger, placed, target=target, shard=shard, detail=detail
         )
         return msgspec.structs.replace(decision, is_deferred=True) if is_deferred else decision
+
+    def _starts_in_blackout(self, starts_at: datetime) -> bool:
+        """Whether jitter or a late start moves a run to a time at which it will be held."""
+        if not self._timetable.calendars or not self._state.has(Rule.CALENDARS_HOLD):
+            return False
+        return not self._is_open(max(starts_at, self._lateness.now))
 
     def _deferred_for(self, target: str) -> Obstacle | None:
         """Return the obstacle that a deferred run records; see `true_cause`."""

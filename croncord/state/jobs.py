@@ -28,7 +28,13 @@ from croncord.state.failures.auto_pause import COUNTED_TRIGGERS
 from croncord.state.failures.recording import close_for_former_nodes
 from croncord.state.notifications.alerts import reset_alerts, unknown_channel
 from croncord.state.runs.after_end import update_next_due
-from croncord.state.runs.endings import set_paused, skip_pending, skip_when_paused
+from croncord.state.runs.endings import (
+    apply_job_pause,
+    set_paused,
+    skip_pending,
+    update_held_runs,
+)
+from croncord.state.runs.holds import runs_to_update
 from croncord.state.runs.reconnecting import may_still_run
 from croncord.state.sources.managed_jobs import refuse_managed, track_deletion, track_edit
 from croncord.state.state import ClusterState, Outcome, refuse
@@ -113,6 +119,7 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
         if old is not None and self.keeps_paused:
             spec = msgspec.structs.replace(spec, paused=old.spec.paused)
         moved = self.move.moved if self.move else None
+        was_held = runs_to_update(state, old, spec)  # the same change may resume the job
         job = Job(
             id=self.job_id,
             version=old.version + 1 if old else 1,
@@ -149,8 +156,8 @@ class PutJob(Command[Job], frozen=True, kw_only=True, tag="PutJob"):
         if self.keeps_downstream is not None:
             downstream = {each.id for each in state.downstream_jobs(job.name)}
             _suspend(state, job, downstream.difference(self.keeps_downstream))
-        rows = skip_when_paused(state, job, self) + self._restart_wait(state, old, spec)
-        return Outcome(job, rows=tuple(rows))
+        rows = apply_job_pause(state, job, self) + self._restart_wait(state, old, spec)
+        return Outcome(job, rows=(*rows, *update_held_runs(state, job, was_held, self)))
 
     def _restart_wait(self, state: ClusterState, old: Job | None, spec: JobSpec) -> list[Run]:
         """Replace the waiting run of an `@after-end` job. Its delay has already passed."""
@@ -337,13 +344,12 @@ def _dependents(state: ClusterState, job: Job, ignored_ids: Collection[str] = ()
 
 
 class PauseJob(Command[Job], frozen=True, kw_only=True, tag="PauseJob"):
-    """Pause or resume a job. While it is paused, its scheduled runs are recorded as skipped."""
+    """Pause or resume a job. A pause holds pending runs and skips new scheduled ones."""
 
     job_id: str
     paused: bool
 
     def apply(self, state: ClusterState) -> Outcome[Job]:
-        """Pause or resume a job. Pausing skips runs that are scheduled but not yet claimed."""
         job = state.jobs.get(self.job_id)
         if job is None:
             return refuse("not_found", "no such job")
@@ -352,7 +358,7 @@ class PauseJob(Command[Job], frozen=True, kw_only=True, tag="PauseJob"):
             state.put_job(job)
             job = update_next_due(state, job, self.at)
             reset_alerts(state, job, was, self.at)
-        return Outcome(job, rows=tuple(skip_when_paused(state, job, self)))
+        return Outcome(job, rows=tuple(apply_job_pause(state, job, self)))
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         return job_audit(state, self.job_id, "job.pause" if self.paused else "job.resume")

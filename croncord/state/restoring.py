@@ -13,7 +13,7 @@ from typing import Protocol
 import msgspec
 
 from croncord.domain.jobs.after_end import after_end_delay
-from croncord.domain.jobs.eligibility import is_leaving, may_run
+from croncord.domain.jobs.eligibility import expected_nodes
 from croncord.domain.jobs.scheduled_times import due_at, tick_run_id
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Instant, Job, script_sha256
@@ -209,12 +209,7 @@ def _skipped_records(
 def _targets(state: ClusterState, job: Job) -> list[str]:
     if not job.spec.target.every_node or job.spec.has_groups:
         return [""]
-    found = (
-        it.name
-        for it in state.nodes.values()
-        if may_run(job, it, state.secrets) and not is_leaving(it)
-    )
-    return sorted(found) or [""]
+    return [it.name for it in expected_nodes(job, state)] or [""]
 
 
 def _pass_over_known(state: ClusterState, job: Job, history: History) -> None:

@@ -42,6 +42,7 @@ REASONS = MappingProxyType(
         "overlap": "the previous run was still active",
         "wait_expired": "the wait expired",
         "rollout_stopped": "the rollout stopped",
+        "rollout_held": "a node that the rollout has changed is down",
         "cluster_delay": "the cluster was late with the previous run",
         "paused": "the job was paused",
         "cluster_paused": "the cluster was paused",

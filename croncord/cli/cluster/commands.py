@@ -121,7 +121,7 @@ def _add_changes(verbs: Verbs[Any]) -> None:
         "resume",
         RESUME_CLUSTER,
         "resume a paused cluster",
-        "Cluster resumed. Scheduled runs start again when they are due.",
+        "Cluster resumed. Held runs continue, and scheduled runs start again when they are due.",
     )
     add(
         "hold-level",

@@ -10,6 +10,7 @@ from typing import Protocol
 
 from croncord.domain.auth.credentials import Secret
 from croncord.domain.capabilities import NO_CAPABILITIES, required_capabilities, setting_for
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job, Target, join_names
 from croncord.domain.node_model import Node
 from croncord.domain.runs.placement import matches
@@ -17,6 +18,9 @@ from croncord.domain.runs.placement import matches
 
 class EligibilityTables(Protocol):
     """What eligibility reads of `croncord.state.state.ClusterState`."""
+
+    def has(self, rule: Rule) -> bool:
+        """Whether the cluster's feature level has the rule."""
 
     @property
     def nodes(self) -> Mapping[str, Node]:
@@ -44,6 +48,21 @@ def may_run(job: Job, node: Node, secrets: Mapping[str, Secret]) -> bool:
 def is_leaving(node: Node) -> bool:
     """Return whether an ephemeral worker is down or drained; every-node jobs do not expect it."""
     return bool(node.ephemeral_seconds) and (node.draining or not node.up)
+
+
+def is_expected(job: Job, node: Node, tables: EligibilityTables) -> bool:
+    """Return whether an every-node job must succeed on a node. Lacking a capability is no excuse."""
+    if not tables.has(Rule.UNABLE_NODES_MISS):
+        return may_run(job, node, tables.secrets)
+    return matches(job.spec.target, node) and accepts(node, job.trusted_tags, NO_CAPABILITIES)
+
+
+def expected_nodes(job: Job, tables: EligibilityTables) -> list[Node]:
+    """Return the nodes that get a run of an every-node job, by name; none if none is eligible."""
+    nodes = [it for it in tables.nodes.values() if not is_leaving(it)]
+    if not any(may_run(job, it, tables.secrets) for it in nodes):
+        return []
+    return sorted((it for it in nodes if is_expected(job, it, tables)), key=lambda it: it.name)
 
 
 def exclusions(

@@ -13,7 +13,7 @@ from typing import Self
 
 import msgspec
 
-from croncord.domain.jobs.eligibility import EligibilityTables, may_run
+from croncord.domain.jobs.eligibility import EligibilityTables, is_expected
 from croncord.domain.model import Job, Value
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.outcome import counted_runs, describe_runs
@@ -164,7 +164,7 @@ def is_current_scope(scope: str, job: Job, tables: EligibilityTables) -> bool:
         return True
     is_per_node = overlap_scope(job.spec.target, scope) == scope
     node = tables.nodes.get(scope) if is_per_node else None
-    return node is not None and may_run(job, node, tables.secrets)
+    return node is not None and is_expected(job, node, tables)
 
 
 def was_never_due(run: Run) -> bool:

@@ -87,6 +87,18 @@ def wait_text(wait: Wait, explain: Callable[[Condition], str] = lambda _: "") ->
     return f"waiting {'indefinitely ' if wait.since else ''}for {names}"
 
 
+def hold_text(run: Run) -> str:
+    """Complete the sentence "The run ..." for a held run."""
+    if run.reason is Reason.CALENDAR:
+        return f"is held until {run.detail} allows it to start"
+    if run.reason is Reason.ROLLOUT_HELD:
+        return (
+            f"is held because {run.detail} after the rollout ran there. The rollout continues when "
+            f"all such nodes are up or removed. To stop it, run `croncord run kill {run.id} --group`"
+        )
+    return f"is held until the {'job' if run.reason is Reason.PAUSED else 'cluster'} is resumed"
+
+
 def _wait_steps(run: Run) -> Iterator[Step]:
     if (wait := run.wait) is None:
         return
@@ -235,7 +247,7 @@ def _now_or_end(run: Run, spec: JobSpec | None) -> Step:
     if run.awaits_approval:
         text = f"The run is waiting for {approver(run)} to approve it."
         return Step(at=None, text=text, rule="approver")
-    if run.is_waiting or run.awaits_turn:
+    if run.is_waiting or run.awaits_turn or run.is_held:
         return _held_back(run)
     if run.state is RunState.PENDING:
         until = (
@@ -267,6 +279,8 @@ def _now_or_end(run: Run, spec: JobSpec | None) -> Step:
 def _held_back(run: Run) -> Step:
     if run.wait is not None and run.is_waiting:
         return Step(at=None, text=f"The run is {wait_text(run.wait)}.", rule="wait_for")
+    if run.is_held:
+        return Step(at=None, text=f"The run {hold_text(run)}.", rule=_rule(run.reason))
     return Step(at=None, text="The run is waiting for its turn in its group.", rule="rollout")
 
 
@@ -339,6 +353,7 @@ REASONS: MappingProxyType[Reason, Sentence] = MappingProxyType(
         ),
         Reason.WAIT_EXPIRED: _plain("the wait for other jobs or files expired"),
         Reason.ROLLOUT_STOPPED: _plain("the rollout stopped; `croncord run continue` resumes it"),
+        Reason.ROLLOUT_HELD: _plain("a node that the rollout has changed is down"),
         Reason.CLUSTER_DELAY: _plain(
             "the cluster was late with the previous run, and this one could not wait any longer"
         ),
@@ -412,6 +427,7 @@ RULES: MappingProxyType[Reason, str] = MappingProxyType(
         Reason.OVERLAP: "overlap",
         Reason.WAIT_EXPIRED: "wait_until",
         Reason.ROLLOUT_STOPPED: "rollout",
+        Reason.ROLLOUT_HELD: "rollout",
         Reason.CLUSTER_DELAY: "cluster delay",
         Reason.PAUSED: "paused",
         Reason.CLUSTER_PAUSED: "cluster pause",

@@ -40,10 +40,13 @@ class Gates(NamedTuple):
     """One row of the table. The defaults are those of a manual run."""
 
     job_pause: Literal["stops", "if_later", "ignored"] = "ignored"
-    """`if_later`: when the run's time comes, if the job was paused after the request."""
-    cluster_pause: Literal["stops", "when_due", "ignored"] = "ignored"
+    """`stops` skips a new run and holds one that exists. `if_later` skips the run when its time
+    comes, if the job was paused after the request."""
+    cluster_pause: Literal["stops", "holds", "when_due", "ignored"] = "ignored"
+    """`holds` also holds a new run, because it continues work that has begun."""
     calendar: Literal["scheduled_time", "start_time", "ignored"] = "ignored"
-    """The instant at which the job's calendars and its start and end dates must allow the run."""
+    """The instant at which the job's calendars and its start and end dates must allow the run.
+    Unless it is `ignored`, a blackout that begins after the trigger holds the run."""
     overlap: Literal["policy", "queue_with_inputs", "queue", "always_queue", "own_limit"] = (
         "queue_with_inputs"
     )
@@ -81,7 +84,7 @@ GATES: Final = MappingProxyType(
         ),
         Source.DEPENDENCY: Gates(
             job_pause="stops",
-            cluster_pause="stops",
+            cluster_pause="holds",
             calendar="start_time",
             overlap="queue",
             approval="optional",
@@ -141,10 +144,10 @@ def gates_of(run: Run) -> Gates:
 
 
 def stopping_pause(gates: Gates, job: Job, *, is_cluster_paused: bool) -> Reason | None:
-    """Return the pause that stops a run with these rules, at any time before it starts."""
+    """Return the pause that skips or holds a run with these rules, at any time before it starts."""
     if job.spec.paused and gates.job_pause == "stops":
         return Reason.PAUSED
-    if is_cluster_paused and gates.cluster_pause == "stops":
+    if is_cluster_paused and gates.cluster_pause in ("stops", "holds"):
         return Reason.CLUSTER_PAUSED
     return None
 

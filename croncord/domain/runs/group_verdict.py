@@ -6,10 +6,11 @@ The state machine adds one member at a time. Views use `tally_of` with the run h
 
 from collections.abc import Iterable
 from functools import reduce
-from typing import Final, Literal, Self
+from typing import Annotated, Final, Literal, Self
 
 from msgspec.structs import replace
 
+from croncord.domain.feature_level import since
 from croncord.domain.model import Value
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Run
@@ -38,9 +39,15 @@ def share_of(limit: int | str | None, size: int) -> int | None:
 
 def member_result(run: Run) -> MemberResult:
     result = status(run).group
-    # A rollout passes over a node that is down, unless the run was to repair a failure there.
+    # `max_failures` can tolerate a node that is down, unless the run was to repair a failure there.
     is_unavailable = result == "missed" and run.is_node_of_group and run.reason in NODE_UNAVAILABLE
     return "absent" if is_unavailable and not run.repeats_failure else result
+
+
+def counts_as_failure(run: Run) -> bool:
+    """Whether a finished member counts against `max_failures`."""
+    result = member_result(run)
+    return result == "failed" or (result == "absent" and bool(run.turn and run.turn.expects_node))
 
 
 class Tally(Value, frozen=True, kw_only=True):
@@ -49,6 +56,8 @@ class Tally(Value, frozen=True, kw_only=True):
     counts: dict[MemberResult, int] = {}  # noqa: RUF012  # a struct: each gets a copy
     failed_canaries: int = 0
     max_failures: int | None = None
+    missed_nodes: Annotated[int, since(5)] = 0
+    """The `absent` members that count against `max_failures`."""
 
     def count(self, *results: MemberResult) -> int:
         return sum(self.counts.get(result, 0) for result in results)
@@ -57,6 +66,9 @@ class Tally(Value, frozen=True, kw_only=True):
         """Count a finished member, or take it back with `times=-1`."""
         result = member_result(run)
         tally = replace(self, counts=self.counts | {result: self.count(result) + times})
+        if run.turn is not None and result == "absent" and counts_as_failure(run):
+            missed_nodes = self.missed_nodes + times
+            return replace(tally, missed_nodes=missed_nodes, max_failures=run.turn.max_failures)
         if run.turn is None or result not in ("failed", "killed"):
             return tally
         return replace(
@@ -70,9 +82,13 @@ class Tally(Value, frozen=True, kw_only=True):
         return sum(self.counts.values())
 
     @property
+    def failures(self) -> int:
+        return self.count("failed") + self.missed_nodes
+
+    @property
     def verdict(self) -> Verdict:
         """The result for dependent jobs, once all members have finished."""
-        has_too_many = self.count("failed") > (self.max_failures or 0)
+        has_too_many = self.failures > (self.max_failures or 0)
         if has_too_many or self.failed_canaries or self.count("killed", "missed", "stopped"):
             return "failure"
         if self.count("skipped"):  # by a pause, for example, which starts no failure handler

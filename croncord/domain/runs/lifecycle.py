@@ -169,12 +169,17 @@ class Reason(StrEnum):
     """`wait_until` passed before the job's `wait_for` conditions were met. Since level 4."""
     ROLLOUT_STOPPED = "rollout_stopped"
     """Too many other runs of its group failed. Since level 4."""
+    ROLLOUT_HELD = "rollout_held"
+    """A node that its rollout has changed is down. Only for pending runs. Since level 5."""
 
 
 WITHOUT_NODE = frozenset(
     {Reason.NO_TARGET, Reason.LIMIT_UNSUPPORTED, Reason.NODE_DOWN, Reason.NO_CAPACITY}
 )
 """The reasons why a run gets no node."""
+PAUSES = frozenset({Reason.PAUSED, Reason.CLUSTER_PAUSED})
+HOLDS = PAUSES | {Reason.CALENDAR, Reason.ROLLOUT_HELD}
+"""The reasons of a pending run that is held; see `croncord.state.runs.holds`."""
 
 
 _SINCE_2 = since(2, "clock_set_back", "refused")
@@ -189,6 +194,7 @@ _SINCE_4 = since(
     "wait_expired",
     "rollout_stopped",
 )
-KnownReason = Annotated[Reason, _SINCE_2, _SINCE_4]
+_SINCE_5 = since(5, "rollout_held")
+KnownReason = Annotated[Reason, _SINCE_2, _SINCE_4, _SINCE_5]
 """A reason with its feature level marks, for fields of the replicated state."""
-MaybeReason = Annotated[Reason | None, _SINCE_2, _SINCE_4]
+MaybeReason = Annotated[Reason | None, _SINCE_2, _SINCE_4, _SINCE_5]

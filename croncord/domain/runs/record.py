@@ -12,6 +12,7 @@ from croncord.domain.feature_level import since
 from croncord.domain.model import Instant, Value
 from croncord.domain.runs.approval import Request
 from croncord.domain.runs.lifecycle import (
+    HOLDS,
     OPEN_STATES,
     KnownReason,
     KnownTrigger,
@@ -249,6 +250,8 @@ class Turn(Value, frozen=True, kw_only=True):
     given_at: datetime | None = None
     is_canary: bool = False
     max_failures: int | None = None
+    expects_node: Annotated[bool, since(5)] = False
+    """Whether it counts as a failure if the member's node is unavailable."""
 
 
 class Run(Value, frozen=True, kw_only=True):
@@ -433,7 +436,12 @@ class Run(Value, frozen=True, kw_only=True):
     @property
     def is_queued(self) -> bool:
         """Whether it waits for other runs of its job, for locks or for a node."""
-        return not self.lacks_turn and self._is_ready
+        return not self.lacks_turn and self._is_ready and self.reason not in HOLDS
+
+    @property
+    def is_held(self) -> bool:
+        """Whether a pause, a calendar or its rollout keeps it from starting."""
+        return self.state is RunState.PENDING and self.reason in HOLDS
 
     @property
     def is_node_of_group(self) -> bool:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from croncord.domain.feature_level import Rule
 from croncord.domain.fields import utc_milliseconds
 from croncord.domain.jobs.after_end import after_end_delay
-from croncord.domain.jobs.eligibility import is_leaving, may_run
+from croncord.domain.jobs.eligibility import expected_nodes
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
 from croncord.domain.runs.business_date import date_for_command
@@ -89,10 +89,7 @@ class BackfillService:
         times = self._times(job, since, until, body.max_parallel)
         each = len(job.spec.for_each.items) or 1
         if job.spec.target.every_node:
-            each = sum(
-                may_run(job, it, state.secrets) and not is_leaving(it)
-                for it in state.nodes.values()
-            )
+            each = len(expected_nodes(job, state))
         return ops.BackfillPreview(
             times=len(times),
             runs=len(times) * each,

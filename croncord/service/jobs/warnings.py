@@ -21,7 +21,7 @@ from croncord.domain.jobs.unsafe_variables import accepts_code
 from croncord.domain.model import TIMING_FIELDS, Job, JobSpec
 from croncord.domain.runs.exit_codes import meaning_of
 from croncord.domain.runs.explanation import span, when
-from croncord.domain.runs.lifecycle import RunState
+from croncord.domain.runs.lifecycle import PAUSES, RunState
 from croncord.protocol.vitals import NodeReport
 from croncord.scheduler.admission import Admission
 from croncord.service.auth.rbac import Caller
@@ -35,6 +35,7 @@ from croncord.service.jobs.matching_nodes import (
 from croncord.service.jobs.wait_warnings import date_warnings, endless_wait_warnings
 from croncord.service.lookup import may_use_secret
 from croncord.state.runs.after_end import has_scheduled_run
+from croncord.state.runs.holds import fields_in_conflict, follows_edits, runs_to_update
 from croncord.state.state import ClusterState
 from croncord.text.format import plural
 
@@ -102,6 +103,7 @@ class JobWarnings:
         if old is not None:
             found += self._suspended(spec, old)
             found += self._waiting_runs(spec, self._state.jobs.get(old.id, old))
+            found += self._held_runs(spec, old, is_valid=not invalid_fields)
         if "secrets" not in invalid_fields:
             found += self._secrets(spec, old)
         return found
@@ -228,12 +230,27 @@ class JobWarnings:
         waiting = (
             run
             for run in self._state.runs_of_job(old.id)
-            if run.is_waiting and not is_replaced_by_edit(run, old.spec)
+            if run.is_waiting and not is_replaced_by_edit(run, old.spec) and not follows_edits(run)
         )
         if count := sum(is_edited or run.job_version != old.version for run in waiting):
             yield (
                 f"An earlier version of this job still applies to {plural(count, 'waiting run')}. "
                 "To use the new script and conditions, cancel a waiting run and rerun it."
+            )
+
+    def _held_runs(self, spec: JobSpec, old: Job, *, is_valid: bool) -> Iterator[str]:
+        runs = [it for it in self._state.runs_of_job(old.id) if it.is_held and it.reason in PAUSES]
+        edited = runs_to_update(self._state, old, spec) if is_valid and spec != old.spec else []
+        affected = (self._state.open_runs[it] for it in edited)
+        if count := sum(bool(fields_in_conflict(self._state, it, spec)) for it in affected):
+            yield (
+                f"This change ends {plural(count, 'run')} that the pause holds. Each becomes an open "
+                "failure, which you can rerun with the new definition."
+            )
+        elif runs and spec.paused:
+            yield (
+                f"The pause holds {plural(len(runs), 'run')}, which will continue when you resume the "
+                "job. To cancel a run instead, kill it."
             )
 
     def _first_steps(self, name: str) -> frozenset[str]:

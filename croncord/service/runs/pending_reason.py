@@ -5,7 +5,7 @@ from datetime import datetime
 
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job
-from croncord.domain.runs.explanation import RULES, Step, approver, wait_text, when
+from croncord.domain.runs.explanation import RULES, Step, approver, hold_text, wait_text, when
 from croncord.domain.runs.gates import pause_when_due
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.outcome import event_order
@@ -38,7 +38,10 @@ def waits_for(  # noqa: PLR0911 - one for each gate
         return _step(run, f"is waiting for {approver(run)} to approve it", rule="approver")
     if run.wait is not None and run.is_waiting:
         text = wait_text(run.wait, lambda it: obstacle(state, run, it, node_reports).text)
+        text += f". It also {hold_text(run)}" if run.is_held else ""
         return _step(run, f"is {text}", rule="wait_for")
+    if run.is_held and run.reason is not None:
+        return _step(run, hold_text(run) + _blackout_end(state, run, now), rule=RULES[run.reason])
     if step := _in_group(state, run, now):
         return step
     if run.node is not None:
@@ -52,6 +55,14 @@ def waits_for(  # noqa: PLR0911 - one for each gate
         return _step(run, f"is queued until {when(run.due_at)}", rule=rule)
     found = _blocked(state, run, leader, node_reports)
     return found or _step(run, "is waiting for the leader to assign it to a node")
+
+
+def _blackout_end(state: ClusterState, run: Run, now: datetime) -> str:
+    job = state.jobs.get(run.job_id)
+    if job is None or run.reason is not Reason.CALENDAR:
+        return ""
+    end = Timetable(job, state.calendars).first_allowed(max(now, run.due_at))
+    return f", at {when(end)}" if end else ""
 
 
 def _in_group(state: ClusterState, run: Run, now: datetime) -> Step | None:

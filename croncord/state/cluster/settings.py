@@ -3,11 +3,13 @@
 
 from collections.abc import Iterable
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.runs.gates import gates_of
 from croncord.domain.runs.lifecycle import Reason
 from croncord.state.command import AuditText, Command, Event
 from croncord.state.runs.after_end import update_all_next_due
 from croncord.state.runs.endings import skip_pending
+from croncord.state.runs.holds import follow_pauses
 from croncord.state.state import ClusterState, Outcome, refuse
 
 
@@ -31,20 +33,22 @@ class SetLabelLimits(Command[dict[str, int]], frozen=True, kw_only=True, tag="Se
 
 
 class PauseCluster(Command[bool], frozen=True, kw_only=True, tag="PauseCluster"):
-    """Pause or resume the cluster. While paused, due runs are skipped as `cluster_paused`."""
+    """Pause or resume the cluster. A pause holds pending runs and skips new scheduled ones."""
 
     paused: bool
 
     def apply(self, state: ClusterState) -> Outcome[bool]:
-        """Pause or resume the cluster. Pausing skips runs that are scheduled but not yet claimed."""
         state.paused = self.paused
         update_all_next_due(state, self.at)
-        if not self.paused:
-            return Outcome(False)
-        waiting = [
-            run for run in state.open_runs.values() if gates_of(run).cluster_pause == "stops"
+        runs = [
+            run
+            for run in state.open_runs.values()
+            if gates_of(run).cluster_pause in ("stops", "holds")
         ]
-        return Outcome(True, rows=tuple(skip_pending(state, waiting, Reason.CLUSTER_PAUSED, self)))
+        if state.has(Rule.PAUSES_HOLD):
+            runs = follow_pauses(state, runs, self.at)
+        rows = skip_pending(state, runs, Reason.CLUSTER_PAUSED, self) if self.paused else []
+        return Outcome(self.paused, rows=tuple(rows))
 
     def audit(self, state: ClusterState, outcome: Outcome) -> AuditText:
         return AuditText("cluster.pause" if self.paused else "cluster.resume", "cluster")

@@ -5,9 +5,11 @@ A trigger only stores the members: `shard_count` runs with the same `Run.group`,
 """
 
 from datetime import datetime
+from typing import Annotated
 
 from msgspec.structs import replace
 
+from croncord.domain.feature_level import Rule, since
 from croncord.domain.model import Rollout, Value
 from croncord.domain.runs.approval import Request
 from croncord.domain.runs.group_verdict import Tally, share_of
@@ -41,6 +43,8 @@ class Group(Value, frozen=True, kw_only=True):
     """The number of members whose result a returning node can still change."""
     has_started: bool = False
     has_ended: bool = False
+    changed_nodes: Annotated[tuple[str, ...], since(5)] = ()
+    """Of an every-node job, the nodes of the finished members whose script may have done work."""
 
     @property
     def canaries_left(self) -> int:
@@ -72,6 +76,17 @@ def new_group(state: ClusterState, member: Run) -> Group:
         max_failures=share_of(rollout.max_failures, size),
         generation=member.inherited.generation,
     )
+
+
+def changed_nodes(state: ClusterState, member: Run) -> list[str]:
+    """Return the nodes that a rollout has changed or is changing. It holds while one is down."""
+    group, members = GROUPS.of(state).get(member.group), state.group_index.members[member.group]
+    if group is None or not state.has(Rule.ROLLOUT_EVIDENCE):
+        return []
+    return [
+        *group.changed_nodes,
+        *(it.target for it in members.with_turn.values() if it.claimed_at),
+    ]
 
 
 def retract_loss(state: ClusterState, run_id: str) -> None:

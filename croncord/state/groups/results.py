@@ -13,7 +13,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from croncord.domain.runs.group_verdict import member_result
+from croncord.domain.feature_level import Rule
+from croncord.domain.runs.group_verdict import counts_as_failure, member_result
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import MEMBER_RESULTS_WORST_FIRST
@@ -50,7 +51,7 @@ def close_member(state: ClusterState, run: Run, at: datetime, *, is_correction: 
         return Ending()
     state.group_index.mark(run)  # a late result can stop the rollout too
     store_handover(state, run.group, run.shard_index, member_handover(run))
-    group = _with_result(before, run)
+    group = _with_evidence(state, _with_result(before, run), run)
     if had_place and group.pause_seconds:
         group = _with_pause(group, run, at)
     if group.tally.total < group.size:
@@ -104,11 +105,19 @@ def _with_result(group: Group, run: Run) -> Group:
     if member_result(run) not in ("succeeded", "nothing"):
         known = group.problem if group.problem and group.problem.id != run.id else run
         return replace(group, problem=min(known, run, key=_problem_order))
-    return replace(
-        group,
-        success=min(run, group.success or run, key=_success_order),
-        passed_canaries=group.passed_canaries + bool(run.turn and run.turn.is_canary),
-    )
+    return replace(group, success=min(run, group.success or run, key=_success_order))
+
+
+def _with_evidence(state: ClusterState, group: Group, run: Run) -> Group:
+    """Note what a finished member shows about the script, and which node it has changed."""
+    result, needs_work = member_result(run), state.has(Rule.ROLLOUT_EVIDENCE)
+    has_passed = result == "succeeded" or (result == "nothing" and not needs_work)
+    if has_passed and run.turn and run.turn.is_canary:
+        group = replace(group, passed_canaries=group.passed_canaries + 1)
+    has_worked = bool(run.attempts) or (run.claimed_at is not None and result != "nothing")
+    if needs_work and has_worked and run.is_node_of_group:
+        group = replace(group, changed_nodes=(*group.changed_nodes, run.target))
+    return group
 
 
 def _problem_order(run: Run) -> tuple[int, bool]:
@@ -135,10 +144,11 @@ def _stop_cause(group: Group, run: Run) -> str:
     result = member_result(run)
     if run.turn and run.turn.is_canary and result in ("failed", "killed"):
         return f"canary run {run.id} {'failed' if result == 'failed' else 'was killed'}"
-    failed, limit = group.tally.count("failed"), group.max_failures
-    if result == "failed" and limit is not None and failed > limit:
-        return f"{plural(failed, 'run')} failed, and rollout.max_failures is {limit}"
-    return ""
+    failed, limit = group.tally.failures, group.max_failures
+    if not counts_as_failure(run) or limit is None or failed <= limit:
+        return ""
+    what = "failed or missed a node" if group.tally.missed_nodes else "failed"
+    return f"{plural(failed, 'run')} {what}, and rollout.max_failures is {limit}"
 
 
 def _stop_notice(group: Group, run: Run, cause: str) -> Run:

@@ -7,7 +7,7 @@ from typing import ClassVar
 import msgspec
 
 from croncord.domain.feature_level import Rule
-from croncord.domain.model import Job, join_names, script_sha256
+from croncord.domain.model import Job, join_names
 from croncord.domain.runs.gates import pause_when_due
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
@@ -15,7 +15,7 @@ from croncord.state.auth.accounts import find_account, lost_permission, may_set_
 from croncord.state.command import LeaderCommand
 from croncord.state.runs.approval_rules import as_requested, ask_for_approval, needs_approval
 from croncord.state.runs.endings import not_launched, store_runs
-from croncord.state.runs.starting import fan_out
+from croncord.state.runs.starting import fan_out, with_version
 from croncord.state.state import ClusterState, Outcome
 from croncord.state.waiting.progress import with_wait
 
@@ -79,13 +79,8 @@ def _when_due(state: ClusterState, job: Job, run: Run, command: BeginLaterRuns) 
 def _as_of_now(job: Job, run: Run) -> Run:
     """Return the run with this job definition and the originally requested values."""
     return msgspec.structs.replace(
-        run,
+        with_version(run, job),
         is_later=False,
-        job=job.name,
-        job_version=job.version,
-        script_sha256=script_sha256(job.spec.script),
-        image=job.spec.container.image,
-        locks=job.spec.locks,
         environment=job.spec.default_parameter_values() | run.environment,
     )
 

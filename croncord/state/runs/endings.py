@@ -21,7 +21,9 @@ from croncord.state.groups.results import Ending, close_member
 from croncord.state.notifications.alerts import end_run_alerts, notify_run_finished
 from croncord.state.notifications.delay_alert import record_delay
 from croncord.state.runs.after_end import start_delay, update_next_due
+from croncord.state.runs.holds import fields_in_conflict, follow_pauses
 from croncord.state.runs.retries import as_last_attempt
+from croncord.state.runs.starting import with_version
 from croncord.state.state import ClusterState
 from croncord.state.waiting.date_results import counts_alone, record_result
 from croncord.state.waiting.file_conditions import return_unused_file
@@ -158,15 +160,32 @@ def not_launched(
     )
 
 
-def skip_when_paused(state: ClusterState, job: Job, command: Command) -> list[Run]:
-    """Skip the queued runs of a paused job, except those that ignore pauses."""
-    return skip_pending(state, _waiting(state, job), Reason.PAUSED, command)
+def apply_job_pause(state: ClusterState, job: Job, command: Command) -> list[Run]:
+    """Hold or release a job's pending runs. Return the records of those that its pause skips."""
+    return skip_pending(state, _follow_pause(state, job, command), Reason.PAUSED, command)
 
 
-def _waiting(state: ClusterState, job: Job) -> list[Run]:
-    if not job.spec.paused:
-        return []
-    return [run for run in state.runs_of_job(job.id) if gates_of(run).job_pause == "stops"]
+def _follow_pause(state: ClusterState, job: Job, command: Command) -> list[Run]:
+    runs = [run for run in state.runs_of_job(job.id) if gates_of(run).job_pause == "stops"]
+    if state.has(Rule.PAUSES_HOLD):
+        runs = follow_pauses(state, runs, command.at)
+    return runs if job.spec.paused else []
+
+
+def update_held_runs(
+    state: ClusterState, job: Job, run_ids: Iterable[str], command: Command
+) -> list[Run]:
+    """Give the runs from `runs_to_update` the job's new version, or end them if it does not fit."""
+    rows: list[Run] = []
+    for run in filter(None, map(state.open_runs.get, run_ids)):
+        if names := fields_in_conflict(state, run, job.spec):
+            detail = f"{', '.join(names)} changed during the pause"
+            ended = not_launched(run, RunState.MISSED, Reason.PAUSED, command, detail)
+            rows += end_run(state, ended, command)
+        else:
+            state.put_run(with_version(run, job))
+            state.prune_versions(job.id)
+    return rows
 
 
 def set_paused(job: Job, command: Command, *, paused: bool, by: str) -> Job:
@@ -201,4 +220,4 @@ def _count_failures(
     job = set_paused(job, command, paused=True, by=CLUSTER)
     state.put_job(job)
     update_next_due(state, job, command.at)
-    return _skipped(state.in_order(_waiting(state, job)), Reason.PAUSED, command)
+    return _skipped(state.in_order(_follow_pause(state, job, command)), Reason.PAUSED, command)

@@ -9,11 +9,12 @@ import msgspec
 from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.exit_codes import forbids_retry
-from croncord.domain.runs.gates import gates_of, stopping_pause
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import NO_DETAILS, Attempt, AttemptDetails, Run
 from croncord.domain.runs.retries import retry_delay_seconds
 from croncord.domain.runs.status import status
+from croncord.state.runs.holds import fields_in_conflict, follows_edits, held, pause_of
+from croncord.state.runs.starting import with_version
 from croncord.state.state import ClusterState
 
 _ARCHIVED: Final = tuple(it for it in Attempt.__struct_fields__ if it not in ("number", "details"))
@@ -52,7 +53,10 @@ def queue_retry(state: ClusterState, run: Run, at: datetime) -> bool:
     if not state.has(Rule.ATTEMPT_DETAILS):
         fields |= _values(run, _DETAILS)
     state.lost.pop(run.id, None)
-    state.put_run(msgspec.structs.replace(run, **fields))
+    run = msgspec.structs.replace(run, **fields)
+    if pause := pause_of(state, run):
+        run = held(run, pause)
+    state.put_run(with_version(run, state.jobs[run.job_id]) if follows_edits(run) else run)
     return True
 
 
@@ -101,5 +105,7 @@ def as_last_attempt(run: Run) -> Run:
 
 
 def _may_try_again(state: ClusterState, job: Job, run: Run) -> bool:
-    """Check that no pause blocks a retry. Manual runs are exempt from pauses."""
-    return stopping_pause(gates_of(run), job, is_cluster_paused=state.paused) is None
+    """Check that no pause applies to the retry, or that the pause can hold it."""
+    if pause_of(state, run) is None:
+        return True
+    return state.has(Rule.PAUSES_HOLD) and not fields_in_conflict(state, run, job.spec)

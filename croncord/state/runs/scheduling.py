@@ -211,7 +211,7 @@ class AssignRuns(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, tag=
                 or run.state is not RunState.PENDING
             ):
                 continue
-            if run.lacks_turn or run.awaits_approval or run.is_waiting:
+            if run.lacks_turn or run.awaits_approval or run.is_waiting or run.is_held:
                 continue
             if not is_accepted(
                 state, assignment.node, state.job_version(run.job_id, run.job_version)

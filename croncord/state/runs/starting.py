@@ -6,15 +6,15 @@ from datetime import datetime
 import msgspec
 
 from croncord.domain.feature_level import Rule
-from croncord.domain.jobs.eligibility import is_leaving, job_exclusions, may_run
+from croncord.domain.jobs.eligibility import expected_nodes, job_exclusions, may_run
 from croncord.domain.model import Job, script_sha256
-from croncord.domain.node_model import Node
 from croncord.domain.runs.gates import QUEUE_MAX, gates_of, stopping_pause
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.record import Handover, Run, run_id
 from croncord.state.command import Command
 from croncord.state.groups.members import NO_LIST, members_of
 from croncord.state.runs.approval_rules import ask_for_approval, needs_approval
+from croncord.state.runs.holds import held
 from croncord.state.state import ClusterState
 from croncord.state.waiting.progress import is_wait_limit_reached, with_wait
 
@@ -45,6 +45,18 @@ def new_run(
         locks=job.spec.locks,
         decided_at=command.at,
         decided_by=command.by,
+    )
+
+
+def with_version(run: Run, job: Job) -> Run:
+    """Return a run without a node as one of that job version."""
+    return msgspec.structs.replace(
+        run,
+        job=job.name,
+        job_version=job.version,
+        script_sha256=script_sha256(job.spec.script),
+        image=job.spec.container.image,
+        locks=job.spec.locks,
     )
 
 
@@ -90,7 +102,10 @@ def admit(
     """
     gates = gates_of(run)
     if pause := stopping_pause(gates, job, is_cluster_paused=state.paused):
-        return [skipped(run, pause)]
+        is_held = pause is Reason.CLUSTER_PAUSED and gates.cluster_pause == "holds"
+        if not is_held or not state.has(Rule.PAUSES_HOLD):
+            return [skipped(run, pause)]
+        run = held(run, pause)
     if ended := _without_items(job, run, listed):
         return [ended]
     if is_queue_full(state, job) or is_approval_limit_reached(
@@ -151,7 +166,9 @@ def size_error(state: ClusterState, job: Job, groups: int) -> str:
     """Return a message if that many more run groups would exceed the job's queue limit."""
     if not job.spec.has_groups or job.spec.for_each.from_job:
         return ""
-    total = state.count_runs(job.id) + groups * len(job.spec.for_each.items or _nodes(state, job))
+    total = state.count_runs(job.id) + groups * len(
+        job.spec.for_each.items or expected_nodes(job, state)
+    )
     if total <= QUEUE_MAX:
         return ""
     return (
@@ -160,25 +177,16 @@ def size_error(state: ClusterState, job: Job, groups: int) -> str:
     )
 
 
-def _nodes(state: ClusterState, job: Job) -> list[Node]:
-    found = (
-        node
-        for node in state.nodes.values()
-        if may_run(job, node, state.secrets) and not is_leaving(node)
-    )
-    return sorted(found, key=lambda node: node.name)
-
-
 def _for_each_node(state: ClusterState, job: Job, run: Run) -> list[Run]:
     """Return the run itself, or one run per matching node for an every-node job.
 
     The first keeps the run's ID and the other IDs derive from it; together they are one workflow
-    run. Runs for nodes that are down are missed immediately, as for a scheduled run. Ephemeral
-    workers that are down or drained get none.
+    run. Runs for nodes that are down or lack a capability are missed immediately, as for a
+    scheduled run.
     """
     if not job.spec.target.every_node or run.target:
         return [run]
-    nodes = _nodes(state, job)
+    nodes = expected_nodes(job, state)
     if not nodes:
         end = skipped if state.has(Rule.MISSED_RUN_ALERTS) and run.awaits_approval else missed
         detail = job_exclusions(job, state.nodes.values(), state.secrets) or run.detail
@@ -200,6 +208,9 @@ def _for_each_node(state: ClusterState, job: Job, run: Run) -> list[Run]:
             row = missed(row, Reason.NODE_DOWN)
             if state.has(Rule.NODE_OUTAGES):
                 row = msgspec.structs.replace(row, detail=f"{node.name} is down")
+        elif not may_run(job, node, state.secrets) and not row.awaits_approval:
+            detail = job_exclusions(job, [node], state.secrets)
+            row = missed(msgspec.structs.replace(row, detail=detail), Reason.NO_TARGET)
         rows.append(row)
     return rows
 

@@ -14,7 +14,7 @@ from sortedcontainers import SortedList
 
 from croncord.domain.feature_level import Rule
 from croncord.domain.jobs.locks import has_room, parse_lock
-from croncord.domain.runs.lifecycle import RunState, Trigger
+from croncord.domain.runs.lifecycle import PAUSES, RunState, Trigger
 from croncord.domain.runs.record import Run
 from croncord.state.tables.group_index import GroupIndex
 from croncord.state.tables.recent_runs import RecentRuns
@@ -49,6 +49,7 @@ class _Indexes:
         self.later: _Groups[str] = _Groups()
         self.catching_up: _Groups[str] = _Groups()
         self.deferred: _Groups[str] = _Groups()
+        self.held_by_leader: _Groups[tuple[str, str]] = _Groups()
         self.lacking_log: _Groups[str] = _Groups()
         self.versions: dict[str, _Groups[int]] = {}
         """By job id and version."""
@@ -109,6 +110,8 @@ class _Indexes:
             yield self.reconnected, run.job_id
         if run.waits_deferred:
             yield self.deferred, run.job_id
+        if run.is_held and run.reason not in PAUSES:
+            yield self.held_by_leader, (run.job_id, run.group)
         if run.attempts and any(attempt.lacks_log for attempt in run.attempts):
             yield self.lacking_log, ""
 
@@ -138,6 +141,11 @@ class OpenRuns(RecentRuns):
     def deferred(self) -> Mapping[str, Mapping[str, Run]]:
         """The queued runs that are deferred, by job id and their own."""
         return self._open.deferred
+
+    @property
+    def held_by_leader(self) -> Mapping[tuple[str, str], Mapping[str, Run]]:
+        """The runs that a calendar or their rollout holds, by job ID and group, and their own ID."""
+        return self._open.held_by_leader
 
     @property
     def group_index(self) -> GroupIndex:

@@ -10,7 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from croncord.domain.jobs.eligibility import may_run
+from croncord.domain.jobs.eligibility import is_expected
 from croncord.domain.model import Instant, Job, Value
 from croncord.domain.runs.gates import Source, source_of
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
@@ -164,9 +164,7 @@ def _is_partial(state: ClusterState, job: Job, run: Run) -> bool:
     if run.shard_count > 1:
         return bool(run.rerun_of)
     others = (node for node in state.nodes.values() if node.name != run.target)
-    return not _is_for_scheduled_time(run) and any(
-        may_run(job, node, state.secrets) for node in others
-    )
+    return not _is_for_scheduled_time(run) and any(is_expected(job, node, state) for node in others)
 
 
 def _ended(run: Run) -> Ended:
