@@ -111,7 +111,6 @@ class Rule(Enum):
     UNABLE_NODES_MISS = 5, "A node that lacks a capability misses its run of an every-node job"
     JOBS_AT_LAUNCH = 5, "A run waits again if an awaited job runs again before it starts"
     COMPLETE_DATES = 5, "A date is complete when nothing upstream is active, due or failed"
-    DATES_QUEUE = 5, "A run with a given business date queues"
     EMPTY_BRANCHES = 5, "An empty list ends only its own branch"
     OUTDATED_STEPS = 5, "Later steps run again when a continued group has new results"
 

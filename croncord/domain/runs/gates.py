@@ -136,9 +136,9 @@ def may_be_for_the_past(run: Run) -> bool:
 
 
 def gates_of(run: Run) -> Gates:
-    """Return the run's row. With `wait_for` it queues: several dates can become ready at once."""
+    """Return the run's row. With `wait_for` or a given date it queues: no run does another's date."""
     gates = GATES[source_of(run)]
-    if run.wait is None or gates.overlap == "own_limit":
+    if (run.wait is None and not run.is_date_given) or gates.overlap == "own_limit":
         return gates
     return gates._replace(overlap="always_queue", locks="wait")
 

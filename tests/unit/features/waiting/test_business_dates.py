@@ -83,6 +83,18 @@ async def test_steps_joins_resumes_and_reruns_keep_the_date(backend):
     assert dates(backend, "b") == dates(backend, "join") == [date(2024, 2, 29)] * 3
 
 
+@pytest.mark.parametrize("overlap", ["skip", "queue_one", "replace"])
+@pytest.mark.parametrize("items", [[], ["eu"]])
+async def test_runs_for_given_dates_queue(backend, overlap, items):
+    await backend.job("a", overlap=overlap, for_each={"items": items})
+    days = [TODAY - it * DAY for it in (3, 2, 1)]
+    for day in days:
+        await backend.start("a", business_date=str(day))
+    assert [(it.business_date, it.kill) for it in await backend.end_all()] == [
+        (day, None) for day in days
+    ]
+
+
 async def test_an_idempotency_key_covers_the_date(backend):
     await backend.job("a")
     await backend.start("a", business_date="2024-02-29", idempotency_key="k")
