@@ -111,7 +111,8 @@ class Rule(Enum):
     UNABLE_NODES_MISS = 5, "A node that lacks a capability misses its run of an every-node job"
     JOBS_AT_LAUNCH = 5, "A run waits again if an awaited job runs again before it starts"
     COMPLETE_DATES = 5, "A date is complete when nothing upstream is active, due or failed"
-    EMPTY_BRANCHES = 5, "An empty list ends only its own branch"
+    EMPTY_BRANCHES = 5, "An empty list ends only its own branch, and cleanup follows any work"
+    NOTHING_REPAIRS_NOTHING = 5, "A retry or rerun that finds no work after a failure is a warning"
     OUTDATED_STEPS = 5, "Later steps run again when a continued group has new results"
 
     def __init__(self, level: int, _summary: str) -> None:

@@ -171,7 +171,7 @@ def _digest(value: str | Iterable[str]) -> str:
 def is_owed(run: Run, work: Work, *, is_reported: bool) -> bool:
     """Whether a finished run opens a failure. `is_reported`: dropping it is cause for an alert."""
     rule = status(run).owed
-    if rule == "never" or was_never_due(run):
+    if rule in ("never", "still") or was_never_due(run):
         return False
     if rule == "always":
         return True

@@ -29,6 +29,17 @@ def with_meaning(run: Run, codes: ExitCodes) -> Run:
     return msgspec.structs.replace(run, state=state, reason=reason)
 
 
+def as_nothing_after_failure(run: Run) -> Run:
+    """Return the warning for a script that found nothing to do where it had failed before."""
+    detail = (
+        "the script found nothing to do after it had failed. Check whether the failed attempt "
+        "left work undone; jobs that depend on its success were not started"
+    )
+    return msgspec.structs.replace(
+        run, reason=Reason.WARNING, variant="nothing_after_failure", detail=detail
+    )
+
+
 def forbids_retry(codes: ExitCodes, run: Run) -> bool:
     return _own_exit_code(run) in codes.no_retry
 

@@ -256,15 +256,7 @@ def _now_or_end(run: Run, spec: JobSpec | None) -> Step:
         )
         return Step(at=None, text=f"The run is queued{until}{detail}.", rule=_rule(run.reason))
     ended = _ending(run.state, run.exit_code, run.signal)
-    rule = _rule(run.reason)
-    if run.reason is Reason.WARNING and run.messages.warnings:
-        reason, rule = f': the script printed the warning "{run.messages.warnings[-1]}"', None
-    elif run.reason is Reason.NOTHING_TO_DO and run.state is RunState.SKIPPED:
-        reason, rule = ": an upstream job had nothing to do", "after"
-    elif run.reason is Reason.NOTHING_TO_DO and run.exit_code is None:
-        rule = "for_each"
-    elif spec is not None and forbids_retry(spec.exit_codes, run):
-        reason, rule = ", which is never retried", "exit_codes.no_retry"
+    reason, rule = _special_cause(run, spec) or (reason, _rule(run.reason))
     by_itself = run.claimed_at or run.trigger is Trigger.ELSEWHERE or not run.ended_by
     by = "" if by_itself or run.state is RunState.FAILED else f" by {actor(run.ended_by)}"
     return Step(
@@ -274,6 +266,21 @@ def _now_or_end(run: Run, spec: JobSpec | None) -> Step:
         term=run.ended_term or None,
         rule=rule,
     )
+
+
+def _special_cause(run: Run, spec: JobSpec | None) -> tuple[str, str | None] | None:
+    """Return the clause and the setting for an end that its reason alone would misdescribe."""
+    if run.variant == "nothing_after_failure":  # the detail explains it
+        return "", "exit_codes.nothing"
+    if run.reason is Reason.WARNING and run.messages.warnings:
+        return f': the script printed the warning "{run.messages.warnings[-1]}"', None
+    if run.reason is Reason.NOTHING_TO_DO and run.state is RunState.SKIPPED:
+        return ": an upstream job had nothing to do", "after"
+    if run.reason is Reason.NOTHING_TO_DO and run.exit_code is None:
+        return ": there was nothing to do, so its branch of the workflow ends", "for_each"
+    if spec is not None and forbids_retry(spec.exit_codes, run):
+        return ", which is never retried", "exit_codes.no_retry"
+    return None
 
 
 def _held_back(run: Run) -> Step:

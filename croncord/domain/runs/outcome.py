@@ -6,7 +6,7 @@ then by a digest, so they say nothing about the order of events. `croncord.domai
 same rules to a job.
 """
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from graphlib import TopologicalSorter
 from itertools import accumulate
@@ -18,7 +18,14 @@ from croncord.domain.model import Job, join_names
 from croncord.domain.runs.group_verdict import tally_of
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
-from croncord.domain.runs.status import UNSUCCESSFUL_STATES, shown_state, status, worst_state
+from croncord.domain.runs.status import (
+    UNSUCCESSFUL_STATES,
+    WITHOUT_WORK,
+    Result,
+    shown_state,
+    status,
+    worst_state,
+)
 from croncord.text.format import plural
 
 WorkflowState = Literal["running", "succeeded", "failed", "incomplete"]
@@ -257,7 +264,7 @@ def _without_tolerated(runs: list[Run]) -> list[Run]:
     """Replace a finished run group whose failures are tolerated by one success with a warning."""
     if not runs[0].group or any(it.is_open for it in runs) or tally_of(runs).verdict != "tolerated":
         return runs
-    return [replace(max(runs, key=_rank), reason=Reason.WARNING)]
+    return [replace(max(runs, key=_rank), reason=Reason.WARNING, variant="")]
 
 
 def member_order(run: Run) -> tuple[bool, bool, bool, int]:
@@ -280,7 +287,23 @@ class StepOutcome(NamedTuple):
     group: GroupOutcome | None
     """None without a current run."""
     text: str
-    """The upstream jobs that it waits for, or why it did not start."""
+    """The upstream jobs that it waits for, why it did not start, or why it is outdated."""
+    idle_cause: "StepOutcome | None" = None
+    """The step with nothing to do because of which this one did not start."""
+    is_outdated: bool = False
+    """Whether it succeeded without a result that an upstream job has now."""
+
+    @property
+    def passed_on(self) -> StepResult | Result:
+        """Its result for later steps, to which an empty branch is not the same as no work."""
+        is_empty = self.group is not None and status(self.group.run).dependents == "empty"
+        return "empty" if is_empty and self.result in _IDLE else self.result
+
+    @property
+    def may_lack_work(self) -> bool:
+        """Whether it was omitted because of a script that found nothing to do after a failure."""
+        cause = self.idle_cause and self.idle_cause.group
+        return cause is not None and cause.run.variant == "nothing_after_failure"
 
 
 class WorkflowOutcome(NamedTuple):
@@ -297,19 +320,33 @@ class WorkflowOutcome(NamedTuple):
             return "running"
         if "failure" in results:
             return "failed"
-        return "incomplete" if results & {"skipped", "not_run"} else "succeeded"
+        if results & {"skipped", "not_run"} or any(it.may_lack_work for it in self.steps):
+            return "incomplete"
+        return "succeeded"
 
     @property
     def text(self) -> str:
-        """For example "2 of 5 steps succeeded". Names no job."""
-        needed = [step for step in self.steps if step.result != "not_needed"]
-        done = sum(step.result in ("success", "nothing") for step in needed)
+        """For example "2 of 5 steps succeeded". Names only the jobs of its steps."""
+        needed = [step for step in self.steps if step.result != "not_needed" or step.idle_cause]
+        done = sum(it.result in ("success", "nothing") and not it.is_outdated for it in needed)
         text = f"{done} of {plural(len(needed), 'step')} succeeded"
-        reasons = [step.group.run.reason for step in needed if step.group]
+        reasons = [it.group.run.reason for it in needed if it.group and it.result != "not_needed"]
         for reason, words in (Reason.WARNING, "a warning"), (Reason.NOTHING_TO_DO, "nothing to do"):
             text += f", {reasons.count(reason)} with {words}" if reason in reasons else ""
-        spare = len(self.steps) - len(needed)
-        return f"{text}, {spare} not needed" if spare else text
+        if spare := len(self.steps) - len(needed):
+            text += f", {spare} not needed"
+        return "; ".join((text, *self._remarks()))
+
+    def _remarks(self) -> Iterator[str]:
+        if omitted := [step.job for step in self.steps if step.idle_cause]:
+            causes = {step.idle_cause.job_id for step in self.steps if step.idle_cause}
+            names = join_names(step.job for step in self.steps if step.job_id in causes)
+            text = f"{join_names(omitted)} did not run because {names or 'an earlier step'}"
+            is_doubtful = any(step.may_lack_work for step in self.steps)
+            yield f"{text} had nothing to do{' after a failure' if is_doubtful else ''}"
+        if outdated := [step.job for step in self.steps if step.is_outdated]:
+            verb = "is" if len(outdated) == 1 else "are"
+            yield f"warning: {join_names(outdated)} {verb} outdated, because an earlier step has newer results"
 
     def text_for(self, visible: Iterable[StepOutcome]) -> str:
         """Return the text for a user who may see only these steps."""
@@ -336,17 +373,58 @@ def workflow_outcome(runs: Collection[Run], jobs: Mapping[str, Job]) -> Workflow
             step = _step_with_runs(job, _group(by_job[job_id]), by_name)
         else:
             step = _step_without_run(jobs[job_id], by_name)
-        steps.append(step)
         if job is not None:
-            by_name[job.name] = step
+            step = by_name[job.name] = _with_upstream(step, job, by_name)
+        steps.append(step)
     return WorkflowOutcome(tuple(steps))
+
+
+def _with_upstream(step: StepOutcome, job: Job, earlier: Mapping[str, StepOutcome]) -> StepOutcome:
+    """Add why a step was omitted or is outdated. Neither applies to a failure handler."""
+    guarding = {name for name, wanted in conditions(job).items() if wanted == {"failure"}}
+    upstream = [earlier[it] for it in conditions(job) if it in earlier and it not in guarding]
+    if step.result == "not_needed" and not (guarding and job.spec.after_mode == "all"):
+        causes = filter(None, (it if it.result == "nothing" else it.idle_cause for it in upstream))
+        return step._replace(idle_cause=min(causes, key=_cause_order, default=None))
+    if step.group is None or step.result not in ("success", "nothing"):
+        return step
+    runs = step.group.runs
+    if newer := [it.job for it in upstream if it.group and _has_newer_work(it.group.runs, runs)]:
+        text = f"outdated: {join_names(newer)} has newer results. Rerun this step."
+        return step._replace(text=text, is_outdated=True)
+    return step
+
+
+def _cause_order(step: StepOutcome) -> tuple[int, bool]:
+    """Return a sort key: a warning, then an exit code, which stops a join where an empty list does not."""
+    return _rank(step.group.run) if step.group else 0, step.passed_on == "empty"
+
+
+def _has_newer_work(upstream: Sequence[Run], runs: Sequence[Run]) -> bool:
+    """Whether an upstream run, or a member of its group, succeeded after a step got its inputs."""
+    late = [it for it in upstream if it.did_work and (it.rerun_of or it.reconnected)]
+    if not late:
+        return False
+    groups = {it.id: it.group or it.id for it in upstream}
+    # By upstream run or group: when the step last got its results, which a rerun reads again.
+    read: dict[str, Run] = {}
+    for run in runs:
+        read |= {groups[it]: run for it in run.joined or (run.upstream,) if it in groups}
+    for result in late:
+        if (reader := read.get(result.group or result.id)) is None:
+            continue
+        if result.inherited.generation > reader.inherited.generation:
+            return True
+        if result.reconnected is not None and result.reconnected.at > reader.decided_at:
+            return True
+    return False
 
 
 def _step_with_runs(
     job: Job | None, group: GroupOutcome, earlier: Mapping[str, StepOutcome]
 ) -> StepOutcome:
     run = group.run
-    result: StepResult = "open" if group.is_open else status(run).dependents
+    result = _result_of(group)
     if result in ("success", "nothing") and not group.succeeded:
         return StepOutcome(
             run.job_id,
@@ -358,10 +436,28 @@ def _step_with_runs(
     text = ""
     if job is not None and run.reason is Reason.DEPENDENCY_FAILED:
         text = _unmet(job, earlier)
-        upstream = {earlier[name].result for name in conditions(job) if name in earlier}
-        if upstream & _IDLE and upstream <= {"success", *_IDLE} and _has_idle_step(earlier):
+        upstream = {earlier[name].passed_on for name in conditions(job) if name in earlier}
+        if upstream & _IDLE and upstream <= {"success", *WITHOUT_WORK} and _has_idle_step(earlier):
             result = "not_needed"  # it was skipped for a lost run that had nothing to do
+    elif job is not None and result == "not_needed":
+        results = {name: earlier[name].result for name in conditions(job) if name in earlier}
+        text = _unmet(job, earlier) or _why_idle(results)
     return StepOutcome(run.job_id, job.name if job else run.job, result, group, text)
+
+
+def _result_of(group: GroupOutcome) -> StepResult:
+    if group.is_open:
+        return "open"
+    result = status(group.run).dependents
+    if result == "empty":
+        return "not_needed" if group.run.never_started else "nothing"
+    # A warning stands for the other runs, also if it is the only one without work.
+    return "success" if result == "nothing" and any(it.did_work for it in group.runs) else result
+
+
+def _why_idle(results: Mapping[str, StepResult]) -> str:
+    idle = [name for name, result in results.items() if result == "nothing"]
+    return f"{join_names(idle)} had nothing to do" if idle else _did_not_run(results, "not_needed")
 
 
 def _has_idle_step(steps: Mapping[str, StepOutcome]) -> bool:
@@ -377,7 +473,8 @@ def _step_without_run(job: Job, earlier: Mapping[str, StepOutcome]) -> StepOutco
     active = [name for name, result in results.items() if result == "open"]
     unmet = _unmet(job, earlier)
     if job.spec.after_mode == "all":
-        unneeded = [name for name, result in results.items() if result == "not_needed"]
+        unneeded = [name for name in results if earlier[name].passed_on == "not_needed"]
+        unneeded = [it for it in unneeded if not _starts(wanted[it], earlier[it])]
         if active and _has_idle_step(earlier):
             unneeded = [name for name in unneeded if "always" not in wanted[name]]
         if unmet or unneeded:
@@ -388,7 +485,7 @@ def _step_without_run(job: Job, earlier: Mapping[str, StepOutcome]) -> StepOutco
             return step("not_run", f"{join_names(absent)} did not run")
     if active:
         return step("open", f"waiting for {join_names(active)}")
-    if any(meets_condition(wanted[name], result) for name, result in results.items()):
+    if any(_starts(wanted[name], earlier[name]) for name in results):
         return step("not_run", "no run record")
     if text := _did_not_run(results, *_ABSENT):
         # A failure handler is not missing: the step that it guards did not fail.
@@ -398,13 +495,22 @@ def _step_without_run(job: Job, earlier: Mapping[str, StepOutcome]) -> StepOutco
 
 
 _ABSENT: Final = ("skipped", "not_run")
-_RAN: Final = ("success", "failure", "nothing")
+_RAN: Final = ("success", "failure", "nothing", "empty")
 _IDLE: Final = frozenset({"nothing", "not_needed"})
 
 
-def meets_condition(wanted: Collection[str], result: StepResult) -> bool:
-    """Return whether an upstream job's result starts a job; see `conditions`."""
+def meets_condition(
+    wanted: Collection[str], result: StepResult | Result, *, is_cleanup_due: bool = False
+) -> bool:
+    """Return whether an upstream job's result starts a job; see `conditions` and `Run.needs_cleanup`."""
+    if result == "not_needed":
+        return is_cleanup_due and "always" in wanted
     return result in _RAN and ("always" in wanted or result in wanted)
+
+
+def _starts(wanted: Collection[str], upstream: StepOutcome) -> bool:
+    is_cleanup_due = upstream.group is not None and upstream.group.run.needs_cleanup
+    return meets_condition(wanted, upstream.passed_on, is_cleanup_due=is_cleanup_due)
 
 
 def conditions(job: Job) -> dict[str, set[str]]:
@@ -417,17 +523,19 @@ def conditions(job: Job) -> dict[str, set[str]]:
 
 def _unmet(job: Job, earlier: Mapping[str, StepOutcome]) -> str:
     """Name the upstream jobs whose result does not start this job; empty if there are none."""
+    is_join = job.spec.after_mode == "all"
     ended = {
         name: earlier[name].result
         for name, on in conditions(job).items()
         if name in earlier
         and earlier[name].result in _RAN
         and not meets_condition(on, earlier[name].result)
+        and not (is_join and earlier[name].passed_on == "empty" and "success" in on)
     }
     if failed := [name for name, result in ended.items() if result == "failure"]:
         return f"cannot start: {join_names(failed)} did not succeed"
-    if idle := [name for name, result in ended.items() if result == "nothing"]:
-        return f"{join_names(idle)} had nothing to do"
+    if "nothing" in ended.values():
+        return _why_idle(ended)
     return f"runs only if {join_names(ended)} fails" if ended else ""
 
 

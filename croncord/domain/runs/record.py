@@ -230,6 +230,8 @@ class Inherited(Value, frozen=True, kw_only=True):
     """The backfill that started the workflow run, as `backfill_key` names it."""
     request: Request | None = None
     """None if only the cluster itself caused the workflow run, for example by a schedule."""
+    follows_work: Annotated[bool, since(5)] = False
+    """Whether an earlier step did work or failed, so that `always` steps have to clean up."""
 
     @property
     def is_backfill(self) -> bool:
@@ -254,6 +256,10 @@ class Turn(Value, frozen=True, kw_only=True):
     """Whether it counts as a failure if the member's node is unavailable."""
 
 
+Variant = Literal["", "empty_list", "nothing_after_failure", "member_after_failure"]
+"""`member_after_failure`: a run group did work, but has a `nothing_after_failure` member."""
+
+
 class Run(Value, frozen=True, kw_only=True):
     """A run record."""
 
@@ -276,6 +282,8 @@ class Run(Value, frozen=True, kw_only=True):
     trigger: KnownTrigger
     state: RunState
     reason: MaybeReason = None
+    variant: Annotated[Variant, since(5)] = ""
+    """Selects a row of the status table where the reason, which clients rely on, has several."""
     by: str = ""
     """The requester of a manual run."""
     is_later: Annotated[bool, since(2)] = False
@@ -391,7 +399,17 @@ class Run(Value, frozen=True, kw_only=True):
     @property
     def did_work(self) -> bool:
         """Whether it succeeded, and not merely because it had nothing to do."""
-        return self.state is RunState.SUCCEEDED and self.reason is not Reason.NOTHING_TO_DO
+        return self.state is RunState.SUCCEEDED and not self.had_no_work
+
+    @property
+    def had_no_work(self) -> bool:
+        """Whether its script, its list or an upstream job had nothing to do."""
+        return self.reason is Reason.NOTHING_TO_DO or self.variant == "nothing_after_failure"
+
+    @property
+    def needs_cleanup(self) -> bool:
+        """Whether `always` steps start even after steps that are omitted because it had no work."""
+        return self.inherited.follows_work or self.variant == "nothing_after_failure"
 
     @property
     def never_started(self) -> bool:
@@ -485,7 +503,10 @@ class StepEnd(Value, frozen=True, kw_only=True):
 
     run: str
     slot: str = ""
-    result: Literal["success", "failure", "skipped", "nothing", "not_needed", "node_left"]
+    result: Annotated[
+        Literal["success", "failure", "skipped", "nothing", "not_needed", "empty", "node_left"],
+        since(5, "empty"),
+    ]
     """With `not_needed`, the step may have no run; `run` is then one further upstream."""
     generation: int = 0
     decided_at: datetime | None = None

@@ -10,9 +10,12 @@ from types import MappingProxyType
 from typing import Final, Literal, NamedTuple, Protocol, get_args
 
 from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.record import Run
 
-Result = Literal["failure", "skipped", "success", "nothing", "not_needed"]
-"""`nothing`: it ran and had nothing to do. `not_needed`: it did not run, because of such a run."""
+Result = Literal["failure", "skipped", "success", "nothing", "not_needed", "empty"]
+"""`nothing`: it ran and had nothing to do. `not_needed`: it did not run, because of such a run.
+Both stop a join. `empty`: it has an empty list or follows one, which does not."""
+WITHOUT_WORK: Final = frozenset({"nothing", "not_needed", "empty"})
 MemberResult = Literal[
     "failed", "killed", "missed", "stopped", "skipped", "absent", "left", "succeeded", "nothing"
 ]
@@ -31,10 +34,12 @@ class Status(NamedTuple):
     group: MemberResult
     job: Literal["success", "failure", "dropped", "neutral", "exempt"]
     """In the job's result. `dropped`: not on purpose. `exempt`: only the other nodes count."""
-    owed: Literal["always", "if_lost", "if_requested", "never"]
-    """When the run opens a failure; see `croncord.domain.jobs.failures.is_owed`."""
-    alert: Literal["failure", "lost", "missed", "dropped", "stopped", "none"]
-    """The gate table decides about the last two. `stopped`: by a pause, a calendar or a date."""
+    owed: Literal["always", "if_lost", "if_requested", "still", "never"]
+    """When the run opens a failure; see `croncord.domain.jobs.failures.is_owed`. `still`: it opens
+    none, but the one that it repeats stays open."""
+    alert: Literal["failure", "lost", "missed", "dropped", "stopped", "warning", "none"]
+    """The gate table decides about `dropped` and `stopped`: by a pause, a calendar or a date.
+    `warning` is also sent to the subscribers of `failure`."""
     deadline: Literal["met", "unmet", "waived", "exempt"]
     """`waived` also withdraws what upstream runs for that time left unmet."""
     date: Literal["counts", "no_work", "ignored", "unapproved"]
@@ -80,6 +85,11 @@ STATUSES: Final = MappingProxyType[tuple[str, str | None], Status]({
     (_S.SUCCEEDED, _R.WARNING):          Status("warning",       9,   "success",    "succeeded", "success", "never",        "none",    "met",    "counts",     "no"),
     (_S.SUCCEEDED, None):                Status("succeeded",     10,  "success",    "succeeded", "success", "never",        "none",    "met",    "counts",     "no"),
     (_S.SUCCEEDED, _R.NOTHING_TO_DO):    Status("nothing_to_do", 11,  "nothing",    "nothing",   "success", "never",        "none",    "met",    "no_work",    "no"),
+    # By `Run.variant`. The short forms of a run lack it, and get the row of their reason.
+    (_S.SKIPPED, "empty_list"):          Status("not_needed",    8,   "empty",      "nothing",   "exempt",  "never",        "none",    "exempt", "no_work",    "no"),
+    (_S.SUCCEEDED, "empty_list"):        Status("nothing_to_do", 11,  "empty",      "nothing",   "success", "never",        "none",    "met",    "no_work",    "no"),
+    (_S.SUCCEEDED, "nothing_after_failure"): Status("warning",   9,   "nothing",    "nothing",   "success", "still",        "warning", "unmet",  "no_work",    "no"),
+    (_S.SUCCEEDED, "member_after_failure"):  Status("warning",   9,   "success",    "succeeded", "success", "never",        "warning", "met",    "counts",     "no"),
 })
 # fmt: on
 
@@ -101,7 +111,8 @@ def status_of(state: str, reason: str | None = None) -> Status:
 
 
 def status(run: HasStatus) -> Status:
-    return status_of(run.state, run.reason)
+    variant = run.variant if isinstance(run, Run) else ""
+    return status_of(run.state, variant or run.reason)
 
 
 def shown_state(state: str, reason: str | None) -> str:

@@ -18,5 +18,6 @@ async def continue_workflow(call: Call[RunRef]) -> web.Response:
         environment=body.environment,
         parameters=body.parameters,
         files=files,
+        fire_dependents=body.fire_dependents,
     )
     return accepted(run)

@@ -61,6 +61,11 @@ def add_verbs(verbs: Verbs[Any]) -> None:
         metavar="KEY=VALUE",
         help="environment variable for the new run; repeatable; if you use this option, none of the variables passed to the original run are reused",
     )
+    continue_parser.add_argument(
+        "--no-dependents",
+        action="store_true",
+        help="do not start the downstream steps; those that have run are then outdated",
+    )
     again = add_verb(
         verbs,
         "rerun",
@@ -116,14 +121,18 @@ async def continue_flow(client: Transport, args: argparse.Namespace) -> int:
     body: Json = {"parameters": dict(args.param)}
     if args.env is not None:
         body["environment"] = dict(args.env)
+    if args.no_dependents:
+        body["fire_dependents"] = False
     job = (await client.call(GET_RUN, RunQuery(run=args.run))).value.job_id if args.param else ""
     reply = await start(client, CONTINUE_WORKFLOW, RunRef(run=args.run), body, job=job)
     run = reply.value
-    message = f"Retrying {fmt.cell(run.job)} as run {run.id}. Its downstream steps will follow."
+    message = f"Retrying {fmt.cell(run.job)} as run {run.id}."
     if run.group:
         message = (
             f"Repeating the runs of {fmt.cell(run.job)} that did not succeed; see run {run.id}."
         )
+    elif run.fire_dependents:
+        message += " Its downstream steps will follow."
     if run.finished_at:
         message = (
             f"The retry of this run is run {run.id}, which has already finished: {run.state}. "

@@ -127,11 +127,15 @@ def _status(step: StepOutcome) -> StepStatus:
     begun = min((it.started_at for it in group.runs if it.group and it.started_at), default=None)
     durations = (ms_between(begun or run.started_at, run.finished_at) for run in group.runs)
     longest = max((it for it in durations if it is not None), default=None)
+    state = shown_state(group.status, group.run.reason)
+    summary = group.text if len(group.runs) > 1 else ""
+    if step.result == "not_needed":
+        state = "not_needed"
+    elif step.is_outdated:
+        state, summary = "warning", "outdated"
     return StepStatus(
-        state="not_needed"
-        if step.result == "not_needed"
-        else shown_state(group.status, group.run.reason),
+        state=state,
         run=group.run.id,
-        summary=group.text if len(group.runs) > 1 else "",
+        summary=summary,
         duration_ms=None if group.is_open else longest,
     )

@@ -14,6 +14,8 @@ class ContinueBody(Value, frozen=True, kw_only=True):
 
     environment: dict[str, str] | None = None
     parameters: dict[str, str | int | float | bool] = msgspec.field(default_factory=dict)
+    fire_dependents: bool = True
+    """False leaves the downstream steps as they are. Those that have run are then outdated."""
 
 
 class WorkflowsQuery(ReadInput, frozen=True, kw_only=True):

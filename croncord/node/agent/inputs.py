@@ -19,7 +19,7 @@ from croncord.domain.runs.business_date import date_of_run
 from croncord.domain.runs.record import PARAMETER_SEAL, Run
 from croncord.errors import CronCordError, NotFound, StoreError
 from croncord.node.agent.parameter_check import ParameterCheck, needs_check
-from croncord.node.agent.upstream_inputs import UpstreamInputs, cause_variables
+from croncord.node.agent.upstream_inputs import UpstreamInputs, cause_variables, with_newest_names
 from croncord.protocol.ports import LogKey, Runner, SecretStores, UpstreamFiles, Vault
 from croncord.state.port import ReplicatedState
 from croncord.state.state import ClusterState
@@ -209,7 +209,7 @@ class InputSource:
                 "artifacts are missing",
                 hint="Start the workflow again. To keep runs longer, raise the upstream job's retention.",
             )
-        return [each for each in found.values() if each is not None]
+        return with_newest_names([each for each in found.values() if each is not None])
 
     async def _artifacts(
         self, key: LogKey, upstream: UpstreamInputs, runs: Sequence[Run]

@@ -88,6 +88,12 @@ class UpstreamInputs:
         )
 
 
+def with_newest_names(runs: Sequence[Run]) -> list[Run]:
+    """Give the runs of a job that was renamed between them one name, and so one artifact directory."""
+    names = {run.job_id: run.job for run in sorted(runs, key=lambda run: run.job_version)}
+    return [msgspec.structs.replace(run, job=names[run.job_id]) for run in runs]
+
+
 def cause_variables(cause: Run) -> dict[str, str]:
     """Return the variables that describe the run that triggered a step."""
     return {

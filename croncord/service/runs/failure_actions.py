@@ -139,6 +139,12 @@ class FailureActions:
         if run.state in (RunState.KILLED, RunState.SKIPPED, RunState.MISSED):
             reason = (run.reason or "").replace("_", " ")
             return _result(failure, rerun=run.id, error=f"the rerun was {run.state}: {reason}.")
+        if run.state is RunState.SUCCEEDED and is_still_open(state, failure.job, failure.run.id):
+            error = (
+                "its rerun found nothing to do. Acknowledge the failure if the work is done, or "
+                f"restore the input and run `croncord run rerun {run.id}`."
+            )
+            return _result(failure, rerun=run.id, error=error)
         queued = self._state_client.state.open_runs.get(run.id)
         awaits_approval = queued is not None and queued.awaits_approval
         return _result(failure, rerun=run.id, awaits_approval=awaits_approval)

@@ -4,6 +4,7 @@ from collections.abc import Collection, Iterable
 
 from msgspec.structs import replace
 
+from croncord.domain.feature_level import Rule
 from croncord.domain.runs.group_verdict import member_result, tally_of
 from croncord.domain.runs.outcome import counted_runs, current_runs
 from croncord.domain.runs.record import Handover, Run
@@ -36,7 +37,7 @@ class GroupHistory:
             return None
         return known
 
-    def to_resume(self) -> tuple[Run, GroupRepetition]:
+    def to_resume(self, state: ClusterState) -> tuple[Run, GroupRepetition]:
         """Select all members whose work is not done. Raises Conflict."""
         current, undone = self._current(), self._undone
         if not undone:
@@ -45,7 +46,9 @@ class GroupHistory:
                 hint="Run the job again instead.",
             )
         first = next((it for it in undone if it.id == self._run.id), undone[0])
-        if tally_of(current).verdict == "tolerated":  # the dependent jobs have started already
+        if state.has(Rule.OUTDATED_STEPS):
+            first = replace(first, fire_dependents=self._rows[0].fire_dependents)
+        elif tally_of(current).verdict == "tolerated":  # the dependent jobs have started already
             first = replace(first, fire_dependents=False)
         return first, _repetition(current, first, undone)
 

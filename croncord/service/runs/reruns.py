@@ -76,6 +76,7 @@ class RerunService:
         environment: dict[str, str] | None = None,
         parameters: Mapping[str, Any] | None = None,
         files: Files | None = None,
+        fire_dependents: bool = True,
     ) -> RunView:
         """Resume a workflow run from a step that did not succeed.
 
@@ -87,7 +88,7 @@ class RerunService:
         if run.group:
             history = self._history(run)
             if (known := history.repetition()) is None:
-                run, group = history.to_resume()
+                run, group = history.to_resume(self._state_client.state)
         elif run.is_open or run.state is RunState.SUCCEEDED:
             hint = (
                 "Wait for the run to finish, or kill it."
@@ -100,6 +101,8 @@ class RerunService:
             )
         elif run.target and run.target not in self._state_client.state.nodes:
             raise _node_is_gone(run)
+        if not fire_dependents:
+            run = msgspec.structs.replace(run, fire_dependents=False)
         environment = run.environment if environment is None else environment
         require_variables(self._state_client.state, caller, job, environment, parameters, files)
         if errors := list(environment_errors(environment)):
@@ -183,7 +186,7 @@ class RerunService:
         job = state.jobs.get(run.job_id)
         if job is None:
             raise NotFound(f"job {run.job!r} was deleted", hint="Recreate the job first.")
-        if status(run).dependents == "not_needed":  # its upstream steps left it no inputs
+        if status(run).shown == "not_needed":  # its upstream steps left it no inputs
             raise Conflict(
                 "cannot repeat this step: it was skipped because an upstream job had nothing to do",
                 hint="Rerun the upstream job, or start this job with `croncord job run`.",

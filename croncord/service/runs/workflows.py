@@ -20,6 +20,7 @@ from croncord.domain.runs.outcome import (
     workflow_outcome,
 )
 from croncord.domain.runs.record import Run
+from croncord.domain.runs.status import status
 from croncord.domain.runs.summary import RunSummary, summary_of, work_durations_ms
 from croncord.errors import NotFound
 from croncord.operations.runs import FlowPart, FlowView, RunView
@@ -90,7 +91,7 @@ class WorkflowService:
             )
         usual = await self._usual(caller, jobs)
         names = {step.job for step in shown.steps}
-        succeeded = {run.id for run in rows if run.did_work}
+        succeeded = {run.id for run in rows if status(run).dependents in ("success", "empty")}
         parts = []
         async for step in paced(shown.steps):
             runs = by_job.get(step.job_id, [])

@@ -97,6 +97,16 @@ def new_failure(state: ClusterState, job: Job, run: Run) -> OpenFailure:
     )
 
 
+def repeated_failure(state: ClusterState, run: Run) -> OpenFailure | None:
+    """Return the open failure of an earlier run of the same step in the same workflow run."""
+    job = state.jobs.get(run.job_id)
+    if job is None or job.id not in state.failures.counts:
+        return None
+    found = state.failures.in_slot(new_failure(state, job, run).slot)
+    # A late result corrects the run's own loss.
+    return found if found and found.run.id != run.id else None
+
+
 def backfill_of(run: Run) -> str:
     return run.inherited.backfill or backfill_key(run.job_id, run.backfill)
 

@@ -30,6 +30,7 @@ from croncord.state.failures.reading import (
     failures_of,
     jobs_with_failures,
     new_failure,
+    repeated_failure,
 )
 from croncord.state.notifications.alerts import blocking_runs
 from croncord.state.state import LOST_KEPT, ClusterState, FeatureTable
@@ -42,6 +43,8 @@ def record_run(state: ClusterState, run: Run, at: datetime, *, was_lost: bool = 
     """Open or close the failures of a finished run or group member. Return whether it closed any."""
     job = state.jobs.get(run.job_id)
     if job is None or not state.has(Rule.OPEN_FAILURES):
+        return False
+    if status(run).owed == "still" and repeated_failure(state, run):
         return False
     if status(run).job == "success":
         return _close(state, job, run, at, is_first_result=not (was_lost or run.rerun_of))
@@ -124,7 +127,9 @@ def _close(state: ClusterState, job: Job, run: Run, at: datetime, *, is_first_re
         others = (
             it for it in _candidates(state, job, run, done.work) if stands_in(run, it, job, at)
         )
-        found = filter(None, (own, table.of_run(run.rerun_of), *others))
+        # The member that stands for a group may have left its failure open.
+        repeated = None if run.group and run.variant else table.of_run(run.rerun_of)
+        found = filter(None, (own, repeated, *others))
         closed = {it.key: it for it in found if not it.is_overflow}
     for failure in closed.values():
         _remove(state, failure)

@@ -125,8 +125,8 @@ def _problem_order(run: Run) -> tuple[int, bool]:
     return MEMBER_RESULTS_WORST_FIRST.index(member_result(run)), run.state is RunState.LOST
 
 
-def _success_order(run: Run) -> tuple[bool, bool]:
-    return run.reason is not Reason.WARNING, run.reason is Reason.NOTHING_TO_DO
+def _success_order(run: Run) -> tuple[bool, bool, bool]:
+    return not run.variant, run.reason is not Reason.WARNING, run.reason is Reason.NOTHING_TO_DO
 
 
 def _with_pause(group: Group, run: Run, at: datetime) -> Group:
@@ -173,6 +173,9 @@ def _result(group: Group, last: Run) -> Run | None:
     elif verdict == "skipped" and run.state is not RunState.SKIPPED:
         # A member was skipped before the group was continued, and was not repeated.
         run = replace(run, state=RunState.SKIPPED, reason=Reason.ROLLOUT_STOPPED)
+    if run.variant and verdict != "nothing":
+        detail = f"run {run.id} found nothing to do after it had failed"
+        run = replace(run, variant="member_after_failure", detail=detail)
     request = last.inherited.request or run.inherited.request or group.request
     run = replace(
         run,

@@ -33,6 +33,7 @@ from croncord.domain.runs.gates import gates_of, source_of
 from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run, run_id
+from croncord.domain.runs.status import status
 from croncord.state.command import Part
 from croncord.state.failures.reading import work_of_run
 from croncord.state.notifications.deadlines import unmet_after
@@ -65,7 +66,9 @@ def notify_run_finished(
         return
     before = state.watches.get(job.id, _EMPTY_WATCH)
     wanted = kinds_of(job, state.notify_rule)
-    if is_tolerated and "failure" in wanted:  # the group's failed members sent nothing
+    # The group's failed members, or the failed attempts, sent nothing.
+    hides_failure = is_tolerated or status(row).alert == "warning"
+    if hides_failure and "failure" in wanted:
         wanted = (*wanted, "warning")
     owed = _owed(state, row, is_tolerated=is_tolerated, repairs=repairs)
     if state.has(Rule.MISSED_RUN_ALERTS):
@@ -95,7 +98,7 @@ def notify_run_finished(
             notice = msgspec.structs.replace(
                 notice, still=still, leaves_alert_open=judged.leaves_alert_open
             )
-        if kind == "warning" and row.messages.warnings and not is_tolerated:
+        if kind == "warning" and row.messages.warnings and not hides_failure:
             detail = "; ".join(row.messages.warnings)[:_DETAIL_CHARACTERS]
             notice = msgspec.structs.replace(notice, detail=detail)
         if kind == "missed" and state.has(Rule.MISSED_RUN_ALERTS):

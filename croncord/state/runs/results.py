@@ -9,7 +9,7 @@ import msgspec
 
 from croncord.domain.feature_level import Rule, since
 from croncord.domain.model import ExitCodes, Instant
-from croncord.domain.runs.exit_codes import with_meaning
+from croncord.domain.runs.exit_codes import as_nothing_after_failure, with_meaning
 from croncord.domain.runs.lifecycle import (
     KnownReason,
     MaybeReason,
@@ -19,9 +19,10 @@ from croncord.domain.runs.lifecycle import (
     move,
 )
 from croncord.domain.runs.record import NO_FILES, Execution, Kill, LogInfo, Messages, Run, RunFiles
-from croncord.domain.runs.status import states_where, status
+from croncord.domain.runs.status import HasStatus, states_where, status
 from croncord.state.audit import run_audit
 from croncord.state.command import AuditText, Command, LeaderCommand, Part
+from croncord.state.failures.reading import repeated_failure
 from croncord.state.groups.handover import with_checked_items
 from croncord.state.runs.deferral import skip_overlapped
 from croncord.state.runs.endings import end_run, not_launched
@@ -110,6 +111,8 @@ class FinishRuns(Command[tuple[str, ...]], frozen=True, kw_only=True, tag="Finis
             kill = _kill_after(run, result) if is_from_node else run.kill
             ended = _with_result(run, result, state_after, by, kill)
             ended = with_checked_items(state, with_meaning(ended, _exit_codes(state, run)))
+            if ended.had_no_work and _follows_failure(state, ended):
+                ended = as_nothing_after_failure(ended)
             if state.has(Rule.ATTEMPT_DETAILS):
                 ended = msgspec.structs.replace(ended, error=_error(ended, result))
             rows += skip_overlapped(state, ended, self)
@@ -135,6 +138,15 @@ def _exit_codes(state: ClusterState, run: Run) -> ExitCodes:
     """Return those of the run's version, or the current ones if a lost run has outlived it."""
     job = state.job_version(run.job_id, run.job_version) or state.jobs.get(run.job_id)
     return job.spec.exit_codes if job else ExitCodes()
+
+
+def _follows_failure(state: ClusterState, run: Run) -> bool:
+    """Whether the script broke in an earlier attempt at this work, and may have taken the input."""
+    if not state.has(Rule.NOTHING_REPAIRS_NOTHING):
+        return False
+    failure = repeated_failure(state, run)
+    earlier: list[HasStatus] = [*run.attempts, failure.run] if failure else [*run.attempts]
+    return any(status(it).broke != "no" and it.reason != Reason.START_FAILED for it in earlier)
 
 
 def _error(run: Run, result: RunResult) -> str:

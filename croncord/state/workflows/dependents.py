@@ -17,13 +17,13 @@ from croncord.domain.model import Job, JobSpec
 from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
 from croncord.domain.runs.outcome import conditions, meets_condition
 from croncord.domain.runs.placement import matches
-from croncord.domain.runs.record import Handover, Inherited, Run, run_id
-from croncord.domain.runs.status import Result, status
+from croncord.domain.runs.record import Handover, Inherited, Run, Variant, run_id
+from croncord.domain.runs.status import WITHOUT_WORK, Result, status
 from croncord.state.command import Command
 from croncord.state.groups.handover import combined, handover_of
 from croncord.state.runs.starting import admit, new_run, skipped
 from croncord.state.state import ClusterState
-from croncord.state.workflows.inheritance import lane_after, passed_on, with_inheritance
+from croncord.state.workflows.inheritance import lane_after, passed_on, with_inheritance, with_work
 
 
 def rows_after(state: ClusterState, ended: Run, command: Command) -> Iterator[Run]:
@@ -31,8 +31,9 @@ def rows_after(state: ClusterState, ended: Run, command: Command) -> Iterator[Ru
 
     A run that a rule skipped starts nothing, unless it was skipped because its own upstream job
     failed. If its ephemeral worker left, the steps that would have continued on that worker are
-    skipped for the same reason. After a run with nothing to do, too, only such per-node steps get a
-    skipped record, without which their other nodes would look incomplete.
+    skipped for the same reason. After a run with nothing to do, too, such per-node steps get a
+    skipped record, without which their other nodes would look incomplete. Other omitted steps get
+    one only if a later step may start from it, so that idle runs do not fill the run history.
     """
     upstream = state.jobs.get(ended.job_id)
     result = "success" if ended.node_left else downstream_result(ended)
@@ -40,14 +41,15 @@ def rows_after(state: ClusterState, ended: Run, command: Command) -> Iterator[Ru
         return
     for job in state.jobs_after(upstream.name):
         wanted = conditions(job)[upstream.name]
-        starts = meets_condition(wanted, result)
-        is_unneeded = _is_unneeded(wanted, result)
+        starts = meets_condition(wanted, result, is_cleanup_due=ended.needs_cleanup)
+        is_unneeded = _is_unneeded(wanted, result, is_cleanup_due=ended.needs_cleanup)
         if job.spec.after_mode == "all" or not (starts or is_unneeded or "success" in wanted):
             continue
         inherited = msgspec.structs.replace(
             passed_on(ended.inherited, upstream, job), lane=lane_after(ended.job_id, ended.slot)
         )
-        row = new_step(state, job, ended, command, inherited)
+        has_work = ended.needs_cleanup or result not in WITHOUT_WORK
+        row = new_step(state, job, ended, command, with_work(state, inherited, has_work=has_work))
         row = msgspec.structs.replace(
             row, detail=f"run {ended.id} of {ended.job} ended as {ended.state}"
         )
@@ -64,20 +66,43 @@ def rows_after(state: ClusterState, ended: Run, command: Command) -> Iterator[Ru
             has_list = job.spec.for_each.from_job == upstream.name
             listed = combined([handover_of(ended)]) if has_list else None
             yield from decide_step(state, job, row, listed, starts=starts)
-        elif row.target:
-            yield skipped(row, Reason.NOTHING_TO_DO if is_unneeded else Reason.NODE_LEFT)
+        elif row.target and not is_unneeded:
+            yield skipped(row, Reason.NODE_LEFT)
+        elif row.target or (is_unneeded and ended.needs_cleanup and _is_awaited(state, job)):
+            yield omitted(row, is_empty=result == "empty")
 
 
-def _is_unneeded(wanted: set[str], result: Result) -> bool:
+def omitted(row: Run, *, is_empty: bool) -> Run:
+    """Return the record of a step that does not start, because there was nothing to do."""
+    variant: Variant = "empty_list" if is_empty else ""
+    return msgspec.structs.replace(skipped(row, Reason.NOTHING_TO_DO), variant=variant)
+
+
+def _is_awaited(state: ClusterState, first: Job) -> bool:
+    """Whether a join or an `always` step follows a step, directly or through omitted steps."""
+    seen, todo = {first.id}, [first]
+    while todo:
+        upstream = todo.pop()
+        for job in state.jobs_after(upstream.name):
+            wanted = conditions(job)[upstream.name]
+            if job.spec.after_mode == "all" or "always" in wanted:
+                return True
+            if "success" in wanted and job.id not in seen:
+                seen.add(job.id)
+                todo.append(job)
+    return False
+
+
+def _is_unneeded(wanted: set[str], result: Result, *, is_cleanup_due: bool = False) -> bool:
     """Whether a step that a success would start does not start, because there was nothing to do."""
-    is_idle = result in ("nothing", "not_needed")
-    return is_idle and wanted != {"failure"} and not meets_condition(wanted, result)
+    starts = meets_condition(wanted, result, is_cleanup_due=is_cleanup_due)
+    return result in WITHOUT_WORK and wanted != {"failure"} and not starts
 
 
 def unneeded_after(state: ClusterState, ended: Run) -> Iterator[tuple[Job, str]]:
-    """Yield the steps up to the next joins that a run with nothing to do omits, with their lanes."""
+    """Yield the steps up to the next joins that are omitted without a record, with their lanes."""
     first = state.jobs.get(ended.job_id)
-    if first is None or not ended.fire_dependents or ended.reason is not Reason.NOTHING_TO_DO:
+    if first is None or not ended.fire_dependents or not ended.had_no_work or ended.needs_cleanup:
         return
     seen: set[str] = set()
     todo = [(first, ended.slot, status(ended).dependents)]

@@ -43,6 +43,13 @@ def passed_on(inherited: Inherited, upstream: Job, job: Job) -> Inherited:
     return msgspec.structs.replace(inherited, secrets=(), given=None, withheld=withheld)
 
 
+def with_work(state: ClusterState, inherited: Inherited, *, has_work: bool) -> Inherited:
+    """Record that an upstream run did work or failed."""
+    if not has_work or not state.has(Rule.EMPTY_BRANCHES):
+        return inherited
+    return msgspec.structs.replace(inherited, follows_work=True)
+
+
 def private_names(inherited: Inherited) -> set[str]:
     """Return the names of the secret and file parameters that are passed on."""
     files = inherited.given.names if inherited.given else ()
@@ -67,6 +74,7 @@ def merged(branches: Iterable[Inherited]) -> Inherited:
         secrets=tuple({it.name: it for branch in ordered for it in branch.secrets}.values()),
         given=next((it.given for it in reversed(ordered) if it.given), None),
         request=_merged_request(ordered),
+        follows_work=any(it.follows_work for it in ordered),
     )
     withheld = {name for branch in ordered for name in branch.withheld} - private_names(result)
     return msgspec.structs.replace(result, withheld=tuple(sorted(withheld)))

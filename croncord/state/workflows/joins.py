@@ -12,21 +12,20 @@ import msgspec
 
 from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
-from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.outcome import conditions, meets_condition, newest_in_slots, slots_overlap
 from croncord.domain.runs.record import Inherited, Run, StepEnd, UpstreamResult, WorkflowState
-from croncord.domain.runs.status import RESULTS_WORST_FIRST, Result, status
+from croncord.domain.runs.status import RESULTS_WORST_FIRST, WITHOUT_WORK, Result, status
 from croncord.state.command import Command
 from croncord.state.groups.handover import combined, handover_of
-from croncord.state.runs.starting import skipped
 from croncord.state.state import ClusterState, FeatureTable
 from croncord.state.workflows.dependents import (
     decide_step,
     downstream_result,
     new_step,
+    omitted,
     unneeded_after,
 )
-from croncord.state.workflows.inheritance import lane_after, merged, passed_on
+from croncord.state.workflows.inheritance import lane_after, merged, passed_on, with_work
 
 FLOWS_KEPT = 10_000
 """Beyond this, the oldest inactive workflow run is evicted. A resume restores it."""
@@ -51,9 +50,9 @@ def note_end(state: ClusterState, ended: Run) -> list[str]:
     if not state.runs_of_flow(ended.flow_id):
         _merge_ends(state, ended.flow_id)
     flow = state.flows.get(ended.flow_id, flow)
-    if omitted := unneeded_ends(state, flow.ends, ended):
-        remember(state, ended.flow_id, msgspec.structs.replace(flow, ends=flow.ends | omitted))
-        joins += [join for job_id in omitted for join in joins_after(state, state.jobs[job_id])]
+    if unneeded := unneeded_ends(state, flow.ends, ended):
+        remember(state, ended.flow_id, msgspec.structs.replace(flow, ends=flow.ends | unneeded))
+        joins += [join for job_id in unneeded for join in joins_after(state, state.jobs[job_id])]
     return [*flow.waiting, *(job.id for job in joins)]
 
 
@@ -100,7 +99,10 @@ def unneeded_ends(
 
 def with_end(before: UpstreamResult | None, runs: Sequence[Run]) -> UpstreamResult:
     """Return the results of a job after one or more of its runs have ended."""
-    return _with_steps(before, [*map(_step_end, runs)], [run.inherited for run in runs])
+    inherited = [
+        msgspec.structs.replace(run.inherited, follows_work=run.needs_cleanup) for run in runs
+    ]
+    return _with_steps(before, [*map(_step_end, runs)], inherited)
 
 
 def _step_end(run: Run) -> StepEnd:
@@ -141,7 +143,8 @@ def _steps(end: UpstreamResult) -> Sequence[StepEnd]:
     """Return the results that count, in either stored form."""
     if end.steps:
         present = [step for step in end.steps if step.result != "node_left"]
-        return [step for step in present if step.result != "not_needed"] or present or end.steps
+        needed = [step for step in present if step.result not in ("not_needed", "empty")]
+        return needed or present or end.steps
     failed = [
         StepEnd(run=run, slot=f"/{target}" if target else "", result="failure")
         for target, run in end.failed.items()
@@ -186,7 +189,8 @@ def rows_of_join(state: ClusterState, job_id: str, ended: Run, command: Command)
     decided = (*flow.decided, job.id)
     state.flows[ended.flow_id] = msgspec.structs.replace(flow, decided=decided, waiting=others)
     inherited = merged(passed_on(flow.ends[each.id].inherited, each, job) for each in upstream)
-    row = new_step(state, job, ended, command, inherited)
+    has_work = not WITHOUT_WORK.issuperset(results.values())
+    row = new_step(state, job, ended, command, with_work(state, inherited, has_work=has_work))
     needed = [each for each in upstream if results[each.name] != "not_needed"]
     row = _with_joined(state, row, [flow.ends[each.id] for each in needed or upstream])
     return _decide(state, job, row, steps)
@@ -195,14 +199,21 @@ def rows_of_join(state: ClusterState, job_id: str, ended: Run, command: Command)
 def _decide(
     state: ClusterState, job: Job, row: Run, steps: Mapping[str, Sequence[StepEnd]]
 ) -> list[Run]:
-    """Start or skip a join. An unneeded step meets `always`, provided that another step ran."""
+    """Start or skip a join. An unneeded step meets `always`, provided that another step ran.
+
+    An empty branch meets `success`, provided that another branch had work.
+    """
     wanted, results = conditions(job), {name: _worst(found) for name, found in steps.items()}
-    starts, is_needed = True, set(results.values()) != {"not_needed"}
+    starts, lacks_items = True, False
+    is_needed = set(results.values()) != {"not_needed"} or row.inherited.follows_work
     for name, result in results.items():
         if "always" in wanted[name] or meets_condition(wanted[name], result):
             continue
         if "success" not in wanted[name]:  # a failure handler whose job did not fail
             return []
+        if result == "empty":
+            lacks_items = WITHOUT_WORK.issuperset(results.values())
+            continue
         if result != "failure":  # an upstream job had nothing to do
             is_needed = False
             continue
@@ -211,8 +222,8 @@ def _decide(
         row = msgspec.structs.replace(
             row, upstream=failed, detail=f"run {failed} of {name} did not succeed"
         )
-    if starts and not is_needed:
-        return [skipped(row, Reason.NOTHING_TO_DO)]
+    if starts and (lacks_items or not is_needed):
+        return [omitted(row, is_empty=is_needed)]
     passed = {
         name: combined(it.handover for it in sorted(found, key=lambda it: it.slot))
         for name, found in steps.items()

@@ -228,7 +228,7 @@ class Backend:
             state=RunState(state),
             started_at=at - took,
             finished_at=at,
-            exit_code={"succeeded": 0, "failed": 1}.get(state),
+            exit_code=fields.pop("exit_code", {"succeeded": 0, "failed": 1}.get(state)),
             log=LogInfo(
                 bytes=info.bytes,
                 lines=info.lines,

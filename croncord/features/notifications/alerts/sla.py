@@ -189,6 +189,8 @@ def _explain(state: ClusterState, job: Job, cause: Run | Unmet) -> str:
         what = "is still running" if cause.claimed_at else "has not started"
     elif cause.reason == Reason.DEPENDENCY_FAILED:
         what = "was skipped because an earlier step failed"
+    elif cause.reason == Reason.WARNING:
+        what = "found nothing to do after it had failed"
     else:
         because = f" ({cause.reason.replace('_', ' ')})" if cause.reason else ""
         what = _ENDED.get(cause.state, f"was {cause.state}{because}")

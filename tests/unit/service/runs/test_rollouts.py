@@ -163,7 +163,7 @@ async def test_without_a_threshold_all_run_and_one_failure_fails_the_group(backe
     assert kinds(backend) == ["failure", "too_long"]
 
 
-async def test_tolerated_failures_warn_and_continuing_does_not_repeat_the_dependent(backend):
+async def test_tolerated_failures_warn_and_continuing_repeats_the_dependent(backend):
     first = await begin(backend, {"max_failures": 1}, "ab")
     await end(backend, "a", "failed")
     await end(backend, "b")
@@ -171,7 +171,8 @@ async def test_tolerated_failures_warn_and_continuing_does_not_repeat_the_depend
     assert kinds(backend) == ["warning"]
     await resume(backend, first)
     await end(backend, "a")
-    assert states(backend, "next") == ["succeeded"]
+    await backend.end("next")
+    assert states(backend, "next") == ["succeeded"] * 2
     assert (await backend.outcome(first))[0] == "succeeded"
 
 

@@ -55,11 +55,10 @@ class Jobs(AlertCluster):
     [
         (3, {}, "succeeded"),
         (24, {}, "warning"),
-        (99, {}, "nothing_to_do"),
+        (99, {}, "warning"),
         (64, {}, "failed"),
         (1, {}, "pending"),
         (0, {"messages": WARNED}, "warning"),
-        (99, {"messages": WARNED}, "nothing_to_do"),
         (64, {"messages": WARNED}, "failed"),
         (24, {"reason": Reason.LIMIT_MEMORY}, "pending"),
         (64, {"reason": Reason.LIMIT_LOG}, "pending"),
@@ -95,7 +94,10 @@ def test_late_result_with_nothing_to_do_makes_the_skipped_steps_unneeded():
     jobs.finish(run, RunState.FAILED, exit_code=99)
     assert jobs.workflow() == (
         "succeeded",
-        "1 of 1 step succeeded, 1 with nothing to do, 2 not needed",
+        (
+            "1 of 3 steps succeeded, 1 with nothing to do; "
+            "load, report did not run because check had nothing to do"
+        ),
     )
 
 
@@ -133,7 +135,10 @@ def test_nothing_to_do_passes_through_chains_of_steps_and_joins():
     assert jobs.shown("join") == jobs.shown("last") == ["not_needed"]
     assert jobs.workflow() == (
         "succeeded",
-        "2 of 2 steps succeeded, 1 with nothing to do, 6 not needed",
+        (
+            "2 of 7 steps succeeded, 1 with nothing to do, 1 not needed; "
+            "join, last, left and 2 more did not run because check had nothing to do"
+        ),
     )
     assert jobs.kinds() == []
 
