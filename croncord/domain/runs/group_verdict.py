@@ -46,8 +46,7 @@ def member_result(run: Run) -> MemberResult:
 
 def counts_as_failure(run: Run) -> bool:
     """Whether a finished member counts against `max_failures`."""
-    result = member_result(run)
-    return result == "failed" or (result == "absent" and bool(run.turn and run.turn.expects_node))
+    return member_result(run) == "failed" or bool(run.turn and run.turn.expects_node)
 
 
 class Tally(Value, frozen=True, kw_only=True):
@@ -66,7 +65,7 @@ class Tally(Value, frozen=True, kw_only=True):
         """Count a finished member, or take it back with `times=-1`."""
         result = member_result(run)
         tally = replace(self, counts=self.counts | {result: self.count(result) + times})
-        if run.turn is not None and result == "absent" and counts_as_failure(run):
+        if run.turn is not None and run.turn.expects_node:
             missed_nodes = self.missed_nodes + times
             return replace(tally, missed_nodes=missed_nodes, max_failures=run.turn.max_failures)
         if run.turn is None or result not in ("failed", "killed"):

@@ -253,7 +253,7 @@ class Turn(Value, frozen=True, kw_only=True):
     is_canary: bool = False
     max_failures: int | None = None
     expects_node: Annotated[bool, since(5)] = False
-    """Whether it counts as a failure if the member's node is unavailable."""
+    """Set if the member has missed its node, and that counts as a failure."""
 
 
 Variant = Literal["", "empty_list", "nothing_after_failure", "member_after_failure"]

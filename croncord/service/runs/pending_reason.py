@@ -38,7 +38,7 @@ def waits_for(  # noqa: PLR0911 - one for each gate
         return _step(run, f"is waiting for {approver(run)} to approve it", rule="approver")
     if run.wait is not None and run.is_waiting:
         text = wait_text(run.wait, lambda it: obstacle(state, run, it, node_reports).text)
-        text += f". It also {hold_text(run)}" if run.is_held else ""
+        text += f", and {hold_text(run)}" if run.is_held else ""
         return _step(run, f"is {text}", rule="wait_for")
     if run.is_held and run.reason is not None:
         return _step(run, hold_text(run) + _blackout_end(state, run, now), rule=RULES[run.reason])

@@ -10,9 +10,10 @@ from typing import Annotated
 from msgspec.structs import replace
 
 from croncord.domain.feature_level import Rule, since
+from croncord.domain.jobs.eligibility import is_expected
 from croncord.domain.model import Rollout, Value
 from croncord.domain.runs.approval import Request
-from croncord.domain.runs.group_verdict import Tally, share_of
+from croncord.domain.runs.group_verdict import Tally, member_result, share_of
 from croncord.domain.runs.record import Run
 from croncord.state.state import ClusterState, FeatureTable
 
@@ -87,6 +88,16 @@ def changed_nodes(state: ClusterState, member: Run) -> list[str]:
         *group.changed_nodes,
         *(it.target for it in members.with_turn.values() if it.claimed_at),
     ]
+
+
+def with_node_expected(state: ClusterState, run: Run) -> Run:
+    """Count a member that missed its node as a failure, unless a user removed or relabeled it."""
+    if run.turn is None or member_result(run) != "absent" or not state.has(Rule.ROLLOUT_EVIDENCE):
+        return run
+    job, node = state.job_version(run.job_id, run.job_version), state.nodes.get(run.target)
+    if job is None or node is None or not is_expected(job, node, state):
+        return run
+    return replace(run, turn=replace(run.turn, expects_node=True))
 
 
 def retract_loss(state: ClusterState, run_id: str) -> None:

@@ -9,8 +9,6 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule
-from croncord.domain.jobs.eligibility import is_expected
 from croncord.domain.runs.lifecycle import Reason
 from croncord.domain.runs.record import Run, Turn
 from croncord.state.command import Command
@@ -78,17 +76,8 @@ def _give_turns(state: ClusterState, members: Members, at: datetime) -> None:
     for number, run in enumerate(runs):
         free_at = at if number < without_pause else paused.pop(0)
         free_at = min(latest, max(at, free_at, group.not_before or at))
-        own = replace(turn, expects_node=_expects_node(state, run))
-        state.put_run(replace(run, turn=own, due_at=max(run.due_at, free_at)))
+        state.put_run(replace(run, turn=turn, due_at=max(run.due_at, free_at)))
     GROUPS.of(state)[runs[0].group] = replace(group, free_at=tuple(paused), has_started=True)
-
-
-def _expects_node(state: ClusterState, run: Run) -> bool:
-    """Whether the member's node must run it. Removing or relabeling a node is a user's decision."""
-    if not run.is_node_of_group or not state.has(Rule.ROLLOUT_EVIDENCE):
-        return False
-    job, node = state.job_version(run.job_id, run.job_version), state.nodes.get(run.target)
-    return job is not None and node is not None and is_expected(job, node, state)
 
 
 def _withdraw_turns(state: ClusterState, members: Members, count: int) -> None:

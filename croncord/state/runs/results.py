@@ -23,6 +23,7 @@ from croncord.domain.runs.status import HasStatus, states_where, status
 from croncord.state.audit import run_audit
 from croncord.state.command import AuditText, Command, LeaderCommand, Part
 from croncord.state.failures.reading import repeated_failure
+from croncord.state.groups.group import with_node_expected
 from croncord.state.groups.handover import with_checked_items
 from croncord.state.runs.deferral import skip_overlapped
 from croncord.state.runs.endings import end_run, not_launched
@@ -246,7 +247,7 @@ class ConcludeRuns(LeaderCommand[tuple[str, ...]], frozen=True, kw_only=True, ta
             if run.state is RunState.PENDING:
                 ended = not_launched(run, state_after, conclusion.reason, self, conclusion.detail)
                 ended = msgspec.structs.replace(ended, ended_term=self.term)
-                rows += end_run(state, ended, self)
+                rows += end_run(state, with_node_expected(state, ended), self)
                 concluded.append(run.id)
                 continue
             ended = msgspec.structs.replace(

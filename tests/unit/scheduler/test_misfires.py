@@ -103,7 +103,8 @@ def test_after_months_off_only_the_newest_ticks_have_rows(fields, rows, launched
 
 def test_a_calendar_may_let_a_tick_far_back_run():
     cluster = Cluster()
-    open_once = CalendarSpec(name="once", kind="allowed", periods=(Period(start=at(0), end=at(9)),))
+    periods = Period(start=at(0), end=at(9)), Period(start=at(6000), end=at(6001))
+    open_once = CalendarSpec(name="once", kind="allowed", periods=periods)
     cluster.do(PutCalendar(at=at(0), calendar=open_once))
     month = Misfire(policy="run_once", window_seconds=30 * 86400)
     cluster.add_job(schedule="*/5 * * * * *", calendars=("once",), misfire=month)

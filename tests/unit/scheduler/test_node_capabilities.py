@@ -1,4 +1,4 @@
-"""A node without a capability that a job requires gets none of its runs."""
+"""A node without a capability that a job requires executes none of its runs."""
 
 import pytest
 
@@ -83,13 +83,22 @@ def test_a_run_without_a_node_does_not_hold_up_a_plain_job(cluster, needs):
 
 @pytest.mark.parametrize("rollout", [Rollout(), Rollout(first=1)])
 @pytest.mark.parametrize("is_manual", [True, False])
-def test_an_every_node_job_has_runs_only_for_capable_nodes(cluster, needs, is_manual, rollout):
+def test_a_node_without_a_capability_misses_its_run_of_an_every_node_job(
+    cluster, needs, is_manual, rollout
+):
     job = cluster.add_job(target=EVERY_NODE, rollout=rollout, **needs)
     if is_manual:
         cluster.trigger(job)
     else:
         cluster.run_until(at(60))
-    assert (nodes_of(cluster), cluster.rows) == (["n1"], [])
+    cluster.decide()
+    (run,) = cluster.claim_all()
+    cluster.finish(run)
+    cluster.decide()
+    missed, succeeded = sorted(cluster.rows, key=lambda it: it.state)
+    assert (succeeded.node, missed.target, missed.reason) == ("n1", "n2", "no_target")
+    assert "n2 is missing the setting" in missed.detail
+    assert cluster.state.result_of(job.id).worst.state == "missed"
 
 
 def test_join_and_boot_jobs_use_the_capabilities_of_that_start(cluster, needs):
@@ -145,7 +154,8 @@ def test_only_capable_nodes_check_file_conditions(cluster, needs):
 
 
 @pytest.mark.parametrize(
-    ("needy", "on_n2"), [("first", []), ("step", [("n2", "missed", "no_target")])]
+    ("needy", "on_n2"),
+    [("first", ("skipped", "dependency_failed")), ("step", ("missed", "no_target"))],
 )
 def test_each_node_continues_with_only_its_own_workflow_step(cluster, needs, needy, on_n2):
     configure(cluster, "n3", *ALL)
@@ -160,11 +170,15 @@ def test_each_node_continues_with_only_its_own_workflow_step(cluster, needs, nee
             cluster.finish(run, RunState.FAILED if run.node == "n3" else RunState.SUCCEEDED)
     cluster.run_until(at(60))
     steps = sorted((it.target, it.state, it.reason) for it in cluster.rows if it.job == "step")
-    assert steps == [("n1", "succeeded", None), *on_n2, ("n3", "skipped", "dependency_failed")]
+    assert steps == [
+        ("n1", "succeeded", None),
+        ("n2", *on_n2),
+        ("n3", "skipped", "dependency_failed"),
+    ]
     assert cluster.open_runs() == []
 
 
-def test_a_failure_on_a_node_that_is_no_longer_a_target_stops_counting(cluster, needs):
+def test_a_failure_stays_when_its_node_loses_a_capability(cluster, needs):
     configure(cluster, "n2", *ALL)
     job = cluster.add_job(target=EVERY_NODE, **needs)
     cluster.run_until(at(60))
@@ -172,7 +186,7 @@ def test_a_failure_on_a_node_that_is_no_longer_a_target_stops_counting(cluster, 
         cluster.finish(run, RunState.FAILED if run.node == "n2" else RunState.SUCCEEDED)
     assert cluster.state.result_of(job.id).failures(job, cluster.state)
     configure(cluster, "n2")
-    assert not cluster.state.result_of(job.id).failures(job, cluster.state)
+    assert cluster.state.result_of(job.id).failures(job, cluster.state)
 
 
 def test_only_a_plain_job_needs_the_nodes_cgroups_for_a_cpu_limit(cluster):

@@ -1,7 +1,6 @@
 """A job's state and health come from the runs of all nodes, in the order of events."""
 
 from datetime import timedelta
-from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -120,10 +119,10 @@ def test_the_result_equals_the_outcome_function_in_any_order_of_finishing(data):
         for target in ("n1", "n2", "n3")
         if decided == 0 or data.draw(st.booleans())
     ]
-    builder, job = ResultBuilder(JobResult()), Cluster().add_job(target=EVERY_NODE)
+    cluster = Cluster()
+    builder, job = ResultBuilder(JobResult()), cluster.add_job(target=EVERY_NODE)
     for run in data.draw(st.permutations(runs)):
-        nodes = {it: node(it) for it in ("n1", "n2", "n3")}
-        builder.add(run, job, SimpleNamespace(nodes=nodes, secrets={}))
+        builder.add(run, job, cluster.state)
     result = builder.result()
     expected = group_outcome(run for run in runs if run.nominal_time == runs[-1].nominal_time)
     assert (result.worst.state, result.text) == (expected.state, expected.text)

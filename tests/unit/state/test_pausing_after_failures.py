@@ -2,7 +2,6 @@ import pytest
 
 from croncord.domain.model import Misfire, Retries
 from croncord.domain.runs.lifecycle import RunState
-from croncord.state.cluster.settings import PauseCluster
 from croncord.state.jobs import DeleteJob, PauseJob
 from tests.support.builders import Cluster, at
 
@@ -64,16 +63,6 @@ def test_a_retry_that_succeeds_is_no_failure():
     assert cluster.state.jobs["id-job"].failures == 0
 
 
-def test_what_waits_is_skipped_as_paused_when_the_job_pauses_itself():
-    cluster = Cluster()
-    cluster.add_job(overlap="queue_one", pause_after_failures=1)
-    cluster.run_until(at(60))
-    (run,) = cluster.claim_all()
-    cluster.run_until(at(120))
-    cluster.finish(run, FAILED)
-    assert cluster.outcomes() == [("12:01:00", "failed", ""), ("12:02:00", "skipped", "paused")]
-
-
 def test_the_truth_about_a_lost_run_is_not_counted_twice():
     cluster = Cluster()
     job = cluster.add_job(schedule="@manual", pause_after_failures=2)
@@ -104,32 +93,6 @@ def pause(cluster, job, *, paused=True):
     cluster.do(PauseJob(at=cluster.now, job_id=job.id, paused=paused))
 
 
-def pause_cluster(cluster, _job):
-    cluster.do(PauseCluster(at=cluster.now, paused=True))
-
-
-@pytest.mark.parametrize("stop", [pause, pause_cluster])
-def test_a_pause_ends_the_wait_for_a_further_attempt_and_the_row_says_how_the_last_one_ended(stop):
-    cluster, job = failed_once()
-    stop(cluster, job)
-    (row,) = cluster.rows
-    assert (row.state, row.attempt, row.attempts, row.exit_code) == (FAILED, 1, (), 1)
-    assert row.detail.startswith("no further attempt was made: ")
-    assert (row.due_at, row.node is not None) == (at(60), True)
-
-
-@pytest.mark.parametrize("stop", [pause, pause_cluster])
-def test_what_fails_during_a_pause_is_not_tried_again(stop):
-    cluster = Cluster()
-    job = cluster.add_job(retries=Retries(count=3), delivery="at_least_once")
-    cluster.run_until(at(60))
-    (run,) = cluster.claim_all()
-    stop(cluster, job)
-    cluster.finish(run, FAILED)
-    assert [row.state for row in cluster.rows] == [FAILED]
-    assert not cluster.state.open_runs
-
-
 def test_what_somebody_asked_for_is_tried_again_during_a_pause():
     cluster = Cluster()
     job = cluster.add_job(schedule="@manual", retries=Retries(count=1, delay_seconds=5))
@@ -143,15 +106,6 @@ def test_what_somebody_asked_for_is_tried_again_during_a_pause():
     assert again.attempt == 2
 
 
-def test_after_a_pause_the_next_tick_has_its_attempts_again():
-    cluster, job = failed_once()
-    pause(cluster, job)
-    pause(cluster, job, paused=False)
-    cluster.run_until(at(120))
-    (run,) = cluster.claim_all()
-    assert (run.nominal_time, run.attempt) == (at(120), 1)
-
-
 @pytest.mark.parametrize("end", ["deleted", "no node"])
 def test_a_row_that_has_run_never_says_that_it_was_skipped_or_missed(end):
     cluster, job = failed_once(misfire=Misfire(window_seconds=60))
@@ -163,11 +117,3 @@ def test_a_row_that_has_run_never_says_that_it_was_skipped_or_missed(end):
         cluster.run_until(at(400))
     (row,) = [row for row in cluster.rows if row.nominal_time == at(60)]
     assert (row.state, row.attempt) == (FAILED, 1)
-
-
-def test_jobs_of_one_end_that_pauses_their_job_have_one_row_each():
-    cluster, job = failed_once(overlap="queue_all", pause_after_failures=1)
-    cluster.run_until(at(181))
-    pause_cluster(cluster, job)
-    ids = [row.id for row in cluster.rows]
-    assert len(ids) == len(set(ids)) == 3

@@ -6,9 +6,10 @@ from pathlib import Path
 import pytest
 
 from croncord.domain.calendars import read_calendar
-from croncord.domain.model import Dependency, Limits, Misfire, Retries, Target
+from croncord.domain.model import Dependency, Limits, Misfire, Retries, Rollout, Target
 from croncord.domain.runs.explanation import REASONS
 from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.service.runs.pending_reason import waits_for
 from croncord.state.calendars import PutCalendar
 from croncord.state.cluster.nodes import PutNode
 from croncord.state.cluster.settings import PauseCluster
@@ -97,14 +98,22 @@ async def test_every_attempt_of_a_retried_tick_is_told():
     assert told.summary == "The run succeeded with exit code 0."
 
 
-async def test_a_failure_that_a_pause_kept_from_being_tried_again_says_so():
+async def test_a_retry_that_a_pause_holds_says_so():
     cluster, run = launched(retries=Retries(count=3, delay_seconds=50))
     cluster.finish(run, RunState.FAILED)
     cluster.do(PauseJob(at=at(70), by="user:ada", job_id=run.job_id, paused=True))
-    told = await cluster.why(at(60))
-    assert told.summary == (
-        "The run failed with exit code 1 (no further attempt was made: paused)."
-    )
+    assert (await cluster.why(at(60))).summary == "The run is held until the job is resumed."
+
+
+async def test_a_held_rollout_names_the_node_and_the_ways_out():
+    cluster, run = launched(target=Target(every_node=True), rollout=Rollout(batch=1))
+    cluster.finish(run)
+    cluster.leader, cluster.silent = "n3", {run.node: 100}
+    cluster.decide()
+    (held,) = [it for it in cluster.open_runs() if it.reason == "rollout_held"]
+    text = waits_for(cluster.state, held, cluster.now, "n3").text
+    assert "is held because n1 is down" in text
+    assert f"`croncord run kill {held.id} --group`" in text
 
 
 def test_every_reason_has_a_test_that_names_it():

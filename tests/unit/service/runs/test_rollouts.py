@@ -371,10 +371,12 @@ async def test_a_success_on_one_node_does_not_clear_the_failure_of_a_group(backe
 
 
 @pytest.mark.parametrize(("drained", "dependents"), [("n1", 0), ("n3", 1)])
-async def test_continuing_excuses_an_unavailable_node_unless_it_failed(
+async def test_continuing_tolerates_an_unavailable_node_unless_it_failed(
     backend, drained, dependents
 ):
-    await backend.job("roll", target={"every_node": True}, rollout={"first": 1, "batch": 1})
+    await backend.job(
+        "roll", target={"every_node": True}, rollout={"first": 1, "batch": 1, "max_failures": 1}
+    )
     await backend.job("next", after=[{"job": "roll"}])
     run_id = await backend.start("roll")
     await backend.end("roll", "failed")

@@ -3,8 +3,10 @@
 from datetime import timedelta
 
 import pytest
+from msgspec.structs import replace
 
 from croncord.domain.auth.credentials import Grant
+from croncord.domain.model import Target
 from croncord.domain.runs.lifecycle import Reason
 from croncord.errors import Conflict, Forbidden, Invalid
 from croncord.features.backfills.operations import BackfillCancel, BackfillQuery
@@ -13,7 +15,7 @@ from croncord.service import Caller
 from croncord.service.runs.input_files import InputFile
 from croncord.state.apply import apply
 from croncord.state.cluster.nodes import RemoveNode
-from croncord.state.jobs import PauseJob
+from croncord.state.jobs import PauseJob, PutJob
 from croncord.state.runs import starting
 from croncord.state.runs.scheduling import Assignment, AssignRuns
 from croncord.state.workflows import joins
@@ -145,7 +147,7 @@ async def test_a_full_queue_refuses_requests_and_reports_a_dropped_step(backend,
     assert (await backend.outcome(run))[0] == "incomplete"
 
 
-async def test_a_node_that_restored_a_snapshot_skips_queued_steps_in_the_same_order(backend):
+async def test_a_node_that_restored_a_snapshot_ends_queued_steps_in_the_same_order(backend):
     await backfill_a_week(backend)
     first, second, *_ = backend.runs("load")
     await backend.finish(first.id, node=first.node)
@@ -153,8 +155,11 @@ async def test_a_node_that_restored_a_snapshot_skips_queued_steps_in_the_same_or
     await backend.do(AssignRuns(at=now, term=backend.state.term, assignments=(assignment,)))
     restored = through_snapshot(backend.state)
     pause = PauseJob(at=now, job_id=first.job_id, paused=True)
-    await backend.do(pause)
-    apply(restored, pause)
+    spec = replace(backend.state.jobs[first.job_id].spec, target=Target(nodes=("n1",)))
+    edit = PutJob(at=now, job_id=first.job_id, spec=spec, next_due=None, keeps_paused=True)
+    for command in (pause, edit):
+        await backend.do(command)
+        apply(restored, command)
     assert backend.notifications("load")
     assert restored.digest() == backend.state.digest()
 
