@@ -96,5 +96,6 @@ def build_execution(
         instance=instance,
         runs_jobs=settings.run_jobs,
         capabilities=settings.capabilities,
+        check_files=scans.check,
     )
     return Execution(runner, journal, scans, files, probe, agent)

@@ -13,11 +13,16 @@ STATUS_TEXTS: Final = {
     "unchecked": "not checked yet",
     "missing": "no such file",
     "no_new": "no new file",
+    "too_old": (
+        "found files that are too old to tell whether a run has received them "
+        "(use touch on a file to have it processed)"
+    ),
+    "other_file": "the file at that path is not the one that the run received",
     "not_a_file": "not a regular file",
     "too_small": "smaller than min_bytes",
     "settling": "found, but not yet unchanged for steady_seconds",
     "growing": "still growing",
-    "ready": "ready, and accepted once all of the run's files are",
+    "ready": "ready, and accepted once all of the run's files are and no earlier run has it",
     "denied": "permission denied for the job's user",
     "bad_name": "the file name is not valid UTF-8",
     "too_many": "more than 100,000 directory entries to search",
@@ -36,6 +41,8 @@ class FileQuery(msgspec.Struct, frozen=True, kw_only=True):
     path: str
     is_literal: bool = False
     is_new: bool = False
+    ctime_ns: int | None = None
+    """The only version of the file that counts."""
     min_bytes: int = 0
     steady_seconds: int = 0
 
@@ -58,6 +65,9 @@ class JobWatch(msgspec.Struct, frozen=True, kw_only=True):
     runs: tuple[RunWatch, ...]
     used: tuple[FileId, ...] = ()
     used_until: FileId | None = None
+    used_until_in_directories: tuple[FileId, ...] = ()
+    returned: tuple[FileId, ...] = ()
+    """See `UsedFiles`."""
 
 
 class FileInfo(msgspec.Struct, frozen=True, array_like=True):

@@ -1,16 +1,21 @@
-"""The files that a node must check, derived from the waiting runs."""
+"""The files that a node must check, and the runs that must leave an unavailable node."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
+from itertools import islice
 from typing import Final
 
 from croncord.clock import Clock
+from croncord.domain.feature_level import Rule
 from croncord.domain.model import Job
 from croncord.domain.runs.record import Run
 from croncord.protocol.file_checks import FileQuery, JobWatch, RunWatch, status_key
+from croncord.scheduler.planner_input import PlannerInput
 from croncord.state.port import Replica
 from croncord.state.state import ClusterState
-from croncord.state.waiting.file_conditions import USED_FILES, checks_files, used_files
+from croncord.state.waiting.file_conditions import checks_files
+from croncord.state.waiting.lost_files import UnpinRuns
+from croncord.state.waiting.used_files import USED_FILES, used_files
 
 _PAUSE_SECONDS: Final = 0.5
 _PAUSE_SECONDS_PER_WATCH: Final = 0.005
@@ -34,24 +39,43 @@ def watches_of(state: ClusterState, name: str) -> Iterator[JobWatch]:
             user=job.spec.user,
             needs_own_user=job.rights.needs_own_user,
             newest_wait=max(it.since for it in waits if it and it.since),
-            runs=tuple(RunWatch(run.id, tuple(_queries(job, run))) for run in oldest),
+            runs=tuple(RunWatch(run.id, tuple(_queries(job, run, name))) for run in oldest),
             used=used.newest,
             used_until=used.until,
+            used_until_in_directories=used.until_in_directories,
+            returned=used.returned,
         )
 
 
-def _queries(job: Job, run: Run) -> Iterator[FileQuery]:
+def _queries(job: Job, run: Run, node: str) -> Iterator[FileQuery]:
     pairs = zip(run.wait.conditions if run.wait else (), job.spec.wait_for, strict=False)
     for position, (it, rule) in enumerate(pairs):
-        if it.file:
+        if it.file and not it.met_at:
             yield FileQuery(
                 key=status_key(job.id, job.version, position, it.file),
                 path=it.file,
                 is_literal=it.is_repeated,
                 is_new=it.takes_new_file,
+                ctime_ns=it.required_ctime(node),
                 min_bytes=rule.min_bytes,
                 steady_seconds=rule.steady_seconds,
             )
+
+
+def unpin_runs(
+    state: ClusterState, facts: PlannerInput, unreachable: frozenset[str], limit: int
+) -> UnpinRuns | None:
+    """Return a command if runs depend on the files of a node that is down, drained or removed."""
+    if not state.has(Rule.FILES_LEAVE_NODES):
+        return None
+    run_ids: list[str] = []
+    for name, by_files in state.waits.pinned.items():
+        node = state.nodes.get(name)
+        if name and (node is None or node.draining or name in unreachable):
+            run_ids += (min(runs) for runs in islice(by_files.values(), limit - len(run_ids)))
+    if not run_ids:
+        return None
+    return UnpinRuns(at=facts.now, by=facts.by, term=facts.term, run_ids=tuple(run_ids))
 
 
 async def follow_watches(

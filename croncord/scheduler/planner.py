@@ -17,6 +17,7 @@ from croncord.domain.model import Job
 from croncord.domain.runs.deferral import is_scheduled
 from croncord.scheduler.deferral import Deferrals
 from croncord.scheduler.ephemeral import deregistrations
+from croncord.scheduler.file_watches import unpin_runs
 from croncord.scheduler.lock_queue import LockQueue
 from croncord.scheduler.misfire import Lateness
 from croncord.scheduler.node_waits import NodeWaits
@@ -57,6 +58,8 @@ def plan(state: ClusterState, facts: PlannerInput, limits: PlannerTimeouts) -> P
         return Plan(commands=(command,), wake_at=facts.now)
     unreachable = _unreachable(state, facts, limits)
     commands: list[Command] = list(_mark_nodes(state, facts, unreachable))
+    if unpin := unpin_runs(state, facts, unreachable, limits.batch):  # before they count as missed
+        return Plan(commands=(*commands, unpin), wake_at=facts.now, node_waits=facts.node_waits)
     placer = Placer(state, facts, unreachable)
     locks = LockQueue(state)
     deferrals = Deferrals(state, facts, placer)
@@ -196,6 +199,8 @@ def _due_assignments(state: ClusterState, command: Command) -> Iterator[tuple[Jo
             run = state.open_runs.get(assignment.run_id)
             if run is None or not run.is_queued or run.attempt > 1 or run.due_at > command.at:
                 continue
+            if run.wait and run.wait.needs_launch_check and state.has(Rule.FILES_AT_LAUNCH):
+                continue  # only its node can check its files
             if is_scheduled(run) and (job := state.jobs.get(run.job_id)):
                 yield job, run.id, assignment.node
 

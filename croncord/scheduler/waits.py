@@ -1,14 +1,18 @@
 """Computes the dates and the end of new waits, and ends the waits that have expired. Pure."""
 
+from collections.abc import Iterator
 from datetime import date, datetime, timedelta
-from itertools import islice, takewhile
+from itertools import chain, islice, takewhile
 from typing import Final, NamedTuple
 
+from croncord.domain.feature_level import Rule
+from croncord.domain.jobs.after_end import is_from_schedule
+from croncord.domain.jobs.file_pattern import has_date
 from croncord.domain.jobs.timetable import Timetable
 from croncord.domain.model import Job, WaitCondition
 from croncord.domain.notifications.sla_deadline import deadline
 from croncord.domain.runs.business_date import business_date, day_start
-from croncord.domain.runs.gates import gates_of
+from croncord.domain.runs.gates import gates_of, may_be_for_the_past
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.wait import AwaitedDay, Wait
 from croncord.errors import ScheduleError
@@ -34,7 +38,8 @@ class WaitDecisions(NamedTuple):
 def decide_waits(state: ClusterState, facts: PlannerInput, limit: int) -> WaitDecisions:
     now, deadlines = facts.now, state.waits.deadlines
     plans, failures, commands = [], {}, list[Command]()
-    new = (run for run in state.waits.new.values() if run.job_id not in facts.postponed)
+    undated = chain(state.waits.new.values(), _with_ended_date(state, now))
+    new = (run for run in undated if run.job_id not in facts.postponed)
     for run in islice(new, limit):
         job = state.job_version(run.job_id, run.job_version)
         try:
@@ -47,18 +52,47 @@ def decide_waits(state: ClusterState, facts: PlannerInput, limit: int) -> WaitDe
     if expired := tuple(run_id for _, run_id in passed):
         commands.append(ExpireWaits(at=now, by=facts.by, term=facts.term, run_ids=expired))
     wake_at = deadlines[len(expired)][0] if len(deadlines) > len(expired) else None
+    if date_end := next((at for at, _ in state.waits.date_ends if at > now), None):
+        wake_at = min(date_end, wake_at or date_end)
     return WaitDecisions(commands, wake_at, failures)
+
+
+def _with_ended_date(state: ClusterState, now: datetime) -> Iterator[Run]:
+    """Yield the runs that need their next date. One that expires keeps the date that it missed."""
+    for _, run_id in takewhile(lambda it: it[0] <= now, state.waits.date_ends):
+        run = state.open_runs[run_id]
+        if run.wait and (run.wait.until is None or run.wait.until > now):
+            yield run
+
+
+def _takes_date_of_file(state: ClusterState, job: Job, run: Run, wait: Wait) -> bool:
+    """Whether the run is for whichever file comes next, and not for a date."""
+    if not state.has(Rule.DATE_OF_FILE) or after_end_seconds(job.spec.schedule) is None:
+        return False
+    if run.is_date_given or may_be_for_the_past(run) or wait.continues_work:
+        return False
+    # Below feature level 5, only its date shows that a request named one.
+    has_own_date = run.business_date in (None, business_date(job.spec, run.nominal_time))
+    if not (has_own_date or wait.date_ends_at or is_from_schedule(run)):
+        return False
+    return bool(wait.missing_files) and not any(has_date(it.file) for it in job.spec.wait_for)
 
 
 def _plan(state: ClusterState, job: Job, run: Run, wait: Wait, now: datetime) -> WaitPlan:
     own = run.business_date or business_date(job.spec, run.nominal_time)
+    date_ends_at = None
+    if _takes_date_of_file(state, job, run, wait):
+        own = business_date(job.spec, max(now, run.nominal_time))
+        date_ends_at = day_start(job.spec, own + _DAY)
     days: list[AwaitedDay | None] = []
     for wanted, condition in zip(job.spec.wait_for, wait.conditions, strict=True):
         day = awaited_date(state, job, wanted, own)
         ends_at = day_start(state.jobs.get(condition.job_id, job).spec, day + _DAY)
         days.append(AwaitedDay(date=day, ends_at=ends_at) if wanted.job else None)
     until = _until(job, run, now)
-    return WaitPlan(run_id=run.id, business_date=own, days=tuple(days), until=until)
+    return WaitPlan(
+        run_id=run.id, business_date=own, days=tuple(days), until=until, date_ends_at=date_ends_at
+    )
 
 
 def awaited_date(state: ClusterState, job: Job, condition: WaitCondition, own: date) -> date:
@@ -70,9 +104,13 @@ def awaited_date(state: ClusterState, job: Job, condition: WaitCondition, own: d
 
 def _until(job: Job, run: Run, now: datetime) -> datetime | None:
     spec = job.spec
-    if not spec.wait_until and after_end_seconds(spec.schedule) is not None:
+    # The schedule would stop for good behind a run that needs a file that is gone.
+    can_block = is_from_schedule(run) and run.wait is not None and run.wait.continues_work
+    if not spec.wait_until and after_end_seconds(spec.schedule) is not None and not can_block:
         return None
     since = run.nominal_time if gates_of(run).wait_from == "scheduled_time" else run.due_at
+    if can_block and not spec.wait_until:  # it may have waited for days before its file came
+        since = max(since, run.due_at)
     until = deadline(spec.wait_until or DEFAULT_WAIT, spec.timezone, since)
     steady_seconds = max((it.steady_seconds for it in spec.wait_for if it.file), default=0)
     return until if until > now else now + timedelta(seconds=LATE_WAIT_SECONDS + steady_seconds)

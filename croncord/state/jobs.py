@@ -39,7 +39,7 @@ from croncord.state.runs.reconnecting import may_still_run
 from croncord.state.sources.managed_jobs import refuse_managed, track_deletion, track_edit
 from croncord.state.state import ClusterState, Outcome, refuse
 from croncord.state.waiting.date_results import forget_results
-from croncord.state.waiting.file_conditions import prune_used_files
+from croncord.state.waiting.used_files import prune_used_files
 from croncord.state.workflows.dependents import circle
 
 _AUDITED_VALUES = frozenset(

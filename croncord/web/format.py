@@ -40,6 +40,7 @@ NOTICES = MappingProxyType(
 REASONS = MappingProxyType(
     {
         "overlap": "the previous run was still active",
+        "file_replaced": "its file was replaced",
         "wait_expired": "the wait expired",
         "rollout_stopped": "the rollout stopped",
         "rollout_held": "a node that the rollout has changed is down",

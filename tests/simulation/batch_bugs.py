@@ -73,7 +73,7 @@ def growing_file_is_ready(patch) -> None:
 
 
 def used_files_are_forgotten(patch) -> None:
-    patch(file_conditions, "_use", lambda *_: True)
+    patch(file_conditions, "use_file", lambda *_: True)
 
 
 def after_end_delay_is_too_short(patch) -> None:

@@ -174,6 +174,9 @@ class SimulatedPeers:
 class SimulatedNode:
     """One node: a machine with its disks, and at most one living daemon on it."""
 
+    _check = None
+    """The `FileCheck` of a node that has files."""
+
     def __init__(self, world: "World", name: str, labels: dict[str, str], max_runs: int) -> None:
         self.world = world
         self.name = name
@@ -245,6 +248,7 @@ class SimulatedNode:
             offset=self.clock_watch.ahead_of_leader_ms,
             ended_run=self.ledger.get,
             capabilities=self.capabilities,
+            check_files=self._check,
         )
         reporter = Reporter(
             name=self.name,

@@ -30,6 +30,8 @@ def is_from_schedule(run: Run) -> bool:
 
 def is_replaced_by_edit(run: Run, spec: JobSpec) -> bool:
     """Whether an edit ends the run's wait, which could otherwise keep the old version forever."""
+    if run.wait is not None and run.wait.continues_work:
+        return False
     return run.is_waiting and is_from_schedule(run) and after_end_delay(spec) is not None
 
 

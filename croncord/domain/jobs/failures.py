@@ -158,7 +158,7 @@ def _files(run: Run) -> tuple[str, ...]:
     """Return the awaited files that the next run would not get anyway."""
     if run.wait is None or run.returns_file:
         return ()
-    varying = (it for it in run.wait.files if it.is_new or "*" in it.file)
+    varying = (it for it in run.wait.files if it.is_new or it.is_repeated or "*" in it.file)
     return tuple(filter(None, (it.file if it.is_repeated else it.met_by for it in varying)))
 
 

@@ -36,6 +36,14 @@ def pattern_problem(pattern: str) -> str:
     return ""
 
 
+def has_date(pattern: str) -> bool:
+    return _DATE.search(pattern) is not None
+
+
+def directory_of(path: str) -> str:
+    return path.rpartition("/")[0]
+
+
 def name_matches(pattern: str, name: str) -> bool:
     """Match one path component. As in a shell, `*` does not match a leading dot."""
     if "*" not in pattern:

@@ -2,9 +2,20 @@
 
 from collections.abc import Iterator
 
-from croncord.domain.jobs.file_pattern import pattern_problem
+from croncord.domain.jobs.file_pattern import has_date, pattern_problem
 from croncord.domain.model import JobSpec, WaitCondition
 from croncord.errors import FieldError
+
+
+def past_date_problem(spec: JobSpec) -> str:
+    """Return why a run for a past date would get the wrong file; empty if it would not."""
+    for it in spec.wait_for:
+        if it.new and not has_date(it.file):
+            return (
+                f"the job takes the next new file of {it.file}, which may be today's. Put {{date}} "
+                "into that path, rerun the run of that date, or start a run with --no-wait-for"
+            )
+    return ""
 
 
 def wait_errors(spec: JobSpec) -> Iterator[FieldError]:

@@ -31,6 +31,7 @@ _RUN_OF = {
 """By `Notice.source`; all others are scheduled runs."""
 _DROPPED_BECAUSE = {
     "overlap": "another run of the job was still active",
+    "file_replaced": "its file was replaced",
     "wait_expired": "the wait for other jobs or files expired",
     "rollout_stopped": "the rollout stopped",
     "cluster_delay": "the cluster was late with the previous run",

@@ -358,6 +358,7 @@ REASONS: MappingProxyType[Reason, Sentence] = MappingProxyType(
         Reason.OVERLAP: _plain(
             "the previous run was still active, and the concurrency policy is skip"
         ),
+        Reason.FILE_REPLACED: _plain("its file was replaced after work on it had begun"),
         Reason.WAIT_EXPIRED: _plain("the wait for other jobs or files expired"),
         Reason.ROLLOUT_STOPPED: _plain("the rollout stopped; `croncord run continue` resumes it"),
         Reason.ROLLOUT_HELD: _plain("a node that the rollout has changed is down"),
@@ -432,6 +433,7 @@ REASONS: MappingProxyType[Reason, Sentence] = MappingProxyType(
 RULES: MappingProxyType[Reason, str] = MappingProxyType(
     {
         Reason.OVERLAP: "overlap",
+        Reason.FILE_REPLACED: "wait_for",
         Reason.WAIT_EXPIRED: "wait_until",
         Reason.ROLLOUT_STOPPED: "rollout",
         Reason.ROLLOUT_HELD: "rollout",

@@ -167,6 +167,8 @@ class Reason(StrEnum):
     """The script, its `for_each` list or an upstream job had no work. Since level 4."""
     WAIT_EXPIRED = "wait_expired"
     """`wait_until` passed before the job's `wait_for` conditions were met. Since level 4."""
+    FILE_REPLACED = "file_replaced"
+    """Its `new` file was replaced after work on it had begun. Since level 5."""
     ROLLOUT_STOPPED = "rollout_stopped"
     """Too many other runs of its group failed. Since level 4."""
     ROLLOUT_HELD = "rollout_held"
@@ -194,7 +196,7 @@ _SINCE_4 = since(
     "wait_expired",
     "rollout_stopped",
 )
-_SINCE_5 = since(5, "rollout_held")
+_SINCE_5 = since(5, "file_replaced", "rollout_held")
 KnownReason = Annotated[Reason, _SINCE_2, _SINCE_4, _SINCE_5]
 """A reason with its feature level marks, for fields of the replicated state."""
 MaybeReason = Annotated[Reason | None, _SINCE_2, _SINCE_4, _SINCE_5]

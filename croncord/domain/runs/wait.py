@@ -6,19 +6,31 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
+from croncord.domain.feature_level import since
 from croncord.domain.model import Instant, Value
 
 WAITING_MAX: Final = 1000
 """Maximum runs of a job with `wait_for` that have not started. The runs of one trigger count once."""
+
+_SINCE_5: Final = since(5)  # `Wait` has a field of that name
 
 WaitEnd = Literal["met", "released", "expired"]
 FileId = tuple[int, Annotated[str, msgspec.Meta(max_length=4096)]]
 """A file's ctime in nanoseconds, and its path."""
 
 
+class FoundFile(Value, frozen=True, kw_only=True):
+    """The version of a file that met a condition."""
+
+    node: str
+    ctime_ns: int
+    size: int | None = None
+
+
 class ReceivedFile(Value, frozen=True, kw_only=True):
     path: str
     node: str
+    found: Annotated[FoundFile | None, since(5)] = None
 
 
 class AwaitedDay(Value, frozen=True, kw_only=True):
@@ -39,10 +51,16 @@ class Condition(Value, frozen=True, kw_only=True):
     """The path, with the business date once the wait has begun."""
     is_new: bool = False
     is_repeated: bool = False
-    """With `is_new`: `file` is no pattern, but the file of the run that this one repeats."""
+    """`file` is no pattern, but the path that this run, or the one that it repeats, received."""
     met_at: Instant | None = None
     met_by: str = ""
     """The ID of the upstream run, or the path of the file."""
+    found: Annotated[FoundFile | None, since(5)] = None
+    """While a repeated `new` file is awaited, the version that was received before."""
+
+    def required_ctime(self, node: str) -> int | None:
+        """Return the only version that counts: another node can have its own file at that path."""
+        return self.found.ctime_ns if self.found and self.found.node != node else None
 
     @property
     def takes_new_file(self) -> bool:
@@ -67,10 +85,26 @@ class Wait(Value, frozen=True, kw_only=True):
     released_by: str = ""
     node: str = ""
     """The node that has the files."""
+    date_ends_at: Annotated[Instant | None, _SINCE_5] = None
+    """When the run gets the next business date, unless it has its files by then."""
 
     @property
     def files(self) -> tuple[Condition, ...]:
         return tuple(it for it in self.conditions if it.file)
+
+    @property
+    def missing_files(self) -> tuple[Condition, ...]:
+        return tuple(it for it in self.files if it.met_at is None)
+
+    @property
+    def continues_work(self) -> bool:
+        """Whether it is for the very files on which earlier runs or attempts have worked."""
+        return any(it.is_repeated for it in self.conditions)
+
+    @property
+    def needs_launch_check(self) -> bool:
+        """A run that was released or has expired starts whatever its files are."""
+        return self.end == "met" and bool(self.files)
 
     @property
     def needs_file_checks(self) -> bool:
@@ -82,9 +116,10 @@ class Wait(Value, frozen=True, kw_only=True):
     @property
     def new_file(self) -> ReceivedFile | None:
         """The file that a repetition of the run gets in place of a new one."""
-        paths = (it.file if it.is_repeated else it.met_by for it in self.conditions if it.is_new)
-        path = next(paths, "")
-        return ReceivedFile(path=path, node=self.node) if path else None
+        for it in self.conditions:
+            if it.is_new and (path := it.file if it.is_repeated else it.met_by):
+                return ReceivedFile(path=path, node=self.node, found=it.found)
+        return None
 
     @property
     def expiry_detail(self) -> str:

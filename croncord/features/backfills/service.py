@@ -12,6 +12,7 @@ from croncord.domain.fields import utc_milliseconds
 from croncord.domain.jobs.after_end import after_end_delay
 from croncord.domain.jobs.eligibility import expected_nodes
 from croncord.domain.jobs.timetable import Timetable
+from croncord.domain.jobs.wait_rules import past_date_problem
 from croncord.domain.model import Job
 from croncord.domain.runs.business_date import date_for_command
 from croncord.domain.runs.lifecycle import RunState
@@ -156,6 +157,8 @@ class BackfillService:
         if after_end_delay(job.spec):
             message = "an @after-end job has no fixed times to backfill; start each run manually"
             raise Invalid([FieldError("schedule", message)])
+        if problem := past_date_problem(job.spec):
+            raise Invalid([FieldError("wait_for", f"cannot backfill: {problem}")])
         found = tuple(islice(self._timetable(job).between(since, until), TICKS_MAX + 1))
         if not found:
             raise Invalid([FieldError("since", "the job has no scheduled times in this range")])

@@ -2,7 +2,7 @@
 
 It watches only the local copy of the replicated state, and reconciles each attempt:
 
-- Pending and assigned here: claim it, in a batch with others.
+- Pending and assigned here: check its awaited files again, and claim it in a batch with others.
 - Running but not tracked here: decide by its `AgentJournal` note. An attempt that was claimed
   together with its assignment has no note.
 - Claimed by another process: report it as lost, since that process may have started it.
@@ -30,6 +30,8 @@ from croncord.node.agent.encrypted_outputs import audience
 from croncord.node.agent.journal import AgentJournal, Note
 from croncord.node.agent.result_queue import ResultQueue, result_of, unstarted
 from croncord.node.agent.starter import AssignmentRevoked, Starter, was_claimed_on_assignment
+from croncord.node.files.launch_check import LaunchCheck
+from croncord.protocol.file_checks import FileCheck
 from croncord.protocol.ports import LaunchRequest, LogKey, Runner, SecretStores, Vault
 from croncord.state.cluster.worker_orders import was_given_to_worker
 from croncord.state.port import ReplicatedState
@@ -75,6 +77,7 @@ class Agent:
         instance: str = "",
         runs_jobs: bool = True,
         capabilities: Sequence[str] | None = None,
+        check_files: FileCheck | None = None,
     ) -> None:
         """Create the agent.
 
@@ -83,7 +86,7 @@ class Agent:
         record in the run history. `instance` identifies this process; see
         `croncord.node.host.instance`. Without `runs_jobs`, no script is started, not even for a run
         that was claimed for this node. While the node is registered with more than its
-        `capabilities`, no run is claimed.
+        `capabilities`, no run is claimed. `check_files` lists the files that runs have waited for.
         """
         self._name = name
         self._instance = instance
@@ -117,6 +120,15 @@ class Agent:
             ended_run=ended_run,
         )
         self._wakeup = asyncio.Event()
+        self._files = LaunchCheck(
+            name=name,
+            replica=replica,
+            clock=clock,
+            leader_now=self._leader_now,
+            check=check_files,
+            spawn=self._spawn,
+            on_checked=self._wakeup.set,
+        )
         self._tasks: dict[LogKey, asyncio.Task[None]] = {}
         """The attempts that this node tracks, until their results are committed."""
         self._launched: set[LogKey] = set()
@@ -334,21 +346,27 @@ class Agent:
         me = self._replica.state.nodes.get(self._name)
         # An ephemeral worker may vanish at any time, and its claimed runs are then lost.
         ahead = 0.0 if me is not None and me.ephemeral_seconds else CLAIM_AHEAD_SECONDS
-        early = {key: (run.due_at - now).total_seconds() for key, run in pending.items()}
-        due = [
-            key
+        early = {
+            # A file could change between an early claim and the start.
+            key: (run.due_at - now).total_seconds()
+            - (0.0 if self._files.applies_to(run) else ahead)
             for key, run in pending.items()
-            if early[key] <= ahead
+        }
+        due = [
+            run
+            for key, run in pending.items()
+            if early[key] <= 0
             and not self._is_too_late(run, now)
             and not self._is_held(run)
             and not (me is not None and was_given_to_worker(run, me))
         ]
         shortage = self._check_pressure() if due else ""
         may_claim = self._takes_runs() and not shortage
-        if due and may_claim and self._claiming is None:
-            self._claiming = self._spawn(self._claim(due[:CLAIMS]))
-        later = [seconds for seconds in early.values() if seconds > ahead]
-        waits = [min(later) - ahead] if later else []
+        if may_claim and self._claiming is None and (passed := self._files.passed(due)):
+            keys = [LogKey(run.id, run.attempt) for run in passed[:CLAIMS]]
+            self._claiming = self._spawn(self._claim(keys))
+        later = [seconds for seconds in early.values() if seconds > 0]
+        waits = [min(later)] if later else []
         if shortage:
             waits.append(PRESSURE_LOOK_SECONDS)
         if waits:

@@ -19,13 +19,14 @@ from contextlib import contextmanager
 from itertools import islice
 from typing import Any, Final
 
-from croncord.domain.jobs.file_pattern import name_matches
+from croncord.domain.jobs.file_pattern import directory_of, name_matches
 
 ENTRIES_MAX: Final = 100_000
 FILES_MAX: Final = 100
 """Files per request, but at least one per query. Their `steady_seconds` pass at the same time."""
 _MOST_USEFUL_FIRST: Final = (
-    "too_many", "io_error", "denied", "bad_name", "too_small", "no_new", "not_a_file", "missing",
+    "too_many", "io_error", "denied", "bad_name", "too_small", "too_old", "no_new",
+    "other_file", "not_a_file", "missing",
 )  # fmt: skip
 
 _File = tuple[int, str, int, int]
@@ -37,6 +38,9 @@ class _Scan:
     def __init__(self, watch: dict[str, Any]) -> None:
         self._used = set(map(tuple, watch["used"]))
         self._used_until = tuple(watch["used_until"] or ())
+        limits = watch["used_until_in_directories"]
+        self._used_until_in = {directory_of(it[1]): tuple(it) for it in limits}
+        self._returned = set(map(tuple, watch["returned"]))
         self._directories: dict[str, list[str]] = {}
         self._problems: set[str] = set()
 
@@ -56,14 +60,22 @@ class _Scan:
         file = max(own.st_ctime_ns, info.st_ctime_ns), path
         if not stat.S_ISREG(info.st_mode):
             self._problems.add("not_a_file")
-        elif query["is_new"] and (file in self._used or file <= self._used_until):
+        elif query["is_new"] and file in self._used:
             self._problems.add("no_new")
+        elif query["is_new"] and self._is_too_old(file):
+            self._problems.add("too_old")
+        elif query["ctime_ns"] not in (None, file[0]):
+            self._problems.add("other_file")
         elif path.encode(errors="replace").decode() != path:
             self._problems.add("bad_name")
         elif info.st_size < query["min_bytes"]:
             self._problems.add("too_small")
         else:
             yield *file, info.st_size, info.st_mtime_ns
+
+    def _is_too_old(self, file: tuple[int, str]) -> bool:
+        until = max(self._used_until, self._used_until_in.get(directory_of(file[1]), ()))
+        return file <= until and file not in self._returned
 
     def _paths(self, pattern: str) -> list[str]:
         paths, entries = [""], 0

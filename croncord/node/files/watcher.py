@@ -10,6 +10,7 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from croncord.clock import Clock
+from croncord.domain.feature_level import Rule
 from croncord.errors import CronCordError
 from croncord.node.pace import FifoThrottle
 from croncord.protocol.file_checks import (
@@ -142,16 +143,24 @@ class FileWatcher:
             for query in run.queries:
                 statuses[query.key], file = self._choose(query, next(remaining), began)
                 if file is not None:
-                    files.append((file.ctime_ns, file.path))
+                    files.append(file)
             self._findings.pop(run.run_id, None)
             if len(files) == len(run.queries):
-                self._findings[run.run_id] = Finding(run_id=run.run_id, files=tuple(files))
+                self._findings[run.run_id] = self._finding(run.run_id, files)
                 self._has_work.set()
         while (oldest := next(iter(self._observations.values()), None)) and (
             began - oldest.last_at > _REMEMBERED_SECONDS
         ):
             del self._observations[oldest.file.path]
         return statuses
+
+    def _finding(self, run_id: str, files: Sequence[FileInfo]) -> Finding:
+        has_sizes = self._replica.state.has(Rule.FILES_AT_LAUNCH)
+        return Finding(
+            run_id=run_id,
+            files=tuple((it.ctime_ns, it.path) for it in files),
+            sizes=tuple(it.size for it in files) if has_sizes else (),
+        )
 
     def _choose(
         self, query: FileQuery, listing: Listing, began: float

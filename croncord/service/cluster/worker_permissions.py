@@ -25,6 +25,7 @@ from croncord.state.runs.reconnecting import ReconnectRuns
 from croncord.state.runs.results import FinishRuns
 from croncord.state.state import ClusterState
 from croncord.state.waiting.file_conditions import ReportFiles
+from croncord.state.waiting.lost_files import ReportChangedFiles
 from croncord.state.workflows.upstream_runs import FindRun, upstream_ids
 
 RUNS_MAX: Final = 1000
@@ -40,7 +41,9 @@ def own_command(command: Command, name: str, disk: str, now: datetime) -> Comman
         case PutNode(node=node):
             is_own = node.name == name and is_worker(node) and node.disk == disk
             is_own = is_own and not (node.http or node.raft or node.joining)
-        case ClaimRuns() | ReconnectRuns() | FinishRuns() | ReportKill() | ReportFiles():
+        case ClaimRuns() | ReconnectRuns() | FinishRuns() | ReportKill():
+            is_own = command.node == name
+        case ReportFiles() | ReportChangedFiles():
             is_own = command.node == name
         case RemoveNode():
             is_own = command.name == name and command.deregisters and not command.revokes_token

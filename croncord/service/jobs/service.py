@@ -19,6 +19,7 @@ from croncord.domain.jobs.eligibility import job_exclusions, may_run
 from croncord.domain.jobs.input_fields import expand_short_forms
 from croncord.domain.jobs.schedule_preview import Preview, preview
 from croncord.domain.jobs.validation import READ_ONLY, decode_script, environment_errors
+from croncord.domain.jobs.wait_rules import past_date_problem
 from croncord.domain.model import Job, JobSpec
 from croncord.domain.node_model import Node
 from croncord.domain.runs.business_date import date_for_command, read_business_date
@@ -435,6 +436,10 @@ class JobService:
         if errors:
             raise Invalid(errors)
         day = read_business_date(business_date) if business_date else None
+        if day and wait_for and (problem := past_date_problem(job.spec)):
+            today = date_for_command(state.level, job.spec, self._state_client.now())
+            if today and day < today:
+                raise Invalid([FieldError("business_date", f"{day} is in the past, and {problem}")])
         run_at = self._later(at, job) if at else None
         if run_at is not None:
             self._check_token_age(caller, run_at)

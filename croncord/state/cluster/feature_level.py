@@ -13,6 +13,7 @@ from croncord.state.command import AuditText, Command, LeaderCommand
 from croncord.state.failures.recording import start_from_results
 from croncord.state.saved_views import LEVEL_HOLD_OWNER, PutView
 from croncord.state.state import ClusterState, Outcome, refuse
+from croncord.state.waiting.lost_files import redate_file_waits
 
 _VIEW: Final = "level"
 _HOLD, _RELEASE = "hold-level", "release-level"
@@ -112,6 +113,8 @@ class RaiseLevel(LeaderCommand[int], frozen=True, kw_only=True, tag="RaiseLevel"
                 )
             if Rule.OPEN_FAILURES.applies_at(self.level) and not state.has(Rule.OPEN_FAILURES):
                 start_from_results(state, self.at)
+            if Rule.DATE_OF_FILE.applies_at(self.level) and not state.has(Rule.DATE_OF_FILE):
+                redate_file_waits(state)
             state.level = self.level
         return Outcome(state.level)
 

@@ -26,7 +26,7 @@ from croncord.state.runs.retries import as_last_attempt
 from croncord.state.runs.starting import with_version
 from croncord.state.state import ClusterState
 from croncord.state.waiting.date_results import counts_alone, record_result
-from croncord.state.waiting.file_conditions import return_unused_file
+from croncord.state.waiting.used_files import return_unused_file
 from croncord.state.workflows.dependents import rows_after
 from croncord.state.workflows.joins import note_end, rows_of_join
 

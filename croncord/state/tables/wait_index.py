@@ -8,6 +8,7 @@ from typing import Any
 
 from sortedcontainers import SortedList
 
+from croncord.domain.runs.lifecycle import RunState
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.wait import AwaitedDay, Condition, Wait
 
@@ -26,6 +27,11 @@ class WaitIndex:
     """By required node, job ID and version, and file conditions: the runs that nodes check for."""
     files_revision: object = field(default_factory=object, compare=False)
     """Replaced when `for_files` changes."""
+    pinned: dict[str, dict[tuple[object, ...], Runs]] = field(default_factory=dict)
+    """By `Wait.node`, or empty for runs with a target: the unclaimed first attempts with the same
+    files."""
+    date_ends: SortedList[tuple[datetime, str]] = field(default_factory=SortedList)
+    """The runs whose business date advances until they have their files."""
     for_jobs: dict[str, dict[date, dict[tuple[AwaitedDay, str], Runs]]] = field(
         default_factory=dict
     )
@@ -49,6 +55,8 @@ class WaitIndex:
             runs[run.id] = run
         if run.is_waiting and run.wait.until is not None:
             self.deadlines.add((run.wait.until, run.id))
+        if run.is_waiting and run.wait.since and run.wait.date_ends_at and run.wait.missing_files:
+            self.date_ends.add((run.wait.date_ends_at, run.id))
 
     def remove(self, run: Run) -> None:
         self.mark(run.job_id, run.business_date)
@@ -60,6 +68,8 @@ class WaitIndex:
             _drop(index, *keys, run.id)
         if run.wait.until is not None:
             self.deadlines.discard((run.wait.until, run.id))
+        if run.wait.date_ends_at is not None:
+            self.date_ends.discard((run.wait.date_ends_at, run.id))
 
     def runs_for(self, job_id: str, day: date) -> Iterator[Run]:
         for runs in self.for_jobs.get(job_id, {}).get(day, {}).values():
@@ -68,6 +78,15 @@ class WaitIndex:
     def lacking_same_files(self, run: Run, wait: Wait) -> Runs:
         of_node = self.for_files.get(run.required_node, {})
         return of_node.get((run.job_id, run.job_version), {}).get(wait.files, {})
+
+    def needs_dates(self, run: Run, at: datetime) -> bool:
+        ends_at = run.wait.date_ends_at if run.wait else None
+        has_ended = ends_at is not None and ends_at <= at and (ends_at, run.id) in self.date_ends
+        return has_ended or run.id in self.new
+
+    def with_same_files(self, run: Run, wait: Wait) -> Runs:
+        node, files = _pinned_keys(run, wait)
+        return self.pinned.get(node, {}).get(files, {})
 
     def mark(self, job_id: str, day: date | None = None) -> None:
         """Have the conditions on a job checked again, for one date or for all."""
@@ -86,6 +105,9 @@ class WaitIndex:
     def _places(self, run: Run, wait: Wait) -> Iterator[tuple[dict[Any, Any], tuple[object, ...]]]:
         if run.node is None and not run.inherited.is_backfill and not run.backfill:
             yield self.unstarted, (run.job_id, run.flow_id)
+        is_unclaimed = run.state is RunState.PENDING and not run.attempts
+        if wait.node and is_unclaimed and wait.end in (None, "met"):
+            yield self.pinned, _pinned_keys(run, wait)
         if not run.is_waiting:
             return
         if wait.since is None:
@@ -95,6 +117,10 @@ class WaitIndex:
         for it in wait.conditions:
             if it.day is not None:
                 yield self.for_jobs, (it.job_id, it.day.date, (it.day, it.met_by))
+
+
+def _pinned_keys(run: Run, wait: Wait) -> tuple[str, tuple[object, ...]]:
+    return "" if run.target else wait.node, (run.job_id, run.job_version, run.target, wait.files)
 
 
 def _drop(index: dict[Any, Any], key: object, *rest: object) -> None:

@@ -3,9 +3,11 @@
 
 from collections.abc import Iterable
 from datetime import date
+from typing import Annotated
 
 from msgspec.structs import replace
 
+from croncord.domain.feature_level import since
 from croncord.domain.model import Instant
 from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
@@ -27,10 +29,11 @@ class WaitPlan(Part, frozen=True, kw_only=True):
     days: tuple[AwaitedDay | None, ...]
     """One for each condition; None for a file."""
     until: Instant | None
+    date_ends_at: Annotated[Instant | None, since(5)] = None
 
 
 class BeginWaits(LeaderCommand[None], frozen=True, kw_only=True, tag="BeginWaits"):
-    """Set the dates and the end of new waits."""
+    """Set the dates and the end of new waits, and the next date of those whose date has ended."""
 
     needs_level = 4
 
@@ -38,14 +41,18 @@ class BeginWaits(LeaderCommand[None], frozen=True, kw_only=True, tag="BeginWaits
 
     def apply(self, state: ClusterState) -> Outcome[None]:
         for plan in self.plans:
-            run = state.waits.new.get(plan.run_id)
+            run = state.open_runs.get(plan.run_id)
             if run is None or run.wait is None or len(plan.days) != len(run.wait.conditions):
+                continue
+            if not state.waits.needs_dates(run, self.at):
                 continue
             pairs = zip(run.wait.conditions, plan.days, strict=True)
             conditions = tuple(
                 replace(it, day=day, file=dated_path(it, plan.business_date)) for it, day in pairs
             )
-            wait = replace(run.wait, conditions=conditions, since=self.at, until=plan.until)
+            wait = replace(run.wait, conditions=conditions, date_ends_at=plan.date_ends_at)
+            if wait.since is None:
+                wait = replace(wait, since=self.at, until=plan.until)
             run = replace(run, wait=wait, business_date=plan.business_date)
             state.put_run(with_jobs_checked(state, run, self.at))
         return Outcome()

@@ -1,58 +1,30 @@
 # Replicated state: CONTRIBUTING.md says how to change it.
 """File conditions: a node's report that it has the files of a waiting run."""
 
-from collections.abc import Iterable
-from datetime import date
+from collections.abc import Iterable, Iterator
+from datetime import date, datetime
 from typing import Annotated, Final
 
 import msgspec
 from msgspec.structs import replace
 
-from croncord.domain.feature_level import Rule
+from croncord.domain.feature_level import Rule, since
+from croncord.domain.jobs.after_end import is_from_schedule
 from croncord.domain.jobs.eligibility import may_run
 from croncord.domain.jobs.file_pattern import path_matches, with_date
-from croncord.domain.model import Job, Value
+from croncord.domain.model import Job
 from croncord.domain.node_model import Node
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.domain.runs.record import Run
-from croncord.domain.runs.wait import Condition, FileId, ReceivedFile, Wait
+from croncord.domain.runs.wait import Condition, FileId, FoundFile, ReceivedFile
 from croncord.state.cluster.reservations import is_accepted
 from croncord.state.command import Command, Part
-from croncord.state.state import ClusterState, FeatureTable, Outcome
+from croncord.state.runs.endings import end_run, not_launched
+from croncord.state.state import ClusterState, Outcome
 from croncord.state.waiting.progress import with_conditions
+from croncord.state.waiting.used_files import use_file, used_files
 
-USED_KEPT: Final = 200
 FINDINGS_MAX: Final = 100
-
-
-class UsedFiles(Value, frozen=True, kw_only=True):
-    """The files that a job's runs have received with `new`.
-
-    The last ctime alone would lose a file with the same ctime, or an older one on another node.
-    """
-
-    newest: tuple[FileId, ...] = ()
-    until: FileId | None = None
-    """All files up to this one count as used."""
-
-
-USED_FILES = FeatureTable("used_files", UsedFiles)
-
-
-def used_files(state: ClusterState, job: Job, node: str) -> UsedFiles:
-    return USED_FILES.of(state).get(_used_key(job, node), UsedFiles())
-
-
-def _used_key(job: Job, node: str) -> str:
-    return f"{job.id}/{node if job.spec.target.every_node else ''}"
-
-
-def prune_used_files(state: ClusterState) -> None:
-    """Drop the entries of deleted jobs and removed nodes."""
-    table = USED_FILES.of(state)
-    for key in list(table):
-        job_id, _, node = key.partition("/")
-        if job_id not in state.jobs or (node and node not in state.nodes):
-            del table[key]
 
 
 def dated_path(condition: Condition, day: date) -> str:
@@ -71,7 +43,8 @@ def checks_files(state: ClusterState, job: Job, node: Node) -> bool:
 class Finding(Part, frozen=True, kw_only=True):
     run_id: str
     files: Annotated[tuple[FileId, ...], msgspec.Meta(max_length=20)]
-    """One for each file condition: the script needs all of them on one node."""
+    """One for each missing file: the script needs all of them on one node."""
+    sizes: Annotated[tuple[int, ...], msgspec.Meta(max_length=20), since(5)] = ()
 
 
 class ReportFiles(Command[None], frozen=True, kw_only=True, tag="ReportFiles"):
@@ -84,88 +57,144 @@ class ReportFiles(Command[None], frozen=True, kw_only=True, tag="ReportFiles"):
     findings: Annotated[tuple[Finding, ...], msgspec.Meta(max_length=FINDINGS_MAX)]
 
     def apply(self, state: ClusterState) -> Outcome[None]:
+        rows: list[Run] = []
         for finding in self.findings:
-            for run in self._receivers(state, finding):
-                if run.wait is not None:
-                    state.put_run(self._with_files(run, run.wait, finding))
-        return Outcome()
+            run = state.open_runs.get(finding.run_id)
+            job = state.job_version(run.job_id, run.job_version) if run else None
+            if run is not None and job is not None and self._is_valid(state, job, run, finding):
+                rows += self._accept(state, job, run, finding)
+        return Outcome(rows=tuple(rows))
 
-    def _receivers(self, state: ClusterState, finding: Finding) -> list[Run]:
-        """Return the runs that get the files, and mark a new file as used."""
-        run, node = state.open_runs.get(finding.run_id), state.nodes.get(self.node)
-        if run is None or run.wait is None or node is None:
+    def _is_valid(self, state: ClusterState, job: Job, run: Run, finding: Finding) -> bool:
+        wait, node = run.wait, state.nodes.get(self.node)
+        if wait is None or node is None or run.required_node not in ("", node.name):
+            return False
+        if not node.up and state.has(Rule.FILES_LEAVE_NODES):  # the leader would unpin the run
+            return False
+        if wait.date_ends_at is not None and self.at >= wait.date_ends_at:  # its date is outdated
+            return False
+        wanted = wait.missing_files
+        return (
+            len(wanted) == len(finding.files)
+            and all(
+                _fits(it, node.name, file) for it, file in zip(wanted, finding.files, strict=True)
+            )
+            and run.id in state.waits.lacking_same_files(run, wait)
+            and checks_files(state, job, node)
+        )
+
+    def _accept(self, state: ClusterState, job: Job, run: Run, finding: Finding) -> list[Run]:
+        """Give the files to their runs, and mark a new one as used. Return the final records."""
+        if run.wait is None:
             return []
-        job = state.job_version(run.job_id, run.job_version)
-        if job is None or run.required_node not in ("", node.name):
-            return []
-        alike, wanted = state.waits.lacking_same_files(run, run.wait), run.wait.files
-        is_valid = len(wanted) == len(finding.files) and all(map(_fits, wanted, finding.files))
-        if not (is_valid and run.id in alike and checks_files(state, job, node)):
-            return []
-        runs = list(alike.values())
-        for condition, file in zip(wanted, finding.files, strict=True):
-            if condition.is_repeated and state.has(Rule.RERUNS_USE_FILES):
-                _use(state, job, node.name, file)  # the sender may have replaced it since
+        runs = state.in_order(state.waits.lacking_same_files(run, run.wait).values())
+        superseded: dict[str, Run] = {}
+        for condition, file in zip(run.wait.missing_files, finding.files, strict=True):
             if condition.takes_new_file:
-                if _is_for_rerun(state, job, node.name, file) or not _use(
-                    state, job, node.name, file
-                ):
+                if _is_reserved(state, job, self.node, file):
+                    return []
+                if not use_file(state, job, self.node, file):
                     return []
                 runs = [it for it in runs if it.group == run.group] if run.group else [run]
-        return state.in_order(runs)
+            elif condition.is_new and state.has(Rule.RERUNS_USE_FILES):
+                if condition.found is not None and condition.found.ctime_ns != file[0]:
+                    is_used = used_files(state, job, self.node).has(file)
+                    superseded = {
+                        it.id: it for it in runs if _leaves_new_version(it, is_used=is_used)
+                    }
+                    runs = [it for it in runs if it.id not in superseded]
+                if runs:
+                    use_file(state, job, self.node, file)  # the sender may have replaced it since
+        received = [self._with_files(state, it, finding) for it in runs]
+        for it in _without_backlog(state, job, received, finding):
+            state.put_run(it)
+        return self._end_superseded(state, superseded.values())
 
-    def _with_files(self, run: Run, wait: Wait, finding: Finding) -> Run:
-        paths = (path for _, path in finding.files)
-        conditions = tuple(
-            replace(it, met_at=self.at, met_by=next(paths)) if it.file else it
-            for it in wait.conditions
-        )
-        return with_conditions(
-            replace(run, wait=replace(wait, node=self.node)), conditions, self.at
-        )
+    def _with_files(self, state: ClusterState, run: Run, finding: Finding) -> Run:
+        if run.wait is None:
+            return run
+        files, sizes = iter(finding.files), iter(finding.sizes)
+        conditions = []
+        for it in run.wait.conditions:
+            if not it.file or it.met_at:
+                conditions.append(it)
+                continue
+            ctime_ns, path = next(files)
+            found = None
+            if state.has(Rule.FILES_AT_LAUNCH):
+                found = FoundFile(node=self.node, ctime_ns=ctime_ns, size=next(sizes, None))
+            conditions.append(replace(it, met_at=self.at, met_by=path, found=found))
+        pinned = replace(run, wait=replace(run.wait, node=self.node))
+        return with_conditions(pinned, tuple(conditions), self.at)
+
+    def _end_superseded(self, state: ClusterState, runs: Iterable[Run]) -> list[Run]:
+        rows: list[Run] = []
+        for run in runs:
+            if run.id in state.open_runs:  # an earlier end may have ended it
+                detail = "another run processes the new version of the file"
+                row = not_launched(run, RunState.MISSED, Reason.FILE_REPLACED, self, detail)
+                rows += end_run(state, row, self)
+        return rows
 
     def affected_run_ids(self) -> Iterable[str]:
         return (finding.run_id for finding in self.findings)
 
 
-def _fits(condition: Condition, file: FileId) -> bool:
-    _, path = file
-    return path == condition.file if condition.is_repeated else path_matches(condition.file, path)
+def _fits(condition: Condition, node: str, file: FileId) -> bool:
+    ctime_ns, path = file
+    if condition.is_repeated:
+        return path == condition.file and condition.required_ctime(node) in (None, ctime_ns)
+    return path_matches(condition.file, path)
 
 
-def _is_for_rerun(state: ClusterState, job: Job, node: str, file: FileId) -> bool:
-    """Whether a rerun lacks only a file with that path, which must not be processed twice."""
+def _leaves_new_version(run: Run, *, is_used: bool) -> bool:
+    """Whether a run whose `new` file was replaced must not get the new version.
+
+    The items that have had the old one need the new one too, so it is for the next group.
+    """
+    return not run.rerun_of and (is_used or bool(run.item))
+
+
+def _is_reserved(state: ClusterState, job: Job, node: str, file: FileId) -> bool:
+    """Whether a rerun or retry is about to get that file, which must not be processed twice."""
     if not state.has(Rule.RERUNS_USE_FILES):
         return False
     for run in state.runs_of_job(job.id):
-        if run.wait is not None and run.is_waiting and run.required_node in ("", node):
-            missing = [(it.is_repeated, it.file) for it in run.wait.conditions if not it.met_at]
-            if missing == [(True, file[1])]:
+        if run.wait is None or run.required_node not in ("", node):
+            continue
+        is_about_to_start = run.state is RunState.PENDING and run.wait.end == "met"
+        for it in run.wait.files if run.is_waiting or is_about_to_start else ():
+            lacks_more = any(other is not it and not other.met_at for other in run.wait.conditions)
+            if it.is_new and it.is_repeated and _fits(it, node, file) and not lacks_more:
                 return True
     return False
 
 
-def _use(state: ClusterState, job: Job, node: str, file: FileId) -> bool:
-    """Mark a file as used; False if it already is."""
-    used = used_files(state, job, node)
-    if file in used.newest or (used.until is not None and file <= used.until):
-        return False
-    if not used.newest:
-        prune_used_files(state)
-    newest = sorted((*used.newest, file))
-    until = newest.pop(0) if len(newest) > USED_KEPT else used.until
-    USED_FILES.of(state)[_used_key(job, node)] = UsedFiles(newest=tuple(newest), until=until)
-    return True
+def _without_backlog(
+    state: ClusterState, job: Job, received: list[Run], finding: Finding
+) -> Iterator[Run]:
+    """Leave out each scheduled run that waited together with an earlier one that has its files.
 
-
-def return_unused_file(state: ClusterState, run: Run) -> None:
-    file = run.wait.new_file if run.wait and run.returns_file else None
-    if file is None or (job := state.jobs.get(run.job_id)) is None:
+    They would all start at once, and the script may remove the files. Other policies queue them.
+    """
+    is_shared = job.spec.overlap == "allow" and not any(it.new for it in job.spec.wait_for)
+    if not is_shared or not state.has(Rule.FILE_BACKLOG_IN_ORDER):
+        yield from received
         return
-    used = used_files(state, job, file.node)
-    last = max((it for it in used.newest if it[1] == file.path), default=None)
-    newest = tuple(it for it in used.newest if it != last)
-    USED_FILES.of(state)[_used_key(job, file.node)] = replace(used, newest=newest)
+    paths = [path for _, path in finding.files]
+    earlier = set(_holders(state.runs_of_job(job.id, received[0].target), paths))
+    for run in received:
+        is_behind = any(due < run.nominal_time and run.decided_at <= met for due, met in earlier)
+        if not is_behind or not is_from_schedule(run) or run.attempts:
+            earlier.update(_holders([run], paths))
+            yield run
+
+
+def _holders(runs: Iterable[Run], paths: list[str]) -> Iterator[tuple[datetime, datetime]]:
+    """Yield the scheduled time and the end of the wait of each scheduled run with those files."""
+    for run in filter(is_from_schedule, runs):
+        if run.wait and run.wait.ended_at and [it.met_by for it in run.wait.files] == paths:
+            yield run.nominal_time, run.wait.ended_at
 
 
 def with_same_file(state: ClusterState, job: Job, run: Run, file: ReceivedFile | None) -> Run:
@@ -173,7 +202,7 @@ def with_same_file(state: ClusterState, job: Job, run: Run, file: ReceivedFile |
     if file is None or run.wait is None or not any(it.is_new for it in run.wait.conditions):
         return run
     conditions = tuple(
-        replace(it, file=file.path, is_repeated=True) if it.is_new else it
+        replace(it, file=file.path, is_repeated=True, found=file.found) if it.is_new else it
         for it in run.wait.conditions
     )
     node = state.nodes.get(file.node)

@@ -14,8 +14,9 @@ from croncord.scheduler import file_watches
 from croncord.scheduler.file_watches import follow_watches, watches_of
 from croncord.service.cluster.worker_permissions import own_command
 from croncord.service.runs.file_status import file_status
-from croncord.state.waiting import file_conditions
-from croncord.state.waiting.file_conditions import USED_FILES, Finding, ReportFiles
+from croncord.state.waiting import used_files
+from croncord.state.waiting.file_conditions import Finding, ReportFiles
+from croncord.state.waiting.used_files import USED_FILES
 from tests.support.backend.planner import planner_backend
 from tests.support.backend.services import ADMIN
 from tests.support.builders import NOON
@@ -153,7 +154,7 @@ async def test_each_new_file_goes_to_one_run(backend):
 
 
 async def test_a_file_stays_used_after_its_entry_is_dropped(backend, monkeypatch):
-    monkeypatch.setattr(file_conditions, "USED_KEPT", 1)
+    monkeypatch.setattr(used_files, "USED_KEPT", 1)
     await start(backend, NEW, overlap="allow")
     for path in (A, B, A, C, B, A):
         await backend.start("load")

@@ -13,6 +13,7 @@ from croncord.errors import NoLeader
 from croncord.node.files import processes
 from croncord.node.files.watcher import FileWatcher
 from croncord.protocol.file_checks import FileInfo, FileQuery, JobWatch, Listing, RunWatch
+from croncord.state.state import ClusterState
 from tests.support.builders import NOON
 from tests.support.manual_clock import ManualClock
 from tests.support.waiting import eventually
@@ -71,7 +72,7 @@ async def test_used_files_are_left_out_even_with_equal_ctimes(scans, tmp_path):
     ids = {it.name: (it.stat().st_ctime_ns, str(it)) for it in tmp_path.iterdir()}
     wanted = replace(watch(tmp_path / "*", is_new=True), used=(ids["c"],), used_until=ids["a"])
     assert await seen(scans, wanted) == ["b", "d"]
-    assert await seen(scans, replace(wanted, used_until=ids["d"])) == "no_new"
+    assert await seen(scans, replace(wanted, used_until=ids["d"])) == "too_old"
 
 
 async def test_the_check_has_only_the_permissions_of_the_jobs_user(scans):
@@ -109,7 +110,7 @@ class Host:
     """A watcher's disk and cluster. Checks of the job `h` hang."""
 
     def __init__(self):
-        self.clock = ManualClock(NOON)
+        self.clock, self.state = ManualClock(NOON), ClusterState()
         self.sizes, self.checks, self.reported, self.has_leader = {}, [], [], True
         self.watcher = FileWatcher(
             name="n1", replica=self, clock=self.clock, offset=int, check=self.check

@@ -40,6 +40,7 @@ from croncord.state.runs.results import FinishRuns, RunResult
 from croncord.state.runs.scheduling import Assignment, AssignRuns
 from croncord.state.secrets import PutSecret
 from croncord.state.waiting.file_conditions import ReportFiles
+from croncord.state.waiting.lost_files import ReportChangedFiles
 from tests.support.backend.member_and_worker import DISK, ME, Site
 from tests.support.backend.peer_server import SECRET
 from tests.support.backend.scripted_runner import Play
@@ -52,7 +53,16 @@ WRITES = {
     CloseOutput: lambda key, _: CloseOutput(key=key),
     DeleteOutput: lambda key, _: DeleteOutput(keys=(key,)),
 }
-OWN_COMMANDS = {PutNode, ClaimRuns, ReconnectRuns, FinishRuns, ReportKill, RemoveNode, ReportFiles}
+OWN_COMMANDS = {
+    PutNode,
+    ClaimRuns,
+    ReconnectRuns,
+    FinishRuns,
+    ReportKill,
+    RemoveNode,
+    ReportFiles,
+    ReportChangedFiles,
+}
 
 
 @pytest.fixture
