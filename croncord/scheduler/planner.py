@@ -199,8 +199,7 @@ def _due_assignments(state: ClusterState, command: Command) -> Iterator[tuple[Jo
             run = state.open_runs.get(assignment.run_id)
             if run is None or not run.is_queued or run.attempt > 1 or run.due_at > command.at:
                 continue
-            if run.wait and run.wait.needs_launch_check and state.has(Rule.FILES_AT_LAUNCH):
-                continue  # only its node can check its files
+            # Never a run with `wait_for`, whose node must check its files first.
             if is_scheduled(run) and (job := state.jobs.get(run.job_id)):
                 yield job, run.id, assignment.node
 

@@ -15,7 +15,7 @@ import msgspec
 
 from croncord.domain.jobs.eligibility import EligibilityTables, is_expected
 from croncord.domain.model import Job, Value
-from croncord.domain.runs.lifecycle import Reason, RunState
+from croncord.domain.runs.lifecycle import MaybeReason, RunState
 from croncord.domain.runs.outcome import counted_runs, describe_runs
 from croncord.domain.runs.placement import overlap_scope
 from croncord.domain.runs.record import Run
@@ -40,7 +40,7 @@ class RunEntry(Value, frozen=True, kw_only=True, array_like=True):
     finished_at: datetime | None
     exit_code: int | None
     node_left: bool = False
-    reason: Reason | None = None
+    reason: MaybeReason = None
 
     @classmethod
     def of(cls, run: Run) -> Self:

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from croncord.domain.jobs.eligibility import is_expected
 from croncord.domain.model import Instant, Job, Value
 from croncord.domain.runs.gates import Source, source_of
-from croncord.domain.runs.lifecycle import Reason, RunState, Trigger
+from croncord.domain.runs.lifecycle import MaybeReason, RunState, Trigger
 from croncord.domain.runs.record import Run
 from croncord.domain.runs.status import status
 from croncord.state.state import ClusterState, FeatureTable
@@ -25,7 +25,7 @@ DATES_KEPT: Final = 62
 class Ended(Value, frozen=True, kw_only=True):
     run: str
     state: RunState
-    reason: Reason | None = None
+    reason: MaybeReason = None
 
 
 class DateResult(Value, frozen=True, kw_only=True):

@@ -20,17 +20,24 @@ from tests.support.manual_clock import ManualClock
 class PlannerBackend(Backend):
     """Three nodes, and a notification channel for all jobs."""
 
+    down = frozenset()
+    """The nodes that the leader does not hear from."""
+
     @property
     def state(self):
         return self.replica.state
 
-    async def schedule(self):
-        """Let the leader decide everything that it can, and the nodes claim what is due."""
-        while commands := plan(self.state, self._facts(), PlannerTimeouts()).commands:
+    async def decide(self):
+        """Let the leader decide everything that it can."""
+        while commands := plan(self.state, self.facts(), PlannerTimeouts()).commands:
             for command in commands:
                 await self.do(command)
             if self.state.waits.for_jobs:
                 await ResultSearch(self.replica, self.clock, self.ledger).run_once()
+
+    async def schedule(self):
+        """Let the leader decide everything that it can, and the nodes claim what is due."""
+        await self.decide()
         now = self.clock.now()
         for run in [*self.state.open_runs.values()]:
             if run.state is RunState.PENDING and run.node and run.due_at <= now:
@@ -39,13 +46,13 @@ class PlannerBackend(Backend):
                 await self.logs.open(LogKey(run.id, run.attempt), started_at=now)
         self.state.check()
 
-    def _facts(self):
-        silent_seconds = dict.fromkeys(self.state.nodes, 0.0)
+    def facts(self):
+        silent_seconds = {name: 60.0 if name in self.down else 0.0 for name in self.state.nodes}
         now, term = self.clock.now(), self.state.term
         return PlannerInput(
             now=now,
             term=term,
-            leader="n1",
+            leader=min({"n1", "n2", "n3"} - self.down),
             silent_seconds=silent_seconds,
             scripts=running_scripts(self.state, now),
         )

@@ -6,6 +6,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
+from croncord.domain.runs.lifecycle import Reason, RunState
 from croncord.errors import Forbidden, Invalid
 from croncord.node.agent.inputs import Inputs, attempt_environment
 from croncord.operations.jobs import ChangesCheck, JobChanges
@@ -14,6 +15,7 @@ from croncord.scheduler import file_watches
 from croncord.scheduler.file_watches import follow_watches, watches_of
 from croncord.service.cluster.worker_permissions import own_command
 from croncord.service.runs.file_status import file_status
+from croncord.state.runs.results import ConcludeRuns, Conclusion
 from croncord.state.waiting import used_files
 from croncord.state.waiting.file_conditions import Finding, ReportFiles
 from croncord.state.waiting.used_files import USED_FILES
@@ -177,7 +179,11 @@ async def test_a_skipped_run_leaves_its_file_to_the_next(backend):
     await backend.wait(3599)
     await report(backend, "n1", A)
     await report(backend, "n1", B)
-    await backend.services.jobs.pause(ADMIN, "load")
+    (queued,) = (it for it in backend.runs("load") if it.is_queued)
+    skip = Conclusion(run_id=queued.id, attempt=1, state=RunState.SKIPPED, reason=Reason.OVERLAP)
+    await backend.do(
+        ConcludeRuns(at=backend.clock.now(), term=backend.state.term, conclusions=(skip,))
+    )
     await backend.end("load")
     await backend.start("load")
     await report(backend, "n2", B)
