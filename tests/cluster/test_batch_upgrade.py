@@ -1,4 +1,4 @@
-"""Batch scheduling is refused during an upgrade from 0.3.0, and then works with the old history."""
+"""Batch scheduling during an upgrade: refused from 0.3.0 until it ends, and continued from 0.4.0."""
 
 import pytest
 
@@ -71,4 +71,55 @@ def test_the_features_wait_for_the_last_node_and_see_runs_from_before_the_upgrad
         wait_for(lambda: done.read_text().split() == [f"eu/{day}", f"us/{day}"], what="both items")
         fleet.check_on_time(*fleet.nodes)
         fleet.finish()
+        fleet.check_states()
+
+
+def test_a_wait_and_a_rollout_that_began_in_0_4_0_finish_once(tmp_path):
+    release = next(it for it in releases() if it.level == 4)
+    done, orders, go = (tmp_path / name for name in ("done", "orders.csv", "go"))
+    done.touch()
+    with http_sink() as sink, MixedFleet(tmp_path, release, sink) as fleet:
+        fleet.settle()
+        node = fleet.nodes[0]
+        blocked = f"[ $CRONCORD_NODE != n2 ] || until [ -e {go} ]; do sleep 0.1; done"
+        jobs = {
+            "begin": {},
+            "load": {},
+            "report": {
+                "after": ["begin"],
+                "wait_for": ["load", {"file": str(orders), "steady_seconds": 0}],
+            },
+            "patch": {
+                "script": f"echo patch-$CRONCORD_NODE >>{done}; {blocked}",
+                "after": ["begin"],
+                "target": {"every_node": True},
+                "rollout": {"first": 1, "batch": 1, "max_failures": 0},
+            },
+            "verify": {"after": ["patch"]},
+        }
+        for name, fields in jobs.items():
+            node.post("/api/v1/jobs", {"name": name, "script": f"echo {name} >>{done}"} | fields)
+        begin = node.post("/api/v1/jobs/begin/run")["id"]
+        before = ["begin", "patch-n1", "patch-n2"]
+        wait_for(lambda: done.read_text().split() == before, what="the second node's turn")
+
+        for each in reversed(fleet.leader_first()):
+            fleet.restart(each, None)
+        wait_for(lambda: node.get("/api/v1/cluster")["level"]["agreed"] >= 5, PATIENCE, "level 5")
+        fleet.check_on_time(*fleet.nodes)
+        for verb in ("pause", "resume"):
+            for name in ("report", "patch"):
+                node.post(f"/api/v1/jobs/{name}/{verb}")
+        assert done.read_text().split() == before
+
+        go.touch()
+        orders.touch()
+        day = node.get(f"/api/v1/runs/{begin}")["business_date"]
+        node.post("/api/v1/jobs/load/run", {"business_date": day})
+        flow = f"/api/v1/flows/{begin}"
+        wait_for(lambda: node.get(flow)["outcome"] != "running", what="the workflow to end")
+        assert node.get(flow)["outcome"] == "succeeded"
+        fleet.finish()
+        after = ["load", "patch-n3", "report", "verify"]
+        assert sorted(done.read_text().split()) == sorted(before + after)
         fleet.check_states()

@@ -1,5 +1,6 @@
 """Rollouts on real workers, judged by what the scripts wrote."""
 
+from datetime import UTC, datetime, timedelta
 from itertools import accumulate
 
 import pytest
@@ -89,3 +90,54 @@ def test_a_broken_script_runs_once_and_the_fixed_one_keeps_its_batch_size(tmp_pa
     assert sorted(written) == [f"{event} {name}" for event in ("end", "start") for name in names]
     assert max(accumulate(1 if it.startswith("start") else -1 for it in written)) == batch
     assert lines(tmp_path / "report") == ["ran"]
+
+
+def test_a_dead_canary_a_pause_and_a_blackout_each_hold_a_rollout(tmp_path):
+    with Fleet(tmp_path, 1) as fleet:
+        (node,) = fleet.nodes
+        workers = {name: add_worker(fleet, name) for name in ("w1", "w2", "w3")}
+        calendar = "/api/v1/calendars/freeze"
+        never = {
+            "name": "freeze",
+            "periods": [{"start": "2001-01-01T00:00:00Z", "end": "2001-01-02T00:00:00Z"}],
+        }
+        node.change("PUT", calendar, never)
+        patch = {
+            "name": "patch",
+            "script": GOOD.format(directory=tmp_path),
+            "after": ["begin"],
+            "calendars": ["freeze"],
+            "target": ON_WORKERS,
+            "rollout": {"first": 1, "batch": 1, "max_failures": 0},
+        }
+        for job in ({"name": "begin", "script": "true"}, patch):
+            node.post("/api/v1/jobs", job)
+        begin = node.post("/api/v1/jobs/begin/run")["id"]
+
+        def wait_until(state, reason=None):
+            query = f"/api/v1/runs?job=patch&state={state}" + f"&reason={reason}" * bool(reason)
+            wait_for(lambda: node.get(query)["items"], what=f"a run that is {state}, {reason}")
+
+        wait_for(lambda: lines(tmp_path / "good"), what="the canary")
+        node.post("/api/v1/cluster/pause")
+        (tmp_path / "go-w1").touch()
+        wait_until("succeeded")
+        workers["w1"].kill()
+        wait_for(lambda: node.get("/api/v1/nodes/w1")["state"] == "down", what="w1 to be down")
+        node.post("/api/v1/cluster/resume")
+        wait_until("pending", "rollout_held")
+        assert lines(tmp_path / "good") == ["start w1", "end w1"]
+
+        workers["w1"].start()
+        wait_for(lambda: "start w2" in lines(tmp_path / "good"), what="the second node")
+        now = datetime.now(UTC)
+        period = {"start": now.isoformat(), "end": (now + timedelta(days=1)).isoformat()}
+        node.change("PUT", calendar, never | {"periods": [period]})
+        (tmp_path / "go-w2").touch()
+        (tmp_path / "go-w3").touch()
+        wait_until("pending", "calendar")
+        assert lines(tmp_path / "good")[-1] == "end w2"
+
+        node.change("PUT", calendar, never)
+        assert outcome(fleet, begin) == "succeeded"
+    assert lines(tmp_path / "good") == [f"{it} {w}" for w in workers for it in ("start", "end")]
