@@ -9,8 +9,8 @@ from dataclasses import dataclass, replace
 from itertools import dropwhile
 
 from tests.simulation.batch_days import DAY_SECONDS
-from tests.simulation.batch_history import SKEW_SECONDS, SUCCESS_REASONS
-from tests.simulation.batch_launches import Launch
+from tests.simulation.batch_history import NOTHING, SKEW_SECONDS, SUCCESS_REASONS
+from tests.simulation.batch_launches import FAILED, Launch
 from tests.simulation.failure_history import Ending, FailureHistory, FailureRequest, Listed, Step
 from tests.simulation.failure_work import Task, Work, task_of
 from tests.simulation.workflow_checker import Report
@@ -51,6 +51,8 @@ class _Checker:
         """By run ID, in the order in which they last ended."""
         self._members: dict[str, dict[str, Ending]] = defaultdict(dict)
         """By group, the newest run of each item or node."""
+        self._unrepaired: set[str] = set()
+        """The reruns that found nothing to do, and so have repaired nothing."""
         self._alerted: set[str] = set()
         """The jobs that have sent an alert, and no recovery since."""
         self._step = self._previous = history.steps[0]
@@ -85,10 +87,14 @@ class _Checker:
         run = task.run
         self._check_script(task)
         is_late = run.id in self._tasks and run.id not in self._previous.active
+        if self._leaves_failure_open(task):
+            self._unrepaired.add(run.id)
         if not is_late or run.state == "succeeded":  # a late failure undoes no rerun since the loss
             self._tasks.pop(run.id, None)
         self._tasks[run.id] = task
-        if run.state == "succeeded":
+        if run.id in self._unrepaired:
+            self.report.counts["kept after a rerun with nothing to do"] += 1
+        elif run.state == "succeeded":
             self._succeed(task)
         elif is_late:
             self._correct(task)
@@ -100,6 +106,20 @@ class _Checker:
             self._end_member(task)
         elif task.job.takes_items and run.state == "succeeded":  # its list is empty
             self._complete_group(task)
+
+    def _leaves_failure_open(self, task: Task) -> bool:
+        """Whether it repeats a listed run and found nothing to do, after a script had broken."""
+        run = task.run
+        processes = [it for it in self._history.executions if it.run_id == run.id]
+        if run.state != "succeeded" or not processes or processes[-1].exit_code != NOTHING:
+            return False
+        listed = (it.task for it in self._owed() if self._was_listed(it))
+        own = [it.run for it in listed if task.repeats(it) and it.run.slot == run.slot]
+        own = [it for it in own if it.id != run.id]
+        has_broken = run.attempt > 1 or any(it.state in FAILED for it in own)
+        is_right = has_broken == (run.reason == "warning")
+        self._require(is_right, "nothing to do after a failure is a warning", task)
+        return has_broken and bool(own)
 
     def _check_script(self, task: Task) -> None:
         run, until = task.run, self._step.time + SKEW_SECONDS
@@ -164,7 +184,7 @@ class _Checker:
         for debt in debts:
             if debt not in self._debts and self._was_listed(debt):
                 self._close_dropped_runs(debt)
-        if not run.group and run.reason != "nothing_to_do":
+        if not run.group and run.reason is None:
             self._release_steps(run)
 
     def _close_dropped_runs(self, closed: Debt) -> None:
@@ -306,7 +326,8 @@ class _Checker:
         run = task.run
         for it in dropwhile(lambda it: it is not task, self._tasks.values()):
             is_same_share = run.slot in ("", it.run.slot) or self._lacks_item(it.run, run.item)
-            if it.job is task.job and it.run.state == "succeeded" and is_same_share:
+            has_succeeded = it.run.state == "succeeded" and it.run.id not in self._unrepaired
+            if it.job is task.job and has_succeeded and is_same_share:
                 is_for_date = it.is_date_given and it.day == task.day
                 has_values = it.work.value == task.work.value or it.repeats(task)
                 if has_values and (it.run.nominal_time == run.nominal_time or is_for_date):
